@@ -6,7 +6,7 @@ use jangada_files::escape_control;
 use crate::machine::any::AnyMachine;
 use crate::value::to_json;
 use crate::wire::backup::describe_step;
-use crate::wire::{AUDIT, Item, Message, Outcome};
+use crate::wire::{AUDIT, Item, Message, Outcome, edition_of};
 
 /// The most characters of a command that are shown in events, and in errors.
 const IN_EVENTS: usize = 100;
@@ -16,7 +16,10 @@ const IN_ERRORS: usize = 1000;
 pub fn entry<M: AnyMachine>(entry: &[u8]) -> String {
     match Message::parse(entry) {
         Some(Message::Open { .. }) => "open a session".to_owned(),
-        Some(Message::Tick) => "wake the machine".to_owned(),
+        Some(Message::Tick) => match edition_of(entry) {
+            Some(edition) => format!("raise the edition to {edition}"),
+            None => "wake the machine".to_owned(),
+        },
         Some(Message::Raise(version)) => format!("raise the version to {version}"),
         Some(Message::Request { mut commands, .. }) => {
             let first = command::<M>(commands.next(), IN_EVENTS);

@@ -5,8 +5,8 @@
 //! ```
 //!
 //! A state machine at version 1 that has never used the leader's time keeps format 1, which release
-//! 0.1.0 (2026-12-26) reads. Format 3 is used only after a restore or a salvage.
-//! [`Head`] and [`Setting`] are encoded by postcard, and the state by the
+//! 0.1.0 (2026-12-26) reads. Format 3 is used only after a restore or a salvage, and format 4 only
+//! [on disk](crate::disk). [`Head`] and [`Setting`] are encoded by postcard, and the state by the
 //! state machine. Each begins a chunk, so the chunks of a state that has not changed are not stored
 //! again.
 
@@ -24,7 +24,7 @@ use crate::value;
 
 const MAGIC: &[u8] = b"jangada machine\n";
 /// The newest format, here and for machines on disk.
-pub(crate) const FORMAT: u8 = 3;
+pub(crate) const FORMAT: u8 = 4;
 
 /// What a snapshot has beside the state.
 #[derive(Serialize, Deserialize)]
@@ -63,6 +63,7 @@ impl StateSnapshot for Snapshot {
 /// Encodes a head after its magic and its format, and the setting if it needs one.
 pub(crate) fn encode_head(magic: &[u8], head: &impl Serialize, setting: Setting) -> Vec<u8> {
     let format = match setting {
+        Setting { edition: 2.., .. } => 4,
         Setting { offset: 1.., .. } => 3,
         _ => 1 + u8::from(setting != Setting::default()),
     };
@@ -70,7 +71,8 @@ pub(crate) fn encode_head(magic: &[u8], head: &impl Serialize, setting: Setting)
     let appended = match format {
         1 => value::append(head, &mut bytes),
         2 => value::append(&(head, setting), &mut bytes),
-        _ => value::append(&(head, setting, setting.offset), &mut bytes),
+        3 => value::append(&(head, setting, setting.offset), &mut bytes),
+        _ => value::append(&(head, setting, setting.offset, setting.edition), &mut bytes),
     };
     appended.expect("invariant: postcard can write numbers and bytes");
     bytes
@@ -85,7 +87,8 @@ pub(crate) fn decode_head<T: DeserializeOwned>(
     let (setting, rest) =
         if format == 1 { (Setting::default(), rest) } else { postcard::take_from_bytes(rest)? };
     let (offset, rest) = if format < 3 { (0, rest) } else { postcard::take_from_bytes(rest)? };
-    Ok((head, Setting { offset, ..setting }, rest))
+    let (edition, rest) = if format < 4 { (1, rest) } else { postcard::take_from_bytes(rest)? };
+    Ok((head, Setting { offset, edition, ..setting }, rest))
 }
 
 /// Returns the format and what follows it, if the bytes begin like a snapshot.

@@ -72,6 +72,12 @@ pub fn to_json<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> String {
     value::to_json::<T>(bytes)
 }
 
+/// Returns a context for a test, at another edition than the newest.
+pub fn at_edition<M>(mut context: Context<M>, edition: u32) -> Context<M> {
+    context.setting.edition = edition;
+    context
+}
+
 /// A state with its context.
 pub struct Specimen<M: AnyMachine> {
     housed: Housed<M::State>,
@@ -80,9 +86,9 @@ pub struct Specimen<M: AnyMachine> {
 }
 
 impl<M: AnyMachine> Specimen<M> {
-    /// Creates an empty state machine. One on disk gets a temporary directory.
+    /// Creates an empty state machine at its newest edition. One on disk gets a temporary directory.
     pub fn new() -> DiskResult<Self> {
-        let context = Context::of(Setting::default());
+        let context = Context::of(Setting { edition: M::EDITION, ..Setting::default() });
         Ok(Self { housed: (M::handling().open)()?, context, calls: 0 })
     }
 

@@ -296,6 +296,9 @@ impl<M: AnyMachine> Node<M> {
     /// Returns once the leader has migrated, or immediately if the version is already active. You
     /// can call this on any node.
     ///
+    /// A SQLite database also moves to the newest edition of its rules that every member supports,
+    /// even if the version stays the same.
+    ///
     /// From then on, no node can roll back to an earlier binary.
     ///
     /// # Errors

@@ -113,12 +113,11 @@ impl MachineAdmin for Operator {
     fn versions(&self, server: &ReplicaHandle) -> oneshot::Receiver<MachineVersions> {
         let machine = self.machine;
         beside(server, async move |server| {
-            let Versions { in_force, members, .. } = Versions::of(&server).await?;
-            Some(MachineVersions::new(
-                machine,
-                in_force,
-                members.into_iter().map(|(id, it)| (id.0, it)),
-            ))
+            let versions = Versions::of(&server).await?;
+            let members = versions.members.iter().map(|(id, version)| (id.0, *version));
+            let mut shown = MachineVersions::new(machine, versions.in_force, members);
+            shown.outdated_edition = versions.outdated_edition();
+            Some(shown)
         })
     }
 

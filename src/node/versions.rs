@@ -32,6 +32,10 @@ pub struct Versions {
     outdated: Vec<ServerId>,
     /// The hashes of each member's migrations.
     migrations: BTreeMap<ServerId, Vec<u64>>,
+    /// The highest active edition that any member reports.
+    edition: u32,
+    /// The newest edition that each member supports, if it serves.
+    editions: BTreeMap<ServerId, u32>,
 }
 
 impl Versions {
@@ -42,8 +46,14 @@ impl Versions {
             let handle = handle.clone();
             (id, spawn_local(async move { ask(&handle, id, Question::Version).await }))
         };
-        let (known, outdated, migrations) = Default::default();
-        let mut versions = Self { in_force: 1, members: known, outdated, migrations };
+        let mut versions = Self {
+            in_force: 1,
+            members: BTreeMap::new(),
+            outdated: Vec::new(),
+            migrations: BTreeMap::new(),
+            edition: 1,
+            editions: BTreeMap::new(),
+        };
         let (mut binaries, mut replaced) = (Vec::new(), Vec::new());
         for (id, asking) in members.map(question).collect::<Vec<_>>() {
             let known = asking.await.ok()?.and_then(|answer| match answer {
@@ -53,6 +63,10 @@ impl Versions {
                     binaries.extend(it.fingerprint.map(|binary| (id, binary)));
                     replaced.extend(it.predecessor);
                     versions.migrations.insert(id, it.migrations);
+                    versions.edition = versions.edition.max(it.editions.active);
+                    if it.is_proven {
+                        versions.editions.insert(id, it.editions.supported);
+                    }
                     it.is_proven.then_some(it.version)
                 }
             });
@@ -61,6 +75,17 @@ impl Versions {
         binaries.retain(|(_, binary)| replaced.contains(binary));
         versions.outdated = binaries.into_iter().map(|(id, _)| id).collect();
         Some(versions)
+    }
+
+    /// Returns the active edition, if some member supports a later one.
+    pub(crate) fn outdated_edition(&self) -> Option<u32> {
+        self.editions.values().any(|it| *it > self.edition).then_some(self.edition)
+    }
+
+    /// Returns the newest edition that every member is known to support.
+    fn common_edition(&self) -> u32 {
+        let supported = |id| self.editions.get(id).copied().unwrap_or(1);
+        self.members.keys().map(supported).min().unwrap_or(1)
     }
 
     /// Names the members that keep the cluster from this version.
@@ -82,7 +107,8 @@ impl Versions {
     }
 }
 
-/// Puts a version in force. Call it on the server's thread. Returns `None` if the server ends.
+/// Puts a version in force, after the newest edition that all members support. Call it on the
+/// server's thread. Returns `None` if the server ends.
 ///
 /// A member that goes back between the question and the entry stops at that entry, and says why.
 pub(crate) async fn raise(
@@ -95,13 +121,14 @@ pub(crate) async fn raise(
         it.members.values().any(Option::is_none)
             && it.members.values().flatten().all(|it| *it >= version)
     };
-    while versions.in_force < version && is_starting(&versions) && Instant::now() < deadline {
+    let is_due = |it: &Versions| it.in_force < version || it.outdated_edition().is_some();
+    while is_due(&versions) && is_starting(&versions) && Instant::now() < deadline {
         sleep(ASK_EVERY).await;
         versions = Versions::of(handle).await?;
     }
     let (in_force, obstacles) = (versions.in_force, versions.obstacles(version).join(", "));
     if in_force >= version {
-        return Some(Ok(()));
+        return Some(raise_edition(handle, machine, &versions).await);
     }
     if !obstacles.is_empty() || versions.members.is_empty() {
         let obstacles = if obstacles.is_empty() { "this node is not a member" } else { &obstacles };
@@ -110,6 +137,9 @@ pub(crate) async fn raise(
              must run the same binary of version {version}; upgrade, start or remove the members named \
              here"
         ))));
+    }
+    if let Err(missed) = raise_edition(handle, machine, &versions).await {
+        return Some(Err(missed));
     }
     // Each version has its own entry, so that a migration that fails cancels only its own version.
     let client = handle.client_for(machine);
@@ -134,6 +164,30 @@ pub(crate) async fn raise(
         return Some(Err(missed));
     }
     Some(Ok(()))
+}
+
+/// Activates the newest edition that all members support, unless it is active already.
+async fn raise_edition(
+    handle: &ReplicaHandle,
+    machine: &str,
+    versions: &Versions,
+) -> Result<(), Missed> {
+    let edition = versions.common_edition();
+    if edition <= versions.edition {
+        return Ok(());
+    }
+
+    let entry = Request::Write(wire::raise_edition(edition));
+    match handle.client_for(machine).repeat(entry, None, PATIENCE).await {
+        (Ok(done), _) if matches!(Outcome::parse(&done.answer), Some(Outcome::Done { .. })) => {
+            Ok(())
+        }
+        (Ok(_), _) => Err(Missed::Refused(format!(
+            "the leader's binary does not support edition {edition}: upgrade it first"
+        ))),
+        (Err(why), true) => Err(Missed::Unfinished(why.to_string())),
+        (Err(why), false) => Err(Missed::Refused(why.to_string())),
+    }
 }
 
 /// Waits until a new member has proven its replay, for as long as it answers. Call it on the

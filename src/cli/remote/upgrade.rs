@@ -69,6 +69,16 @@ impl Upgrade {
             }
             let version = self.to.unwrap_or(newest);
             client.raise_machine_version(version).await?;
+            if versions.outdated_edition.is_some()
+                && let Some(edition) = client.machine_versions().await?.outdated_edition
+            {
+                let why = format!(
+                    "`{machine}` stays at edition {edition}, because a member does not serve or \
+                     was built with an earlier jangada: upgrade or start every member, and run \
+                     the command again"
+                );
+                return Err(Error::Unavailable(why).into());
+            }
             let version = version.max(*in_force);
             let message = format!("version {version} of `{machine}` is active");
             return Ok(screen.show(&json!({ "machine": machine, "in_force": version }), message)?);
@@ -95,6 +105,12 @@ impl Upgrade {
             obstacles => format!(", and cannot rise to {newest} yet: {obstacles}"),
         };
         screen.say(format!("version {in_force} of `{machine}` is active{outlook}"));
+        if let Some(edition) = versions.outdated_edition {
+            screen.say(format!(
+                "edition {edition} is active, which is not the newest: run `jangada upgrade \
+                 --raise` once all nodes have the new binary"
+            ));
+        }
         Ok(())
     }
 }

@@ -24,6 +24,10 @@ pub struct MachineVersions {
     pub in_force: u32,
     /// The members, sorted by number.
     pub members: Vec<MemberVersion>,
+    /// The active edition of a SQLite database, if a member supports a later one. Raising the
+    /// version also raises the edition, once all members support that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outdated_edition: Option<u32>,
 }
 
 /// The version that the program of a member has.
@@ -69,7 +73,7 @@ pub impl MachineVersions {
         members: impl Iterator<Item = (u64, Option<u32>)>,
     ) -> Self {
         let members = members.map(|(id, version)| MemberVersion { id, version }).collect();
-        Self { machine: machine.to_owned(), in_force, members }
+        Self { machine: machine.to_owned(), in_force, members, outdated_edition: None }
     }
 }
 

@@ -147,6 +147,9 @@ fn check_first_line(line: &[u8]) -> Result<(), &'static str> {
         }
         // The first entry of its archive.
         _ if line.starts_with(b"format\0") => Err(OF_FILES),
+        _ if line.starts_with(b"SQLite format 3") => {
+            Err("this is a SQLite database, not a backup: import it with `Node::import_database`")
+        }
         _ => Err(
             "this is not a backup of a custom state machine; if it is compressed, decompress it",
         ),

@@ -16,7 +16,7 @@ const MAX_BYTES: usize = 1000 << 10;
 
 /// The metadata of a backup. It is stored as JSON, to which later releases may add fields.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Description {
+pub(crate) struct Description {
     machine: String,
     /// Whether the state is the records of a `DiskMachine`.
     on_disk: bool,
@@ -41,7 +41,7 @@ fn is_zero(number: &u64) -> bool {
 }
 
 impl Description {
-    pub(super) fn of<M: AnyMachine>(on_disk: bool, setting: Setting, examples: &Examples) -> Self {
+    pub(crate) fn of<M: AnyMachine>(on_disk: bool, setting: Setting, examples: &Examples) -> Self {
         let shapes = Shapes::traced_with::<M>(setting.version, examples.all());
         let (machine, offset, continues_at) = (M::NAME.to_owned(), setting.offset, None);
         Self { machine, on_disk, index: 0, unused: false, offset, continues_at, setting, shapes }
@@ -74,7 +74,7 @@ impl Description {
             .map_err(|error| format!("its description is malformed: {error}"))
     }
 
-    pub(super) fn to_json(&self) -> Vec<u8> {
+    pub(crate) fn to_json(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("invariant: no map has keys that are not text")
     }
 

@@ -25,7 +25,7 @@
 //! | `spool.rs` | the temporary file |
 //! | `export.rs`, `import.rs` | send the messages |
 
-mod description;
+pub(crate) mod description;
 mod export;
 mod import;
 mod portable;

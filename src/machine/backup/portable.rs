@@ -179,13 +179,35 @@ impl<R: Replaceable> Portable<R> {
                 staging.feed(&bytes);
             }
             Step::Seal if !progress.is_sealed => {
-                self.without_stall_check(|this| this.staging.iter_mut().for_each(Staging::seal));
+                self.without_stall_check(Self::seal);
             }
             Step::Abandon => self.staging = None,
             // The step is a repetition of an earlier one.
             Step::Begin { .. } | Step::Part { .. } | Step::Seal | Step::Finish => {}
         }
         Ok(())
+    }
+
+    fn edition(&mut self) -> u32 {
+        self.machine_mut().instance().setting().edition
+    }
+
+    fn seal(&mut self) {
+        let edition = self.edition();
+        if let Some(staging) = &mut self.staging {
+            staging.seal(edition);
+        }
+    }
+
+    /// Applies an entry that is no step of an import. A new edition ends the import, because a
+    /// server that builds its candidate again would migrate it by other rules than the rest have.
+    fn apply_beside_import(&mut self, index: Index, entry: &Bytes) -> Result<Bytes, String> {
+        let edition = self.edition();
+        let outcome = self.machine_mut().apply(index, entry)?;
+        if self.edition() != edition {
+            self.staging = None;
+        }
+        Ok(outcome)
     }
 
     fn begin(
@@ -341,9 +363,12 @@ impl<R: Replaceable> OpenMachine for Portable<R> {
 
     fn apply(&mut self, index: Index, entry: &Bytes) -> Result<Bytes, String> {
         self.uncommitted.set(Some(index));
-        match is_of_import(entry) {
-            true => self.take_step(index, entry),
-            false => self.machine_mut().apply(index, entry),
+        if is_of_import(entry) {
+            self.take_step(index, entry)
+        } else if self.staging.is_some() {
+            self.apply_beside_import(index, entry)
+        } else {
+            self.machine_mut().apply(index, entry)
         }
     }
 
@@ -392,8 +417,9 @@ impl<R: Replaceable> OpenMachine for Portable<R> {
     }
 
     fn commit(&mut self, checkpoint: Checkpoint) -> Result<(), String> {
-        if self.restoring.take().is_some() {
-            self.staging.iter_mut().filter(|it| it.progress.is_sealed).for_each(Staging::seal);
+        let is_sealed = self.staging.as_ref().is_some_and(|it| it.progress.is_sealed);
+        if self.restoring.take().is_some() && is_sealed {
+            self.seal();
         }
         self.save(checkpoint)
     }
@@ -411,6 +437,11 @@ impl<R: Replaceable> OpenMachine for Portable<R> {
             Some(staging) => Box::new(staging.chunks().chain(chunks)),
             None => chunks,
         })
+    }
+
+    fn compared_export(&self) -> Result<ExportedChunks, String> {
+        let staged = self.staging.as_ref().map(Staging::chunks).into_iter().flatten();
+        Ok(Box::new(staged.chain(self.machine().compared_export()?)))
     }
 
     fn clear(self: Box<Self>) -> Result<Box<dyn OpenMachine>, String> {

@@ -106,8 +106,8 @@ impl<R: Replaceable> Staging<R> {
         self.attempt(|work| work.spool.append(bytes).and_then(|()| work.candidate.import(bytes)));
     }
 
-    /// Completes the candidate, and migrates it.
-    pub(super) fn seal(&mut self) {
+    /// Completes the candidate, raises it to the active edition, and migrates it.
+    pub(super) fn seal(&mut self, edition: u32) {
         let Progress { id, version, time, length, .. } = self.progress;
         self.progress.is_sealed = true;
         let description = Description::parse(&self.progress.description);
@@ -118,6 +118,9 @@ impl<R: Replaceable> Staging<R> {
             candidate.commit(Checkpoint::default())?;
             if let Some(index) = description?.continues_at {
                 candidate.apply(Index(id), &wire::renumbered(index, &[]))?;
+            }
+            if candidate.instance().setting().edition < edition {
+                candidate.apply(Index(id), &wire::raise_edition(edition))?;
             }
             if candidate.instance().setting().version < version {
                 let raise = wire::raise(version);

@@ -2,14 +2,15 @@
 //! module encodes them for checkpoints and snapshots:
 //!
 //! ```text
-//! checkpoint = magic, format, head, cluster, index, fingerprint, setting?, offset?
-//! snapshot   = frame(magic, format, head, setting?, offset?), frame(record)*
+//! checkpoint = magic, format, head, cluster, index, fingerprint, setting?, offset?, edition?
+//! snapshot   = frame(magic, format, head, setting?, offset?, edition?), frame(record)*
 //! magic      = "jangada disk machine\n"
 //! ```
 //!
 //! Format 2 has the setting, and format 1 is kept for as long as that is the default. Format 3
-//! adds the offset of `Context::index`, and is used only after a restore or a salvage. Everything
-//! after the format is encoded by postcard. [`stream`](super::stream) has the frames.
+//! adds the offset of `Context::index`, and is used only after a restore or a salvage. Format 4 adds
+//! the edition, once that is above 1. Everything after the format is encoded by postcard.
+//! [`stream`](super::stream) has the frames.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

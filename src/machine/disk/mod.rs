@@ -2,6 +2,7 @@
 //! index and the clients' sessions together with its data, so that each command takes effect once
 //! even across a crash.
 
+pub(crate) mod convert;
 mod directory;
 mod format;
 pub(crate) mod open;
@@ -15,6 +16,7 @@ use std::sync::Arc;
 
 use jangada_engine::StateMachine;
 use jangada_engine::internal::MachineOpener;
+use serde::Serialize;
 
 use crate::fields::as_of;
 use crate::hash::StateHash;
@@ -43,6 +45,7 @@ impl<D: DiskMachine> AnyMachine for OnDisk<D> {
     const USES_TIME: bool = D::USES_TIME;
     const CHECKS_TYPES: bool = D::CHECKS_TYPES;
     const IS_ON_DISK: bool = true;
+    const EDITION: u32 = D::EDITION;
 
     type State = D;
     type Command = D::Command;
@@ -109,10 +112,11 @@ impl<D: DiskMachine> Handling<D> {
     pub(crate) fn on_disk() -> Self {
         Self {
             open: open::<D>,
-            stored: export::<D>,
+            stored: compared::<D>,
             restored: |state, version| {
                 let (mut restored, directory) = open::<D>()?;
-                for (_, record) in export(state, version)? {
+                state.commit(&[])?;
+                for (_, record) in stored(state.export()?, version)? {
                     restored.import(as_of(version, || decode(&record))?)?;
                 }
                 restored.commit(&[])?;
@@ -127,8 +131,19 @@ fn open<D: DiskMachine>() -> DiskResult<Housed<D>> {
     Ok((D::open(directory.path())?, Some(directory)))
 }
 
-fn export<D: DiskMachine>(state: &mut D, version: u32) -> DiskResult<Stored> {
+/// Commits a state, and returns the records by which it is compared with another.
+fn compared<D: DiskMachine>(state: &mut D, version: u32) -> DiskResult<Stored> {
     state.commit(&[])?;
-    let stored = |record: D::Record| Ok((StateHash::of(&record), encode(&record)?));
-    state.export()?.map(|record| record.and_then(|it| as_of(version, || stored(it)))).collect()
+    match state.compared_records()? {
+        Some(records) => stored(records, version),
+        None => stored(state.export()?, version),
+    }
+}
+
+fn stored<R: Serialize>(
+    records: impl Iterator<Item = DiskResult<R>>,
+    version: u32,
+) -> DiskResult<Stored> {
+    let stored = |record: R| Ok((StateHash::of(&record), encode(&record)?));
+    records.map(|record| record.and_then(|it| as_of(version, || stored(it)))).collect()
 }

@@ -27,7 +27,7 @@ use crate::machine::recipe::Recipe;
 use crate::value;
 
 /// An import commits after this many bytes, because a transaction may be kept in memory.
-const IMPORT_COMMIT_BYTES: usize = 16 << 20;
+pub(super) const IMPORT_COMMIT_BYTES: usize = 16 << 20;
 /// How the name of a temporary directory begins. The rest is random, and stays out of traces.
 const TEMPORARY: &str = "jangada-machine-";
 /// What to do about a state that is damaged or refused.
@@ -94,13 +94,21 @@ fn or_panic<T>(result: Option<DiskResult<T>>) -> DiskResult<T> {
     result.unwrap_or_else(|| Err("it panics".into()))
 }
 
+fn open_state<D: DiskMachine>(recipe: &Recipe<OnDisk<D>>, directory: &Path) -> DiskResult<D> {
+    let mut state = recipe.make(directory, || D::open(directory))?;
+    if let Some(random) = &recipe.random {
+        state.draw_secret(&**random);
+    }
+    Ok(state)
+}
+
 /// Returns the checkpoint of a committed state, and the hash of its records.
 fn scan_stored<D: DiskMachine>(
     directory: &Path,
     cluster: Uuid,
     recipe: &Recipe<OnDisk<D>>,
 ) -> DiskResult<(Index, u64)> {
-    let state = recipe.make(directory, || D::open(directory))?;
+    let state = open_state(recipe, directory)?;
     let checkpoint = state.checkpoint()?.ok_or("it has no checkpoint")?;
     let (saved, setting): (SavedCheckpoint, _) = format::decode("its checkpoint", &checkpoint)?;
     if saved.cluster != cluster {
@@ -120,7 +128,7 @@ impl<D: DiskMachine> Open<D> {
         if !directory.is_complete() {
             directory.clear().map_err(failed::<D, _>("clear its state", path))?;
         }
-        let state = recipe.make(&directory.state(), || D::open(&directory.state()));
+        let state = open_state(&recipe, &directory.state());
         let state = state.map_err(failed::<D, _>("open its state", path));
         let state = if directory.is_complete() { state.map_err(advised)? } else { state? };
         let mut open = Self {
@@ -246,7 +254,7 @@ impl<D: DiskMachine> Replaceable for Open<D> {
         drop((self.scan.take(), other, self.instance.state));
         let moved = self.directory.replace_state(&theirs);
         moved.map_err(failed::<D, _>("replace its state", self.directory.path()))?;
-        let state = self.instance.recipe.make(&own, || D::open(&own));
+        let state = open_state(&self.instance.recipe, &own);
         self.instance.state =
             state.map_err(failed::<D, _>("open its state", self.directory.path()))?;
         Ok(self)
@@ -366,6 +374,13 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
             readable.map_err(failed::<D, _>("write a record and read it back", &path))
         });
         Ok(Box::new(Chunks::new(&format::encode(&self.head(), setting), frames)?))
+    }
+
+    fn compared_export(&self) -> Result<ExportedChunks, String> {
+        let records = self.instance.state.compared_records().map_err(|it| with_causes(&*it))?;
+        let Some(records) = records else { return self.export() };
+        let frames = records.map(|record| value::encode(&record.map_err(|it| with_causes(&*it))?));
+        Ok(Box::new(Chunks::new(&format::encode(&self.head(), self.instance.setting()), frames)?))
     }
 
     fn clear(self: Box<Self>) -> Result<Box<dyn OpenMachine>, String> {

@@ -19,6 +19,11 @@ pub(super) struct Scan {
 impl Scan {
     /// Begins to hash the records that `state` has committed, as they are stored in this version.
     pub(super) fn begin<D: DiskMachine>(state: &D, version: u32) -> DiskResult<Self> {
+        if let Some(records) = state.compared_records()? {
+            let hashes = records.map(|record| record.map(|it| StateHash::of(&it)));
+            return Ok(Self { hashes: Box::new(hashes), sum: 0 });
+        }
+
         let hash = move |record: DiskResult<D::Record>| {
             record.map(|record| as_of(version, || StateHash::of_record(&D::normalize(record))))
         };

@@ -81,6 +81,7 @@ impl<M: AnyMachine> Instance<M> {
         sessions: Vec<SavedSession>,
     ) -> Result<(), String> {
         check_version::<M>(setting.version)?;
+        check_edition::<M>(setting.edition)?;
         (self.context.setting, self.sessions) = (setting, SessionTable::restore(sessions));
         self.recipe.controls.publish(setting, self.sessions.is_empty());
         Ok(())
@@ -144,11 +145,17 @@ impl<M: AnyMachine> Instance<M> {
                     check_version::<M>(version).map_err(Stop::Foreign)?;
                     self.context.setting.version = self.context.version().max(version);
                 }
+                if self.sessions.is_empty() {
+                    self.raise_edition(message)?;
+                }
                 self.sessions.open(index);
                 Outcome::done(index)
             }
             Some(Message::Open { .. }) => Outcome::WrongMachine,
-            Some(Message::Tick) => Outcome::done(index),
+            Some(Message::Tick) => {
+                self.raise_edition(message)?;
+                Outcome::done(index)
+            }
             Some(Message::Raise(_)) if self.is_skipped(1, entry) => Outcome::NotUnderstood,
             Some(Message::Raise(version)) => return self.raise(version, entry),
             None if wire::AUDIT == message => Outcome::done(index),
@@ -158,6 +165,15 @@ impl<M: AnyMachine> Instance<M> {
             Some(Message::Query { .. }) | None => Outcome::NotUnderstood,
         };
         outcome.put(&mut self.outcome);
+        Ok(())
+    }
+
+    /// Activates the edition that a message names, if it names one.
+    fn raise_edition(&mut self, message: &[u8]) -> Result<(), Stop> {
+        if let Some(edition) = wire::edition_of(message) {
+            check_edition::<M>(edition).map_err(Stop::Foreign)?;
+            self.context.setting.edition = self.context.setting.edition.max(edition);
+        }
         Ok(())
     }
 
@@ -265,6 +281,19 @@ pub fn check_version<M: AnyMachine>(in_force: u32) -> Result<(), String> {
              {in_force} or later. No data is lost"
         )
     })
+}
+
+/// Fails if the cluster is at an edition that this binary does not know.
+fn check_edition<M: AnyMachine>(active: u32) -> Result<(), String> {
+    if active <= M::EDITION {
+        return Ok(());
+    }
+    Err(format!(
+        "edition {active} of `{}` is active, but this binary supports edition {}: build it with a \
+         later jangada. No data is lost",
+        M::NAME,
+        M::EDITION
+    ))
 }
 
 #[cold]

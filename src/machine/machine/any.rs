@@ -31,6 +31,8 @@ pub trait AnyMachine: Sealed + Sized + 'static {
     const CHECKS_TYPES: bool;
     #[doc(hidden)]
     const IS_ON_DISK: bool;
+    #[doc(hidden)]
+    const EDITION: u32 = 1;
 
     /// The state that commands are applied to.
     type State: 'static;

@@ -35,6 +35,18 @@ pub(crate) struct Setting {
     /// What [`Context::index`] adds to the log index. Only format 3 stores it, after the rest.
     #[serde(skip)]
     pub(crate) offset: u64,
+    /// The active [edition](crate::DiskMachine::EDITION). Only format 4 stores it, after the offset.
+    #[serde(skip, default = "first_edition")]
+    pub(crate) edition: u32,
+}
+
+fn first_edition() -> u32 {
+    1
+}
+
+/// Returns the active [edition](crate::DiskMachine::EDITION) of a state machine.
+pub fn active_edition<M>(context: &Context<M>) -> u32 {
+    context.setting.edition
 }
 
 /// Returns the number from which [`Context::index`] continues after a restore or a salvage at this
@@ -46,7 +58,7 @@ pub(crate) fn index_at(since_epoch: Duration) -> u64 {
 
 impl Default for Setting {
     fn default() -> Self {
-        Self { version: 1, time: 0, alarm: None, offset: 0 }
+        Self { version: 1, time: 0, alarm: None, offset: 0, edition: first_edition() }
     }
 }
 
@@ -55,6 +67,7 @@ impl Setting {
     /// hash stays what release 0.1.0 (2026-12-26) computes.
     pub(crate) fn mix_into(self, hash: u64) -> u64 {
         let hash = if self.offset == 0 { hash } else { mix(hash, self.offset) };
+        let hash = if self.edition == 1 { hash } else { mix(hash, self.edition.into()) };
         match (self.version, self.alarm) {
             (1, None) => hash,
             (version, alarm) => mix(mix(hash, version.into()), alarm.unwrap_or(0)),
@@ -72,7 +85,8 @@ impl<M: AnyMachine> Context<M> {
     /// Returns a context for a unit test of a state machine, with the given active version and
     /// time.
     pub fn for_test(version: u32, time: Duration) -> Self {
-        Self::of(Setting { version, time: milliseconds(time), ..Setting::default() })
+        let time = milliseconds(time);
+        Self::of(Setting { version, time, edition: M::EDITION, ..Setting::default() })
     }
 
     /// The active version of the state machine. It is below the binary's own

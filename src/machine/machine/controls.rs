@@ -34,6 +34,7 @@ const SLOW_COMMIT: Duration = Duration::from_secs(3);
 pub struct Controls {
     /// The newest version that the program knows.
     newest: u32,
+    newest_edition: u32,
     uses_time: bool,
     is_readable: fn(&[u8]) -> bool,
     /// As of the last entry that was applied: the version in force, whether the log has times, the
@@ -42,6 +43,9 @@ pub struct Controls {
     has_times: AtomicBool,
     alarm: AtomicU64,
     is_new: AtomicBool,
+    /// The active edition, and the newest one that all known voters support.
+    edition: AtomicU32,
+    common_edition: AtomicU32,
     /// An earlier version that the cluster was in, and the commands that its program could read.
     earlier: Mutex<Option<(u32, Shape)>>,
     /// Whether a node still runs the earlier program, even if that has the same version.
@@ -63,6 +67,7 @@ impl Controls {
         const { assert!(M::VERSION >= 1, "the `VERSION` of a state machine must be at least 1") };
         Arc::new(Self {
             newest: M::VERSION,
+            newest_edition: M::EDITION,
             uses_time: M::USES_TIME,
             is_readable: |command| {
                 catch_unwind(|| decode::<M::Command>(command).is_ok()).unwrap_or(false)
@@ -71,6 +76,8 @@ impl Controls {
             has_times: AtomicBool::new(false),
             alarm: AtomicU64::new(0),
             is_new: AtomicBool::new(true),
+            edition: AtomicU32::new(1),
+            common_edition: AtomicU32::new(M::EDITION),
             earlier: Mutex::new(None),
             has_elder: AtomicBool::new(false),
             is_pausing: AtomicBool::new(false),
@@ -92,6 +99,22 @@ impl Controls {
     pub fn effective_version(&self) -> u32 {
         let first = || lock(&self.earlier).as_ref().map_or(self.newest, |(version, _)| *version);
         if self.is_new.load(Relaxed) { first().max(self.version()) } else { self.version() }
+    }
+
+    /// The active edition or, if the cluster has had no session yet, the edition at which it will
+    /// begin.
+    pub fn effective_edition(&self) -> u32 {
+        let active = self.edition.load(Relaxed);
+        if self.is_new.load(Relaxed) {
+            self.common_edition.load(Relaxed).max(active)
+        } else {
+            active
+        }
+    }
+
+    /// Records the newest edition that each of the other voters supports, as far as that is known.
+    pub fn set_editions_of_voters(&self, editions: impl Iterator<Item = u32>) {
+        self.common_edition.store(editions.fold(self.newest_edition, u32::min), Relaxed);
     }
 
     /// Records that a binary of an earlier version has run in the cluster. While that version is
@@ -130,6 +153,7 @@ impl Controls {
     #[inline]
     pub(crate) fn publish(&self, setting: Setting, is_new: bool) {
         self.version.store(setting.version, Relaxed);
+        self.edition.store(setting.edition, Relaxed);
         self.has_times.store(setting.time > 0, Relaxed);
         self.alarm.store(setting.alarm.unwrap_or(0), Relaxed);
         self.is_new.store(is_new, Relaxed);
@@ -167,6 +191,11 @@ impl Controls {
             _ if wire::time_of(entry).is_some() || wire::split_index(entry).is_some() => {
                 Some(Bytes::new())
             }
+            Message::Tick if wire::edition_of(entry) > Some(self.newest_edition) => {
+                Some(Bytes::new())
+            }
+            Message::Tick => None,
+            _ if wire::edition_of(entry).is_some() => Some(Bytes::new()),
             Message::Request { session, serial, commands }
                 if !commands.into_iter().all(is_readable) =>
             {
@@ -176,7 +205,9 @@ impl Controls {
             // A new cluster begins at the version of the first program that has run in it.
             Message::Open { machine, founds_at: None } if self.is_new.load(Relaxed) => {
                 let version = earlier.map_or(self.newest, |(version, _)| *version);
-                (version > 1).then(|| wire::found(machine, version))
+                let entry = if version > 1 { wire::found(machine, version) } else { entry.clone() };
+                let edition = self.effective_edition();
+                Some(if edition > 1 { wire::with_edition(edition, &entry) } else { entry })
             }
             Message::Open { founds_at: Some(_), .. } => Some(Bytes::new()),
             Message::Raise(version) if version > self.newest => Some(Bytes::new()),

@@ -6,12 +6,16 @@ use std::path::Path;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use uuid::Uuid;
 
 use super::context::Context;
 
 /// The result of a method of a [`DiskMachine`]. The error of a query goes to its caller, and
 /// that of an export fails the snapshot or the backup. Any other error stops the node.
 pub type DiskResult<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
+
+/// Records that are read one at a time.
+pub type Records<R> = Box<dyn Iterator<Item = DiskResult<R>>>;
 
 /// A [`Machine`](crate::Machine) whose state is stored in its own database, and may be larger than
 /// memory. Nodes, clients and simulations take it as [`OnDisk<Self>`](OnDisk). `examples/ledger.rs`
@@ -57,6 +61,11 @@ pub trait DiskMachine: Sized + 'static {
     /// Whether incompatible changes to the types are detected. See
     /// [`Machine::CHECKS_TYPES`](crate::Machine::CHECKS_TYPES).
     const CHECKS_TYPES: bool = cfg!(panic = "unwind") || <Self as DiskMachine>::VERSION > 1;
+    /// The newest edition that this binary supports. An edition is to a state machine that comes
+    /// with jangada what a version is to an application's: it selects the rules by which entries
+    /// are applied. A new cluster begins at the newest one, and raising the version raises it too.
+    #[doc(hidden)]
+    const EDITION: u32 = 1;
 
     /// A request that changes the state.
     type Command: Serialize + DeserializeOwned + Send + 'static;
@@ -144,6 +153,18 @@ pub trait DiskMachine: Sized + 'static {
     fn normalize(record: Self::Record) -> Self::Record {
         record
     }
+
+    /// Returns what nodes compare instead of the export, if that depends on a node's files. Like an
+    /// export, it is as of the last commit. Each record is compared exactly.
+    #[doc(hidden)]
+    fn compared_records(&self) -> DiskResult<Option<Records<Self::Record>>> {
+        Ok(None)
+    }
+
+    /// Lets the state machine draw a secret from its node's environment, as a key for the random
+    /// numbers of queries. A sandbox does not call this.
+    #[doc(hidden)]
+    fn draw_secret(&mut self, _draw: &dyn Fn() -> Uuid) {}
 
     /// Returns a hash of the migration to each version, so that nodes can detect an edited one.
     #[doc(hidden)]

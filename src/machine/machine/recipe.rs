@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use jangada_engine::internal::{Spawner, TemporaryFile, spawn_thread};
+use uuid::Uuid;
 
 use super::controls::Controls;
 use crate::machine::any::AnyMachine;
@@ -46,6 +47,8 @@ pub struct Recipe<M: AnyMachine> {
     pub spawner: Option<Spawner>,
     /// Creates the files in which an import is collected.
     pub temporary_files: TemporaryFiles,
+    /// Draws the secrets of a state machine on disk. A sandbox has no such source.
+    pub random: Option<Arc<dyn Fn() -> Uuid + Send + Sync>>,
     pub(crate) arguments: Arguments<M::State>,
     pub(crate) observer: Option<Observer<M::State>>,
 }
@@ -58,6 +61,7 @@ impl<M: AnyMachine> Recipe<M> {
             rebuilds: false,
             spawner: Some(spawn_thread),
             temporary_files: Arc::new(temporary_file),
+            random: None,
             arguments,
             observer: None,
         }
@@ -112,8 +116,13 @@ impl<M: AnyMachine> Default for Recipe<M> {
 
 impl<M: AnyMachine> Clone for Recipe<M> {
     fn clone(&self) -> Self {
-        let (controls, arguments) = (self.controls.clone(), self.arguments.clone());
-        let (temporary_files, observer) = (self.temporary_files.clone(), self.observer.clone());
-        Self { controls, temporary_files, arguments, observer, ..*self }
+        Self {
+            controls: self.controls.clone(),
+            temporary_files: self.temporary_files.clone(),
+            random: self.random.clone(),
+            arguments: self.arguments.clone(),
+            observer: self.observer.clone(),
+            ..*self
+        }
     }
 }

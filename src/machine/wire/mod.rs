@@ -20,7 +20,9 @@
 //!                         | 3, version, name            opens a session; if it is the first, the
 //!                                                       cluster begins at that version
 //!                         | 4, number, message          an entry from which `Context::index` is at
-//!                                                       least that number )
+//!                                                       least that number
+//!                         | 5, edition, message         an entry from which that edition is active;
+//!                                                       of the sessions, only the first counts )
 //! outcome = 0x7f, 1,      ( 0, index, item*             replies, or the answer; or a session's id
 //!                         | 1                           the session has expired
 //!                         | 2                           another machine
@@ -129,10 +131,11 @@ pub enum Item<'a> {
 pub struct Items<'a>(&'a [u8]);
 
 impl<'a> Message<'a> {
-    /// Returns the message, without its time and its new index.
+    /// Returns the message, without its time, its new index and its new edition.
     pub fn parse(bytes: &'a [u8]) -> Option<Self> {
         let bytes = split_index(bytes).map_or(bytes, |(_, message)| message);
         let bytes = split_time(bytes).map_or(bytes, |(_, message)| message);
+        let bytes = split_edition(bytes).map_or(bytes, |(_, message)| message);
         let [MAGIC, format, kind, body @ ..] = bytes else { return None };
         let (first, rest) = take_number(body)?;
         let version = || u32::try_from(first).ok();
@@ -179,6 +182,31 @@ pub(crate) fn split_index(bytes: &[u8]) -> Option<(u64, &[u8])> {
 /// Returns an entry from which `Context::index` is at least `index`.
 pub(crate) fn renumbered(index: u64, entry: &[u8]) -> Bytes {
     second(4, index, entry)
+}
+
+/// Splits a message that raises the edition into the new edition and the rest.
+#[inline]
+fn split_edition(bytes: &[u8]) -> Option<(u32, &[u8])> {
+    let [MAGIC, SECOND_FORMAT, 5, rest @ ..] = bytes else { return None };
+    let (edition, message) = take_number(rest)?;
+    Some((u32::try_from(edition).ok()?, message))
+}
+
+/// Returns the edition that an entry names, after its time, if it has one.
+#[inline]
+pub(crate) fn edition_of(entry: &[u8]) -> Option<u32> {
+    let message = split_time(entry).map_or(entry, |(_, message)| message);
+    split_edition(message).map(|(edition, _)| edition)
+}
+
+/// Returns an entry from which this edition is active.
+pub(crate) fn with_edition(edition: u32, entry: &[u8]) -> Bytes {
+    second(5, edition.into(), entry)
+}
+
+/// Returns the entry that raises the active edition.
+pub fn raise_edition(edition: u32) -> Bytes {
+    with_edition(edition, &TICK)
 }
 
 /// Returns the reason in the outcome of a migration that was refused.

@@ -23,7 +23,7 @@ use super::difference::{NEW_RULE, other_records};
 use super::journal::{Journal, Mark};
 use super::program::fingerprint;
 use super::records::Records;
-use super::testimony::{Question, Scan, Testimony};
+use super::testimony::{Editions, Question, Scan, Testimony};
 use super::whole_hash::Marker;
 
 pub(super) struct Opener<M: AnyMachine> {
@@ -215,7 +215,8 @@ impl<M: AnyMachine> Checked<M> {
             is_proven: true,
             fingerprint: program.as_ref().and_then(|it| it.fingerprint.clone()),
             predecessor: program.as_ref().and_then(|it| it.predecessor.clone()),
-            migrations: M::migration_hashes(),
+            migrations: self.records.migrations.clone(),
+            editions: Editions { supported: M::EDITION, active: controls.effective_edition() },
             marks,
             types: types.as_ref().filter(|_| matches!(question, Question::State(_))).cloned(),
             skips: controls.skips.all(),
@@ -327,6 +328,10 @@ impl<M: AnyMachine> OpenMachine for Checked<M> {
         let mut chunks = exporting(&proof, || self.inner.export())?;
         let next = move || exporting(&proof, || chunks.next().transpose()).transpose();
         Ok(Box::new(std::iter::from_fn(next)))
+    }
+
+    fn compared_export(&self) -> Result<ExportedChunks, String> {
+        self.inner.compared_export()
     }
 
     fn clear(self: Box<Self>) -> Result<Box<dyn OpenMachine>, String> {

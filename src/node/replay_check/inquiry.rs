@@ -195,6 +195,7 @@ mod tests {
             fingerprint,
             predecessor: None,
             migrations: Vec::new(),
+            editions: Default::default(),
             marks,
             types,
             skips,

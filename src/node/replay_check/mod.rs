@@ -93,9 +93,10 @@ pub(crate) struct Proof {
     inquiry: Mutex<Inquiry>,
     rollout: Rollout,
     audit: Audit,
-    /// The entry that is being applied, or 0; and the last one that has taken too long.
+    /// The entry that is being applied, or 0.
     applying: AtomicU64,
-    stalled: AtomicU64,
+    /// Whether the state machine's thread has left a query unanswered for too long.
+    is_stalled: AtomicBool,
     /// How many snapshots have failed, and why the last one has.
     failed_snapshots: Mutex<(u64, String)>,
     /// Set when the directory has been read: to why the program is refused, if it is.
@@ -119,12 +120,13 @@ impl Proof {
             rollout: Rollout::default(),
             audit: Audit::default(),
             applying: AtomicU64::default(),
-            stalled: AtomicU64::default(),
+            is_stalled: AtomicBool::default(),
             failed_snapshots: Mutex::default(),
             loaded: watch::Sender::default(),
         });
         let (mut recipe, files) = (Recipe::<M>::new(arguments), environment.files.clone());
         recipe.spawner = environment.threads.spawner();
+        recipe.random = Some(environment.random.clone());
         recipe.temporary_files = Arc::new(move |beside| files.temporary_file(beside));
         let controls = recipe.controls.clone();
         proof.rollout.controls.get_or_init(|| controls.clone());
@@ -197,15 +199,20 @@ impl Gate for Proof {
     }
 
     fn warning(&self) -> Option<String> {
-        let index = self.applying.load(SeqCst);
-        let stall = (index > 0 && index == self.stalled.load(SeqCst)).then(|| {
-            format!(
-                "the state machine has been applying entry {index} for more than {:?}, so all \
-                 commands and queries wait. It may be a migration, a slow command or a stalled disk",
-                tasks::STALLED_AFTER
-            )
-        });
-        stall.or_else(|| lock(&self.audit.warning).clone())
+        if !self.is_stalled.load(SeqCst) {
+            return lock(&self.audit.warning).clone();
+        }
+        let limit = tasks::STALLED_AFTER;
+        Some(match self.applying.load(SeqCst) {
+            0 => format!(
+                "the state machine has been busy for more than {limit:?}, so all commands and \
+                 queries wait. It may be a slow query or a stalled disk"
+            ),
+            index => format!(
+                "the state machine has been applying entry {index} for more than {limit:?}, so all \
+                 commands and queries wait. It may be a migration, a slow command or a stalled disk"
+            ),
+        })
     }
 
     fn applies_up_to(&self) -> Index {

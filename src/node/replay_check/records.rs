@@ -17,7 +17,7 @@ use super::difference::{Difference, HashSource};
 use super::inquiry::Evidence;
 use super::journal::{Journal, Mark};
 use super::program::{Program, Types, fingerprint};
-use super::testimony::Testimony;
+use super::testimony::{Editions, Testimony};
 use super::whole_hash::Marker;
 use super::{Proof, skip_file};
 
@@ -30,6 +30,8 @@ pub(super) struct Records<M> {
     /// newer.
     pub(super) program: Option<Program>,
     pub(super) types: Option<Types>,
+    /// The hashes of this binary's migrations, which other nodes ask for all the time.
+    pub(super) migrations: Vec<u64>,
     /// Completes the shape of the command, if a part of it cannot be traced without a real one.
     pub(super) commands: Collector,
     /// The marks that the state has not reached yet.
@@ -91,13 +93,15 @@ impl<M: AnyMachine> Records<M> {
             Err(error) => return Err(format!("cannot use {}: {error}", folder.path().display())),
         };
         let last_whole = marks.values().rfind(|mark| mark.whole.is_some());
+        let migrations = M::migration_hashes();
         let own = Testimony {
             version: M::VERSION,
             in_force: types.as_ref().map_or(1, |it| it.in_force),
             is_proven: false,
             fingerprint: fingerprint.clone(),
             predecessor: None,
-            migrations: M::migration_hashes(),
+            migrations: migrations.clone(),
+            editions: Editions { supported: M::EDITION, active: 1 },
             marks: last_whole.into_iter().chain(marks.values().last()).copied().collect(),
             types: types.clone(),
             skips: controls.skips.all(),
@@ -115,6 +119,7 @@ impl<M: AnyMachine> Records<M> {
             journal,
             program,
             types: None,
+            migrations,
             commands: controls.examples.in_commands::<M>(),
             expected: BTreeMap::new(),
             at: 0,

@@ -180,6 +180,7 @@ impl Rollout {
 /// Keeps track of the programs of the voters, and of their scans.
 pub(super) async fn follow_programs(proof: Arc<Proof>, handle: ReplicaHandle) {
     let rollout = &proof.rollout;
+    let mut editions = BTreeMap::new();
     while let Some(seen) = handle.observe().await {
         let (voters, mut asking) = (seen.raft.configuration.voters(), JoinSet::new());
         for id in voters.iter().copied().filter(|id| *id != handle.id()) {
@@ -196,6 +197,7 @@ pub(super) async fn follow_programs(proof: Arc<Proof>, handle: ReplicaHandle) {
                 lock(&rollout.others).insert(id, rollout.relation_to(&answer));
                 elders.extend(rollout.is(id, Relation::Predecessor).then_some(id));
                 if let Answer::Testimony(it) = answer {
+                    editions.insert(id, it.editions.supported);
                     scans.extend(it.scan.map(|scan| (id, scan)));
                 }
             }
@@ -213,7 +215,11 @@ pub(super) async fn follow_programs(proof: Arc<Proof>, handle: ReplicaHandle) {
             rollout.has_applied.notify_one();
             handle.request_state_check();
         }
-        rollout.controls.get().into_iter().for_each(|it| it.set_elder(rollout.has_elder()));
+        editions.retain(|id, _| voters.contains(id));
+        if let Some(controls) = rollout.controls.get() {
+            controls.set_elder(rollout.has_elder());
+            controls.set_editions_of_voters(editions.values().copied());
+        }
         match (seen.raft.leader.filter(|_| was_open), elders.first()) {
             (None, _) => {}
             (Some(leader), _) if rollout.is(leader, Relation::Predecessor) => {

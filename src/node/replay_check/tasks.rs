@@ -2,6 +2,7 @@
 //! evidence for the proof, and then keep the journal complete and durable.
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use jangada_engine::internal::Gate;
 use jangada_engine::internal::prelude::*;
-use jangada_engine::{Observation, ReplicaHandle};
+use jangada_engine::{Consistency, Observation, ReplicaHandle};
 use jangada_machine::AnyMachine;
 use jangada_net::internal::lock;
 use jangada_raft::{RoleKind, ServerId};
@@ -38,7 +39,8 @@ const WARN_AFTER: Duration = Duration::from_secs(5);
 /// How often the hash of the whole state is added if it is missing, and the journal is synced.
 const COMPLETE_EVERY: Duration = Duration::from_millis(100);
 const SYNC_EVERY: Duration = Duration::from_secs(1);
-/// A node is not ready while one entry takes longer than this. It notices that within twice the time.
+/// A node is not ready while its state machine takes longer than this to answer a trivial query. It
+/// notices that within twice the time.
 pub(super) const STALLED_AFTER: Duration = Duration::from_secs(3);
 
 /// Starts the tasks of the proof, which end with the server's thread.
@@ -46,7 +48,7 @@ pub(crate) fn start_proof_tasks<M: AnyMachine>(proof: Arc<Proof>, handle: &Repli
     let own = handle.clone();
     handle.run_beside(move || {
         spawn_local(keep_durable(proof.clone()));
-        spawn_local(detect_stalls(proof.clone(), own.id()));
+        spawn_local(detect_stalls(proof.clone(), own.clone()));
         spawn_local(follow_programs(proof.clone(), own.clone()));
         spawn_local(confirm_replies(proof.clone(), own.clone()));
         if M::IS_ON_DISK {
@@ -129,13 +131,27 @@ async fn keep_durable(proof: Arc<Proof>) {
     }
 }
 
-async fn detect_stalls(proof: Arc<Proof>, id: ServerId) {
+/// Sends a query to the state machine's thread, where it waits as those of clients do.
+async fn detect_stalls(proof: Arc<Proof>, handle: ReplicaHandle) {
+    let id = handle.id();
     loop {
-        let index = proof.applying.load(SeqCst);
         sleep(STALLED_AFTER).await;
-        let is_stalled = index > 0 && index == proof.applying.load(SeqCst);
-        if is_stalled && proof.stalled.swap(index, SeqCst) != index {
-            proof.warning().iter().for_each(|it| log::warn!(server = id.0; "{it}"));
+        let own = handle.proposer(id);
+        let mut answer = pin!(own.query(Question::Version.encode(), Consistency::Stale));
+        if timeout(STALLED_AFTER, &mut answer).await.is_ok() {
+            continue;
         }
+
+        proof.is_stalled.store(true, SeqCst);
+        if let Some(warning) = proof.warning() {
+            log::warn!(server = id.0; "{warning}");
+        }
+        // The server may give up on a query. Only an answer shows that the thread serves again.
+        let mut is_answered = answer.await.is_ok();
+        while !is_answered {
+            sleep(ASK_EVERY).await;
+            is_answered = own.query(Question::Version.encode(), Consistency::Stale).await.is_ok();
+        }
+        proof.is_stalled.store(false, SeqCst);
     }
 }

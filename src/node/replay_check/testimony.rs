@@ -44,12 +44,34 @@ pub(crate) struct Testimony {
     /// The hashes of all migrations of its binary.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) migrations: Vec<u64>,
+    #[serde(default, skip_serializing_if = "Editions::are_first")]
+    pub(crate) editions: Editions,
     pub(super) marks: Vec<Mark>,
     pub(super) types: Option<Types>,
     pub(super) skips: Vec<Skip>,
     /// The latest scan of a proven node. Release 0.1.1 has none.
     #[serde(default)]
     pub(super) scan: Option<Scan>,
+}
+
+/// The editions of a node's state machine. Releases up to 0.1.2 know only the first.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Editions {
+    /// The newest one that its binary supports.
+    pub(crate) supported: u32,
+    pub(crate) active: u32,
+}
+
+impl Default for Editions {
+    fn default() -> Self {
+        Self { supported: 1, active: 1 }
+    }
+}
+
+impl Editions {
+    fn are_first(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 pub(crate) enum Answer {
@@ -69,7 +91,7 @@ impl Question {
         }
     }
 
-    fn encode(self) -> Bytes {
+    pub(super) fn encode(self) -> Bytes {
         let question = match self {
             Self::Version => vec![0],
             Self::State(id) => [&[1], &id.0.to_le_bytes()[..]].concat(),

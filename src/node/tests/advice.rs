@@ -103,6 +103,18 @@ fn a_node_is_unready_while_a_command_blocks_it() {
 }
 
 #[test]
+fn a_node_is_unready_while_a_query_blocks_it() {
+    let site = site_with(&[SLOW_TO_READ]);
+    let node = sole::<Tables<0>>(&site);
+    std::thread::scope(|scope| {
+        scope.spawn(|| patient(&node).query(()).unwrap());
+        until(|| unready(&node).is_some_and(|it| it.contains("has been busy")));
+        READABLE.set(()).unwrap();
+    });
+    until(|| unready(&node).is_none());
+}
+
+#[test]
 fn an_export_that_fails_stops_nothing_and_a_command_can_fix_the_data() {
     let site = site_with(&[UNEXPORTABLE]);
     let node = sole::<Tables<0>>(&site);

@@ -38,6 +38,9 @@ pub(super) enum Edit {
 }
 
 pub(super) static UNBLOCKED: OnceLock<()> = OnceLock::new();
+/// A query of this row blocks until [`READABLE`] is set.
+pub(super) const SLOW_TO_READ: u64 = 60_606;
+pub(super) static READABLE: OnceLock<()> = OnceLock::new();
 
 impl<const FEE: u64, const V: u32> Table<FEE, V> {
     /// Fails if the node's data directory has a file with this name.
@@ -92,6 +95,9 @@ impl<const FEE: u64, const V: u32> DiskMachine for Table<FEE, V> {
     }
 
     fn query(&self, (): ()) -> DiskResult<Vec<u64>> {
+        if self.rows.contains(&SLOW_TO_READ) {
+            READABLE.wait();
+        }
         Ok(self.rows.clone())
     }
 

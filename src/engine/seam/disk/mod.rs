@@ -112,6 +112,12 @@ pub trait OpenMachine {
     /// Returns the state, which has just been committed, unaffected by whatever follows.
     fn export(&self) -> Result<ExportedChunks, String>;
 
+    /// Returns what a sandbox compares between servers. That is the export, unless the exports of
+    /// equal states may differ.
+    fn compared_export(&self) -> Result<ExportedChunks, String> {
+        self.export()
+    }
+
     /// Replaces the machine by an empty one.
     fn clear(self: Box<Self>) -> Result<Box<dyn OpenMachine>, String>;
 

@@ -3,12 +3,16 @@
 
 use std::io::{self, Read, Seek, Write};
 
+/// SQLite recurses once for each wildcard of a pattern, and for each level of views and triggers. Only
+/// the part of a stack that is used takes memory.
+const STACK_BYTES: usize = if usize::BITS < 64 { 16 << 20 } else { 256 << 20 };
+
 /// Starts a thread with this name.
 pub type Spawner = fn(&str, Box<dyn FnOnce() + Send>) -> io::Result<()>;
 
 /// The [`Spawner`] of the operating system.
 pub fn spawn_thread(name: &str, work: Box<dyn FnOnce() + Send>) -> io::Result<()> {
-    std::thread::Builder::new().name(name.to_owned()).spawn(work).map(drop)
+    std::thread::Builder::new().name(name.to_owned()).stack_size(STACK_BYTES).spawn(work).map(drop)
 }
 
 /// A file without a name, which is removed when it is dropped.

@@ -203,7 +203,7 @@ impl Worker {
             return None;
         }
         let mut hasher = blake3::Hasher::new();
-        for chunk in self.machine.export().ok()? {
+        for chunk in self.machine.compared_export().ok()? {
             hasher.update(&chunk.ok()?);
         }
         Some(hasher.finalize().into())

@@ -217,12 +217,12 @@ fn foreign_and_truncated_snapshots_are_refused() {
     };
     let changed = |at: usize| {
         let mut head = chunks[0].to_vec();
-        head[at] += 3;
+        head[at] += 4;
         refusal(&[head.into()])
     };
     assert!(changed(4).contains("not written by a `DiskMachine`"));
-    assert!(changed(25).contains("has format 4"));
-    assert!(changed(27).contains("belongs to the state machine `mournal`"));
+    assert!(changed(25).contains("has format 5"));
+    assert!(changed(27).contains("belongs to the state machine `nournal`"));
     assert!(refusal(&[chunks[0].clone(), chunks[1].slice(..6)]).contains("ends in the middle"));
 }
 

@@ -1,0 +1,58 @@
+//! These functions convert between a [`DiskMachine`] that no server runs and the contents of a
+//! backup, so that a state machine can offer its own file format.
+
+use bytes::Bytes;
+
+use super::format::{self, Head};
+use super::open::IMPORT_COMMIT_BYTES;
+use super::stream::{Chunks, Frames};
+use crate::backup::description::Description;
+use crate::error::with_causes;
+use crate::fields::as_of;
+use crate::machine::context::Setting;
+use crate::machine::disk::{DiskMachine, DiskResult, OnDisk};
+use crate::shape::Examples;
+use crate::value;
+
+/// Returns the description of a backup, followed by the parts of its state. The backup has what
+/// `state` has committed, at this version and at the newest edition.
+pub fn to_backup<D: DiskMachine>(
+    state: &D,
+    version: u32,
+) -> DiskResult<impl Iterator<Item = Result<Bytes, String>>> {
+    let setting = Setting { version, edition: D::EDITION, ..Setting::default() };
+    let description = Description::of::<OnDisk<D>>(true, setting, &Examples::default());
+    let head = Head { machine: D::NAME.to_owned(), replies: 0, sessions: Vec::new() };
+
+    let frames = state.export()?.map(move |record| {
+        let record = record.map_err(|error| with_causes(&*error))?;
+        as_of(version, || value::encode(&record))
+    });
+    let parts = Chunks::new(&format::encode(&head, setting), frames)?;
+    Ok(std::iter::once(Ok(description.to_json().into())).chain(parts))
+}
+
+/// Imports the parts of a backup's state into an empty state machine, and commits it.
+pub fn from_backup<D: DiskMachine>(
+    state: &mut D,
+    parts: impl Iterator<Item = Result<Bytes, String>>,
+) -> DiskResult {
+    let mut frames = Frames::default();
+    let mut version = None;
+    let mut uncommitted_bytes = 0;
+    for part in parts {
+        frames.feed(&part?);
+        for frame in &mut frames {
+            uncommitted_bytes += frame.len();
+            match version {
+                None => version = Some(format::decode::<Head>("the backup", &frame)?.1.version),
+                Some(version) => state.import(as_of(version, || value::decode(&frame))?)?,
+            }
+        }
+        if uncommitted_bytes >= IMPORT_COMMIT_BYTES {
+            uncommitted_bytes = 0;
+            state.commit(&[])?;
+        }
+    }
+    state.commit(&[])
+}
