@@ -66,7 +66,21 @@ check_sqlite() {
     local with_sqlite=(-p jangada -p jangada-node --features sqlite) failed=0
     cargo_test "${with_sqlite[@]}" --example sqlite || failed=1
     cargo_test "${with_sqlite[@]}" --lib sqlite:: || failed=1
+    cargo_test "${with_sqlite[@]}" --lib sqlite:: -- --ignored --test-threads 1 || failed=1
     cargo_test "${with_sqlite[@]}" --test promises sqlite || failed=1
     cargo_test "${with_sqlite[@]}" --doc sqlite || failed=1
+    return "$failed"
+}
+
+# Tests the module `sqlite` with the oldest and the newest rusqlite that it accepts, in a copy of the sources.
+check_rusqlite() {
+    local copy=target/rusqlite version failed=0
+    rm -rf "$copy/sources" && mkdir -p "$copy/sources/benches" || return 1
+    cp -Rp Cargo.* examples src tests "$copy/sources" && cp -Rp benches/*.rs benches/size "$copy/sources/benches" || return 1
+    local in_copy=(--manifest-path "$copy/sources/Cargo.toml")
+    for version in 0.32.1 0.44.0; do
+        cargo update "${in_copy[@]}" rusqlite --precise "$version" &&
+            cargo_test "${in_copy[@]}" --target-dir "$copy" -p jangada-node --features sqlite --lib sqlite:: || failed=1
+    done
     return "$failed"
 }

@@ -1,13 +1,16 @@
 //! These methods of a [`Node`] take a snapshot, export the state machine's state to a backup file,
 //! and import such a file into the cluster.
 
+use std::fmt::Display;
+use std::iter;
 use std::path::{Path, PathBuf};
-use std::{iter, thread};
 
+use bytes::Bytes;
 use jangada_client::internal::prelude::*;
 use jangada_client::{Error, MachineSource};
 use jangada_engine::Consistency;
 use jangada_engine::internal::prelude::*;
+use jangada_engine::internal::spawn_thread;
 use jangada_host::internal::MachineAdmin;
 use jangada_machine::AnyMachine;
 use tokio::sync::{mpsc, oneshot};
@@ -94,32 +97,39 @@ impl<M: AnyMachine> Node<M> {
 
     async fn restore(&self, path: PathBuf, replace: bool) -> Result<Restored, NodeError> {
         let source = on_thread(move || MachineSource::open(&path)).await?;
-        let (pieces, backup) = mpsc::channel(2);
-        let imported = self.operator.import(self.server(), backup, replace);
-        let read = on_thread(move || {
+        let send = move |pieces: &mpsc::Sender<Bytes>| {
             for piece in source.pieces() {
                 // The import stops listening when it is refused.
                 if pieces.blocking_send(piece?).is_err() {
                     break;
                 }
             }
-            Ok(())
-        });
-        read.await?;
+            Ok::<_, Error>(())
+        };
+        self.restore_from(send, replace).await
+    }
+
+    /// Imports the pieces of a backup that `send` produces on another thread.
+    pub(crate) async fn restore_from<E: Display>(
+        &self,
+        send: impl FnOnce(&mpsc::Sender<Bytes>) -> Result<(), E> + Send + 'static,
+        replace: bool,
+    ) -> Result<Restored, NodeError> {
+        let (pieces, backup) = mpsc::channel(2);
+        let imported = self.operator.import(self.server(), backup, replace);
+        on_thread(move || send(&pieces)).await?;
         Ok(self.unless_ended(imported.await.ok()).await??)
     }
 }
 
 /// Does work on a file, which would block the caller's executor.
-async fn on_thread<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
+pub(crate) async fn on_thread<T: Send + 'static, E: Display>(
+    work: impl FnOnce() -> Result<T, E> + Send + 'static,
 ) -> Result<T, NodeError> {
     let (done, result) = oneshot::channel();
-    let thread = thread::Builder::new().name("jangada-backup".to_owned());
     let refused =
         |error| NodeError::Refused(format!("cannot start a thread for the backup: {error}"));
-    thread.spawn(move || drop(done.send(work()))).map_err(refused)?;
-    let result =
-        result.await.map_err(|_| NodeError::Refused("the backup thread panicked".to_owned()))?;
-    result.map_err(|error| NodeError::Refused(error.to_string()))
+    let work = move || work().map_err(|error| NodeError::Refused(error.to_string()));
+    spawn_thread("jangada-backup", Box::new(move || drop(done.send(work())))).map_err(refused)?;
+    result.await.map_err(|_| NodeError::Refused("the backup thread panicked".to_owned()))?
 }

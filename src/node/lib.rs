@@ -57,8 +57,6 @@
 //! verified that replaying its log gives the results that were acknowledged. Until then it delays
 //! client calls and snapshots, but it votes and replicates.
 
-#![forbid(unsafe_code)]
-
 mod backup;
 mod builder;
 mod error;

@@ -13,6 +13,7 @@ const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 const REASONS_TO_IGNORE: &[(&str, &[&str])] = &[
     ("slow: scripts/check slow_tests", &["src", "tests"]),
     ("needs the released program: scripts/check upgrade", &["tests/daemon"]),
+    ("scripts/check sqlite", &["src/node/sqlite", "src/node/tests/sqlite.rs"]),
     // These are not tests, but generators and child processes.
     ("writes the golden file of the current format, which is there", &["src/files"]),
     ("writes a golden directory, which is there", &["src/storage"]),

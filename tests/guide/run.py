@@ -37,6 +37,7 @@ def main() -> None:
         service.take_over_from_release(folder / commit, commit)
     upgrade.roll_out(folder / "queue")
     database.operate(folder / "bank")
+    database.raise_edition(folder / "bank_released")
     for commit in database.ON_DISK_RELEASES:
         database.take_over_from_release(folder / f"kv_file_{commit}", commit)
 

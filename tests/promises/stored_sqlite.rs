@@ -6,7 +6,7 @@
 
 use std::fs;
 
-use jangada_node::sqlite::{Database, Schema, Sqlite, sql};
+use jangada_node::sqlite::{Database, Error, Rows, Schema, Sqlite, sql};
 use jangada_node::{Node, block_on};
 use tempfile::TempDir;
 
@@ -58,6 +58,11 @@ fn assert_next_order_gets_the_next_id(node: &Node<Sqlite<Shop>>) {
     assert_eq!(block_on(database(node).execute(insert)).unwrap().last_insert_rowid, 10);
 }
 
+/// Only edition 2 allows this.
+fn create_search_table(node: &Node<Sqlite<Shop>>) -> Result<Rows, Error> {
+    block_on(database(node).execute(sql("CREATE VIRTUAL TABLE words USING fts5(text)")))
+}
+
 #[test]
 fn a_sqlite_database_opens_whole_and_is_rebuilt_from_its_log() {
     // The first node goes on from its database file, the second from its snapshot and its log.
@@ -65,6 +70,13 @@ fn a_sqlite_database_opens_whole_and_is_rebuilt_from_its_log() {
     fs::remove_dir_all(folder.path().join("shop/2/machine")).unwrap();
 
     let nodes = start::<Sqlite<Shop>>(folder.path());
+    for node in &nodes {
+        assert_has_the_released_rows(node);
+    }
+    assert!(create_search_table(&nodes[0]).unwrap_err().to_string().contains("virtual tables"));
+
+    block_on(nodes[0].raise_version()).unwrap();
+    create_search_table(&nodes[0]).unwrap();
     for node in &nodes {
         assert_has_the_released_rows(node);
     }
@@ -83,5 +95,6 @@ fn the_backup_of_a_sqlite_database_is_imported_whole() {
     block_on(node.import(folder.path().join("shop/machine.backup"))).unwrap();
     assert_has_the_released_rows(&node);
     assert_next_order_gets_the_next_id(&node);
+    create_search_table(&node).unwrap();
     node.stop_blocking().unwrap();
 }

@@ -82,11 +82,19 @@ impl<S: Schema> Database<S> {
     /// call. A statement that takes more than a few milliseconds is started again as a
     /// [long query](Client::long_query), so that transactions do not wait for it.
     ///
+    /// A new cluster runs its migrations at its first transaction. If they write the time or a random
+    /// value, a query of their rows first sends an empty transaction.
+    ///
     /// # Errors
     /// If the statement fails or writes, or the cluster does not respond.
     pub async fn query(&self, statement: Statement) -> Result<Rows, Error> {
         let began = Instant::now();
         let mut answer = self.client.query(statement.clone()).await?;
+        if answer.as_ref().is_err_and(SqlError::is_not_created) {
+            self.client.propose(Vec::new()).await??;
+            answer = self.client.query(statement.clone()).await?;
+        }
+
         let mut is_due = answer.as_ref().is_err_and(SqlError::exceeds_budget);
         while is_due {
             let left = self.timeout.saturating_sub(began.elapsed());

@@ -4,15 +4,16 @@
 //! Each date function replaces `'now'` in its arguments, and then calls the original function on a
 //! second connection. The random numbers are stored in databases, so their sequence must not change.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use jangada_files::internal::checksum::mix;
 use jangada_net::internal::lock;
 use rusqlite::functions::{Context, FunctionFlags};
-use rusqlite::types::{ToSqlOutput, Value, ValueRef};
+use rusqlite::types::{Value, ValueRef};
 use rusqlite::{Connection, Error, Result, params_from_iter};
 
+use super::compatibility::{has_strict_printf, parameter, placeholder};
 use super::math;
 use super::value::MAX_VALUE_BYTES;
 
@@ -30,24 +31,33 @@ const DATE_FUNCTIONS: [(&str, &str, usize); 10] = [
     ("current_timestamp", "datetime", 0),
 ];
 
-/// The functions that describe one node's connection or library. They are replaced by ones that
-/// fail, because the authorizer does not see a column's `DEFAULT`.
-const LOCAL_FUNCTIONS: [&str; 6] = [
-    "load_extension",
-    "sqlite_compileoption_get",
-    "sqlite_compileoption_used",
-    "sqlite_source_id",
-    "sqlite_version",
-    "total_changes",
-];
+/// The functions that describe one node's connection, and those that describe its library, which
+/// work in queries. They are replaced by ones that fail, because the authorizer does not see a
+/// column's `DEFAULT`.
+const OF_THE_CONNECTION: [&str; 2] = ["load_extension", "total_changes"];
+const OF_THE_LIBRARY: [&str; 4] =
+    ["sqlite_compileoption_get", "sqlite_compileoption_used", "sqlite_source_id", "sqlite_version"];
+/// The scalar functions that SQLite does not call deterministic, but whose result depends only on
+/// the transaction, or on the row of a full-text search.
+const OF_THE_TRANSACTION: [&str; 6] =
+    ["changes", "last_insert_rowid", "bm25", "highlight", "match", "snippet"];
 
 /// What the functions of one connection take their results from.
 pub(super) struct Sources {
-    /// The time of the entry. A query has none, and uses the node's clock.
-    pub(super) time: Option<Duration>,
-    /// The seed of the random numbers, and how many were drawn from it.
-    pub(super) random: (u64, u64),
+    source: Source,
+    /// Whether a function has used the time or the random numbers of an entry.
+    pub(super) has_used_entry: bool,
     originals: Connection,
+}
+
+enum Source {
+    Entry {
+        time: Duration,
+        seed: u64,
+        drawn: u64,
+    },
+    /// A query uses the node's clock, and unpredictable numbers.
+    Query(Box<blake3::OutputReader>),
 }
 
 /// Replaces the functions of a connection. Unless they `are_pure`, SQLite rejects the date functions
@@ -55,35 +65,117 @@ pub(super) struct Sources {
 pub(super) fn install(db: &Connection, are_pure: bool) -> Result<Arc<Mutex<Sources>>> {
     math::install(db)?;
     let originals = Connection::open_in_memory()?;
-    let sources = Arc::new(Mutex::new(Sources { time: None, random: (0, 0), originals }));
+    for (name, arguments) in unknown_functions(&originals)? {
+        forbid(db, name, *arguments)?;
+    }
+
+    let source = Source::Entry { time: Duration::ZERO, seed: 0, drawn: 0 };
+    let sources = Arc::new(Mutex::new(Sources { source, has_used_entry: false, originals }));
     let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_INNOCUOUS;
+
     let own = sources.clone();
     // SQLite never returns the least number, so that `abs(random())` cannot overflow.
-    let random = move |_: &Context<'_>| Ok(lock(&own).draw().cast_signed().max(-i64::MAX));
-    db.create_scalar_function("random", 0, flags, random)?;
+    db.create_scalar_function("random", 0, flags, move |_| {
+        Ok(lock(&own).draw().cast_signed().max(-i64::MAX))
+    })?;
     let own = sources.clone();
     db.create_scalar_function("randomblob", 1, flags, move |call| {
         lock(&own).blob(call.get::<f64>(0)? as i64)
     })?;
-    for name in LOCAL_FUNCTIONS {
-        let why = format!("`{name}()` differs between nodes, and cannot be used");
-        let fail =
-            move |_: &Context<'_>| Err::<i64, _>(Error::UserFunctionError(why.clone().into()));
-        db.create_scalar_function(name, -1, flags, fail)?;
+
+    for name in OF_THE_CONNECTION {
+        forbid(db, name, -1)?;
     }
+    for name in OF_THE_LIBRARY {
+        let own = sources.clone();
+        db.create_scalar_function(name, -1, flags, move |call| lock(&own).of_library(name, call))?;
+    }
+
+    if !has_strict_printf() {
+        // The other connection has no lower limit, so this one sees the whole result.
+        for name in ["printf", "format"] {
+            let own = sources.clone();
+            let flags = flags | FunctionFlags::SQLITE_DETERMINISTIC;
+            db.create_scalar_function(name, -1, flags, move |call| {
+                lock(&own).call_original(name, arguments_of(call))
+            })?;
+        }
+    }
+
     let flags = if are_pure { flags | FunctionFlags::SQLITE_DETERMINISTIC } else { flags };
     for (name, original, place) in DATE_FUNCTIONS {
         let own = sources.clone();
-        let date = move |call: &Context<'_>| lock(&own).date(original, place, call);
-        db.create_scalar_function(name, -1, flags, date)?;
+        db.create_scalar_function(name, -1, flags, move |call| {
+            lock(&own).date(original, place, call)
+        })?;
     }
     Ok(sources)
 }
 
+/// Returns the names and the numbers of arguments of all other functions that SQLite does not call
+/// deterministic. So a function that a later version of SQLite adds cannot make the nodes differ.
+fn unknown_functions(originals: &Connection) -> Result<&'static [(String, i32)]> {
+    static UNKNOWN: OnceLock<Vec<(String, i32)>> = OnceLock::new();
+    if let Some(unknown) = UNKNOWN.get() {
+        return Ok(unknown);
+    }
+
+    let mut select = originals.prepare(
+        "SELECT DISTINCT name, max(narg, -1) FROM pragma_function_list \
+         WHERE type = 's' AND (flags & ? = 0 OR name = 'fts5_source_id')",
+    )?;
+    let deterministic = FunctionFlags::SQLITE_DETERMINISTIC.bits();
+    let all = select.query_map([deterministic], |row| <(String, i32)>::try_from(row))?;
+    let mut unknown = all.collect::<Result<Vec<_>>>()?;
+
+    let mut known = vec!["random", "randomblob"];
+    known.extend(OF_THE_TRANSACTION.iter().chain(&OF_THE_CONNECTION).chain(&OF_THE_LIBRARY));
+    known.extend(DATE_FUNCTIONS.map(|(name, ..)| name));
+    unknown.retain(|(name, _)| !known.contains(&name.as_str()));
+    Ok(UNKNOWN.get_or_init(|| unknown))
+}
+
+fn forbid(db: &Connection, name: &str, arguments: i32) -> Result<()> {
+    let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_INNOCUOUS;
+    let own_name = name.to_owned();
+    db.create_scalar_function(name, arguments, flags, move |_| Err::<i64, _>(differs(&own_name)))
+}
+
+fn differs(name: &str) -> Error {
+    Error::UserFunctionError(format!("`{name}()` differs between nodes, and cannot be used").into())
+}
+
 impl Sources {
+    /// Makes the next statements see this time, and the random numbers of this seed.
+    pub(super) fn set_entry(&mut self, time: Duration, seed: u64) {
+        self.source = Source::Entry { time, seed, drawn: 0 };
+    }
+
+    /// Makes the next statement a query, with these random bytes.
+    pub(super) fn set_query(&mut self, random: blake3::OutputReader) {
+        self.source = Source::Query(Box::new(random));
+    }
+
     fn draw(&mut self) -> u64 {
-        self.random.1 += 1;
-        mix(mix(self.random.0, self.random.1), 0)
+        match &mut self.source {
+            Source::Entry { seed, drawn, .. } => {
+                self.has_used_entry = true;
+                *drawn += 1;
+                mix(mix(*seed, *drawn), 0)
+            }
+            Source::Query(random) => {
+                let mut bytes = [0; 8];
+                random.fill(&mut bytes);
+                u64::from_le_bytes(bytes)
+            }
+        }
+    }
+
+    fn of_library(&self, name: &str, call: &Context<'_>) -> Result<Value> {
+        match self.source {
+            Source::Entry { .. } => Err(differs(name)),
+            Source::Query(_) => self.call_original(name, arguments_of(call)),
+        }
     }
 
     fn blob(&mut self, length: i64) -> Result<Vec<u8>> {
@@ -96,17 +188,17 @@ impl Sources {
     }
 
     /// Calls an original date function, whose time argument is at `place`.
-    fn date(&self, original: &str, place: usize, call: &Context<'_>) -> Result<Value> {
-        let mut arguments: Vec<_> = (0..call.len()).map(|at| call.get_raw(at)).collect();
+    fn date(&mut self, original: &str, place: usize, call: &Context<'_>) -> Result<Value> {
+        let mut arguments = arguments_of(call);
         let now;
-        if let Some(time) = self.time {
+        if let Source::Entry { time, .. } = self.source {
             if arguments.iter().skip(place + 1).any(|it| is(*it, "localtime") || is(*it, "utc")) {
                 let why = "'localtime' and 'utc' depend on each node's time zone: use them only in queries";
                 return Err(Error::UserFunctionError(why.into()));
             }
             let sql = "SELECT datetime(?1 / 1000, 'unixepoch') || printf('.%03d', ?1 % 1000)";
             let mut format = self.originals.prepare_cached(sql)?;
-            now = format.query_one([time.as_millis() as i64], |row| row.get::<_, String>(0))?;
+            now = format.query_row([time.as_millis() as i64], |row| row.get::<_, String>(0))?;
             let now = ValueRef::Text(now.as_bytes());
             // As a time, 'subsec' means 'now', and is a modifier too.
             let is_subsec = |it: ValueRef<'_>| is(it, "subsec") || is(it, "subsecond");
@@ -118,11 +210,21 @@ impl Sources {
             }
             let is_now = |it: ValueRef<'_>| is(it, "now") || !has_modifiers && is_subsec(it);
             arguments.iter_mut().skip(place).filter(|it| is_now(**it)).for_each(|it| *it = now);
+            self.has_used_entry |= arguments.contains(&now);
         }
-        let sql = format!("SELECT {original}({})", vec!["?"; arguments.len()].join(","));
-        let arguments = params_from_iter(arguments.into_iter().map(ToSqlOutput::Borrowed));
-        self.originals.prepare_cached(&sql)?.query_one(arguments, |row| row.get(0))
+        self.call_original(original, arguments)
     }
+
+    fn call_original(&self, name: &str, arguments: Vec<ValueRef<'_>>) -> Result<Value> {
+        let placeholders = Vec::from_iter(arguments.iter().copied().map(placeholder));
+        let sql = format!("SELECT {name}({})", placeholders.join(","));
+        let arguments = params_from_iter(arguments.into_iter().map(parameter));
+        self.originals.prepare_cached(&sql)?.query_row(arguments, |row| row.get(0))
+    }
+}
+
+fn arguments_of<'a>(call: &'a Context<'_>) -> Vec<ValueRef<'a>> {
+    (0..call.len()).map(|at| call.get_raw(at)).collect()
 }
 
 /// Whether SQLite reads a value as this keyword. It stops at a NUL.

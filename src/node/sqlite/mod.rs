@@ -37,24 +37,46 @@
 //! | `database.rs` | the client |
 //! | `statement.rs`, `value.rs` | what the client and the nodes send each other |
 //! | `machine/` | transactions, migrations, queries and commits |
-//! | `session.rs` | a connection that runs untrusted SQL within limits |
-//! | `rules.rs` | which statements and schemas are rejected |
-//! | `functions.rs` | deterministic replacements for the clock and for random numbers |
+//! | `session.rs` | a connection whose state has no effect on a transaction |
+//! | `supervision.rs`, `rules.rs` | which actions are rejected, and the limits on work |
+//! | `schema_check.rs` | which schemas are rejected |
+//! | `deferred.rs` | the check of deferred foreign keys |
+//! | `functions.rs`, `math.rs` | deterministic replacements for SQLite's functions |
+//! | `memory.rs` | the limit on what one statement may allocate |
 //! | `count.rs` | a `count(*)` that can be interrupted |
 //! | `wal.rs` | checkpoints of the write-ahead log |
-//! | `records.rs` | the export and the import |
+//! | `records.rs`, `pages.rs` | snapshots |
+//! | `contents.rs` | what nodes compare |
+//! | `first_edition.rs` | the snapshots and the schema rules of release 0.1.2 |
+//! | `file/` | the import and the export of a database file |
+//! | `catalog.rs`, `tokens.rs` | reading a schema |
+//! | `compatibility.rs` | what differs between the versions of rusqlite |
+//! | `differential/` | the test that compares three replicas and plain SQLite |
 
+mod catalog;
+mod compatibility;
+mod contents;
 mod count;
 mod database;
+mod deferred;
+#[cfg(test)]
+mod differential;
+mod file;
+mod first_edition;
 mod functions;
 mod machine;
 mod math;
+mod memory;
+mod pages;
 mod records;
 mod rules;
+mod schema_check;
 mod session;
 mod statement;
+mod supervision;
 #[cfg(test)]
 mod tests;
+mod tokens;
 mod value;
 mod wal;
 

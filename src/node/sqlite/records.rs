@@ -1,6 +1,6 @@
-//! Snapshots and backups contain a database as [`Record`]s, like an SQL dump: each table with its
-//! rows, and then the indexes, views and triggers. The records do not depend on the layout of the
-//! file, so nodes can compare them.
+//! Snapshots and backups contain a database as [`Record`]s. Edition 2 stores [pages](super::pages).
+//! Edition 1 stores [SQL and rows](super::first_edition), which is also the form in which nodes
+//! [compare](super::contents) their databases.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -8,19 +8,11 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use rusqlite::types::{ToSqlOutput, ValueRef};
-use rusqlite::{Connection, Result, params_from_iter};
+use rusqlite::types::ValueRef;
 use serde::{Deserialize, Serialize};
 
 use super::Value;
 use crate::DiskResult;
-
-/// The table that has the checkpoint. It is not exported.
-pub(super) const OWN_TABLE: &str = "_jangada";
-/// The table of `AUTOINCREMENT`, and the SQL that leaves an empty one.
-pub(super) const SEQUENCES: &str = "sqlite_sequence";
-pub(super) const RESET_SEQUENCES: &str = "CREATE TABLE _jangada_sequence (id INTEGER PRIMARY KEY \
-    AUTOINCREMENT); DROP TABLE _jangada_sequence; DELETE FROM sqlite_sequence";
 
 /// A part of a database. It is stored, so it can only gain variants.
 #[derive(Debug, Serialize, Deserialize)]
@@ -31,6 +23,8 @@ pub enum Record {
     Sql(String),
     /// The name of a table, and a row's rowid and stored columns.
     Row(String, Vec<Stored>),
+    /// A page of the database file.
+    Page(Page),
 }
 
 /// A value exactly as SQLite has stored it.
@@ -41,56 +35,60 @@ pub enum Stored {
     InvalidText(Bytes),
 }
 
-/// A table, an index, a view or a trigger.
-pub(super) struct Object {
-    pub(super) name: String,
-    pub(super) sql: String,
-    pub(super) is_table: bool,
+/// A snapshot has every page of the file, in order.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Page {
+    /// The contents. They are empty if the page has only zeros, as a free page does.
+    pub(super) bytes: Bytes,
+    pub(super) is_last: bool,
 }
 
-/// Returns the application's objects, in an order in which they can be created.
-pub(super) fn schema(db: &Connection) -> Result<Vec<Object>> {
-    let mut objects = db.prepare(
-        "SELECT name, sql, type = 'table' FROM main.sqlite_schema \
-         WHERE sql IS NOT NULL AND name NOT IN (?, ?) \
-         ORDER BY instr('table index view trigger', type), rowid",
-    )?;
-    let object = |row: &rusqlite::Row<'_>| {
-        Ok(Object { name: row.get(0)?, sql: row.get(1)?, is_table: row.get(2)? })
-    };
-    objects.query_map([OWN_TABLE, SEQUENCES], object)?.collect()
+impl Stored {
+    /// Returns all columns of a row.
+    pub(super) fn all_of(row: &rusqlite::Row<'_>) -> impl Iterator<Item = Self> {
+        (0..).map_while(|place| row.get_ref(place).ok()).map(Self::of)
+    }
+
+    pub(super) fn as_ref(&self) -> ValueRef<'_> {
+        match self {
+            Self::Value(value) => value.as_ref(),
+            Self::InvalidText(text) => ValueRef::Text(text),
+        }
+    }
+
+    fn of(value: ValueRef<'_>) -> Self {
+        match (value, Value::of(value)) {
+            (ValueRef::Text(_), Value::Blob(text)) => Self::InvalidText(text),
+            (_, value) => Self::Value(value),
+        }
+    }
 }
 
-pub(super) fn quoted(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
+/// Takes the records of a [generator](generate).
+pub(super) struct Output(Rc<Cell<Option<Record>>>);
+
+impl Output {
+    /// Passes a record to the iterator, and pauses until the next one is needed.
+    pub(super) async fn emit(&self, record: Record) {
+        let mut record = Some(record);
+        poll_fn(|_| match record.take() {
+            Some(record) => {
+                self.0.set(Some(record));
+                Poll::Pending
+            }
+            None => Poll::Ready(()),
+        })
+        .await;
+    }
 }
 
-/// Returns the quoted columns that a record of this table has. The first is the rowid, unless the
-/// table has none, or its primary key is the rowid.
-pub(super) fn columns_of(db: &Connection, table: &str) -> Result<Vec<String>> {
-    let mut all = db.prepare("SELECT name, hidden = 0 FROM pragma_table_xinfo(?) ORDER BY cid")?;
-    let all: Vec<(String, bool)> =
-        all.query_map([table], |row| row.try_into())?.collect::<Result<_>>()?;
-    let needs_rowid = db.query_one(
-        "SELECT NOT wr AND (NOT EXISTS (SELECT 1 FROM pragma_table_info(?1) WHERE pk) \
-         OR EXISTS (SELECT 1 FROM pragma_index_list(?1) WHERE origin = 'pk')) \
-         FROM pragma_table_list(?1)",
-        [table],
-        |row| row.get(0),
-    )?;
-    let is_free = |alias: &&str| !all.iter().any(|(name, _)| name.eq_ignore_ascii_case(alias));
-    let rowid = ["rowid", "_rowid_", "oid"].into_iter().find(is_free).filter(|_| needs_rowid);
-    let stored = all.iter().filter(|(_, is_stored)| *is_stored).map(|(name, _)| &**name);
-    Ok(rowid.into_iter().chain(stored).map(quoted).collect())
-}
-
-/// Returns the records that the read transaction of `db` sees.
-///
-/// An iterator cannot own both a connection and a statement that borrows it, but a future can. So
-/// [`walk`] is used as a generator: it leaves each record in a slot, and pauses.
-pub(super) fn export(db: Connection) -> impl Iterator<Item = DiskResult<Record>> {
+/// Returns the records that `walk` emits. An iterator cannot own both a connection and a statement
+/// that borrows it, but a future can, so this function uses one as a generator.
+pub(super) fn generate<F: Future<Output = rusqlite::Result<()>>>(
+    walk: impl FnOnce(Output) -> F,
+) -> impl Iterator<Item = DiskResult<Record>> {
     let slot = Rc::new(Cell::new(None));
-    let mut generator = Some(Box::pin(walk(db, slot.clone())));
+    let mut generator = Some(Box::pin(walk(Output(slot.clone()))));
     std::iter::from_fn(move || {
         match generator.as_mut()?.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Pending => slot.take().map(Ok),
@@ -100,80 +98,4 @@ pub(super) fn export(db: Connection) -> impl Iterator<Item = DiskResult<Record>>
             }
         }
     })
-}
-
-async fn walk(db: Connection, slot: Rc<Cell<Option<Record>>>) -> Result<()> {
-    let emit = |record| {
-        let (slot, mut record) = (&slot, Some(record));
-        poll_fn(move |_| match record.take() {
-            Some(record) => {
-                slot.set(Some(record));
-                Poll::Pending
-            }
-            None => Poll::Ready(()),
-        })
-    };
-    let version = db.pragma_query_value(None, "user_version", |row| row.get(0))?;
-    if version > 0 {
-        emit(Record::Version(version)).await;
-    }
-    let mut objects = schema(&db)?;
-    if db.prepare("SELECT 1 FROM sqlite_sequence")?.exists([])? {
-        let (name, sql) = (SEQUENCES.to_owned(), RESET_SEQUENCES.to_owned());
-        objects.push(Object { name, sql, is_table: true });
-    }
-    for Object { name, sql, is_table } in objects {
-        emit(Record::Sql(sql)).await;
-        if is_table {
-            let (columns, table) = (columns_of(&db, &name)?.join(", "), quoted(&name));
-            let mut select = db.prepare(&format!("SELECT {columns} FROM {table} NOT INDEXED"))?;
-            let mut rows = select.query([])?;
-            while let Some(row) = rows.next()? {
-                let values = (0..).map_while(|place| row.get_ref(place).ok()).map(Stored::of);
-                emit(Record::Row(name.clone(), values.collect())).await;
-            }
-        }
-    }
-    Ok(())
-}
-
-/// Inserts records into an empty database, on which constraints must be switched off.
-#[derive(Default)]
-pub(super) struct Importer {
-    /// The table of the last row, and the SQL that inserts into it.
-    insert: Option<(String, String)>,
-}
-
-impl Importer {
-    pub(super) fn import(&mut self, db: &Connection, record: Record) -> Result<()> {
-        let (table, values) = match record {
-            Record::Version(version) => return db.pragma_update(None, "user_version", version),
-            Record::Sql(sql) => return db.execute_batch(&sql),
-            Record::Row(table, values) => (table, values),
-        };
-        let (_, sql) = match self.insert.take().filter(|(last, _)| *last == table) {
-            Some(known) => self.insert.insert(known),
-            None => {
-                let columns = columns_of(db, &table)?;
-                let (names, marks) = (columns.join(", "), vec!["?"; columns.len()].join(", "));
-                let sql =
-                    format!("INSERT OR ABORT INTO {} ({names}) VALUES ({marks})", quoted(&table));
-                self.insert.insert((table, sql))
-            }
-        };
-        let values = values.iter().map(|value| match value {
-            Stored::Value(value) => ToSqlOutput::Borrowed(value.as_ref()),
-            Stored::InvalidText(text) => ToSqlOutput::Borrowed(ValueRef::Text(text)),
-        });
-        db.prepare_cached(sql)?.execute(params_from_iter(values)).map(drop)
-    }
-}
-
-impl Stored {
-    fn of(value: ValueRef<'_>) -> Self {
-        match (value, Value::of(value)) {
-            (ValueRef::Text(_), Value::Blob(text)) => Self::InvalidText(text),
-            (_, value) => Self::Value(value),
-        }
-    }
 }

@@ -1,11 +1,9 @@
-//! These rules reject SQL whose effect could differ between nodes, or could not be restored from a
-//! snapshot.
+//! These rules decide, while SQLite prepares a statement, whether each of its actions is allowed.
+//! They reject what would change or reveal the state of one node's connection or file.
 
-use rusqlite::hooks::AuthAction;
-use rusqlite::{Connection, Result};
+use rusqlite::hooks::{AuthAction, Authorization};
 
-use super::records::{OWN_TABLE, Object, columns_of, quoted, schema};
-use super::{SqlError, functions};
+use super::catalog::OWN_TABLE;
 
 /// The pragmas that only describe the schema or check the data. `ALTER TABLE` uses `quick_check`.
 const PRAGMAS: [&str; 9] = [
@@ -21,9 +19,25 @@ const PRAGMAS: [&str; 9] = [
 ];
 /// The tables that describe one node's connection or file.
 const LOCAL_TABLES: [&str; 4] = [OWN_TABLE, "dbstat", "sqlite_dbpage", "sqlite_stmt"];
-/// The most columns that SQLite can select, which an export must.
-const MAX_COLUMNS: usize = 2000;
-const TEMPORARY: &str = "temporary objects are not replicated: use an ordinary table, or `WITH`";
+const SCHEMA_TABLES: [&str; 2] = ["sqlite_master", "sqlite_schema"];
+/// The modules of virtual tables that keep all their state in ordinary tables.
+pub(super) const MODULES: [&str; 2] = ["fts5", "fts5vocab"];
+pub(super) const TEMPORARY: &str =
+    "temporary objects are not replicated: use an ordinary table, or `WITH`";
+
+/// The rules by which entries are applied. `docs/sqlite.md` says how a cluster changes its edition.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Edition {
+    First,
+    Second,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Transaction,
+    Migration,
+    Query,
+}
 
 /// What SQL does with the schema. A statement that changes it also reads it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,13 +47,101 @@ pub(super) enum Access {
     ChangesSchema,
 }
 
-/// Returns what an action of a statement does with the schema.
-///
-/// # Errors
-/// Why the action is not allowed, and what to do instead.
-pub(super) fn authorize(action: AuthAction<'_>) -> Result<Access, String> {
+/// Judges the actions of one transaction, migration or query.
+pub(super) struct Rules {
+    pub(super) edition: Edition,
+    pub(super) purpose: Purpose,
+    pub(super) access: Access,
+    /// Whether the previous action has updated `sqlite_schema.rootpage`, as only SQLite itself can.
+    is_moving_root_page: bool,
+}
+
+impl Rules {
+    pub(super) fn new(edition: Edition, purpose: Purpose) -> Self {
+        Self { edition, purpose, access: Access::Data, is_moving_root_page: false }
+    }
+
+    /// Returns whether an action is carried out or ignored.
+    ///
+    /// # Errors
+    /// Why the action is not allowed, and what to do instead.
+    pub(super) fn authorize(&mut self, action: AuthAction<'_>) -> Result<Authorization, String> {
+        if self.edition == Edition::Second
+            && let Some(decision) = self.in_second_edition(action)
+        {
+            return decision;
+        }
+        self.access = self.access.max(in_any_edition(action)?);
+        Ok(Authorization::Allow)
+    }
+
+    /// Decides on the actions for which edition 2 has a rule of its own.
+    fn in_second_edition(
+        &mut self,
+        action: AuthAction<'_>,
+    ) -> Option<Result<Authorization, String>> {
+        use AuthAction::*;
+        let is_root_page = |table, column| has(&SCHEMA_TABLES, table) && column == "rootpage";
+        let is_query = self.purpose == Purpose::Query;
+        let was_moving_root_page = std::mem::take(&mut self.is_moving_root_page);
+
+        let why = match action {
+            Update { table_name, column_name } if is_root_page(table_name, column_name) => {
+                self.is_moving_root_page = true;
+                return None;
+            }
+            Read { table_name, column_name }
+                if is_root_page(table_name, column_name) && !is_query && !was_moving_root_page =>
+            {
+                "`sqlite_schema.rootpage` differs between nodes: select the other columns by name, \
+                 or read it in a query"
+                    .to_owned()
+            }
+            Read { table_name, .. } if has(&SCHEMA_TABLES, table_name) => {
+                return Some(Ok(Authorization::Allow));
+            }
+            Function { function_name }
+                if is_query && has(&["changes", "last_insert_rowid"], function_name) =>
+            {
+                format!(
+                    "`{function_name}()` describes a transaction, and a query has none: use the \
+                     field `{function_name}` of the transaction's result, or `RETURNING`"
+                )
+            }
+            // FTS5 asks whether another connection has written, which none can.
+            Pragma { pragma_name: "data_version", .. } => return Some(Ok(Authorization::Ignore)),
+            // A migration checks its foreign keys at its end, whatever it asks for.
+            Pragma { pragma_name, .. }
+                if self.purpose == Purpose::Migration
+                    && has(&["foreign_keys", "defer_foreign_keys"], pragma_name) =>
+            {
+                return Some(Ok(Authorization::Ignore));
+            }
+            CreateVtable { module_name, .. } | DropVtable { module_name, .. }
+                if has(&MODULES, module_name) =>
+            {
+                self.access = Access::ChangesSchema;
+                return Some(Ok(Authorization::Allow));
+            }
+            CreateVtable { module_name, .. } => {
+                format!("virtual tables of `{module_name}` are not replicated: only FTS5 is")
+            }
+            Attach { .. } | Detach { .. } | Analyze { .. } => {
+                "`ATTACH` and `ANALYZE` are not replicated, and cannot be used".to_owned()
+            }
+            _ => return None,
+        };
+        Some(Err(why))
+    }
+}
+
+fn has(names: &[&str], name: &str) -> bool {
+    names.iter().any(|it| it.eq_ignore_ascii_case(name))
+}
+
+/// Returns what an action does with the schema, or why it is not allowed.
+fn in_any_edition(action: AuthAction<'_>) -> Result<Access, String> {
     use AuthAction::*;
-    let has = |names: &[&str], name: &str| names.iter().any(|it| it.eq_ignore_ascii_case(name));
     let why = match action {
         Read { table_name, .. }
         | Insert { table_name }
@@ -55,7 +157,7 @@ pub(super) fn authorize(action: AuthAction<'_>) -> Result<Access, String> {
         }
         // SQLite itself reads the rowid when a connection first uses a function like `json_each`.
         Read { table_name, column_name }
-            if has(&["sqlite_master", "sqlite_schema"], table_name) && column_name != "ROWID" =>
+            if has(&SCHEMA_TABLES, table_name) && column_name != "ROWID" =>
         {
             return Ok(Access::ReadsSchema);
         }
@@ -97,57 +199,4 @@ pub(super) fn authorize(action: AuthAction<'_>) -> Result<Access, String> {
         _ => "`ATTACH`, `ANALYZE` and virtual tables are not replicated, and cannot be used",
     };
     Err(why.to_owned())
-}
-
-/// Checks that the schema of `db` can be replicated, by creating it in an empty database.
-pub(super) fn check_schema(db: &Connection) -> Result<Result<(), SqlError>> {
-    if db.prepare("SELECT 1 FROM sqlite_temp_schema")?.exists([])? {
-        return Ok(Err(SqlError::rejected(TEMPORARY)));
-    }
-    let empty = Connection::open_in_memory()?;
-    functions::install(&empty, false)?;
-    for Object { name, sql, is_table } in schema(db)? {
-        let upper = sql.to_ascii_uppercase();
-        // Such a constraint would be checked when the node commits, which is long after the reply.
-        if ["DEFERRABLE", "INITIALLY", "DEFERRED"].iter().all(|word| upper.contains(word)) {
-            return Ok(Err(SqlError::rejected(format!(
-                "`{name}` has a deferred foreign key, which is not supported: remove `DEFERRABLE \
-                 INITIALLY DEFERRED`, and insert the parent row first"
-            ))));
-        }
-        if upper.contains(&OWN_TABLE.to_ascii_uppercase()) {
-            let why =
-                format!("`{name}` contains `{OWN_TABLE}`, which is reserved: use another name");
-            return Ok(Err(SqlError::rejected(why)));
-        }
-        if is_table && columns_of(db, &name)?.len() > MAX_COLUMNS {
-            let why =
-                format!("`{name}` has more than {MAX_COLUMNS} columns with its rowid: split it");
-            return Ok(Err(SqlError::rejected(why)));
-        }
-        let instead =
-            "Instead of a date function in an index or a generated column, use an ordinary column";
-        let restored = empty.execute_batch(&sql).map_err(|error| (error, instead)).and_then(|()| {
-            let computed = if is_table { compute_virtual_columns(db, &name) } else { Ok(()) };
-            computed.map_err(|error| (error, "Fix the rows for which its generated column fails"))
-        });
-        if let Err((error, advice)) = restored {
-            return Ok(Err(match SqlError::of(error) {
-                error if error.is_same_on_all_nodes() => SqlError::rejected(format!(
-                    "`{name}` could not be restored from a snapshot: {error}. {advice}"
-                )),
-                error => error,
-            }));
-        }
-    }
-    Ok(Ok(()))
-}
-
-/// An import computes these columns for every row, which `ALTER TABLE ADD COLUMN` does not.
-fn compute_virtual_columns(db: &Connection, table: &str) -> Result<()> {
-    let mut columns = db.prepare("SELECT name FROM pragma_table_xinfo(?) WHERE hidden = 2")?;
-    columns.query_map([table], |row| row.get::<_, String>(0))?.try_for_each(|column| {
-        let sql = format!("SELECT count({}) FROM {} NOT INDEXED", quoted(&column?), quoted(table));
-        db.query_one(&sql, [], |_| Ok(()))
-    })
 }

@@ -1,77 +1,85 @@
-//! A [`Session`] is a connection that runs an application's SQL: it enforces the [`rules`], limits
-//! the work and the size of the results, and has deterministic [`functions`].
+//! A [`Session`] is a connection that runs an application's SQL under [supervision](super::supervision),
+//! with deterministic [`functions`].
+//!
+//! The effect of a transaction must depend only on its entry and on the stored database. This table
+//! has all other state of a connection that SQLite documents, and why it has no effect in edition 2:
+//!
+//! | state | treatment |
+//! |---|---|
+//! | prepared statements, including those of FTS5 | expired before each entry, and whenever a limit on values could depend on them |
+//! | the parsed schema, whose order decides between equal plans | reloaded after each change, so that it is as after a restart |
+//! | the instruction counters of statements | only an attempt after a reload may exceed a budget |
+//! | `last_insert_rowid()`, `changes()` | reset before each transaction |
+//! | `total_changes()`, `data_version`, page numbers | cannot be read |
+//! | the count of violated deferred keys | checked after each transaction, and reset before each entry |
+//! | FTS5's pending terms, counters and settings | written, dropped and read again after each transaction |
+//! | the read-only mode after a corruption error | ended by a rollback |
+//! | pragmas, savepoints, temporary objects, attached databases, extensions | rejected |
+//! | statistics for the query planner | `ANALYZE` is rejected, and an imported file loses them |
+//! | the clock, the time zone, `random()`, the C library's math | replaced |
+//! | other uses of random numbers: rowids after the largest, duplicate column names | rejected |
+//! | functions that SQLite does not call deterministic | replaced by ones that fail |
+//! | limits, collations, other options | the same on every connection |
 
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use jangada_net::internal::lock;
-use rusqlite::config::DbConfig::SQLITE_DBCONFIG_ENABLE_FKEY;
-use rusqlite::hooks::{AuthContext, Authorization};
+use rusqlite::config::DbConfig::{SQLITE_DBCONFIG_DEFENSIVE, SQLITE_DBCONFIG_ENABLE_FKEY};
 use rusqlite::limits::Limit;
 use rusqlite::{Connection, OptionalExtension, ffi, params_from_iter};
-use tokio::time::Instant;
 
+use super::compatibility::{MayFail, extended_code};
 use super::functions::{self, Sources};
-use super::rules::{self, Access};
+use super::memory::{self, Allowance};
+use super::rules::{Access, Edition, Purpose, Rules};
+use super::schema_check::{SchemaCheck, check_column_names};
+use super::supervision::{self, Budget, Supervision, Supervisor};
 use super::value::MAX_VALUE_BYTES;
-use super::{Rows, SqlError, Statement, Value};
+use super::{Rows, SqlError, Statement, Value, catalog, deferred, first_edition, tokens};
 
 /// The most bytes of the results of one call, which must fit into a reply.
 const MAX_RESULT_BYTES: usize = crate::MAX_VALUE_BYTES - 1024;
-/// SQLite reports its progress after this many of its instructions.
-const INSTRUCTIONS_PER_TICK: u64 = 1000;
-/// The prefix of this module's own cached statements. They were prepared without the rules, so an
-/// application must not get them from the cache.
+/// The prefix of this module's own cached statements, and that of queries. The rules see a statement
+/// only when it is prepared, so a transaction must not get either kind from the cache.
 const OWN: &str = "/*jangada*/";
+const QUERY: &str = "/*jangada*//*query*/";
 
 pub(super) struct Session {
     pub(super) db: Connection,
     sources: Arc<Mutex<Sources>>,
-    /// Set while the application's SQL runs.
-    supervision: Arc<Mutex<Option<Supervision>>>,
-}
-
-/// The limits beyond which SQL fails. The default has none.
-#[derive(Clone, Copy, Default)]
-pub(super) struct Budget {
-    pub(super) instructions: Option<u64>,
-    pub(super) deadline: Option<Instant>,
-    /// A lower limit for the bytes of a value, on which the time of one instruction depends.
-    pub(super) value_bytes: Option<usize>,
-}
-
-/// What SQLite's callbacks know about the running SQL.
-struct Supervision {
-    budget: Budget,
-    access: Access,
-    /// The rule that it has broken.
-    rejection: Option<String>,
+    supervisor: Supervisor,
+    schema_check: RefCell<SchemaCheck>,
+    /// The highest limit on values under which a cached statement may have written.
+    cached_value_bytes: Cell<usize>,
+    /// Whether the schema was reloaded in the open transaction.
+    has_reloaded: Cell<bool>,
+    /// The virtual tables as of the last reload.
+    virtual_tables: RefCell<Vec<String>>,
+    /// See [`Supervision::unknown_tables`].
+    pub(super) unknown_tables: BTreeSet<String>,
 }
 
 impl Session {
-    pub(super) fn new(db: Connection) -> rusqlite::Result<Self> {
-        let supervision = Arc::<Mutex<Option<Supervision>>>::default();
+    pub(super) fn new(mut db: Connection) -> rusqlite::Result<Self> {
         db.set_prepared_statement_cache_capacity(128);
-        let shared = supervision.clone();
-        db.authorizer(Some(move |AuthContext { action, .. }: AuthContext<'_>| {
-            let Some(it) = &mut *lock(&shared) else { return Authorization::Allow };
-            match rules::authorize(action) {
-                Ok(access) => it.access = it.access.max(access),
-                Err(why) => it.rejection = Some(why),
-            }
-            if it.rejection.is_some() { Authorization::Deny } else { Authorization::Allow }
-        }))?;
-        let shared = supervision.clone();
-        let is_spent = move || lock(&shared).as_mut().is_some_and(|it| it.budget.spend_tick());
-        db.progress_handler(INSTRUCTIONS_PER_TICK as i32, Some(is_spent))?;
-        let shared = supervision.clone();
-        db.update_hook(Some(move |_, _: &str, _: &str, rowid: i64| {
-            // After this rowid, SQLite would choose the next ones at random.
-            if let (i64::MAX, Some(it)) = (rowid, &mut *lock(&shared)) {
-                it.rejection = Some(format!("the rowid {rowid} is reserved: use a smaller one"));
-            }
-        }))?;
-        Ok(Self { sources: functions::install(&db, true)?, db, supervision })
+        // SQL can then write neither to `sqlite_schema` nor to the tables behind FTS5.
+        db.set_db_config(SQLITE_DBCONFIG_DEFENSIVE, true)?;
+        Ok(Self {
+            sources: functions::install(&db, true)?,
+            supervisor: supervision::install(&mut db)?,
+            schema_check: RefCell::default(),
+            cached_value_bytes: Cell::new(0),
+            has_reloaded: Cell::new(false),
+            virtual_tables: RefCell::default(),
+            unknown_tables: BTreeSet::new(),
+            db,
+        })
+    }
+
+    pub(super) fn sources(&self) -> MutexGuard<'_, Sources> {
+        lock(&self.sources)
     }
 
     /// Executes a statement of this module, without the rules.
@@ -79,97 +87,249 @@ impl Session {
         self.db.prepare_cached(&[OWN, sql].concat())?.execute([]).map(drop)
     }
 
-    /// Sets the time and the seed that the next statements see.
-    pub(super) fn set_sources(&self, time: Option<Duration>, seed: u64) {
-        let sources = &mut *lock(&self.sources);
-        (sources.time, sources.random) = (time, (seed, 0));
+    /// Makes SQLite prepare every statement again, and resets its count of violated deferred keys.
+    pub(super) fn expire_statements(&self) -> rusqlite::Result<()> {
+        self.cached_value_bytes.set(0);
+        self.db.execute_batch("PRAGMA defer_foreign_keys = OFF")
     }
 
-    /// Runs statements in order, and stops at the first that fails. Nothing is rolled back.
-    pub(super) fn write(&self, all: &[Statement], budget: Budget) -> Result<Vec<Rows>, SqlError> {
-        let mut room = MAX_RESULT_BYTES;
-        self.supervised(budget, || {
-            let all =
-                all.iter().map(|it| self.run(it, true, &mut room)).collect::<Result<_, _>>()?;
-            let why = "the rows of `sqlite_schema` differ between nodes: read them in a query";
-            match lock(&self.supervision).as_ref().map(|it| it.access) {
-                Some(Access::ReadsSchema) => Err(SqlError::rejected(why)),
-                _ => Ok(all),
+    /// Drops all that the connection has derived from the database, as a restart does.
+    pub(super) fn reload(&self) -> rusqlite::Result<()> {
+        self.has_reloaded.set(true);
+        self.db.flush_prepared_statement_cache();
+        self.db.execute_batch("PRAGMA writable_schema = RESET")?;
+        self.virtual_tables.replace(catalog::virtual_tables(&self.db)?);
+        self.load_virtual_tables()
+    }
+
+    /// Has FTS5 read the settings of each table, by a search for nothing. Some of its writes would
+    /// otherwise store what it has last seen on this connection.
+    fn load_virtual_tables(&self) -> rusqlite::Result<()> {
+        for table in &*self.virtual_tables.borrow() {
+            let search = format!("SELECT 1 FROM {}('\"\"')", catalog::quoted(table));
+            // A table that cannot be searched fails in the same way on all nodes.
+            if let Err(error) = self.own(&search)
+                && error.sqlite_error().is_some_and(|it| SqlError::is_local(extended_code(*it)))
+            {
+                return Err(error);
             }
-        })
+        }
+        Ok(())
+    }
+
+    /// Reloads what a rollback may have left behind. SQLite would reload a changed schema by itself,
+    /// but an earlier reload makes it forget the change. FTS5 keeps some settings that were undone.
+    pub(super) fn after_rollback(&self) -> rusqlite::Result<()> {
+        if self.has_reloaded.get() || self.has_virtual_tables() { self.reload() } else { Ok(()) }
+    }
+
+    fn has_virtual_tables(&self) -> bool {
+        !self.virtual_tables.borrow().is_empty()
+    }
+
+    pub(super) fn after_commit(&self) {
+        self.has_reloaded.set(false);
+    }
+
+    /// Runs statements in order, and stops at the first that fails. Nothing is rolled back, and the
+    /// caller must have opened a savepoint.
+    pub(super) fn write(
+        &self,
+        all: &[Statement],
+        edition: Edition,
+        budget: Budget,
+    ) -> Result<Vec<Rows>, SqlError> {
+        // SQLite compares a literal with the limit only the first time that it runs a statement.
+        let value_bytes = budget.value_bytes.unwrap_or(MAX_VALUE_BYTES);
+        if edition == Edition::Second && value_bytes < self.cached_value_bytes.get() {
+            self.expire_statements().map_err(SqlError::of)?;
+        }
+        self.cached_value_bytes.set(value_bytes);
+
+        let mut room = MAX_RESULT_BYTES;
+        let done = self.supervised(Rules::new(edition, Purpose::Transaction), budget, || {
+            let mut results = Vec::with_capacity(all.len());
+            for statement in all {
+                let result = self.run(statement, Some(edition), &mut room)?;
+                if edition == Edition::Second {
+                    check_column_names(result.columns.iter().map(String::as_str))?;
+                }
+                results.push(result);
+            }
+            // Only edition 1 reports this access.
+            let why = "the rows of `sqlite_schema` differ between nodes: read them in a query";
+            match lock(&self.supervisor).as_ref().map(|it| it.rules.access) {
+                Some(Access::ReadsSchema) => Err(SqlError::rejected(why)),
+                _ => Ok(results),
+            }
+        });
+
+        // That first time also counts if the literal was too long.
+        if done.is_err() {
+            self.cached_value_bytes.set(usize::MAX);
+        }
+        done
     }
 
     /// Runs a statement that must not write.
     pub(super) fn read(&self, statement: &Statement, budget: Budget) -> Result<Rows, SqlError> {
-        self.supervised(budget, || self.run(statement, false, &mut { MAX_RESULT_BYTES }))
+        let mut room = MAX_RESULT_BYTES;
+        // A query is not replicated, so it need not keep to an old edition.
+        let rules = Rules::new(Edition::Second, Purpose::Query);
+        let _allowance = Allowance::of(memory::QUERY_BYTES);
+        let rows = self.supervised(rules, budget, || self.run(statement, None, &mut room));
+        rows.map_err(SqlError::blaming_memory)
     }
 
     /// Runs the migration to a version. Foreign keys are checked only at its end, so that it can
-    /// replace a table. Nothing is rolled back.
-    pub(super) fn migrate(&self, sql: &str, version: u32) -> Result<(), SqlError> {
+    /// replace a table. Nothing is rolled back, and the caller must have opened a savepoint.
+    pub(super) fn migrate(
+        &self,
+        sql: &str,
+        version: u32,
+        edition: Edition,
+    ) -> Result<(), SqlError> {
         self.db.set_db_config(SQLITE_DBCONFIG_ENABLE_FKEY, false).map_err(SqlError::of)?;
         let done =
-            self.supervised(Budget::default(), || self.db.execute_batch(sql).map_err(SqlError::of));
+            self.supervised(Rules::new(edition, Purpose::Migration), Budget::default(), || {
+                self.db.execute_batch(sql).map_err(SqlError::of)
+            });
         self.db.set_db_config(SQLITE_DBCONFIG_ENABLE_FKEY, true).map_err(SqlError::of)?;
         done?;
+
+        self.check_foreign_keys()?;
+        self.db.pragma_update(None, "user_version", version).map_err(SqlError::of)
+    }
+
+    /// Checks the foreign keys of all rows.
+    pub(super) fn check_foreign_keys(&self) -> Result<(), SqlError> {
         let violated =
             self.db.query_row("PRAGMA foreign_key_check", [], |row| row.get::<_, String>(0));
-        if let Some(table) = violated.optional().map_err(SqlError::of)? {
-            let why = format!("FOREIGN KEY constraint failed in `{table}`");
-            return Err(SqlError::new(ffi::SQLITE_CONSTRAINT_FOREIGNKEY, why));
+        match violated.optional().map_err(SqlError::of)? {
+            Some(table) => {
+                let why = format!("FOREIGN KEY constraint failed in `{table}`");
+                Err(SqlError::new(ffi::SQLITE_CONSTRAINT_FOREIGNKEY, why))
+            }
+            None => Ok(()),
         }
-        self.db.pragma_update(None, "user_version", version).map_err(SqlError::of)
     }
 
     fn supervised<T>(
         &self,
+        rules: Rules,
         budget: Budget,
         work: impl FnOnce() -> Result<T, SqlError>,
     ) -> Result<T, SqlError> {
-        *lock(&self.supervision) =
-            Some(Supervision { budget, access: Access::Data, rejection: None });
+        let unknown_tables = self.unknown_tables.clone();
+        *lock(&self.supervisor) =
+            Some(Supervision { budget, rules, unknown_tables, rejection: None });
+
         // The limit applies only now, because the checkpoint may be larger.
-        let limit =
-            |bytes| self.db.set_limit(Limit::SQLITE_LIMIT_LENGTH, bytes).map_err(SqlError::of);
-        let done = limit(budget.value_bytes.unwrap_or(MAX_VALUE_BYTES) as i32).and_then(|_| work());
-        let supervision = lock(&self.supervision).take();
+        let limit = |bytes| {
+            self.db.set_limit(Limit::SQLITE_LIMIT_LENGTH, bytes).checked().map_err(SqlError::of)
+        };
+        let done =
+            limit(budget.value_bytes.unwrap_or(MAX_VALUE_BYTES) as i32).and_then(|()| work());
+        let supervision = lock(&self.supervisor).take().expect("invariant: it was set above");
         limit(i32::MAX)?;
-        // The rules see a statement only when it is prepared, and the nodes' caches differ.
-        if supervision.as_ref().is_some_and(|it| it.access != Access::Data) {
+
+        // A cached statement would not tell the rules again what it does with the schema.
+        let Rules { edition, purpose, access, .. } = supervision.rules;
+        if access != Access::Data {
             self.db.flush_prepared_statement_cache();
         }
-        match (done, supervision) {
-            (Err(error), _) if !error.is_same_on_all_nodes() => Err(error),
-            (_, Some(Supervision { rejection: Some(why), .. })) => Err(SqlError::rejected(why)),
-            (Ok(done), Some(Supervision { access: Access::ChangesSchema, .. })) => {
-                rules::check_schema(&self.db).map_err(SqlError::of)?.map(|()| done)
+        let done = match (done, supervision.rejection) {
+            (Err(error), _) if !error.is_same_on_all_nodes() => return Err(error),
+            (_, Some(rejection)) => return Err(rejection),
+            (done, None) => done?,
+        };
+        if purpose != Purpose::Query {
+            self.finish_write(edition, access == Access::ChangesSchema)?;
+        }
+        Ok(done)
+    }
+
+    /// Does at the end of a write what SQLite would leave to the node's next commit, and checks the
+    /// schema if it has changed.
+    fn finish_write(&self, edition: Edition, has_changed_schema: bool) -> Result<(), SqlError> {
+        match edition {
+            Edition::First if has_changed_schema => {
+                first_edition::check_schema(&self.db).map_err(SqlError::of)??;
+                // Release 0.1.2 has acknowledged a transaction that dropped a violated deferred key,
+                // so the next commit must not fail.
+                self.expire_statements().map_err(SqlError::of)
             }
-            (done, _) => done,
+            Edition::First => Ok(()),
+            Edition::Second => {
+                deferred::check(&self.db)?;
+                if has_changed_schema || self.has_virtual_tables() {
+                    self.settle_virtual_tables().map_err(SqlError::of)?;
+                }
+                if has_changed_schema { self.check_schema() } else { Ok(()) }
+            }
         }
     }
 
-    /// Runs one statement, and takes the size of its result from `room`.
+    /// Has FTS5 write its pending terms, which it does at a savepoint, and then drop its counters and
+    /// caches, which it does at a rollback.
+    fn settle_virtual_tables(&self) -> rusqlite::Result<()> {
+        self.own("SAVEPOINT written")?;
+        self.own("ROLLBACK TO written")?;
+        self.load_virtual_tables()
+    }
+
+    /// Reloads the schema, and checks it by the rules of edition 2.
+    pub(super) fn check_schema(&self) -> Result<(), SqlError> {
+        self.reload().map_err(SqlError::of)?;
+        self.schema_check.borrow_mut().check(&self.db)
+    }
+
+    /// Runs one statement, and takes the size of its result from `room`. A query has no edition.
     fn run(
         &self,
         statement: &Statement,
-        may_write: bool,
+        edition: Option<Edition>,
         room: &mut usize,
     ) -> Result<Rows, SqlError> {
-        let (db, text) = (&self.db, statement.text.trim());
+        let db = &self.db;
+        let text = statement.text.trim();
+        let may_write = edition.is_some();
         if text.starts_with(OWN) || text.contains('\0') {
             return Err(SqlError::rejected(format!("the SQL has a NUL, or begins with {OWN}")));
         }
-        let mut prepared = db.prepare_cached(text).map_err(SqlError::of)?;
-        if !may_write && !prepared.readonly() {
+        if tokens::has_several_statements(text) {
+            // Edition 1 first reports a mistake in any of them.
+            if edition == Some(Edition::First) {
+                db.prepare(text).map_err(SqlError::of)?;
+            }
+            return Err(SqlError::of(rusqlite::Error::MultipleStatement));
+        }
+
+        let prepared = if may_write {
+            db.prepare_cached(text)
+        } else {
+            db.prepare_cached(&[QUERY, text].concat())
+        };
+        let mut prepared = match prepared {
+            Ok(prepared) => prepared,
+            Err(_) if tokens::tokens(text).iter().all(|it| it.is(";")) => {
+                return Err(SqlError::empty());
+            }
+            Err(error) => return Err(SqlError::of(error)),
+        };
+
+        let is_explain = prepared.is_explain() > 0;
+        if !may_write && !prepared.readonly() && !is_explain {
             return Err(SqlError::rejected("a query cannot write: use `Database::execute`"));
         }
-        if prepared.is_explain() > 0 && may_write {
+        if may_write && is_explain {
             return Err(SqlError::rejected("`EXPLAIN` differs between nodes: use it in a query"));
         }
         let (given, needed) = (statement.parameters.len(), prepared.parameter_count());
         if given != needed {
             return Err(SqlError::of(rusqlite::Error::InvalidParameterCount(given, needed)));
         }
+
         let mut take = |bytes: usize| {
             let why = "the result has more than 4 MiB: select fewer rows, for example with `LIMIT`";
             room.checked_sub(bytes)
@@ -186,9 +346,11 @@ impl Session {
             result.rows.push(values.collect::<Result<_, _>>()?);
         }
         drop(rows);
+
         // The names are read last, because a cached statement learns of a new schema when it runs.
         result.columns = prepared.column_names().into_iter().map(str::to_owned).collect();
         take(32 + result.columns.iter().map(|name| 5 + name.len()).sum::<usize>())?;
+
         let has_changed = may_write && db.total_changes() != before;
         if has_changed {
             // SQLite counts no changes for a view, but `RETURNING` has a row for each.
@@ -207,13 +369,5 @@ impl Session {
             )),
             _ => Ok(result),
         }
-    }
-}
-
-impl Budget {
-    /// Returns whether nothing is left.
-    fn spend_tick(&mut self) -> bool {
-        self.instructions = self.instructions.map(|it| it.saturating_sub(INSTRUCTIONS_PER_TICK));
-        self.instructions == Some(0) || self.deadline.is_some_and(|it| Instant::now() >= it)
     }
 }

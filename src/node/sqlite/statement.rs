@@ -9,6 +9,7 @@ use serde::de::value::{self, MapDeserializer, SeqDeserializer};
 use serde::de::{DeserializeOwned, Deserializer, Visitor};
 use serde::{Deserialize, Serialize};
 
+use super::compatibility::extended_code;
 use super::value::{Column, Value};
 
 /// One SQL statement with its parameters. [`sql`] creates it.
@@ -175,6 +176,11 @@ impl SqlError {
         Self::new(ffi::SQLITE_AUTH, message)
     }
 
+    /// Returns the error for a text with only white space, comments and semicolons.
+    pub(super) fn empty() -> Self {
+        Self::rejected("the SQL is empty: leave it out")
+    }
+
     pub(super) fn is_interrupt(&self) -> bool {
         self.kind() == ErrorCode::OperationInterrupted
     }
@@ -184,21 +190,68 @@ impl SqlError {
         self.is_interrupt() || self.kind() == ErrorCode::TooBig
     }
 
+    /// Takes a lack of memory as the fault of SQL that has used up its allowance.
+    pub(super) fn blaming_memory(self) -> Self {
+        if self.kind() == ErrorCode::OutOfMemory { Self::too_much_memory() } else { self }
+    }
+
+    pub(super) fn too_much_memory() -> Self {
+        let why =
+            "the SQL needs too much memory: simplify it, or select fewer large values at once";
+        Self::new(ffi::SQLITE_TOOBIG, why)
+    }
+
     pub(super) fn is_busy(&self) -> bool {
         self.kind() == ErrorCode::DatabaseBusy
     }
 
-    /// Whether the statement and the data are the cause, and not this node's disk or memory.
+    /// Whether SQLite has found data that contradicts other data. Some SQL can cause that, such as a
+    /// wrong `'delete'` command of FTS5.
+    pub(super) fn is_corruption(&self) -> bool {
+        self.kind() == ErrorCode::DatabaseCorrupt
+    }
+
+    /// Whether the statement and the data are known to be the cause, and not this node's disk or
+    /// memory.
     pub(super) fn is_same_on_all_nodes(&self) -> bool {
-        use ffi::{
-            SQLITE_AUTH, SQLITE_CONSTRAINT, SQLITE_ERROR, SQLITE_INTERRUPT, SQLITE_MISMATCH,
-            SQLITE_RANGE, SQLITE_TOOBIG,
-        };
-        let of_data = [SQLITE_CONSTRAINT, SQLITE_MISMATCH, SQLITE_TOOBIG, SQLITE_INTERRUPT];
-        [SQLITE_ERROR, SQLITE_AUTH, SQLITE_RANGE]
-            .iter()
-            .chain(&of_data)
-            .any(|it| *it == self.code & 0xff)
+        !Self::is_local(self.code)
+    }
+
+    /// Whether this node's disk or memory may be the cause of an error with this code.
+    pub(super) fn is_local(code: i32) -> bool {
+        use ErrorCode::*;
+        let is_local = matches!(
+            ffi::Error::new(code).code,
+            PermissionDenied
+                | DatabaseBusy
+                | OutOfMemory
+                | ReadOnly
+                | SystemIoFailure
+                | DiskFull
+                | CannotOpen
+                | FileLockingProtocolFailed
+                | NoLargeFileSupport
+                | NotADatabase
+        );
+        // The extended codes of corruption are about indexes and virtual tables, not about pages.
+        is_local || code == ffi::SQLITE_CORRUPT
+    }
+
+    /// Whether SQLite has refused to prepare a statement because of its text.
+    pub(super) fn is_in_the_sql(error: &rusqlite::Error) -> bool {
+        matches!(error, rusqlite::Error::SqlInputError { .. })
+            || error.sqlite_error().is_some_and(|it| extended_code(*it) == ffi::SQLITE_ERROR)
+    }
+
+    /// Returns the error of a query that needs what the migrations of a new cluster will write.
+    pub(super) fn not_created() -> Self {
+        let why = "the database does not exist yet, and its migrations write the time or a random \
+                   value: send any transaction first, even an empty one, as `Database::query` does";
+        Self::new(ffi::SQLITE_EMPTY, why)
+    }
+
+    pub(super) fn is_not_created(&self) -> bool {
+        self.code == ffi::SQLITE_EMPTY
     }
 
     fn kind(&self) -> ErrorCode {
@@ -207,10 +260,8 @@ impl SqlError {
 
     pub(super) fn of(error: rusqlite::Error) -> Self {
         match error {
-            // That is the result of a text with only white space, comments and semicolons.
-            _ if error.sqlite_error_code() == Some(ErrorCode::ApiMisuse) => {
-                Self::rejected("the SQL is empty: leave it out")
-            }
+            // Earlier versions of rusqlite prepare an empty text, and fail only when they run it.
+            _ if error.sqlite_error_code() == Some(ErrorCode::ApiMisuse) => Self::empty(),
             // SQLite has one code for this and for a full disk, which also sets `errno`.
             _ if error.sqlite_error_code() == Some(ErrorCode::DiskFull)
                 && io::Error::last_os_error().kind() != io::ErrorKind::StorageFull =>
@@ -218,9 +269,9 @@ impl SqlError {
                 let why = "`AUTOINCREMENT` has no number left: lower the table's `seq` in `sqlite_sequence`";
                 Self::new(ffi::SQLITE_CONSTRAINT_ROWID, why)
             }
-            rusqlite::Error::SqliteFailure(failure, _) => Self::new(failure.extended_code, error),
+            rusqlite::Error::SqliteFailure(failure, _) => Self::new(extended_code(failure), error),
             rusqlite::Error::SqlInputError { error, msg, .. } => {
-                Self::new(error.extended_code, msg)
+                Self::new(extended_code(error), msg)
             }
             rusqlite::Error::InvalidParameterCount(given, needed) => Self::new(
                 ffi::SQLITE_RANGE,

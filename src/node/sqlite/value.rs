@@ -2,10 +2,12 @@
 //! Rust types, from and to SQLite, and through serde to the application's types.
 
 use bytes::Bytes;
-use rusqlite::types::{ToSql, ToSqlOutput, ValueRef};
+use rusqlite::types::{ToSql, ValueRef};
 use serde::de::value::{Error, SeqDeserializer};
 use serde::de::{Deserializer, IntoDeserializer, Visitor};
 use serde::{Deserialize, Serialize};
+
+use super::compatibility;
 
 /// The most bytes of a value or a row.
 pub(super) const MAX_VALUE_BYTES: usize = 16 << 20;
@@ -67,7 +69,7 @@ impl Value {
     }
 
     pub(super) fn to_sql(&self) -> impl ToSql {
-        ToSqlOutput::Borrowed(self.as_ref())
+        compatibility::parameter(self.as_ref())
     }
 
     pub(super) fn as_ref(&self) -> ValueRef<'_> {

@@ -4,10 +4,14 @@
 //! snapshot, an audit or a long query. Copying it afterwards may take seconds, for which commands must
 //! not wait. Such a backlog is left to another thread.
 
+use std::ops::Range;
 use std::path::Path;
 use std::thread::{self, JoinHandle};
 
 use rusqlite::{Connection, Result};
+
+use super::compatibility::has_noop_checkpoint;
+use crate::DiskResult;
 
 /// A checkpoint begins at this many pages, and runs in the background from that many: 4 and 32 MiB.
 const MIN_PAGES: i64 = 1000;
@@ -30,7 +34,8 @@ impl Checkpointer {
         }
         let (copied, (pages, mut backlog)) = (self.wait()?, checkpoint(db, "NOOP")?);
         // If the thread does not gain on the commands, they must wait, or the WAL would never end.
-        if backlog >= BACKGROUND_PAGES && (copied == 0 || backlog < copied / 2) {
+        let is_gaining = copied == 0 || backlog < copied / 2;
+        if backlog >= BACKGROUND_PAGES && is_gaining && has_noop_checkpoint() {
             self.background = spawn(file);
         }
         // The WAL starts over only once all of it is copied.
@@ -59,6 +64,15 @@ impl Drop for Checkpointer {
     }
 }
 
+/// Returns the frames of the WAL that are not in the database file yet, counted from 0. SQLite keeps
+/// them for as long as a read transaction is open that began after the last commit, and before this
+/// call.
+pub(super) fn uncopied_frames(file: &Path) -> DiskResult<Range<u64>> {
+    let (frames, backlog) = checkpoint(&Connection::open(file)?, "NOOP")?;
+    let frames = u64::try_from(frames).map_err(|_| "another program is running a checkpoint")?;
+    Ok(frames - backlog.unsigned_abs()..frames)
+}
+
 /// The thread cannot make a simulation differ, because a checkpoint changes nothing that SQL can see.
 fn spawn(file: &Path) -> Option<JoinHandle<Result<i64>>> {
     let db = Connection::open(file).ok()?;
@@ -69,7 +83,7 @@ fn spawn(file: &Path) -> Option<JoinHandle<Result<i64>>> {
 /// Runs a checkpoint in this mode, and returns the pages of the WAL, and those left to copy.
 fn checkpoint(db: &Connection, mode: &str) -> Result<(i64, i64)> {
     let sql = format!("PRAGMA wal_checkpoint({mode})");
-    let (_, pages, copied): (bool, i64, i64) = db.query_one(&sql, [], |row| row.try_into())?;
+    let (_, pages, copied): (bool, i64, i64) = db.query_row(&sql, [], |row| row.try_into())?;
     Ok((pages, pages - copied))
 }
 
@@ -94,6 +108,7 @@ mod tests {
         reader.execute_batch("BEGIN; SELECT count(*) FROM t WHERE b IS NULL").unwrap();
         assert!(matches!(insert(40), (0, BACKGROUND_PAGES..)));
         reader.execute_batch("COMMIT").unwrap();
-        assert!(matches!(insert(0), (BACKGROUND_PAGES.., 0)));
+        let (copied, backlog) = insert(0);
+        assert_eq!((copied >= BACKGROUND_PAGES, backlog), (has_noop_checkpoint(), 0));
     }
 }

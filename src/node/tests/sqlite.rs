@@ -1,7 +1,7 @@
 //! These tests run nodes with a SQLite database, and make the mistakes that its users make.
 
 use super::table::{refusal, sole};
-use super::upgrades::{Trio, assert_has, catch_up, failure};
+use super::upgrades::{Trio, assert_has, catch_up, failure, unready, until};
 use super::*;
 use crate::sqlite::{Database, Schema, Sqlite, sql};
 
@@ -23,6 +23,7 @@ schemas! {
     Misspelled: [TABLE, "UPDATE u SET v = 3"];
     Three: [TABLE, "UPDATE t SET v = 3"];
     Four: [TABLE, "UPDATE t SET v = 4"];
+    Seeded: ["CREATE TABLE t AS SELECT random() AS v"];
 }
 
 fn database<S: Schema>(node: &Node<Sqlite<S>>) -> Database<S> {
@@ -87,41 +88,31 @@ fn rejected_sql_succeeds_once_it_follows_the_advice() {
     let site = Site::new();
     let node = sole::<Sqlite<First>>(&site);
     let run = |text: &str| wait(database(&node).transaction(text.split(";;").map(sql)));
-    let columns = |count| Vec::from_iter((0..count).map(|it| format!("c{it}"))).join(",");
     for (rejected, advice, fixed) in [
         ("BEGIN;; INSERT INTO t VALUES (1);; COMMIT", "remove `BEGIN`", "INSERT INTO t VALUES (1)"),
         ("PRAGMA foreign_keys = ON;; SELECT 1", "remove it", "SELECT 1"),
         ("SELECT 1;;", "leave it out", "SELECT 1"),
         ("SELECT 1; SELECT 2", "one by one", "SELECT 1;; SELECT 2"),
         ("CREATE TEMP TABLE a (v)", "an ordinary table", "CREATE TABLE a (v PRIMARY KEY)"),
-        (
-            "CREATE TABLE b (v REFERENCES a DEFERRABLE INITIALLY DEFERRED)",
-            "insert the parent row first",
-            "CREATE TABLE b (v REFERENCES a);; INSERT INTO a VALUES (1);; INSERT INTO b VALUES (1)",
-        ),
         ("CREATE TABLE _jangada_c (v)", "another name", "CREATE TABLE c (v)"),
         (
             "CREATE INDEX by_day ON c (date(v))",
             "an ordinary column",
             "ALTER TABLE c ADD day;; CREATE INDEX by_day ON c (day)",
         ),
+        ("SELECT * FROM sqlite_schema", "other columns by name", "SELECT name FROM sqlite_schema"),
         (
-            "INSERT INTO c (v) VALUES ('{');; ALTER TABLE c ADD parsed AS (json(v))",
-            "Fix the rows",
-            "INSERT INTO c (v) VALUES ('{}');; ALTER TABLE c ADD parsed AS (json(v))",
-        ),
-        (
-            &format!("CREATE TABLE d ({})", columns(2000)),
-            "split it",
-            &format!("CREATE TABLE d ({0});; CREATE TABLE e ({0})", columns(1000)),
+            "CREATE VIEW d AS SELECT v, v, v, v, v, v FROM t",
+            "other names with `AS`",
+            "CREATE VIEW d AS SELECT v, v, v, v, v, v AS w FROM t",
         ),
     ] {
         assert_has(&run(rejected).unwrap_err().to_string(), &[advice]);
         run(fixed).unwrap();
     }
     for (text, advice) in [
-        ("EXPLAIN SELECT 1", "in a query"),
-        ("SELECT name FROM sqlite_schema", "in a query"),
+        ("EXPLAIN DELETE FROM t", "in a query"),
+        ("SELECT rootpage FROM sqlite_schema", "in a query"),
         ("SELECT date(1, 'utc')", "only in queries"),
     ] {
         assert_has(&run(text).unwrap_err().to_string(), &[advice]);
@@ -166,4 +157,83 @@ fn a_large_transaction_takes_effect_once_and_an_endless_one_never_reaches_the_lo
         "{error}"
     );
     assert_eq!(sum(&node), 100_000);
+}
+
+#[test]
+fn a_seeded_row_stays_as_it_was_first_read_and_queries_draw_new_numbers() {
+    let site = Site::new();
+    let draw = |node| wait(database(node).query(sql("SELECT randomblob(16)"))).unwrap();
+    let node = sole::<Sqlite<Seeded>>(&site);
+    let first_draw = draw(&node);
+    let seeded = sum(&node);
+    wait(database(&node).execute(sql("CREATE TABLE u (v)"))).unwrap();
+    assert_eq!(sum(&node), seeded);
+
+    node.stop_blocking().unwrap();
+    let restarted = sole::<Sqlite<Seeded>>(&site);
+    assert_ne!(draw(&restarted), first_draw);
+}
+
+#[test]
+fn a_database_file_is_migrated_by_its_import_and_a_refused_one_changes_nothing() {
+    let site = Site::new();
+    let file = site.path("notes.db");
+    let old = sole::<Sqlite<First>>(&site);
+    assert_has(&wait(old.export_database(&file)).unwrap_err().to_string(), &["first transaction"]);
+    wait(database(&old).execute(sql("INSERT INTO t VALUES (1), (1)"))).unwrap();
+    wait(old.export_database(&file)).unwrap();
+
+    let mut trio = Trio::new();
+    let nodes = [1, 2, 3].map(|id| trio.start::<Sqlite<Three>>(id));
+    nodes.iter().for_each(|node| until(|| unready(node).is_none()));
+    assert_has(
+        &wait(nodes[0].import(&file)).unwrap_err().to_string(),
+        &["`Node::import_database`"],
+    );
+    assert_eq!(wait(nodes[0].import_database(&file)).unwrap().version, 2);
+    wait(database(&nodes[1]).execute(sql("INSERT INTO t VALUES (10)"))).unwrap();
+
+    fs::write(site.path("text"), "INSERT INTO t VALUES (1)".repeat(99)).unwrap();
+    let refused = wait(nodes[1].import_database_replacing(site.path("text"))).unwrap_err();
+    assert_has(&refused.to_string(), &["text cannot be imported", "not a database"]);
+    assert_has(
+        &wait(nodes[1].import_database(&file)).unwrap_err().to_string(),
+        &["has been given"],
+    );
+    assert_eq!(nodes.each_ref().map(sum), [16; 3]);
+
+    wait(nodes[2].import_database_replacing(&file)).unwrap();
+    assert_eq!(nodes.each_ref().map(sum), [6; 3]);
+}
+
+/// SQLite's limit on memory is for the whole process, so other tests must not run meanwhile.
+#[test]
+#[ignore = "needs a process of its own: scripts/check sqlite"]
+fn sql_that_needs_a_deep_stack_or_endless_memory_stops_no_node() {
+    let site = Site::new();
+    let node = sole::<Sqlite<First>>(&site);
+    let chain = |length: u32, link: fn(u32) -> String| {
+        let links =
+            String::from_iter((0..length).map(|it| format!(", c{} AS ({})", it + 1, link(it))));
+        sql(format!("WITH c0 AS (SELECT random() AS a){links} SELECT typeof(a) FROM c{length}"))
+    };
+
+    let pattern = sql("SELECT ? LIKE ?").bind("a".repeat(30_000)).bind("%a".repeat(24_000));
+    for deep in [pattern, chain(10_000, |it| format!("SELECT a FROM c{it}"))] {
+        wait(database(&node).query(deep.clone())).unwrap();
+        wait(database(&node).execute(deep)).unwrap();
+    }
+
+    let doubled_tables =
+        chain(40, |it| format!("SELECT a FROM c{it} UNION ALL SELECT a FROM c{it}"));
+    let doubled_terms = chain(40, |it| format!("SELECT a + a AS a FROM c{it}"));
+    wait(database(&node).execute(sql("INSERT INTO t DEFAULT VALUES"))).unwrap();
+    for endless in [doubled_tables, doubled_terms] {
+        let answer = wait(node.client().with_timeout(PATIENCE).query(endless.clone())).unwrap();
+        let reply = wait(node.client().with_timeout(PATIENCE).propose(vec![endless])).unwrap();
+        for error in [answer.unwrap_err(), reply.unwrap_err()] {
+            assert_has(&error.message, &["too much memory"]);
+        }
+    }
+    assert_eq!(sum(&node), 1);
 }

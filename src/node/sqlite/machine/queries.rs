@@ -3,12 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rusqlite::ffi;
+use rusqlite::{Connection, ffi};
 use tokio::time::Instant;
 
-use super::{SHORT_INSTRUCTIONS, SHORT_VALUE_BYTES, SqliteMachine, Step, Work, with_schema};
+use super::SqliteMachine;
+use super::step::{SHORT_INSTRUCTIONS, SHORT_VALUE_BYTES, Step, Work, normalized};
 use crate::DiskResult;
-use crate::sqlite::session::{Budget, Session};
+use crate::sqlite::catalog::{self, Kind, quoted};
+use crate::sqlite::rules::Edition;
+use crate::sqlite::session::Session;
+use crate::sqlite::supervision::Budget;
 use crate::sqlite::{Rows, Schema, SqlError, Statement};
 
 /// The most time of a short query, which may have to wait for the disk.
@@ -24,15 +28,21 @@ impl<S: Schema> SqliteMachine<S> {
         if let Some(statements) = statement.trial() {
             return self.trial(statements, timeout_of(statement));
         }
-        self.recover()?;
-        let session = if self.version == 0 { &self.empty } else { &self.session };
-        session.set_sources(None, self.next_query_seed());
+
+        let store = self.store()?;
+        store.recover()?;
+        let session = if self.version == 0 { &self.empty } else { &store.session };
+        session.sources().set_query(self.next_random());
         let budget = Budget {
             instructions: Some(SHORT_INSTRUCTIONS),
             deadline: Some(Instant::now() + QUERY_TIME),
             value_bytes: Some(SHORT_VALUE_BYTES),
         };
-        answer(session.read(statement, budget))
+        let result = session.read(statement, budget);
+        if result.as_ref().is_err_and(SqlError::is_corruption) {
+            store.roll_back()?;
+        }
+        answer(result)
     }
 
     pub(super) fn begin_long_query(
@@ -40,10 +50,13 @@ impl<S: Schema> SqliteMachine<S> {
         statement: Statement,
     ) -> DiskResult<impl FnOnce() -> DiskResult<Answer> + Send + use<S>> {
         // Readers that overlap would keep the WAL from ever starting over.
-        let must_wait = self.checkpointer.is_behind() && Arc::strong_count(&self.readers) > 1;
-        let session =
-            if self.version == 0 { with_schema::<S>()? } else { Session::new(self.reader()?)? };
-        session.set_sources(None, self.next_query_seed());
+        let store = self.store()?;
+        let must_wait = store.checkpointer.is_behind() && Arc::strong_count(&self.readers) > 1;
+        let session = match self.version {
+            0 => with_schema(S::MIGRATIONS)?,
+            _ => Session::new(store.reader()?)?,
+        };
+        session.sources().set_query(self.next_random());
         let deadline = Some(Instant::now() + timeout_of(&statement));
         let admitted = (!must_wait).then(|| (session, self.readers.clone()));
         Ok(move || match admitted {
@@ -56,13 +69,17 @@ impl<S: Schema> SqliteMachine<S> {
 
     /// Runs a transaction for at most this long, and rolls it back.
     fn trial(&self, statements: Vec<Statement>, limit: Duration) -> DiskResult<Answer> {
+        let mut seed = [0; 8];
+        self.next_random().fill(&mut seed);
         let step = Step {
             work: Work::Transaction(statements),
+            edition: self.edition,
             time: self.time,
-            seed: self.next_query_seed(),
+            seed: u64::from_le_bytes(seed),
         };
+
         let budget = Budget { deadline: Some(Instant::now() + limit), ..Budget::default() };
-        let tried = self.attempt(&step, budget, false)?.map(|_| Rows::default());
+        let tried = self.store()?.attempt(&step, budget, false)?.map(|_| Rows::default());
         answer(tried.map_err(|mut error| {
             if error.is_interrupt() {
                 error.message = format!(
@@ -74,9 +91,41 @@ impl<S: Schema> SqliteMachine<S> {
         }))
     }
 
-    fn next_query_seed(&self) -> u64 {
-        self.queries.replace(self.queries.get() + 1)
+    /// Returns the random bytes of the next query.
+    fn next_random(&self) -> blake3::OutputReader {
+        let number = self.queries.replace(self.queries.get() + 1);
+        let mut hasher = blake3::Hasher::new();
+        hasher.update(self.secret.as_bytes()).update(&number.to_le_bytes()).finalize_xof()
     }
+}
+
+/// Returns a database in memory that has had these migrations. It answers the queries of a new
+/// cluster, and makes a mistake in a migration show at the start.
+pub(in crate::sqlite) fn with_schema(migrations: &[&str]) -> DiskResult<Session> {
+    let mut session = Session::new(Connection::open_in_memory()?)?;
+    for (version, sql) in (1..).zip(migrations) {
+        session.own("SAVEPOINT step")?;
+        session.migrate(&normalized(sql), version, Edition::Second).map_err(|error| {
+            format!(
+                "migration {version} fails even on an empty database: {error}. Fix its SQL, or roll \
+                 back to the previous binary. To use a table that no migration has created, begin \
+                 with its `CREATE TABLE IF NOT EXISTS`"
+            )
+        })?;
+        session.own("RELEASE step")?;
+    }
+
+    // The real database will get another time and other random numbers.
+    if session.sources().has_used_entry {
+        for table in catalog::objects(&session.db)? {
+            let select = format!("SELECT 1 FROM {}", quoted(&table.name));
+            if table.kind == Kind::Table && session.db.prepare(&select)?.exists([])? {
+                session.unknown_tables.insert(table.name);
+            }
+        }
+        session.reload()?;
+    }
+    Ok(session)
 }
 
 /// Returns the error of a long query that must wait for another, after a pause before its retry.

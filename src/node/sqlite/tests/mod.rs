@@ -1,6 +1,10 @@
 //! These tests drive the SQLite state machine directly, without a node. The example `sqlite` has the
 //! simulation, and the test of a whole cluster.
 
+mod editions;
+mod files;
+mod replicas;
+
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
@@ -42,13 +46,25 @@ impl Replica {
         self.apply(text.split(";;").map(sql).collect())
     }
 
+    fn refusal(&mut self, text: &str) -> String {
+        self.execute(text).unwrap_err().message
+    }
+
+    fn restarted(mut self) -> Self {
+        self.0.commit(b"").unwrap();
+        drop(self.0);
+        Self(SqliteMachine::open(self.1.path()).unwrap(), self.1)
+    }
+
     fn select(&self, text: &str) -> Vec<Vec<Value>> {
         self.0.query(sql(text)).unwrap().unwrap().rows
     }
 
     fn records(&mut self) -> Vec<String> {
         self.0.commit(b"").unwrap();
-        self.0.export().unwrap().map(|it| format!("{:?}", it.unwrap())).collect()
+        let compared = self.0.compared_records().unwrap();
+        let records = compared.unwrap_or_else(|| Box::new(self.0.export().unwrap()));
+        records.map(|it| format!("{:?}", it.unwrap())).collect()
     }
 
     fn restored(&mut self) -> Self {
@@ -140,7 +156,7 @@ fn another_program_can_read_the_database_of_an_idle_node_but_not_write_to_it() {
     replica.execute("SELECT 1").unwrap();
     replica.0.commit(b"").unwrap();
     assert_eq!(edit(), "database is locked");
-    assert_eq!(other.query_one("SELECT count(*) FROM items", [], |row| row.get(0)), Ok(0));
+    assert_eq!(other.query_row("SELECT count(*) FROM items", [], |row| row.get(0)), Ok(0));
 }
 
 #[test]
@@ -185,7 +201,7 @@ fn a_migration_adopts_a_table_that_a_statement_has_created() {
 fn sql_that_could_differ_between_nodes_is_rejected_and_changes_nothing() {
     let mut replica = Replica::new();
     replica.execute("INSERT INTO items (name) VALUES ('oar')").unwrap();
-    let (before, columns) = (replica.records(), Vec::from_iter((0..2000).map(|it| it.to_string())));
+    let before = replica.records();
     for (text, part) in [
         ("COMMIT", "a transaction already"),
         ("/*jangada*/RELEASE step", "begins with"),
@@ -196,7 +212,7 @@ fn sql_that_could_differ_between_nodes_is_rejected_and_changes_nothing() {
         ("ANALYZE", "not replicated"),
         ("VACUUM", "within a transaction"),
         ("EXPLAIN SELECT 1", "in a query"),
-        ("CREATE VIRTUAL TABLE words USING fts5(text)", "virtual tables"),
+        ("CREATE VIRTUAL TABLE words USING fts4(text)", "only FTS5"),
         ("CREATE TEMP TABLE scratch (a)", "temporary"),
         ("CREATE TRIGGER temp.t AFTER INSERT ON items BEGIN SELECT 1; END", "temporary"),
         ("DELETE FROM _JANGADA", "differs between nodes"),
@@ -204,17 +220,24 @@ fn sql_that_could_differ_between_nodes_is_rejected_and_changes_nothing() {
         ("SELECT datetime('now', 'localtime')", "time zone"),
         ("CREATE INDEX by_day ON items (date(size))", "ordinary column"),
         ("CREATE TABLE t (a, b AS (unixepoch()) STORED)", "ordinary column"),
-        ("CREATE TABLE t (a REFERENCES items deferrable initially deferred)", "deferred"),
         ("INSERT INTO tags (rowid) VALUES (9223372036854775807)", "reserved"),
         ("INSERT INTO tags VALUES (99, 'x')", "FOREIGN KEY"),
         ("SELECT 1; SELECT 2", "several statements"),
         ("SELECT ?", "1 parameters, but 0"),
-        (&format!("CREATE TABLE t (a{})", columns.join(", a")), "2000 columns"),
+        ("SELECT * FROM (SELECT 1 a, 2 a, 3 a, 4 a, 5 a, 6 a)", "at random"),
+        ("CREATE TABLE t AS SELECT 1 a, 2 A, 3 a, 4 a, 5 a, 6 a", "at random"),
+        ("CREATE VIEW v AS SELECT 1 a, 2 a, 3 a, 4 a, 5 a, 6 a", "at random"),
+        ("SELECT fts5_locale('en', 'a')", "fts5_locale"),
+        ("SELECT fts5_source_id()", "differs between nodes"),
+        ("SELECT fts3_tokenizer('simple')", "differs between nodes"),
+        ("CREATE VIRTUAL TABLE temp.words USING fts5(text)", "temporary"),
+        ("CREATE VIRTUAL TABLE w USING fts5(text);;DELETE FROM w_data", "may not be modified"),
         ("", "is empty"),
         ("; -- nothing", "is empty"),
         ("CREATE TABLE t (a REFERENCES _jangada)", "reserved"),
         ("CREATE TABLE _jangada_sequence (a)", "reserved"),
-        ("INSERT INTO tags (tag) SELECT name FROM sqlite_master", "in a query"),
+        ("INSERT INTO tags (tag) SELECT rootpage FROM sqlite_master", "in a query"),
+        ("CREATE TABLE t AS SELECT * FROM sqlite_schema", "in a query"),
         ("CREATE TABLE t (a DEFAULT (sqlite_version()));;INSERT INTO t DEFAULT VALUES", "differs"),
         ("SELEKT", "syntax error"),
         ("SELECT zeroblob(5000000)", "more than 4 MiB"),
@@ -363,19 +386,11 @@ fn long_queries_do_not_overlap_while_the_wal_is_large() {
 fn a_query_does_not_change_how_a_write_is_judged() {
     let mut replica = Replica::new();
     replica.execute("SELECT * FROM json_each('[1]')").unwrap();
-    for text in ["CREATE INDEX by_day ON items (date(size))", "SELECT name FROM sqlite_schema"] {
+    for text in ["CREATE INDEX by_day ON items (date(size))", "SELECT rootpage FROM sqlite_schema"]
+    {
         replica.0.query(sql(text)).unwrap().ok();
         assert!(replica.execute(text).is_err(), "{text}");
     }
-}
-
-#[test]
-fn a_generated_column_that_fails_for_an_old_row_is_rejected_until_the_row_is_fixed() {
-    let (mut replica, add) = (Replica::new(), "ALTER TABLE tags ADD kind AS (tag ->> '$.kind')");
-    replica.execute("INSERT INTO tags (tag) VALUES ('')").unwrap();
-    assert!(replica.execute(add).unwrap_err().message.contains("malformed JSON. Fix the rows"));
-    replica.execute(&format!("UPDATE tags SET tag = '{{}}';;{add}")).unwrap();
-    assert_eq!(replica.restored().records(), replica.records());
 }
 
 #[test]
@@ -393,26 +408,6 @@ fn a_restored_database_has_the_table_of_sequences_even_if_it_is_empty() {
     let mut replica = Replica::new();
     replica.execute("DROP TABLE tags;;DROP TABLE items").unwrap();
     replica.restored().execute("DELETE FROM sqlite_sequence").unwrap();
-}
-
-/// Logs, snapshots and backups have these encodings. `JANGADA_BLESS=1` creates the file.
-#[test]
-fn format_1_is_as_in_its_golden_file() {
-    use jangada_machine::internal::specimen::encode;
-    let mut replica = Replica::new();
-    let insert =
-        sql("INSERT INTO items (name, size) VALUES (?, CAST(? AS TEXT)) RETURNING *, ?, ?, ?");
-    let insert = insert.bind("oar").bind(vec![0xff_u8]).bind(0.5).bind(None::<u8>).bind(-1);
-    let command = vec![insert.must_change(1).with_timeout(TIME)];
-    let replies = [(); 2].map(|()| replica.apply(command.clone()));
-    replica.0.commit(b"").unwrap();
-    let records: Vec<_> = replica.0.export().unwrap().map(Result::unwrap).collect();
-    let bytes = encode(&(command, replies, records)).unwrap();
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/golden/machine/sqlite-v1.bin");
-    if std::env::var_os("JANGADA_BLESS").is_some() && !std::fs::exists(path).unwrap() {
-        std::fs::write(path, &bytes).unwrap();
-    }
-    assert!(std::fs::read(path).unwrap() == bytes, "{}", bytes.escape_ascii());
 }
 
 #[test]

@@ -1,0 +1,68 @@
+//! A program can link only one SQLite, so this crate accepts many versions of rusqlite. This module
+//! has what differs between them.
+
+use rusqlite::ffi;
+use rusqlite::types::{Null, ToSql, ValueRef};
+
+/// Returns a value in a form that every version can bind. Text that is not valid UTF-8 becomes a
+/// blob, which its [`placeholder`] converts back.
+pub(super) fn parameter<'a>(value: ValueRef<'a>) -> Box<dyn ToSql + 'a> {
+    match value {
+        ValueRef::Null => Box::new(Null),
+        ValueRef::Integer(number) => Box::new(number),
+        ValueRef::Real(number) => Box::new(number),
+        ValueRef::Text(bytes) => match str::from_utf8(bytes) {
+            Ok(text) => Box::new(text),
+            Err(_) => Box::new(bytes),
+        },
+        ValueRef::Blob(bytes) => Box::new(bytes),
+    }
+}
+
+/// Returns the SQL that stands for a [`parameter`].
+pub(super) fn placeholder(value: ValueRef<'_>) -> &'static str {
+    match value {
+        ValueRef::Text(bytes) if str::from_utf8(bytes).is_err() => "CAST(? AS TEXT)",
+        _ => "?",
+    }
+}
+
+#[allow(clippy::useless_conversion, reason = "later versions have another type")]
+pub(super) fn extended_code(error: ffi::Error) -> i32 {
+    error.extended_code.into()
+}
+
+/// The result of a method that can fail in some versions of rusqlite, and cannot in earlier ones.
+pub(super) trait MayFail {
+    fn checked(self) -> rusqlite::Result<()>;
+}
+
+impl<T> MayFail for rusqlite::Result<T> {
+    fn checked(self) -> rusqlite::Result<()> {
+        self.map(drop)
+    }
+}
+
+impl MayFail for () {
+    fn checked(self) -> rusqlite::Result<()> {
+        Ok(())
+    }
+}
+
+impl MayFail for i32 {
+    fn checked(self) -> rusqlite::Result<()> {
+        Ok(())
+    }
+}
+
+/// Whether SQLite can report on its write-ahead log without a checkpoint. An earlier version takes
+/// the mode `NOOP` for `PASSIVE`.
+pub(super) fn has_noop_checkpoint() -> bool {
+    rusqlite::version_number() >= 3_051_000
+}
+
+/// Whether `printf` fails if its result exceeds the limit on values. In an earlier version, it
+/// returns `NULL`.
+pub(super) fn has_strict_printf() -> bool {
+    rusqlite::version_number() >= 3_053_002
+}

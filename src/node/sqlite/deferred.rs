@@ -1,0 +1,26 @@
+//! SQLite checks deferred foreign keys at `COMMIT`, which a node runs long after its replies. This
+//! module checks them at the end of each of the application's transactions instead.
+
+use rusqlite::{Connection, ffi};
+
+use super::SqlError;
+
+/// Fails as `COMMIT` would, if a deferred foreign key is violated.
+pub(super) fn check(db: &Connection) -> Result<(), SqlError> {
+    let mut violations = 0;
+    let mut unused = 0;
+    #[expect(unsafe_code, reason = "neither rusqlite nor SQL can read this counter")]
+    // SAFETY: the handle is valid while `db` is borrowed, and the call only writes to the two numbers.
+    let code = unsafe {
+        let counter = ffi::SQLITE_DBSTATUS_DEFERRED_FKS;
+        ffi::sqlite3_db_status(db.handle(), counter, &raw mut violations, &raw mut unused, 0)
+    };
+
+    match (code, violations) {
+        (ffi::SQLITE_OK, 0) => Ok(()),
+        (ffi::SQLITE_OK, _) => {
+            Err(SqlError::new(ffi::SQLITE_CONSTRAINT_FOREIGNKEY, "FOREIGN KEY constraint failed"))
+        }
+        _ => Err(SqlError::new(code, "SQLite cannot count the violations of foreign keys")),
+    }
+}

@@ -1,0 +1,154 @@
+//! [`Plain`] is SQLite without jangada, which has the expected results. This module also dumps the
+//! file of any database.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use rusqlite::{Connection, OpenFlags, params_from_iter};
+use tempfile::TempDir;
+
+use crate::sqlite::{Rows, SqlError, Statement, Value};
+
+pub(super) struct Plain {
+    db: Connection,
+    directory: TempDir,
+}
+
+/// A table or a view, with its columns that a statement can set.
+#[derive(Clone)]
+pub(super) struct Table {
+    pub(super) name: String,
+    pub(super) columns: Vec<String>,
+    /// `table`, `view` or `virtual`.
+    pub(super) kind: String,
+}
+
+/// The definition and the rows of each object.
+pub(super) type Dump = BTreeMap<String, String>;
+
+impl Plain {
+    pub(super) fn new() -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let db = Connection::open(directory.path().join("plain.sqlite")).unwrap();
+        // A node's database always has the table of sequences.
+        let setup = "PRAGMA foreign_keys = ON; PRAGMA synchronous = OFF; PRAGMA journal_mode = WAL;
+            CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT); DROP TABLE t;
+            ATTACH ':memory:' AS scratch; CREATE TABLE scratch.own (a)";
+        db.execute_batch(setup).unwrap();
+        Self { db, directory }
+    }
+
+    pub(super) fn file(&self) -> PathBuf {
+        self.directory.path().join("plain.sqlite")
+    }
+
+    /// Runs a transaction as a new connection would.
+    pub(super) fn transaction(&self, statements: &[Statement]) -> Result<Vec<Rows>, SqlError> {
+        let reset = "REPLACE INTO own (rowid) VALUES (0); DELETE FROM own WHERE 0;
+            PRAGMA writable_schema = RESET";
+        self.db.execute_batch(reset).unwrap();
+        self.atomically(|| statements.iter().map(|it| self.execute(it)).collect())
+    }
+
+    /// Runs a migration as SQLite's manual recommends for `ALTER TABLE`.
+    pub(super) fn migrate(&self, sql: &str, version: u32) -> Result<(), SqlError> {
+        self.db.execute_batch("PRAGMA foreign_keys = OFF").unwrap();
+        let migrated = self.atomically(|| {
+            self.db.execute_batch(sql)?;
+            if self.db.prepare("PRAGMA foreign_key_check")?.exists([])? {
+                return Err(rusqlite::Error::InvalidQuery);
+            }
+            self.db.pragma_update(None, "user_version", version)
+        });
+        self.db.execute_batch("PRAGMA foreign_keys = ON").unwrap();
+        migrated
+    }
+
+    pub(super) fn query(&self, statement: &Statement) -> Result<Rows, SqlError> {
+        let rows = self.execute(statement).map_err(SqlError::of)?;
+        Ok(Rows { changes: 0, last_insert_rowid: 0, ..rows })
+    }
+
+    /// Whether SQLite itself finds nothing wrong with the database.
+    pub(super) fn is_sound(&self) -> bool {
+        let report = |pragma: &str| self.query(&crate::sqlite::sql(pragma)).map(|it| it.rows);
+        report("PRAGMA main.integrity_check") == Ok(vec![vec!["ok".into()]])
+            && report("PRAGMA main.foreign_key_check") == Ok(Vec::new())
+    }
+
+    pub(super) fn tables(&self) -> Vec<Table> {
+        let names = "SELECT name, type FROM pragma_table_list WHERE schema = 'main' \
+            AND type != 'shadow' AND name NOT LIKE 'sqlite%' AND name != 'noise' ORDER BY name";
+        let mut tables = Vec::new();
+        for row in select(&self.db, names).unwrap() {
+            let [Value::Text(name), Value::Text(kind)] = &row[..] else { unreachable!() };
+            let columns =
+                format!("SELECT name FROM pragma_table_info('{}')", name.replace('\'', "''"));
+            let columns = select(&self.db, &columns).unwrap_or_default().concat();
+            let columns = Vec::from_iter(columns.into_iter().filter_map(|it| match it {
+                Value::Text(column) => Some(column),
+                _ => None,
+            }));
+            tables.push(Table { name: name.clone(), columns, kind: kind.clone() });
+        }
+        tables
+    }
+
+    fn atomically<T>(&self, work: impl FnOnce() -> rusqlite::Result<T>) -> Result<T, SqlError> {
+        self.db.execute_batch("BEGIN").unwrap();
+        let done = work().and_then(|it| self.db.execute_batch("COMMIT").map(|()| it));
+        if !self.db.is_autocommit() {
+            self.db.execute_batch("ROLLBACK").unwrap();
+        }
+        done.map_err(SqlError::of)
+    }
+
+    fn execute(&self, statement: &Statement) -> rusqlite::Result<Rows> {
+        let mut prepared = self.db.prepare(&statement.text)?;
+        let parameters = params_from_iter(statement.parameters.iter().map(Value::to_sql));
+        let rows = prepared.query_map(parameters, values)?.collect::<Result<_, _>>()?;
+        Ok(Rows {
+            columns: prepared.column_names().into_iter().map(str::to_owned).collect(),
+            rows,
+            changes: self.db.changes(),
+            last_insert_rowid: self.db.last_insert_rowid(),
+        })
+    }
+}
+
+fn values(row: &rusqlite::Row<'_>) -> rusqlite::Result<Vec<Value>> {
+    Ok((0..).map_while(|place| row.get_ref(place).ok()).map(Value::of).collect())
+}
+
+fn select(db: &Connection, sql: &str) -> rusqlite::Result<Vec<Vec<Value>>> {
+    db.prepare(sql)?.query_map([], values)?.collect()
+}
+
+/// Returns what is committed in a file. The tables behind FTS5 are represented by their terms,
+/// because their layout depends on when SQLite has written them.
+pub(super) fn dump(file: &Path) -> Dump {
+    let db = Connection::open_with_flags(file, OpenFlags::SQLITE_OPEN_READ_ONLY).unwrap();
+    let mut dump = Dump::new();
+    dump.insert("user_version".to_owned(), format!("{:?}", select(&db, "PRAGMA user_version")));
+
+    let objects = "SELECT s.name, coalesce(l.type, s.type), s.sql FROM sqlite_schema s \
+        LEFT JOIN pragma_table_list l USING (name) WHERE s.name NOT IN ('_jangada', 'noise')";
+    for object in select(&db, objects).unwrap() {
+        let [Value::Text(name), Value::Text(kind), sql] = &object[..] else { unreachable!() };
+        let table = format!("\"{}\"", name.replace('"', "\"\""));
+        let mut rows = Vec::new();
+        if kind == "table" || kind == "virtual" {
+            let with_rowid = select(&db, &format!("SELECT _rowid_, * FROM {table} ORDER BY 1"));
+            rows.push(with_rowid.or_else(|_| select(&db, &format!("SELECT * FROM {table}"))).ok());
+        }
+        if kind == "virtual" {
+            let terms =
+                format!("CREATE VIRTUAL TABLE temp.terms USING fts5vocab(main, {table}, instance)");
+            db.execute_batch(&terms).unwrap();
+            rows.push(select(&db, "SELECT * FROM temp.terms").ok());
+            db.execute_batch("DROP TABLE temp.terms").unwrap();
+        }
+        dump.insert(format!("{kind} {name}"), format!("{rows:?} in {sql:?}"));
+    }
+    dump
+}

@@ -1,0 +1,116 @@
+//! A [`Replica`] is the state machine as a server drives it: through log entries, checkpoints and
+//! snapshots.
+
+use std::path::PathBuf;
+
+use bytes::Bytes;
+use jangada_engine::internal::{Checkpoint, OpenMachine};
+use jangada_machine::internal::Recipe;
+use jangada_machine::internal::specimen::{decode, encode};
+use jangada_machine::internal::wire::{self, Item, Outcome};
+use jangada_raft::Index;
+use serde::de::DeserializeOwned;
+use tempfile::TempDir;
+use uuid::Uuid;
+
+use super::Harbor;
+use crate::AnyMachine;
+use crate::sqlite::{Rows, Schema, SqlError, Sqlite, Statement};
+
+pub(super) struct Replica {
+    machine: Box<dyn OpenMachine>,
+    directory: TempDir,
+    applied: Index,
+}
+
+impl Replica {
+    pub(super) fn new() -> Self {
+        Self::open(tempfile::tempdir().unwrap()).unwrap()
+    }
+
+    fn open(directory: TempDir) -> Result<Self, String> {
+        let opener = Sqlite::<Harbor>::opener(Recipe::default());
+        let machine = opener.open(directory.path(), Uuid::nil())?;
+        Ok(Self { applied: machine.checkpoint().index, machine, directory })
+    }
+
+    /// Builds a replica from a snapshot as of this entry.
+    pub(super) fn restore(snapshot: &[Bytes], applied: Index) -> Result<Self, String> {
+        let mut replica = Self { applied, ..Self::new() };
+        for chunk in snapshot {
+            replica.machine.import(chunk)?;
+        }
+        replica.commit()?;
+        Ok(replica)
+    }
+
+    pub(super) fn file(&self) -> PathBuf {
+        self.directory.path().join("state/database.sqlite")
+    }
+
+    /// Applies the rest of the log, and returns the outcomes.
+    pub(super) fn catch_up(&mut self, log: &[Bytes]) -> Result<Vec<Bytes>, String> {
+        let mut outcomes = Vec::new();
+        for entry in &log[self.applied.0 as usize..] {
+            self.applied = self.applied.next();
+            outcomes.push(self.machine.apply(self.applied, entry)?);
+        }
+        Ok(outcomes)
+    }
+
+    pub(super) fn query(
+        &mut self,
+        statement: &Statement,
+    ) -> Result<Result<Rows, SqlError>, String> {
+        let query = wire::query(Harbor::NAME, Some(&encode(statement)?));
+        let answer: Result<Rows, SqlError> = results(&self.machine.query(&query)?)?.remove(0);
+        if !answer.as_ref().is_err_and(SqlError::exceeds_budget) || statement.trial().is_some() {
+            return Ok(answer);
+        }
+
+        self.commit()?;
+        Ok(results(&self.machine.detach_query(&query)?())?.remove(0))
+    }
+
+    pub(super) fn commit(&mut self) -> Result<(), String> {
+        self.machine.commit(Checkpoint { index: self.applied, fingerprint: None })
+    }
+
+    /// Opens the database again, without what it has not committed.
+    pub(super) fn crash(self) -> Result<Self, String> {
+        drop(self.machine);
+        Self::open(self.directory)
+    }
+
+    pub(super) fn snapshot(&mut self) -> Result<Vec<Bytes>, String> {
+        self.commit()?;
+        self.machine.export()?.collect()
+    }
+
+    /// Describes the committed records that the audit compares in edition 2.
+    pub(super) fn contents(&self) -> Vec<String> {
+        let db = rusqlite::Connection::open(self.file()).unwrap();
+        crate::sqlite::contents::read(db.into()).map(|it| format!("{it:?}")).collect()
+    }
+
+    /// Commits, and returns the hash by which nodes compare their databases.
+    pub(super) fn audit(&mut self) -> Result<u64, String> {
+        self.machine.begin_scan(self.applied)?;
+        loop {
+            if let Some(hash) = self.machine.continue_scan().ok_or("there is no scan")?? {
+                return Ok(hash);
+            }
+        }
+    }
+}
+
+/// Returns the replies or the answer in an outcome.
+pub(super) fn results<T: DeserializeOwned>(outcome: &[u8]) -> Result<Vec<T>, String> {
+    let unexpected = || format!("the outcome is {}", outcome.escape_ascii());
+    let Some(Outcome::Done { results, .. }) = Outcome::parse(outcome) else {
+        return Err(unexpected());
+    };
+    results
+        .map(|it| if let Item::Value(it) = it { decode(it) } else { Err(unexpected()) })
+        .collect()
+}

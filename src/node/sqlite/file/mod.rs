@@ -1,0 +1,160 @@
+//! These methods of a [`Node`] import and export the database as an ordinary SQLite file. Each goes
+//! through a backup, which it converts with a state machine in a temporary directory.
+
+mod check;
+
+use std::fs::File;
+use std::path::Path;
+use std::{env, iter};
+
+use bytes::Bytes;
+use jangada_client::internal::{FrameReader, FrameWriter};
+use jangada_engine::Consistency;
+use jangada_engine::internal::prelude::*;
+use jangada_host::internal::MachineAdmin;
+use jangada_machine::internal::{from_backup, to_backup};
+use jangada_text::internal::replace_durably;
+use rusqlite::Connection;
+use tokio::sync::mpsc;
+
+use super::machine::{FILE, SqliteMachine};
+use super::{Schema, Sqlite, catalog};
+use crate::backup::on_thread;
+use crate::{DiskMachine, DiskResult, Node, NodeError, Restored};
+
+impl<S: Schema> Node<Sqlite<S>> {
+    /// Writes the database to a file that `sqlite3` opens. The file has every transaction that was
+    /// acknowledged before this call, and its `user_version` is the number of migrations that have
+    /// run. An existing file is replaced only once the new one is complete and durable.
+    ///
+    /// # Errors
+    /// If the file cannot be written or is in use, the cluster has had no transaction, or the node
+    /// reaches no leader for 10 s.
+    pub async fn export_database(&self, file: impl AsRef<Path>) -> Result<(), NodeError> {
+        let path = file.as_ref().to_owned();
+        let backup = self.operator.export(self.server(), Consistency::Linearizable);
+        let written = on_thread(move || {
+            write_file::<S>(backup, &path).map_err(|why| format!("{}: {why}", path.display()))
+        });
+        let written = Some(written.await).filter(|it| it.is_ok() || !self.server().has_ended());
+        self.unless_ended(written).await?
+    }
+
+    /// Imports an existing SQLite file into a cluster that has had no transaction, as
+    /// [`import`](Self::import) does with a backup. The file is not changed. It is copied to the
+    /// system's temporary directory first.
+    ///
+    /// The file must have the schema of as many migrations as its `user_version` says, and the
+    /// cluster then runs the later ones. If there is only one migration, the `user_version` may be 0.
+    /// The file may have further tables, indexes, views and triggers.
+    ///
+    /// # Errors
+    /// [`Refused`](NodeError::Refused), with the state unchanged, if the file is not a database, is
+    /// corrupted, violates a foreign key, does not fit the migrations, or has something that cannot
+    /// be replicated. Otherwise it fails for the same reasons as [`import`](Self::import).
+    pub async fn import_database(&self, file: impl AsRef<Path>) -> Result<Restored, NodeError> {
+        self.restore_file(file.as_ref(), false).await
+    }
+
+    /// Imports a file as [`import_database`](Self::import_database) does, even if the cluster already
+    /// has a database. That database is lost.
+    ///
+    /// # Errors
+    /// Fails for the same reasons as [`import_database`](Self::import_database).
+    pub async fn import_database_replacing(
+        &self,
+        file: impl AsRef<Path>,
+    ) -> Result<Restored, NodeError> {
+        self.restore_file(file.as_ref(), true).await
+    }
+
+    async fn restore_file(&self, path: &Path, replace: bool) -> Result<Restored, NodeError> {
+        let path = path.to_owned();
+        let send = move |pieces: &mpsc::Sender<Bytes>| {
+            let mut writer = FrameWriter::default();
+            let send = |part: &[u8]| pieces.blocking_send(writer.frame(part)).is_ok();
+            read_file::<S>(&path, send).map_err(|why| {
+                format!("{} cannot be imported: {why}. The state was not changed", path.display())
+            })
+        };
+        self.restore_from(send, replace).await
+    }
+}
+
+/// Converts a database file to the frames of a backup, and passes them to `send` while that returns
+/// true.
+pub(super) fn read_file<S: Schema>(path: &Path, mut send: impl FnMut(&[u8]) -> bool) -> DiskResult {
+    let directory = tempfile::tempdir().map_err(|error| {
+        format!("cannot use {}: {error}; set `TMPDIR` to another folder", env::temp_dir().display())
+    })?;
+    let version = check::copy_and_check(path, &directory.path().join(FILE), S::MIGRATIONS)?;
+
+    let mut machine = SqliteMachine::<S>::open(directory.path())?;
+    machine.raise_edition()?;
+    machine.commit(&[])?;
+
+    for part in to_backup(&machine, version)?.chain([Ok(Bytes::new())]) {
+        if !send(&part?) {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Converts the pieces of a backup to a database file.
+fn write_file<S: Schema>(
+    mut backup: mpsc::Receiver<Result<Bytes, String>>,
+    path: &Path,
+) -> DiskResult {
+    let mut reader = FrameReader::default();
+    let mut next_frame = || loop {
+        if let Some(frame) = reader.next_frame()? {
+            return Ok(Some(frame));
+        }
+        match backup.blocking_recv() {
+            Some(piece) => reader.feed(&piece?),
+            None => return reader.finish().map(|_| None),
+        }
+    };
+    let _description = next_frame()?;
+    write_parts::<S>(iter::from_fn(|| next_frame().transpose()), path)
+}
+
+/// Converts the parts of a backup's state to a database file.
+pub(super) fn write_parts<S: Schema>(
+    parts: impl Iterator<Item = Result<Bytes, String>>,
+    path: &Path,
+) -> DiskResult {
+    check_replaceable(path)?;
+    let directory = tempfile::tempdir_in(path.with_file_name("."))?;
+    let mut machine = SqliteMachine::<S>::open(directory.path())?;
+    from_backup(&mut machine, parts)?;
+    drop(machine);
+
+    let copy = directory.path().join(FILE);
+    let db = Connection::open(&copy)?;
+    if catalog::version(&db)? == 0 {
+        return Err("the cluster has no database before its first transaction".into());
+    }
+    db.execute_batch("PRAGMA secure_delete = ON; PRAGMA journal_mode = DELETE")?;
+    db.execute_batch(&format!("DROP TABLE {}", catalog::OWN_TABLE))?;
+    drop(db);
+
+    check_replaceable(path)?;
+    Ok(replace_durably(&File::open(&copy)?, &copy, path)?)
+}
+
+/// SQLite would apply the journal of an earlier file at this path to the new one, and corrupt it.
+fn check_replaceable(path: &Path) -> DiskResult {
+    if path.metadata().is_ok_and(|it| !it.is_file()) {
+        return Err("it is not a regular file".into());
+    }
+    for suffix in ["-wal", "-journal"] {
+        let journal = super::pages::with_suffix(path, suffix);
+        if journal.try_exists()? {
+            let why = "exists, so a program may be using this database: choose another name";
+            return Err(format!("{} {why}", journal.display()).into());
+        }
+    }
+    Ok(())
+}

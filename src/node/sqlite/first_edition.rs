@@ -1,0 +1,201 @@
+//! Edition 1 is how release 0.1.2 runs a database. A cluster stays at it until it is raised, and
+//! logs, snapshots and backups contain it. Nodes of both releases compare their replies and their
+//! records, so no rule, message or record in this file may change.
+//!
+//! A snapshot of edition 1 is like an SQL dump: each table with its rows, and then the indexes,
+//! views and triggers.
+
+use rusqlite::config::DbConfig::{SQLITE_DBCONFIG_DEFENSIVE, SQLITE_DBCONFIG_ENABLE_FKEY};
+use rusqlite::{Connection, Result, params_from_iter};
+
+use super::catalog::{self, Kind, OWN_TABLE, Object, RESET_SEQUENCES, SEQUENCES, Storage, quoted};
+use super::compatibility::{parameter, placeholder};
+use super::records::{self, Output, Record, Stored};
+use super::rules::TEMPORARY;
+use super::{SqlError, functions};
+use crate::DiskResult;
+
+/// The most columns that SQLite can select, which an export must.
+const MAX_COLUMNS: usize = 2000;
+
+/// Returns the quoted columns that a record of this table has. The first is the rowid, unless the
+/// table has none, or its primary key is the rowid.
+fn columns_of(db: &Connection, table: &str) -> Result<Vec<String>> {
+    let all = catalog::columns(db, table)?;
+    let needs_rowid = db.query_row(
+        "SELECT NOT wr AND (NOT EXISTS (SELECT 1 FROM pragma_table_info(?1) WHERE pk) \
+         OR EXISTS (SELECT 1 FROM pragma_index_list(?1) WHERE origin = 'pk')) \
+         FROM pragma_table_list(?1)",
+        [table],
+        |row| row.get(0),
+    )?;
+    let rowid = catalog::rowid_name(&all).filter(|_| needs_rowid);
+    let ordinary = all.iter().filter(|it| it.storage == Storage::Ordinary).map(|it| &*it.name);
+    Ok(rowid.into_iter().chain(ordinary).map(quoted).collect())
+}
+
+/// Returns the records that the read transaction of `db` sees.
+pub(super) fn export(db: Connection) -> impl Iterator<Item = DiskResult<Record>> {
+    records::generate(|output| walk(db, output))
+}
+
+async fn walk(db: Connection, output: Output) -> Result<()> {
+    let version = catalog::version(&db)?;
+    if version > 0 {
+        output.emit(Record::Version(version)).await;
+    }
+
+    for Object { kind, name, sql, .. } in catalog::objects(&db)? {
+        output.emit(Record::Sql(sql)).await;
+        if kind == Kind::Table {
+            emit_rows(&db, &name, &output).await?;
+        }
+    }
+
+    if db.prepare("SELECT 1 FROM sqlite_sequence")?.exists([])? {
+        output.emit(Record::Sql(RESET_SEQUENCES.to_owned())).await;
+        emit_rows(&db, SEQUENCES, &output).await?;
+    }
+    Ok(())
+}
+
+async fn emit_rows(db: &Connection, table: &str, output: &Output) -> Result<()> {
+    let columns = columns_of(db, table)?.join(", ");
+    let mut select = db.prepare(&format!("SELECT {columns} FROM {} NOT INDEXED", quoted(table)))?;
+    let mut rows = select.query([])?;
+    while let Some(row) = rows.next()? {
+        output.emit(Record::Row(table.to_owned(), Stored::all_of(row).collect())).await;
+    }
+    Ok(())
+}
+
+/// Inserts records into an empty database.
+pub(super) struct Importer {
+    /// The table of the last row, and the SQL that inserts into it, up to the values.
+    insert: Option<(String, String)>,
+    has_sequences: bool,
+}
+
+impl Importer {
+    /// Switches the constraints off, because the rows come table by table, and a `CHECK` may depend
+    /// on the time.
+    pub(super) fn begin(db: &Connection) -> Result<Self> {
+        enforce_constraints(db, false)?;
+        Ok(Self { insert: None, has_sequences: false })
+    }
+
+    pub(super) fn import(&mut self, db: &Connection, record: &Record) -> DiskResult {
+        match record {
+            Record::Version(version) => db.pragma_update(None, "user_version", version)?,
+            Record::Sql(sql) => {
+                self.has_sequences |= sql == RESET_SEQUENCES;
+                db.execute_batch(sql)?;
+            }
+            Record::Row(table, row) => self.insert(db, table, row)?,
+            Record::Page(_) => return Err("the snapshot has both rows and pages".into()),
+        }
+        Ok(())
+    }
+
+    fn insert(&mut self, db: &Connection, table: &str, row: &[Stored]) -> Result<()> {
+        let (_, insert) = match self.insert.take().filter(|(last, _)| last == table) {
+            Some(known) => self.insert.insert(known),
+            None => {
+                let names = columns_of(db, table)?.join(", ");
+                let insert = format!("INSERT OR ABORT INTO {} ({names})", quoted(table));
+                self.insert.insert((table.to_owned(), insert))
+            }
+        };
+
+        let values = row.iter().map(Stored::as_ref);
+        let placeholders = Vec::from_iter(values.clone().map(placeholder)).join(",");
+        let mut insert = db.prepare_cached(&format!("{insert} VALUES ({placeholders})"))?;
+        insert.execute(params_from_iter(values.map(parameter))).map(drop)
+    }
+
+    /// Removes the sequences that the inserts have created. A snapshot has its own at its end, if it
+    /// has any.
+    pub(super) fn before_commit(&self, db: &Connection) -> Result<()> {
+        if self.has_sequences { Ok(()) } else { db.execute_batch("DELETE FROM sqlite_sequence") }
+    }
+
+    pub(super) fn finish(self, db: &Connection) -> Result<()> {
+        enforce_constraints(db, true)
+    }
+}
+
+fn enforce_constraints(db: &Connection, are_on: bool) -> Result<()> {
+    db.set_db_config(SQLITE_DBCONFIG_ENABLE_FKEY, are_on)?;
+    db.pragma_update(None, "ignore_check_constraints", !are_on)
+}
+
+/// Puts the rows of `sqlite_schema` into the same order on all nodes, as edition 2 needs. An import
+/// has kept their order only among the objects of one kind. The schema must be reloaded afterwards.
+pub(super) fn sort_schema(db: &Connection) -> Result<()> {
+    let last: i64 = db.query_row("SELECT max(rowid) FROM sqlite_schema", [], |row| row.get(0))?;
+    db.set_db_config(SQLITE_DBCONFIG_DEFENSIVE, false)?;
+    let sorted = db.execute_batch(&format!(
+        "PRAGMA writable_schema = ON;
+         INSERT INTO sqlite_schema SELECT * FROM sqlite_schema
+             ORDER BY instr('table index view trigger', type), sql IS NOT NULL, rowid;
+         DELETE FROM sqlite_schema WHERE rowid <= {last};
+         UPDATE sqlite_schema SET rowid = rowid - {last};
+         PRAGMA writable_schema = OFF"
+    ));
+    db.set_db_config(SQLITE_DBCONFIG_DEFENSIVE, true)?;
+    sorted
+}
+
+/// Checks that the schema of `db` can be replicated, by creating it in an empty database.
+pub(super) fn check_schema(db: &Connection) -> Result<Result<(), SqlError>> {
+    if db.prepare("SELECT 1 FROM sqlite_temp_schema")?.exists([])? {
+        return Ok(Err(SqlError::rejected(TEMPORARY)));
+    }
+    let empty = Connection::open_in_memory()?;
+    functions::install(&empty, false)?;
+    for Object { kind, name, sql, .. } in catalog::objects(db)? {
+        let is_table = kind == Kind::Table;
+        let upper = sql.to_ascii_uppercase();
+        // Such a constraint would be checked when the node commits, which is long after the reply.
+        if ["DEFERRABLE", "INITIALLY", "DEFERRED"].iter().all(|word| upper.contains(word)) {
+            return Ok(Err(SqlError::rejected(format!(
+                "`{name}` has a deferred foreign key, which is not supported: remove `DEFERRABLE \
+                 INITIALLY DEFERRED`, and insert the parent row first"
+            ))));
+        }
+        if upper.contains(&OWN_TABLE.to_ascii_uppercase()) {
+            let why =
+                format!("`{name}` contains `{OWN_TABLE}`, which is reserved: use another name");
+            return Ok(Err(SqlError::rejected(why)));
+        }
+        if is_table && columns_of(db, &name)?.len() > MAX_COLUMNS {
+            let why =
+                format!("`{name}` has more than {MAX_COLUMNS} columns with its rowid: split it");
+            return Ok(Err(SqlError::rejected(why)));
+        }
+        let instead =
+            "Instead of a date function in an index or a generated column, use an ordinary column";
+        let restored = empty.execute_batch(&sql).map_err(|error| (error, instead)).and_then(|()| {
+            let computed = if is_table { compute_virtual_columns(db, &name) } else { Ok(()) };
+            computed.map_err(|error| (error, "Fix the rows for which its generated column fails"))
+        });
+        if let Err((error, advice)) = restored {
+            return Ok(Err(match SqlError::of(error) {
+                error if error.is_same_on_all_nodes() => SqlError::rejected(format!(
+                    "`{name}` could not be restored from a snapshot: {error}. {advice}"
+                )),
+                error => error,
+            }));
+        }
+    }
+    Ok(Ok(()))
+}
+
+/// An import computes these columns for every row, which `ALTER TABLE ADD COLUMN` does not.
+fn compute_virtual_columns(db: &Connection, table: &str) -> Result<()> {
+    let mut columns = db.prepare("SELECT name FROM pragma_table_xinfo(?) WHERE hidden = 2")?;
+    columns.query_map([table], |row| row.get::<_, String>(0))?.try_for_each(|column| {
+        let sql = format!("SELECT count({}) FROM {} NOT INDEXED", quoted(&column?), quoted(table));
+        db.query_row(&sql, [], |_| Ok(()))
+    })
+}

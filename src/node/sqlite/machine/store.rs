@@ -1,0 +1,263 @@
+//! A [`Store`] is a node's database file. It keeps one SQLite transaction open between two of the
+//! node's commits, and runs each step in a savepoint within it.
+//!
+//! Some errors make SQLite roll back the whole transaction, such as an interrupt or `OR ROLLBACK`.
+//! The store therefore remembers the steps since its last commit, and runs them again.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use jangada_machine::internal::Records;
+use rusqlite::{Connection, OpenFlags, OptionalExtension};
+
+use super::step::{Reply, Step, Work};
+use crate::DiskResult;
+use crate::sqlite::catalog::{self, RESET_SEQUENCES, SEQUENCES};
+use crate::sqlite::memory::{self, Allowance};
+use crate::sqlite::records::Record;
+use crate::sqlite::rules::Edition;
+use crate::sqlite::session::Session;
+use crate::sqlite::supervision::Budget;
+use crate::sqlite::wal::Checkpointer;
+use crate::sqlite::{SqlError, contents, count, first_edition, functions, pages};
+
+/// The cache has 32 MiB, and an idle write-ahead log at most 64 MiB. Deleted data is overwritten,
+/// because snapshots and backups contain whole pages. Row 1 of `_jangada` has the checkpoint, and
+/// row 2 exists in edition 2.
+const SETUP: &str = "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; \
+    PRAGMA foreign_keys = ON; PRAGMA cache_size = -32768; PRAGMA journal_size_limit = 67108864; \
+    PRAGMA wal_autocheckpoint = 0; PRAGMA secure_delete = ON; \
+    CREATE TABLE IF NOT EXISTS _jangada (checkpoint BLOB)";
+/// An idle node holds the write lock too, so that other programs cannot edit its database.
+const BEGIN: &str = "BEGIN IMMEDIATE";
+
+pub(super) struct Store {
+    pub(super) checkpointer: Checkpointer,
+    pub(super) session: Session,
+    /// Exports read through this handle. It is closed after the connection, because closing any
+    /// handle of a file releases all locks that the process has on that file.
+    file: Arc<File>,
+    path: PathBuf,
+    /// The value of `PRAGMA data_version`, which only the commits of other connections change.
+    data_version: i64,
+    /// The successful steps since the last commit. The node commits after 16 MiB of commands.
+    uncommitted: Vec<Step>,
+}
+
+impl Store {
+    pub(super) fn open(path: &Path) -> DiskResult<Self> {
+        let db = Connection::open(path)?;
+        db.execute_batch(SETUP)?;
+        // Otherwise only the nodes that once had an `AUTOINCREMENT` column would have this table.
+        if !catalog::has_table(&db, SEQUENCES)? {
+            db.execute_batch(RESET_SEQUENCES)?;
+        }
+        db.execute_batch(BEGIN)?;
+        count::install(&db)?;
+
+        let session = Session::new(db)?;
+        if edition_of(&session.db)? == Edition::Second {
+            session.reload()?;
+        }
+        Ok(Self {
+            checkpointer: Checkpointer::default(),
+            data_version: data_version(&session.db)?,
+            session,
+            file: Arc::new(File::open(path)?),
+            path: path.to_owned(),
+            uncommitted: Vec::new(),
+        })
+    }
+
+    /// Takes the write lock again. SQLite releases it at the end of each transaction, so a program
+    /// that was waiting for it may have written meanwhile.
+    fn begin(&self) -> DiskResult {
+        self.session.own(BEGIN)?;
+        if data_version(&self.session.db)? == self.data_version {
+            return Ok(());
+        }
+        self.session.own("ROLLBACK")?;
+        Err(format!(
+            "another program has written to {}. Move `machine/` out of this node's data directory, \
+             and restart the node, which rebuilds its database",
+            self.path.display()
+        )
+        .into())
+    }
+
+    /// Restores the open transaction if it was rolled back.
+    pub(super) fn recover(&self) -> DiskResult {
+        if !self.session.db.is_autocommit() {
+            return Ok(());
+        }
+        let _allowance = Allowance::unlimited();
+        self.begin()?;
+        self.session.after_rollback()?;
+        let redone = self.uncommitted.iter().try_for_each(|step| self.redo(step));
+        // If this fails too, SQLite has already rolled back.
+        redone.inspect_err(|_| drop(self.session.own("ROLLBACK")))
+    }
+
+    fn redo(&self, step: &Step) -> DiskResult {
+        // In edition 1, a step may have kept to its limit only thanks to a cached statement.
+        let value_bytes = step.value_bytes().filter(|_| step.edition == Edition::Second);
+        step.begin(&self.session)?;
+        step.run(&self.session, Budget { value_bytes, ..Budget::default() })?;
+        Ok(self.session.own("RELEASE step")?)
+    }
+
+    /// Runs a step of the log, and keeps its effect unless it fails.
+    pub(super) fn perform(&mut self, step: Step) -> DiskResult<Reply> {
+        let instructions = step.instructions();
+        let value_bytes = step.value_bytes();
+        let budget = |it| Budget { instructions: Some(it), deadline: None, value_bytes };
+
+        // A cached statement counts its instructions from where its last run has ended, which
+        // differs between nodes. So only an attempt without any cache may decide against a step.
+        let mut reply = self.attempt(&step, budget(instructions / 2), true)?;
+        // Memory may also have run out because of a long query on this node.
+        if reply.as_ref().is_err_and(|it| it.is_interrupt() || *it == SqlError::too_much_memory()) {
+            match step.edition {
+                Edition::First => self.session.db.flush_prepared_statement_cache(),
+                Edition::Second => self.session.reload()?,
+            }
+            reply = self.attempt(&step, budget(instructions), true)?;
+        }
+
+        match &mut reply {
+            Ok(_) => self.uncommitted.push(step),
+            Err(error) if error.is_interrupt() => {
+                error.message = format!(
+                    "the transaction needs more than {instructions} instructions: add an \
+                     index, split it, or make it a migration"
+                );
+            }
+            Err(_) => {}
+        }
+        Ok(reply)
+    }
+
+    /// Runs a step atomically. Unless it `is_kept`, it is rolled back even if it succeeds. The
+    /// reply to a step that is kept is the same on all nodes.
+    pub(super) fn attempt(&self, step: &Step, budget: Budget, is_kept: bool) -> DiskResult<Reply> {
+        self.recover()?;
+        let bytes = match (&step.work, step.edition) {
+            _ if !is_kept => Some(memory::QUERY_BYTES),
+            (Work::Transaction(_), Edition::Second) => Some(memory::TRANSACTION_BYTES),
+            _ => None,
+        };
+        let _allowance = bytes.map_or_else(Allowance::unlimited, Allowance::of);
+
+        step.begin(&self.session)?;
+        let mut reply = step.run(&self.session, budget);
+        if bytes.is_some() {
+            reply = reply.map_err(SqlError::blaming_memory);
+        }
+
+        match &reply {
+            Ok(_) if is_kept => {}
+            Err(error) if error.is_corruption() => {
+                return self.recover_from_corruption(error).map(|()| reply);
+            }
+            Err(error) if is_kept && !error.is_same_on_all_nodes() => {
+                return Err(error.clone().into());
+            }
+            _ if self.session.db.is_autocommit() => return self.recover().map(|()| reply),
+            _ => {
+                self.session.own("ROLLBACK TO step")?;
+                self.session.after_rollback()?;
+            }
+        }
+        self.session.own("RELEASE step")?;
+        Ok(reply)
+    }
+
+    /// Rolls back, because SQLite refuses all writes of a transaction that has met corruption.
+    pub(super) fn roll_back(&self) -> rusqlite::Result<()> {
+        if self.session.db.is_autocommit() { Ok(()) } else { self.session.own("ROLLBACK") }
+    }
+
+    /// Fails if this node's file is malformed. Otherwise the corruption is in data that all nodes
+    /// have, such as an index that contradicts its table, so only the statement fails.
+    fn recover_from_corruption(&self, error: &SqlError) -> DiskResult {
+        self.roll_back()?;
+        self.recover()?;
+        if error.is_same_on_all_nodes() {
+            return Ok(());
+        }
+
+        // SQLite reports malformed pages first, under this heading.
+        let reader = self.reader()?;
+        functions::install(&reader, true)?;
+        let report: String = reader.query_row("PRAGMA quick_check(1)", [], |row| row.get(0))?;
+        match report.strip_prefix("*** in database main ***") {
+            Some(fault) => Err(format!("{error}: {}", fault.trim()).into()),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn commit(&mut self, checkpoint: &[u8], edition: Edition) -> DiskResult {
+        let _allowance = Allowance::unlimited();
+        self.recover()?;
+        if edition == Edition::Second {
+            // Each step has passed its own check of the deferred keys.
+            self.session.expire_statements()?;
+        }
+
+        let db = &self.session.db;
+        db.execute("REPLACE INTO _jangada (rowid, checkpoint) VALUES (1, ?)", [checkpoint])?;
+        db.execute_batch("COMMIT")?;
+        self.uncommitted.clear();
+        self.session.after_commit();
+
+        self.checkpointer.after_commit(db, &self.path)?;
+        #[cfg(test)]
+        crate::sqlite::tests::run_other_program(&self.path);
+        self.begin()
+    }
+
+    pub(super) fn checkpoint(&self) -> rusqlite::Result<Option<Vec<u8>>> {
+        let sql = "SELECT checkpoint FROM _jangada WHERE rowid = 1";
+        self.session.db.query_row(sql, [], |row| row.get(0)).optional()
+    }
+
+    /// Opens a connection with a read transaction, which sees the last commit and nothing later.
+    pub(super) fn reader(&self) -> rusqlite::Result<Connection> {
+        let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+        let db = Connection::open_with_flags(&self.path, flags)?;
+        db.execute_batch("BEGIN")?;
+        db.query_row("SELECT count(*) FROM _jangada", [], |_| Ok(()))?;
+        Ok(db)
+    }
+
+    /// Returns the records of a snapshot of the last commit.
+    pub(super) fn export(&self) -> DiskResult<Records<Record>> {
+        let reader = self.reader()?;
+        if edition_of(&reader)? == Edition::First {
+            return Ok(Box::new(first_edition::export(reader)));
+        }
+        functions::install(&reader, true)?;
+        Ok(Box::new(pages::Export::begin(reader, &self.path, self.file.clone())?))
+    }
+
+    /// Returns the contents as of the last commit. In edition 1, nodes compare their exports instead.
+    pub(super) fn contents(&self) -> DiskResult<Option<Records<Record>>> {
+        let reader = self.reader()?;
+        if edition_of(&reader)? == Edition::First {
+            return Ok(None);
+        }
+        functions::install(&reader, true)?;
+        Ok(Some(Box::new(contents::read(Rc::new(reader)))))
+    }
+}
+
+pub(super) fn edition_of(db: &Connection) -> rusqlite::Result<Edition> {
+    let is_raised = db.prepare("SELECT 1 FROM _jangada WHERE rowid = 2")?.exists([])?;
+    Ok(if is_raised { Edition::Second } else { Edition::First })
+}
+
+fn data_version(db: &Connection) -> rusqlite::Result<i64> {
+    db.pragma_query_value(None, "data_version", |row| row.get(0))
+}

@@ -1,0 +1,115 @@
+//! These tests convert database files, and check why one is refused.
+
+use bytes::Bytes;
+use rusqlite::Connection;
+
+use super::*;
+use crate::sqlite::file::{read_file, write_parts};
+
+/// The first migration of `Shop`, as another tool would write it.
+const SCHEMA: &str =
+    "create table \"items\" (\r\n[id] integer primary key autoincrement, -- the key\r\n\
+    `name` text unique, size); CREATE TABLE tags(item REFERENCES items ON DELETE CASCADE,tag);
+    INSERT INTO items (name) VALUES ('oar'), ('sail'); INSERT INTO tags VALUES (2, 'x');
+    DELETE FROM items WHERE id = 1; PRAGMA user_version = 1;";
+
+/// Returns the parts of the state that an import of this file would send.
+fn parts_of(file: &Path) -> Result<Vec<Bytes>, String> {
+    let mut frames = Vec::new();
+    let read = read_file::<Shop>(file, |frame| {
+        frames.push(Bytes::copy_from_slice(frame));
+        true
+    });
+    match read {
+        Ok(()) => Ok(frames.split_off(1)),
+        Err(error) if frames.is_empty() => Err(error.to_string()),
+        Err(error) => panic!("the import has begun before it fails: {error}"),
+    }
+}
+
+#[test]
+fn a_file_is_imported_and_exported_whatever_its_settings() {
+    for settings in [
+        "",
+        "PRAGMA page_size = 512",
+        "PRAGMA page_size = 65536",
+        "PRAGMA auto_vacuum = FULL",
+        "PRAGMA journal_mode = WAL",
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        let [original, exported] = ["my shop.db", "exported.db"].map(|it| folder.path().join(it));
+        let application = Connection::open(&original).unwrap();
+        application.execute_batch(&format!("{settings}; {SCHEMA} ANALYZE")).unwrap();
+        let before = fs::read(&original).unwrap();
+
+        write_parts::<Shop>(parts_of(&original).unwrap().into_iter().map(Ok), &exported).unwrap();
+        assert_eq!(fs::read(&original).unwrap(), before);
+        let found = "SELECT concat_ws(' ', id, name, tag, (SELECT count(*) FROM sqlite_schema)) FROM items, tags";
+        let found = Connection::open(&exported).unwrap().query_row(found, [], |row| row.get(0));
+        assert_eq!(found, Ok("2 sail x 4".to_owned()), "{settings}");
+        parts_of(&exported).unwrap();
+    }
+}
+
+#[test]
+fn a_file_that_no_cluster_could_have_written_is_refused_with_the_reason() {
+    for (change, reason) in [
+        ("PRAGMA user_version = 0", "Run `PRAGMA user_version = N`"),
+        ("PRAGMA user_version = 3", "from 1 to 2"),
+        ("PRAGMA user_version = -1", "is -1"),
+        ("PRAGMA user_version = 2", "not have the schema of version 2"),
+        ("DROP TABLE tags", "it lacks `tags`"),
+        ("ALTER TABLE tags ADD more", "more)` instead of `CREATE TABLE tags"),
+        ("PRAGMA foreign_keys = OFF; DELETE FROM items", "FOREIGN KEY constraint failed in `tags`"),
+        ("CREATE VIRTUAL TABLE r USING rtree(id, a, b)", "`r` is a virtual table"),
+        ("CREATE INDEX by_day ON items (date(size))", "ordinary column"),
+        ("INSERT INTO tags (rowid) VALUES (9223372036854775807)", "reserved rowid"),
+        ("CREATE TABLE _jangada_old (a)", "reserved"),
+        (
+            "CREATE INDEX i ON tags (tag); PRAGMA writable_schema = ON;
+             UPDATE sqlite_schema SET sql = 'CREATE INDEX i ON tags (item)' WHERE name = 'i'",
+            "it is corrupted",
+        ),
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("shop.db");
+        Connection::open(&file).unwrap().execute_batch(&format!("{SCHEMA} {change}")).unwrap();
+        let error = parts_of(&file).unwrap_err();
+        assert!(error.contains(reason), "{change}: {error}");
+    }
+}
+
+#[test]
+fn what_is_not_a_whole_database_in_utf_8_is_refused() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("shop.db");
+    assert!(parts_of(&file).unwrap_err().contains("No such file"));
+    assert!(parts_of(folder.path()).unwrap_err().contains("not a regular file"));
+
+    Connection::open(&file).unwrap().execute_batch(SCHEMA).unwrap();
+    let whole = fs::read(&file).unwrap();
+    for (bytes, reason) in [
+        (SCHEMA.as_bytes(), "not a database"),
+        (&whole[..whole.len() - 4096], "malformed"),
+        (&[], "`user_version` is 0"),
+    ] {
+        fs::write(&file, bytes).unwrap();
+        let error = parts_of(&file).unwrap_err();
+        assert!(error.contains(reason), "{error}");
+    }
+
+    let wide = format!("PRAGMA encoding = 'UTF-16le'; {SCHEMA}");
+    Connection::open(&file).unwrap().execute_batch(&wide).unwrap();
+    assert!(parts_of(&file).unwrap_err().contains("encoded in UTF-16le"));
+}
+
+#[test]
+fn an_export_does_not_replace_a_database_that_is_in_use() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("shop.db");
+    let application = Connection::open(&file).unwrap();
+    application.execute_batch(&format!("PRAGMA journal_mode = WAL; {SCHEMA}")).unwrap();
+    let parts = parts_of(&file).unwrap().into_iter().map(Ok);
+    let error = write_parts::<Shop>(parts, &file).unwrap_err().to_string();
+    assert!(error.contains("shop.db-wal exists"), "{error}");
+}

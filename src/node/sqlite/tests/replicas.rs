@@ -1,0 +1,236 @@
+//! These tests check that neither the history of a node nor its file has an effect on what SQL does,
+//! and that a query tells the truth.
+
+use std::io::{Seek, SeekFrom, Write};
+
+use uuid::Uuid;
+
+use super::*;
+
+impl Replica {
+    fn file(&self) -> std::path::PathBuf {
+        self.1.path().join("database.sqlite")
+    }
+
+    /// Closes the database, lets `edit` change its file, and opens it again.
+    fn edited(mut self, edit: impl FnOnce(&Path)) -> Self {
+        let file = self.file();
+        self.0.commit(b"").unwrap();
+        drop(self.0);
+        edit(&file);
+        Self(SqliteMachine::open(self.1.path()).unwrap(), self.1)
+    }
+}
+
+#[test]
+fn a_long_literal_is_judged_alike_with_and_without_a_cached_statement() {
+    let long = "x".repeat(200_000);
+    let direct = sql(format!("INSERT INTO tags (tag) VALUES (length('{long}'))"));
+    for statement in [direct, sql("INSERT INTO items DEFAULT VALUES")] {
+        let mut replica = Replica::new();
+        let trigger =
+            format!("CREATE TRIGGER t AFTER INSERT ON items BEGIN SELECT length('{long}'); END");
+        replica.execute(&trigger).unwrap();
+
+        let transaction = vec![statement];
+        for _ in 0..2 {
+            for _ in 0..2 {
+                assert!(
+                    replica.apply(Statement::untried(&transaction)).unwrap_err().exceeds_budget()
+                );
+            }
+            replica.apply(transaction.clone()).unwrap();
+        }
+    }
+}
+
+#[test]
+fn a_deferred_key_is_checked_at_the_end_of_each_transaction() {
+    let mut replica = Replica::new();
+    replica
+        .execute("CREATE TABLE t (item REFERENCES items DEFERRABLE INITIALLY DEFERRED)")
+        .unwrap();
+    replica.execute("INSERT INTO t VALUES (1);; INSERT INTO items (id) VALUES (1)").unwrap();
+    for violation in ["INSERT INTO t VALUES (2)", "DELETE FROM items", "DROP TABLE items"] {
+        assert!(replica.execute(violation).unwrap_err().is_constraint(), "{violation}");
+    }
+    assert_eq!(replica.restarted().select("SELECT * FROM t"), [[1.into()]]);
+}
+
+#[test]
+fn a_contradiction_that_sql_has_caused_fails_only_its_statement() {
+    let search = "CREATE VIRTUAL TABLE words USING fts5(name, content = items);;
+        INSERT INTO items (name) VALUES ('oar')";
+    // The new column changes the meaning of the index's condition.
+    let stale_index = "CREATE TABLE t (a, b);; CREATE INDEX i ON t (a) WHERE \"c\" = 'c';;
+        INSERT INTO t VALUES (1, 1);; ALTER TABLE t ADD c;; DELETE FROM t WHERE b";
+    for (setup, text) in [
+        (search, "INSERT INTO words (words, rank) VALUES ('integrity-check', 1)"),
+        (stale_index, "SELECT b FROM t INDEXED BY i WHERE \"c\" = 'c'"),
+    ] {
+        let mut replica = Replica::new();
+        replica.execute(setup).unwrap();
+        assert!(replica.execute(text).unwrap_err().is_corruption(), "{text}");
+        replica.0.query(sql(text)).ok();
+        replica.execute("INSERT INTO tags (tag) VALUES (1)").unwrap();
+        assert_eq!(replica.restored().records(), replica.records());
+    }
+}
+
+#[test]
+fn a_malformed_page_stops_its_node_and_gets_into_no_snapshot() {
+    for tree in ["tags", "by_tag"] {
+        let mut replica = Replica::new();
+        replica
+            .execute("CREATE INDEX by_tag ON tags (tag);; INSERT INTO tags (tag) VALUES (1)")
+            .unwrap();
+        let root =
+            replica.select(&format!("SELECT rootpage FROM sqlite_schema WHERE name = '{tree}'"));
+        let Value::Integer(root) = root[0][0] else { panic!() };
+        let mut replica = replica.edited(|file| {
+            let mut file = fs::File::options().write(true).open(file).unwrap();
+            file.seek(SeekFrom::Start((root as u64 - 1) * 4096)).unwrap();
+            file.write_all(&[0x7f]).unwrap();
+        });
+
+        assert!(replica.0.export().unwrap().any(|it| it.is_err()), "{tree}");
+        let insert = vec![sql("INSERT INTO tags (tag) VALUES (2)")];
+        let error = replica.0.apply_with(insert, &mut Context::for_test(1, TIME)).unwrap_err();
+        assert!(error.to_string().contains("malformed"), "{error}");
+    }
+}
+
+#[test]
+fn the_comparison_covers_every_stored_value() {
+    let schema = "CREATE TABLE t (a, b AS (a || '-generated') STORED, json);;
+        CREATE INDEX plain ON t (a);; CREATE INDEX computed ON t (a || '-computed') WHERE a > '';;
+        CREATE TABLE keyed (a PRIMARY KEY) WITHOUT ROWID;; CREATE VIRTUAL TABLE words USING fts5(a);;
+        INSERT INTO t (a, json) VALUES ('marked', '{\"a\":1,\"b\":1}');;
+        INSERT INTO keyed VALUES ('marked');; INSERT INTO words VALUES ('marked')";
+    let mut replica = Replica::new();
+    replica.execute(schema).unwrap();
+    let expected = replica.records();
+    let mut replica = replica.restarted();
+
+    let bytes = fs::read(replica.file()).unwrap();
+    let places = Vec::from_iter((0..bytes.len()).filter(|at| bytes[*at..].starts_with(b"marked")));
+    // It is in two columns, two indexes, `keyed`, and the text and the terms of FTS5.
+    assert_eq!(places.len(), 7);
+    for place in places {
+        let mut changed = bytes.clone();
+        changed[place] = b'p';
+        replica = replica.edited(|file| fs::write(file, changed).unwrap());
+        assert_ne!(replica.records(), expected, "byte {place}");
+    }
+}
+
+#[test]
+fn a_snapshot_has_one_commit_while_the_wal_and_the_file_change() {
+    let mut replica = Replica::new();
+    let grow = |replica: &mut Replica| {
+        let text = "UPDATE tags SET tag = randomblob(3000) WHERE rowid = 1;;
+            INSERT INTO tags (tag) VALUES (randomblob(2500000))";
+        replica.execute(text).unwrap();
+        replica.0.commit(b"").unwrap();
+    };
+
+    // Every other commit starts the WAL over, unless an earlier reader prevents that.
+    for (commits, has_earlier_reader) in [(1, false), (1, false), (2, false), (3, true)] {
+        let earlier = has_earlier_reader.then(|| {
+            Box::new(replica.0.long_query(sql("SELECT 1")).unwrap()) as Box<dyn FnOnce() -> _>
+        });
+        (0..commits).for_each(|_| grow(&mut replica));
+        let probe = "SELECT rowid, length(tag), substr(tag, 1, 9), substr(tag, -9) FROM tags";
+        let expected = replica.execute(probe);
+        let export = replica.0.export().unwrap();
+        drop(earlier);
+        (0..3).for_each(|_| grow(&mut replica));
+
+        let mut copy = Replica::new();
+        for record in export {
+            copy.0.import(record.unwrap()).unwrap();
+        }
+        assert_eq!(copy.execute(probe), expected);
+        assert_eq!(copy.execute("PRAGMA integrity_check").unwrap()[0].rows, [["ok".into()]]);
+    }
+}
+
+#[test]
+fn a_snapshot_has_no_deleted_data_and_is_of_no_use_without_its_last_page() {
+    let mut replica = Replica::new();
+    replica
+        .execute(
+            "INSERT INTO tags (tag) VALUES ('secret'), (printf('%.*c', 90000, 's') || 'secret')",
+        )
+        .unwrap();
+    replica.execute("DELETE FROM tags").unwrap();
+    replica.0.commit(b"").unwrap();
+    let mut records = Vec::from_iter(replica.0.export().unwrap().map(Result::unwrap));
+    assert!(!format!("{records:?}").contains("secret"));
+
+    let mut copy = Replica::new();
+    records.pop();
+    records.into_iter().for_each(|it| copy.0.import(it).unwrap());
+    assert!(
+        copy.0.query(sql("SELECT 1")).unwrap_err().to_string().contains("before its last page")
+    );
+}
+
+#[test]
+fn a_query_describes_the_library_and_any_plan_but_no_connection() {
+    let mut replica = Replica::new();
+    replica.execute("SELECT last_insert_rowid()").unwrap();
+    assert_eq!(replica.select("SELECT sqlite_version()"), [[rusqlite::version().into()]]);
+    let plan = replica.select("EXPLAIN QUERY PLAN UPDATE tags SET tag = 1 WHERE item = 2");
+    assert_eq!(plan[0][3], "SCAN tags".into());
+    assert!(!replica.select("EXPLAIN DROP TABLE tags").is_empty());
+
+    for (function, advice) in [
+        ("last_insert_rowid", "`RETURNING`"),
+        ("changes", "`RETURNING`"),
+        ("total_changes", "differs"),
+    ] {
+        let error = replica.0.query(sql(format!("SELECT {function}()"))).unwrap().unwrap_err();
+        assert!(error.message.contains(advice), "{error}");
+    }
+}
+
+#[test]
+fn the_random_numbers_of_a_query_depend_on_the_secret_of_its_node() {
+    let draw = |secret| {
+        let mut replica = Replica::new();
+        replica.0.draw_secret(&|| Uuid::from_u128(secret));
+        [(); 2].map(|()| replica.select("SELECT random(), randomblob(16)"))
+    };
+    let [first, second] = draw(1);
+    assert_ne!(first, second);
+    assert_ne!(draw(2)[0], first);
+    assert_eq!(draw(1)[0], first);
+}
+
+#[test]
+fn a_new_cluster_answers_a_query_unless_it_reads_what_a_migration_will_draw() {
+    struct Seeded<const DRAWS: bool>;
+    impl<const DRAWS: bool> Schema for Seeded<DRAWS> {
+        const NAME: &str = "seeded";
+        const MIGRATIONS: &[&str] = &[
+            "CREATE TABLE setup (at); CREATE TABLE notes (text); CREATE VIEW shown AS SELECT * FROM setup",
+            if DRAWS {
+                "INSERT INTO setup VALUES (date())"
+            } else {
+                "INSERT INTO setup VALUES (date(0))"
+            },
+        ];
+    }
+    fn is_answered<S: Schema>(table: &str) -> bool {
+        let directory = tempfile::tempdir().unwrap();
+        let machine = SqliteMachine::<S>::open(directory.path()).unwrap();
+        let count = sql(format!("SELECT count(*) FROM {table}"));
+        let answer = machine.query(count.clone()).unwrap();
+        assert_eq!(answer, machine.long_query(count).unwrap()().unwrap());
+        answer.inspect_err(|error| assert!(error.is_not_created(), "{error}")).is_ok()
+    }
+
+    assert!(is_answered::<Seeded<false>>("setup") && is_answered::<Seeded<true>>("notes"));
+    assert!(!is_answered::<Seeded<true>>("SETUP") && !is_answered::<Seeded<true>>("shown"));
+}
