@@ -219,8 +219,11 @@ def a_cluster_is_rebuilt_from_minio_on_a_bad_day():
             assert f"again with `--at {restore.split()[-1]}`" in findings, findings
             restored = attempt(ENV + restore + " -o json")
             report = json.loads(restored.stdout)
-            # One file has the flipped bit, and at most four had bytes in what was cut off.
-            assert restored.returncode == 1 and report["present"] > 0 and 1 <= len(report["failed"]) <= 5, restored
+            assert restored.returncode == 1 and report["present"] > 0, restored
+            # One large file has the flipped bit, and at most four had bytes in what was cut off. The order of the
+            # uploads decides how many small ones were there.
+            large = [it for it in report["failed"] if Path(it["name"]).stat().st_size >= 1 << 20]
+            assert 1 <= len(large) <= 5, restored
             for lost in report["failed"]:
                 assert f"`{lost['name']}`" in verified.stderr, verified
                 Path(lost["name"]).unlink()
@@ -408,7 +411,8 @@ def another_jangada_can_hold_the_archive_but_no_member_of_the_own_cluster():
         # The proxy now leads to a follower, which has got the same bucket.
         own = shell(ENV + "jangada bucket create -q offsite; jangada key create archiver --write offsite")
         shell(f"{own}\nenv | grep '^AWS_[AS]' > new; echo AWS_ENDPOINT_URL={os.environ['AWS_ENDPOINT_URL']} >> new")
-        shell(ENV + "cat new > cluster/archive-credentials; jangada transfer 1")
+        shell("cat new > cluster/archive-credentials")
+        eventually(ENV + "(jangada transfer 1 || true) 2>&1 | grep 'S1 is already the leader'")
         between.store = "127.0.0.1:3502"
         refused(ENV + "jangada archive now", "inside the cluster that it should protect")
         assert "`offsite/jangada/`" in attempt(ENV + "jangada doctor").stdout
