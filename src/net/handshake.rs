@@ -148,7 +148,10 @@ pub enum ConnectionRefused {
     #[error("the certificate is not for `{0}`: create one with `jangada cert`")]
     Certificate(String),
     /// The client has neither a certificate of the cluster nor a valid token.
-    #[error("a client needs a certificate from the cluster's CA, or a valid token")]
+    #[error(
+        "a client needs a certificate from the cluster's CA, or a valid token with the roles `read` \
+         and `write`. Only a file store accepts a token with a scope"
+    )]
     Token,
     /// A client asked for the lane of Raft messages.
     #[error("this kind of connection is for servers only")]

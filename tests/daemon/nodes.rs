@@ -187,6 +187,7 @@ fn certificates_and_tokens_guard_both_ports() {
         good(&["cert", role, name, "--dir", &certs]);
     }
     let token = good(&["token", "teller", "read,write", "--file", &tokens]);
+    let scoped = good(&["token", "branch", "read,write,prefix=app/", "--file", &tokens]);
     fs::write(&token_file, good(&["token", "operator", "read,admin", "--file", &tokens])).unwrap();
     let nodes = found(folder.path(), |builder| builder.tls(&certs).tokens(&tokens));
 
@@ -197,8 +198,11 @@ fn certificates_and_tokens_guard_both_ports() {
     {
         assert_eq!(client.blocking().unwrap().with_timeout(PATIENCE).propose(1), Ok(balance));
     }
-    for (client, why) in [(plain(), "TLS"), (plain().tls(&certs).token("guessed"), "a valid token")]
-    {
+    for (client, why) in [
+        (plain(), "TLS"),
+        (plain().tls(&certs).token("guessed"), "a valid token"),
+        (plain().tls(&certs).token(scoped), "a token with a scope"),
+    ] {
         let error = client.blocking().unwrap_err().to_string();
         assert!(error.contains(why), "{error}");
     }

@@ -26,6 +26,7 @@ pub(super) fn peers_config(
     settings: &Settings,
     directory: &DataDir,
     credentials: &Credentials,
+    has_files: bool,
 ) -> PeersConfig {
     let Credentials { tls, tokens, .. } = credentials.clone();
     let security = tls.map_or(Security::Insecure, Security::Tls);
@@ -37,7 +38,10 @@ pub(super) fn peers_config(
     config.peers = settings.peers.0.clone();
     config.founders = directory.founders();
     config.token_check = tokens.map(|tokens| -> Arc<TokenCheck> {
-        Arc::new(move |presented: &str| tokens.admits(presented))
+        Arc::new(move |presented: &str| {
+            // A scope names files, so it means nothing to a custom state machine.
+            tokens.find_native(presented).is_some_and(|it| has_files || it.scope().is_none())
+        })
     });
     config
 }

@@ -198,7 +198,8 @@ impl Process {
         }
 
         let own_http = advertised_http(&settings, &credentials, http.api[0]);
-        let mut of_peers = peers_config(network, &settings, &directory, &credentials);
+        let mut of_peers =
+            peers_config(network, &settings, &directory, &credentials, own_machine.is_none());
         of_peers.advertise.http = Some(own_http.clone());
         of_peers.seed = seed;
         of_peers.listen.take_if(|_| standalone.as_ref().is_some_and(|it| !it.has_native_port));

@@ -159,12 +159,7 @@ impl Tokens {
         sources.combine();
     }
 
-    /// Whether this token admits to the native port, which needs the roles to read and write.
-    pub(crate) fn admits(&self, presented: &str) -> bool {
-        self.find_native(presented).is_some()
-    }
-
-    /// Finds the presented token, if it [admits](Self::admits) to the native port.
+    /// Finds the presented token, if it has the roles to read and write, which the native port needs.
     pub(crate) fn find_native(&self, presented: &str) -> Option<Arc<Token>> {
         self.find(presented)
             .filter(|token| token.has_role(Role::Read) && token.has_role(Role::Write))
@@ -427,7 +422,10 @@ mod tests {
     fn a_hash_may_be_one_of_sha256() {
         let digits = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
         let admits = |kind, token| {
-            Tokens::parse(&format!("a read,write {kind}:{digits}")).unwrap().admits(token)
+            Tokens::parse(&format!("a read,write {kind}:{digits}"))
+                .unwrap()
+                .find_native(token)
+                .is_some()
         };
         assert!(admits("sha256", "abc") && !admits("sha256", "abd") && !admits("blake3", "abc"));
         let empty =
@@ -442,7 +440,9 @@ mod tests {
         let tokens = Tokens::parse(&file("read,write")).unwrap();
         let before = tokens.find("x").unwrap();
         tokens.replace(&Tokens::parse(&file("read")).unwrap());
-        assert!(Arc::ptr_eq(&before, &tokens.find("x").unwrap()) && !tokens.admits("y"));
+        assert!(
+            Arc::ptr_eq(&before, &tokens.find("x").unwrap()) && tokens.find_native("y").is_none()
+        );
     }
 
     #[test]
