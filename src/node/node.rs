@@ -297,7 +297,7 @@ impl<M: AnyMachine> Node<M> {
     /// can call this on any node.
     ///
     /// A SQLite database also moves to the newest edition of its rules that every member supports,
-    /// even if the version stays the same.
+    /// even if the version stays the same. If a member keeps it at an older one, that is only logged.
     ///
     /// From then on, no node can roll back to an earlier binary.
     ///

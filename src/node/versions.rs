@@ -32,8 +32,8 @@ pub struct Versions {
     outdated: Vec<ServerId>,
     /// The hashes of each member's migrations.
     migrations: BTreeMap<ServerId, Vec<u64>>,
-    /// The highest active edition that any member reports.
-    edition: u32,
+    /// The highest active edition that any member reports. A new cluster has none yet.
+    edition: Option<u32>,
     /// The newest edition that each member supports, if it serves.
     editions: BTreeMap<ServerId, u32>,
 }
@@ -51,7 +51,7 @@ impl Versions {
             members: BTreeMap::new(),
             outdated: Vec::new(),
             migrations: BTreeMap::new(),
-            edition: 1,
+            edition: None,
             editions: BTreeMap::new(),
         };
         let (mut binaries, mut replaced) = (Vec::new(), Vec::new());
@@ -79,7 +79,7 @@ impl Versions {
 
     /// Returns the active edition, if some member supports a later one.
     pub(crate) fn outdated_edition(&self) -> Option<u32> {
-        self.editions.values().any(|it| *it > self.edition).then_some(self.edition)
+        self.edition.filter(|active| self.editions.values().any(|it| it > active))
     }
 
     /// Returns the newest edition that every member is known to support.
@@ -172,8 +172,13 @@ async fn raise_edition(
     machine: &str,
     versions: &Versions,
 ) -> Result<(), Missed> {
+    let Some(active) = versions.outdated_edition() else { return Ok(()) };
     let edition = versions.common_edition();
-    if edition <= versions.edition {
+    if edition <= active {
+        log::warn!(
+            "`{machine}` stays at edition {active}, because a member does not serve or was built \
+             with an earlier jangada: raise the version again once all have the new binary"
+        );
         return Ok(());
     }
 

@@ -101,15 +101,9 @@ impl Controls {
         if self.is_new.load(Relaxed) { first().max(self.version()) } else { self.version() }
     }
 
-    /// The active edition or, if the cluster has had no session yet, the edition at which it will
-    /// begin.
-    pub fn effective_edition(&self) -> u32 {
-        let active = self.edition.load(Relaxed);
-        if self.is_new.load(Relaxed) {
-            self.common_edition.load(Relaxed).max(active)
-        } else {
-            active
-        }
+    /// The active edition, unless the cluster has had no session yet.
+    pub fn active_edition(&self) -> Option<u32> {
+        (!self.is_new.load(Relaxed)).then(|| self.edition.load(Relaxed))
     }
 
     /// Records the newest edition that each of the other voters supports, as far as that is known.
@@ -206,7 +200,7 @@ impl Controls {
             Message::Open { machine, founds_at: None } if self.is_new.load(Relaxed) => {
                 let version = earlier.map_or(self.newest, |(version, _)| *version);
                 let entry = if version > 1 { wire::found(machine, version) } else { entry.clone() };
-                let edition = self.effective_edition();
+                let edition = self.common_edition.load(Relaxed).max(self.edition.load(Relaxed));
                 Some(if edition > 1 { wire::with_edition(edition, &entry) } else { entry })
             }
             Message::Open { founds_at: Some(_), .. } => Some(Bytes::new()),

@@ -216,7 +216,7 @@ impl<M: AnyMachine> Checked<M> {
             fingerprint: program.as_ref().and_then(|it| it.fingerprint.clone()),
             predecessor: program.as_ref().and_then(|it| it.predecessor.clone()),
             migrations: self.records.migrations.clone(),
-            editions: Editions { supported: M::EDITION, active: controls.effective_edition() },
+            editions: Editions { supported: M::EDITION, active: controls.active_edition() },
             marks,
             types: types.as_ref().filter(|_| matches!(question, Question::State(_))).cloned(),
             skips: controls.skips.all(),

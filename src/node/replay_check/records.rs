@@ -101,7 +101,7 @@ impl<M: AnyMachine> Records<M> {
             fingerprint: fingerprint.clone(),
             predecessor: None,
             migrations: migrations.clone(),
-            editions: Editions { supported: M::EDITION, active: 1 },
+            editions: Editions { supported: M::EDITION, active: None },
             marks: last_whole.into_iter().chain(marks.values().last()).copied().collect(),
             types: types.clone(),
             skips: controls.skips.all(),

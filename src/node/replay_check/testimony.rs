@@ -59,18 +59,19 @@ pub(crate) struct Testimony {
 pub(crate) struct Editions {
     /// The newest one that its binary supports.
     pub(crate) supported: u32,
-    pub(crate) active: u32,
+    /// It is absent until the node has applied the cluster's first session.
+    pub(crate) active: Option<u32>,
 }
 
 impl Default for Editions {
     fn default() -> Self {
-        Self { supported: 1, active: 1 }
+        Self { supported: 1, active: Some(1) }
     }
 }
 
 impl Editions {
     fn are_first(&self) -> bool {
-        *self == Self::default()
+        self.supported == 1
     }
 }
 
