@@ -66,7 +66,7 @@ check_sqlite() {
     local with_sqlite=(-p jangada -p jangada-node --features sqlite) failed=0
     cargo_test "${with_sqlite[@]}" --example sqlite || failed=1
     cargo_test "${with_sqlite[@]}" --lib sqlite:: || failed=1
-    cargo_test "${with_sqlite[@]}" --lib sqlite:: -- --ignored --test-threads 1 || failed=1
+    cargo_test "${with_sqlite[@]}" --lib sqlite:: -- --ignored || failed=1
     cargo_test "${with_sqlite[@]}" --test promises sqlite || failed=1
     cargo_test "${with_sqlite[@]}" --doc sqlite || failed=1
     return "$failed"

@@ -1,6 +1,6 @@
 //! These functions read the schema of a database.
 
-use rusqlite::{Connection, Result};
+use rusqlite::{Connection, Result, Row};
 
 /// The table that has the checkpoint and the edition. Applications cannot use it.
 pub(super) const OWN_TABLE: &str = "_jangada";
@@ -34,7 +34,7 @@ pub(super) fn objects(db: &Connection) -> Result<Vec<Object>> {
          WHERE sql IS NOT NULL AND name NOT IN (?, ?) \
          ORDER BY instr('table index view trigger', type), rowid",
     )?;
-    let object = |row: &rusqlite::Row<'_>| {
+    let object = |row: &Row<'_>| {
         let sql: String = row.get(3)?;
         let kind = match row.get_ref(0)?.as_str()? {
             "table" if sql.starts_with("CREATE VIRTUAL") => Kind::VirtualTable,
@@ -59,6 +59,18 @@ pub(super) struct Column {
     pub(super) storage: Storage,
 }
 
+impl Column {
+    /// Converts a row of the pragma `table_xinfo`.
+    pub(super) fn of(row: &Row<'_>) -> Result<Self> {
+        let storage = match row.get("hidden")? {
+            0 => Storage::Ordinary,
+            3 => Storage::Generated,
+            _ => Storage::Virtual,
+        };
+        Ok(Self { name: row.get("name")?, storage })
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Storage {
     Ordinary,
@@ -68,18 +80,21 @@ pub(super) enum Storage {
     Virtual,
 }
 
+/// Returns the rows of a pragma about a table or an index. An application's table could hide the
+/// function `pragma_NAME`, but not this statement.
+pub(super) fn describe<T>(
+    db: &Connection,
+    pragma: &str,
+    name: &str,
+    convert: impl FnMut(&Row<'_>) -> Result<T>,
+) -> Result<Vec<T>> {
+    let mut statement = db.prepare(&format!("PRAGMA main.{pragma}({})", quoted(name)))?;
+    statement.query_map([], convert)?.collect()
+}
+
 /// Returns the columns of a table or a view.
 pub(super) fn columns(db: &Connection, table: &str) -> Result<Vec<Column>> {
-    let mut all = db.prepare("SELECT name, hidden FROM pragma_table_xinfo(?) ORDER BY cid")?;
-    let column = |row: &rusqlite::Row<'_>| {
-        let storage = match row.get(1)? {
-            0 => Storage::Ordinary,
-            3 => Storage::Generated,
-            _ => Storage::Virtual,
-        };
-        Ok(Column { name: row.get(0)?, storage })
-    };
-    all.query_map([table], column)?.collect()
+    describe(db, "table_xinfo", table, Column::of)
 }
 
 /// Returns a name for the rowid of a table with these columns, unless they have taken all three.
@@ -88,9 +103,19 @@ pub(super) fn rowid_name(columns: &[Column]) -> Option<&'static str> {
     ["rowid", "_rowid_", "oid"].into_iter().find(is_free)
 }
 
+/// A table without a rowid is also the index of its primary key.
 pub(super) fn has_rowid(db: &Connection, table: &str) -> Result<bool> {
-    let sql = "SELECT NOT wr FROM pragma_table_list(?) WHERE schema = 'main'";
-    db.query_row(sql, [table], |row| row.get(0))
+    Ok(describe(db, "index_info", table, |_| Ok(()))?.is_empty())
+}
+
+/// Returns the names of the shadow tables, in which FTS5 stores a virtual table.
+pub(super) fn shadow_tables(virtual_table: &str) -> [String; 5] {
+    ["config", "content", "data", "docsize", "idx"].map(|it| format!("{virtual_table}_{it}"))
+}
+
+pub(super) fn is_shadow_table(name: &str, virtual_tables: &[String]) -> bool {
+    let mut all = virtual_tables.iter().flat_map(|it| shadow_tables(it));
+    all.any(|it| it.eq_ignore_ascii_case(name))
 }
 
 pub(super) fn has_table(db: &Connection, table: &str) -> Result<bool> {

@@ -4,7 +4,7 @@
 
 use std::rc::Rc;
 
-use rusqlite::{Connection, OptionalExtension, Result, Statement};
+use rusqlite::{Connection, Result, Statement};
 
 use super::catalog::{self, OWN_TABLE, Storage, quoted};
 use super::records::{self, Output, Record, Stored};
@@ -77,9 +77,10 @@ fn of_table(db: &Connection, table: &str) -> Result<Scan> {
     }
 
     // Such a table is stored as the index of its primary key.
-    let sql = "SELECT name FROM pragma_index_list(?) WHERE origin = 'pk'";
-    let key: Option<String> = db.query_row(sql, [table], |row| row.get(0)).optional()?;
-    let clauses = key.map(|it| format!("INDEXED BY {}", quoted(&it))).unwrap_or_default();
+    let indexes: Vec<(String, String)> =
+        catalog::describe(db, "index_list", table, |it| Ok((it.get("name")?, it.get("origin")?)))?;
+    let key = indexes.iter().find(|(_, origin)| origin == "pk");
+    let clauses = key.map(|(name, _)| format!("INDEXED BY {}", quoted(name))).unwrap_or_default();
     Ok(Scan { columns, clauses })
 }
 
@@ -89,11 +90,11 @@ fn of_index(db: &Connection, index: &str, table: &str, sql: &str) -> Result<Scan
     let IndexDefinition { keys, condition } = IndexDefinition::parse(sql);
     let rowid = catalog::rowid_name(&catalog::columns(db, table)?);
 
-    let mut stored = db.prepare("SELECT cid, name FROM pragma_index_xinfo(?) ORDER BY seqno")?;
-    let stored = stored.query_map([index], |row| <(i64, Option<String>)>::try_from(row))?;
+    let stored: Vec<(i64, Option<String>)> =
+        catalog::describe(db, "index_xinfo", index, |it| Ok((it.get("cid")?, it.get("name")?)))?;
     let mut columns = Vec::new();
-    for (place, column) in stored.enumerate() {
-        columns.extend(match column? {
+    for (place, column) in stored.into_iter().enumerate() {
+        columns.extend(match column {
             (_, Some(name)) => Some(quoted(&name)),
             (ROWID, None) => rowid.map(str::to_owned),
             (_, None) => keys.get(place).map(|expression| (*expression).to_owned()),

@@ -83,7 +83,7 @@ impl<S: Schema> Database<S> {
     /// [long query](Client::long_query), so that transactions do not wait for it.
     ///
     /// A new cluster runs its migrations at its first transaction. If they write the time or a random
-    /// value, a query of their rows first sends an empty transaction.
+    /// value, a query of a table first sends an empty transaction.
     ///
     /// # Errors
     /// If the statement fails or writes, or the cluster does not respond.

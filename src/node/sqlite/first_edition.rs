@@ -21,7 +21,8 @@ const MAX_COLUMNS: usize = 2000;
 /// Returns the quoted columns that a record of this table has. The first is the rowid, unless the
 /// table has none, or its primary key is the rowid.
 fn columns_of(db: &Connection, table: &str) -> Result<Vec<String>> {
-    let all = catalog::columns(db, table)?;
+    let mut all = db.prepare("SELECT name, hidden FROM pragma_table_xinfo(?) ORDER BY cid")?;
+    let all = all.query_map([table], catalog::Column::of)?.collect::<Result<Vec<_>>>()?;
     let needs_rowid = db.query_row(
         "SELECT NOT wr AND (NOT EXISTS (SELECT 1 FROM pragma_table_info(?1) WHERE pk) \
          OR EXISTS (SELECT 1 FROM pragma_index_list(?1) WHERE origin = 'pk')) \

@@ -15,6 +15,7 @@ use rusqlite::{Connection, Error, Result, params_from_iter};
 
 use super::compatibility::{has_strict_printf, parameter, placeholder};
 use super::math;
+use super::rules::Edition;
 use super::value::MAX_VALUE_BYTES;
 
 /// The date functions, each with the original that it calls, and the place of its time argument.
@@ -39,8 +40,8 @@ const OF_THE_LIBRARY: [&str; 4] =
     ["sqlite_compileoption_get", "sqlite_compileoption_used", "sqlite_source_id", "sqlite_version"];
 /// The scalar functions that SQLite does not call deterministic, but whose result depends only on
 /// the transaction, or on the row of a full-text search.
-const OF_THE_TRANSACTION: [&str; 6] =
-    ["changes", "last_insert_rowid", "bm25", "highlight", "match", "snippet"];
+const OF_THE_TRANSACTION: [&str; 7] =
+    ["changes", "last_insert_rowid", "bm25", "fts5_insttoken", "highlight", "match", "snippet"];
 
 /// What the functions of one connection take their results from.
 pub(super) struct Sources {
@@ -52,6 +53,7 @@ pub(super) struct Sources {
 
 enum Source {
     Entry {
+        edition: Edition,
         time: Duration,
         seed: u64,
         drawn: u64,
@@ -65,11 +67,10 @@ enum Source {
 pub(super) fn install(db: &Connection, are_pure: bool) -> Result<Arc<Mutex<Sources>>> {
     math::install(db)?;
     let originals = Connection::open_in_memory()?;
-    for (name, arguments) in unknown_functions(&originals)? {
-        forbid(db, name, *arguments)?;
-    }
+    let unknown = unknown_functions(&originals)?;
 
-    let source = Source::Entry { time: Duration::ZERO, seed: 0, drawn: 0 };
+    let source =
+        Source::Entry { edition: Edition::Second, time: Duration::ZERO, seed: 0, drawn: 0 };
     let sources = Arc::new(Mutex::new(Sources { source, has_used_entry: false, originals }));
     let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_INNOCUOUS;
 
@@ -84,7 +85,13 @@ pub(super) fn install(db: &Connection, are_pure: bool) -> Result<Arc<Mutex<Sourc
     })?;
 
     for name in OF_THE_CONNECTION {
-        forbid(db, name, -1)?;
+        db.create_scalar_function(name, -1, flags, move |_| Err::<i64, _>(differs(name)))?;
+    }
+    for (name, arguments) in unknown {
+        let own = sources.clone();
+        db.create_scalar_function(&**name, *arguments, flags, move |call| {
+            lock(&own).unknown(name, call)
+        })?;
     }
     for name in OF_THE_LIBRARY {
         let own = sources.clone();
@@ -135,20 +142,14 @@ fn unknown_functions(originals: &Connection) -> Result<&'static [(String, i32)]>
     Ok(UNKNOWN.get_or_init(|| unknown))
 }
 
-fn forbid(db: &Connection, name: &str, arguments: i32) -> Result<()> {
-    let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_INNOCUOUS;
-    let own_name = name.to_owned();
-    db.create_scalar_function(name, arguments, flags, move |_| Err::<i64, _>(differs(&own_name)))
-}
-
 fn differs(name: &str) -> Error {
     Error::UserFunctionError(format!("`{name}()` differs between nodes, and cannot be used").into())
 }
 
 impl Sources {
     /// Makes the next statements see this time, and the random numbers of this seed.
-    pub(super) fn set_entry(&mut self, time: Duration, seed: u64) {
-        self.source = Source::Entry { time, seed, drawn: 0 };
+    pub(super) fn set_entry(&mut self, edition: Edition, time: Duration, seed: u64) {
+        self.source = Source::Entry { edition, time, seed, drawn: 0 };
     }
 
     /// Makes the next statement a query, with these random bytes.
@@ -176,6 +177,14 @@ impl Sources {
             Source::Entry { .. } => Err(differs(name)),
             Source::Query(_) => self.call_original(name, arguments_of(call)),
         }
+    }
+
+    fn unknown(&self, name: &str, call: &Context<'_>) -> Result<Value> {
+        if let Source::Entry { edition: Edition::First, .. } = self.source {
+            return self.call_original(name, arguments_of(call));
+        }
+        let why = format!("`{name}()` is not replicated, and cannot be used");
+        Err(Error::UserFunctionError(why.into()))
     }
 
     fn blob(&mut self, length: i64) -> Result<Vec<u8>> {

@@ -1,84 +1,144 @@
 //! A short statement can make SQLite allocate without end, for example if each of forty views uses
 //! the previous one twice. An [`Allowance`] makes that statement fail instead of the process.
 //!
-//! SQLite has only one limit for the whole process. So each allowance counts from what is in use
-//! when it begins, and the highest one applies. There is no limit while no allowance exists.
+//! SQLite's own limit is for the whole process, so a query on one node could decide whether a
+//! transaction fails there. This module therefore wraps SQLite's allocator, and counts for each
+//! thread. Connections of the application have no allowance, and so are not affected.
 
-use std::sync::Mutex;
+#![expect(unsafe_code, reason = "rusqlite does not wrap SQLite's allocator")]
 
-use jangada_net::internal::lock;
+use std::cell::Cell;
+use std::ffi::{c_int, c_void};
+use std::marker::PhantomData;
+use std::sync::OnceLock;
+use std::{mem, ptr};
+
 use rusqlite::ffi;
 
-/// The most bytes that a transaction may allocate. A trial gets less, so that a transaction which
-/// has passed its trial is far from the limit on every node.
+/// The most bytes that a transaction may allocate. The cache of pages counts too, and differs between
+/// nodes. So a trial gets less, and a transaction that has passed it is far from the limit everywhere.
 pub(super) const TRANSACTION_BYTES: i64 = 512 << 20;
 pub(super) const QUERY_BYTES: i64 = 384 << 20;
 
-/// The limit that each existing allowance needs.
-static LIMITS: Mutex<Vec<i64>> = Mutex::new(Vec::new());
-
-/// Lets SQLite allocate a certain amount while it exists.
-#[must_use]
-pub(super) struct Allowance {
-    /// It is absent if the application has set a limit of its own, which then applies.
-    limit: Option<i64>,
+thread_local! {
+    /// How many more bytes SQLite may allocate on this thread, if there is a limit.
+    static BYTES_LEFT: Cell<Option<i64>> = const { Cell::new(None) };
 }
+
+/// Limits what SQLite allocates on this thread while it exists.
+#[must_use]
+pub(super) struct Allowance(PhantomData<*const ()>);
 
 impl Allowance {
     pub(super) fn of(bytes: i64) -> Self {
-        let limits = &mut *lock(&LIMITS);
-        let heap = Heap::read();
-        if limits.is_empty() && heap.has_limit {
-            return Self { limit: None };
-        }
-
-        let limit = heap.used.saturating_add(bytes);
-        limits.push(limit);
-        set_limit(limits);
-        Self { limit: Some(limit) }
-    }
-
-    /// Returns an allowance for work that must not fail because a query has used up its own.
-    pub(super) fn unlimited() -> Self {
-        Self::of(i64::MAX)
+        BYTES_LEFT.set(Some(bytes));
+        Self(PhantomData)
     }
 }
 
 impl Drop for Allowance {
     fn drop(&mut self) {
-        let limits = &mut *lock(&LIMITS);
-        if let Some(place) = limits.iter().position(|it| Some(*it) == self.limit) {
-            limits.swap_remove(place);
-            set_limit(limits);
-        }
+        BYTES_LEFT.set(None);
     }
 }
 
-struct Heap {
-    used: i64,
-    has_limit: bool,
+/// Takes bytes from this thread's allowance, unless it has too few. A negative number gives some back.
+fn take(bytes: c_int) -> bool {
+    let left = BYTES_LEFT.get().map(|it| it - i64::from(bytes));
+    let is_allowed = left.is_none_or(|it| it >= 0);
+    if is_allowed {
+        BYTES_LEFT.set(left);
+    }
+    is_allowed
 }
 
-#[expect(unsafe_code, reason = "rusqlite does not wrap these functions")]
-impl Heap {
-    fn read() -> Self {
-        // SAFETY: both functions take SQLite's own lock, and no pointers.
-        unsafe {
-            Self {
-                used: ffi::sqlite3_memory_used(),
-                has_limit: ffi::sqlite3_soft_heap_limit64(-1) > 0,
-            }
-        }
+/// The functions of SQLite's own allocator.
+struct Original {
+    allocate: unsafe extern "C" fn(c_int) -> *mut c_void,
+    free: unsafe extern "C" fn(*mut c_void),
+    resize: unsafe extern "C" fn(*mut c_void, c_int) -> *mut c_void,
+    size: unsafe extern "C" fn(*mut c_void) -> c_int,
+}
+
+static ORIGINAL: OnceLock<Original> = OnceLock::new();
+
+// SQLite accepts an allocator only before its first use, and only while no other thread calls it. An
+// application may open a connection at any time, so this runs before `main`.
+ctor::declarative::ctor! {
+    #[ctor(unsafe)]
+    fn at_start() {
+        wrap_allocator();
     }
 }
 
-#[expect(unsafe_code, reason = "rusqlite does not wrap this function, and SQL can only lower it")]
-fn set_limit(limits: &[i64]) {
-    let highest = limits.iter().copied().max().unwrap_or(0);
-    // SAFETY: the function takes SQLite's own lock, and no pointers.
+fn wrap_allocator() -> Option<()> {
+    // SAFETY: all fields may be zero, and SQLite fills them in.
+    let mut methods = unsafe {
+        let mut methods: ffi::sqlite3_mem_methods = mem::zeroed();
+        ffi::sqlite3_config(ffi::SQLITE_CONFIG_GETMALLOC, &raw mut methods);
+        methods
+    };
+
+    let original = Original {
+        allocate: methods.xMalloc.replace(allocate)?,
+        free: methods.xFree.replace(free)?,
+        resize: methods.xRealloc.replace(resize)?,
+        size: methods.xSize?,
+    };
+    ORIGINAL.set(original).ok()?;
+    // SAFETY: SQLite copies the methods, each of which passes its call on to the original.
+    unsafe { ffi::sqlite3_config(ffi::SQLITE_CONFIG_MALLOC, &raw const methods) };
+    Some(())
+}
+
+fn original() -> &'static Original {
+    ORIGINAL.get().expect("invariant: it is set before SQLite gets the functions below")
+}
+
+unsafe extern "C" fn allocate(bytes: c_int) -> *mut c_void {
+    // SAFETY: the argument is SQLite's own.
+    if take(bytes) { unsafe { (original().allocate)(bytes) } } else { ptr::null_mut() }
+}
+
+unsafe extern "C" fn free(block: *mut c_void) {
+    // SAFETY: SQLite passes a block that the original has allocated.
     unsafe {
-        // The soft limit follows the hard one only downwards, unless both are removed first.
-        ffi::sqlite3_hard_heap_limit64(0);
-        ffi::sqlite3_hard_heap_limit64(highest);
+        take(-(original().size)(block));
+        (original().free)(block);
+    }
+}
+
+unsafe extern "C" fn resize(block: *mut c_void, bytes: c_int) -> *mut c_void {
+    // SAFETY: SQLite passes a block that the original has allocated.
+    unsafe {
+        let growth = bytes - (original().size)(block);
+        if take(growth) { (original().resize)(block, bytes) } else { ptr::null_mut() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rusqlite::{Connection, ErrorCode};
+
+    use super::Allowance;
+
+    fn allocates_4_mb() -> Result<(), Option<ErrorCode>> {
+        let sql = "SELECT length(CAST(zeroblob(4000000) AS TEXT) || 'x')";
+        let db = Connection::open_in_memory().unwrap();
+        db.query_row(sql, [], |_| Ok(())).map_err(|it| it.sqlite_error_code())
+    }
+
+    #[test]
+    fn an_allowance_limits_what_is_held_at_once_on_its_own_thread() {
+        let allowance = Allowance::of(3_000_000);
+        assert_eq!(allocates_4_mb(), Err(Some(ErrorCode::OutOfMemory)));
+        assert_eq!(std::thread::spawn(allocates_4_mb).join().unwrap(), Ok(()));
+        drop(allowance);
+        assert_eq!(allocates_4_mb(), Ok(()));
+
+        let _allowance = Allowance::of(20_000_000);
+        for _ in 0..10 {
+            assert_eq!(allocates_4_mb(), Ok(()));
+        }
     }
 }

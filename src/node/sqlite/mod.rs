@@ -37,9 +37,9 @@
 //! | `database.rs` | the client |
 //! | `statement.rs`, `value.rs` | what the client and the nodes send each other |
 //! | `machine/` | transactions, migrations, queries and commits |
-//! | `session.rs` | a connection whose state has no effect on a transaction |
+//! | `session/` | a connection whose state has no effect on a transaction |
 //! | `supervision.rs`, `rules.rs` | which actions are rejected, and the limits on work |
-//! | `schema_check.rs` | which schemas are rejected |
+//! | `text_rules.rs`, `schema_check.rs` | which texts and schemas are rejected |
 //! | `deferred.rs` | the check of deferred foreign keys |
 //! | `functions.rs`, `math.rs` | deterministic replacements for SQLite's functions |
 //! | `memory.rs` | the limit on what one statement may allocate |
@@ -76,6 +76,7 @@ mod statement;
 mod supervision;
 #[cfg(test)]
 mod tests;
+mod text_rules;
 mod tokens;
 mod value;
 mod wal;

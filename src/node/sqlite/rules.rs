@@ -4,6 +4,7 @@
 use rusqlite::hooks::{AuthAction, Authorization};
 
 use super::catalog::OWN_TABLE;
+use super::text_rules;
 
 /// The pragmas that only describe the schema or check the data. `ALTER TABLE` uses `quick_check`.
 const PRAGMAS: [&str; 9] = [
@@ -18,8 +19,8 @@ const PRAGMAS: [&str; 9] = [
     "table_xinfo",
 ];
 /// The tables that describe one node's connection or file.
-const LOCAL_TABLES: [&str; 4] = [OWN_TABLE, "dbstat", "sqlite_dbpage", "sqlite_stmt"];
-const SCHEMA_TABLES: [&str; 2] = ["sqlite_master", "sqlite_schema"];
+pub(super) const LOCAL_TABLES: [&str; 4] = [OWN_TABLE, "dbstat", "sqlite_dbpage", "sqlite_stmt"];
+pub(super) const SCHEMA_TABLES: [&str; 2] = ["sqlite_master", "sqlite_schema"];
 /// The modules of virtual tables that keep all their state in ordinary tables.
 pub(super) const MODULES: [&str; 2] = ["fts5", "fts5vocab"];
 pub(super) const TEMPORARY: &str =
@@ -47,18 +48,42 @@ pub(super) enum Access {
     ChangesSchema,
 }
 
+/// What the rules of edition 2 know about one statement.
+#[derive(Default)]
+pub(super) struct Footprint {
+    /// Whether it may read the [hidden column](text_rules::hidden_column) of an FTS5 table.
+    pub(super) may_search: bool,
+    /// Whether it may run `quick_check` or `integrity_check`, and whether it has begun to.
+    pub(super) may_check_pages: bool,
+    pub(super) is_checking_pages: bool,
+    pub(super) changes_schema: bool,
+    pub(super) changes_search_tables: bool,
+    /// The tables that it defines or describes, which are checked after it.
+    pub(super) tables: Vec<String>,
+}
+
 /// Judges the actions of one transaction, migration or query.
 pub(super) struct Rules {
     pub(super) edition: Edition,
     pub(super) purpose: Purpose,
     pub(super) access: Access,
+    /// The names of the FTS5 tables before the current statement.
+    pub(super) search_tables: Vec<String>,
+    pub(super) statement: Footprint,
     /// Whether the previous action has updated `sqlite_schema.rootpage`, as only SQLite itself can.
     is_moving_root_page: bool,
 }
 
 impl Rules {
-    pub(super) fn new(edition: Edition, purpose: Purpose) -> Self {
-        Self { edition, purpose, access: Access::Data, is_moving_root_page: false }
+    pub(super) fn new(edition: Edition, purpose: Purpose, search_tables: Vec<String>) -> Self {
+        Self {
+            edition,
+            purpose,
+            access: Access::Data,
+            search_tables,
+            statement: Footprint::default(),
+            is_moving_root_page: false,
+        }
     }
 
     /// Returns whether an action is carried out or ignored.
@@ -66,13 +91,42 @@ impl Rules {
     /// # Errors
     /// Why the action is not allowed, and what to do instead.
     pub(super) fn authorize(&mut self, action: AuthAction<'_>) -> Result<Authorization, String> {
-        if self.edition == Edition::Second
-            && let Some(decision) = self.in_second_edition(action)
-        {
-            return decision;
+        if self.edition == Edition::Second {
+            self.note(action);
+            if let Some(decision) = self.in_second_edition(action) {
+                return decision;
+            }
         }
-        self.access = self.access.max(in_any_edition(action)?);
+
+        let access = in_any_edition(action)?;
+        self.access = self.access.max(access);
+        self.statement.changes_schema |= access == Access::ChangesSchema;
         Ok(Authorization::Allow)
+    }
+
+    /// Adds an action to the footprint of its statement.
+    fn note(&mut self, action: AuthAction<'_>) {
+        use AuthAction::*;
+        let table = match action {
+            CreateTable { table_name }
+            | CreateIndex { table_name, .. }
+            | CreateTrigger { table_name, .. } => table_name,
+            AlterTable { table_name, .. } => {
+                self.statement.changes_search_tables |= self.is_search_table(table_name);
+                table_name
+            }
+            Pragma { pragma_name, pragma_value: Some(table) }
+                if has(&["table_info", "table_xinfo"], pragma_name) =>
+            {
+                table
+            }
+            _ => return,
+        };
+        self.statement.tables.push(table.to_owned());
+    }
+
+    fn is_search_table(&self, name: &str) -> bool {
+        self.search_tables.iter().any(|it| it.eq_ignore_ascii_case(name))
     }
 
     /// Decides on the actions for which edition 2 has a rule of its own.
@@ -100,6 +154,13 @@ impl Rules {
             Read { table_name, .. } if has(&SCHEMA_TABLES, table_name) => {
                 return Some(Ok(Authorization::Allow));
             }
+            Read { table_name, column_name }
+                if !self.statement.may_search
+                    && table_name.eq_ignore_ascii_case(column_name)
+                    && self.is_search_table(table_name) =>
+            {
+                text_rules::hidden_column(table_name)
+            }
             Function { function_name }
                 if is_query && has(&["changes", "last_insert_rowid"], function_name) =>
             {
@@ -117,10 +178,30 @@ impl Rules {
             {
                 return Some(Ok(Authorization::Ignore));
             }
+            Pragma { pragma_name, .. } if has(&["defer_foreign_keys"], pragma_name) => {
+                "`PRAGMA defer_foreign_keys` is not replicated: declare the foreign key as \
+                 `DEFERRABLE INITIALLY DEFERRED`"
+                    .to_owned()
+            }
+            Pragma { pragma_name, .. } if has(&["table_list"], pragma_name) => {
+                "`PRAGMA table_list` is not replicated: read `sqlite_schema`".to_owned()
+            }
+            Pragma { pragma_name, .. }
+                if self.purpose == Purpose::Transaction
+                    && has(&["integrity_check", "quick_check"], pragma_name) =>
+            {
+                if self.statement.may_check_pages {
+                    self.statement.is_checking_pages = true;
+                    return None;
+                }
+                format!("`pragma_{pragma_name}` is not replicated: use it in a query")
+            }
             CreateVtable { module_name, .. } | DropVtable { module_name, .. }
                 if has(&MODULES, module_name) =>
             {
                 self.access = Access::ChangesSchema;
+                self.statement.changes_schema = true;
+                self.statement.changes_search_tables = true;
                 return Some(Ok(Authorization::Allow));
             }
             CreateVtable { module_name, .. } => {

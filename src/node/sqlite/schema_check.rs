@@ -1,13 +1,89 @@
-//! A [`SchemaCheck`] judges the schema that a transaction or a migration leaves, in edition 2. It
-//! finds what the [rules](super::rules) cannot see in a single action.
+//! This module judges the schema in edition 2, and finds what the [rules](super::rules) cannot see in
+//! a single action. [`check_footprint`] runs after each statement, because the next one could do harm
+//! with its result. The slower [`SchemaCheck`] runs at the end of a transaction or a migration.
 
 use std::collections::BTreeSet;
 
 use rusqlite::Connection;
 
 use super::catalog::{self, Kind, OWN_TABLE, Object};
-use super::rules::TEMPORARY;
-use super::{SqlError, functions};
+use super::rules::{Footprint, TEMPORARY};
+use super::{SqlError, functions, text_rules};
+
+/// Checks what a statement has defined or described, and updates the names of the FTS5 tables.
+pub(super) fn check_footprint(
+    db: &Connection,
+    footprint: &Footprint,
+    search_tables: &mut Vec<String>,
+) -> Result<(), SqlError> {
+    if footprint.changes_schema {
+        let temporary = db.prepare("SELECT 1 FROM sqlite_temp_schema");
+        if temporary.and_then(|mut it| it.exists([])).map_err(SqlError::of)? {
+            return Err(SqlError::rejected(TEMPORARY));
+        }
+    }
+    if footprint.changes_search_tables {
+        *search_tables = catalog::virtual_tables(db).map_err(SqlError::of)?;
+        check_beside_search_tables(db, search_tables)?;
+    }
+
+    for table in &footprint.tables {
+        match catalog::columns(db, table).map_err(SqlError::of) {
+            Ok(columns) => check_column_names(columns.iter().map(|it| &*it.name))?,
+            // A view may refer to a table that does not exist.
+            Err(error) if error.is_same_on_all_nodes() => {}
+            Err(error) => return Err(error),
+        }
+        check_shadow_tables(db, table, search_tables)?;
+    }
+    Ok(())
+}
+
+/// Checks every object by the rules that depend on the names of the FTS5 tables.
+pub(super) fn check_beside_search_tables(
+    db: &Connection,
+    search_tables: &[String],
+) -> Result<(), SqlError> {
+    for Object { kind, name, sql, .. } in catalog::objects(db).map_err(SqlError::of)? {
+        match kind {
+            Kind::Table => check_shadow_tables(db, &name, search_tables)?,
+            Kind::View | Kind::Trigger => text_rules::check_write(&sql, search_tables)
+                .map_err(|why| SqlError::rejected(format!("in `{name}`, {why}")))?,
+            Kind::VirtualTable | Kind::Index => {}
+        }
+    }
+    Ok(())
+}
+
+/// Rejects a foreign key to a shadow table, and an index or a trigger on one. With those, each write
+/// of FTS5 would open a savepoint, at which FTS5 writes again, until the stack overflows.
+fn check_shadow_tables(
+    db: &Connection,
+    table: &str,
+    search_tables: &[String],
+) -> Result<(), SqlError> {
+    if search_tables.is_empty() {
+        return Ok(());
+    }
+    let mut used: Vec<String> =
+        catalog::describe(db, "foreign_key_list", table, |it| it.get("table"))
+            .map_err(SqlError::of)?;
+    if catalog::is_shadow_table(table, search_tables) {
+        let sql = "SELECT 1 FROM sqlite_schema \
+            WHERE type != 'table' AND sql IS NOT NULL AND tbl_name = ? COLLATE NOCASE";
+        if db.prepare(sql).and_then(|mut it| it.exists([table])).map_err(SqlError::of)? {
+            used.push(table.to_owned());
+        }
+    }
+
+    match used.iter().find(|it| catalog::is_shadow_table(it, search_tables)) {
+        Some(name) => Err(SqlError::rejected(format!(
+            "`{name}` is reserved for FTS5: remove the foreign key to it, or the index or the \
+             trigger on it"
+        ))),
+        None => Ok(()),
+    }
+}
 
 #[derive(Default)]
 pub(super) struct SchemaCheck {
@@ -18,18 +94,10 @@ pub(super) struct SchemaCheck {
 
 impl SchemaCheck {
     pub(super) fn check(&mut self, db: &Connection) -> Result<(), SqlError> {
-        let temporary = db.prepare("SELECT 1 FROM sqlite_temp_schema");
-        if temporary.and_then(|mut it| it.exists([])).map_err(SqlError::of)? {
-            return Err(SqlError::rejected(TEMPORARY));
-        }
-
         let objects = catalog::objects(db).map_err(SqlError::of)?;
         for object in &objects {
             if !self.passed.contains(&object.sql) {
-                check_definition(db, object, &objects)?;
-            }
-            if object.kind == Kind::View {
-                check_view(db, &object.name)?;
+                check_definition(object, &objects)?;
             }
         }
         self.passed = objects.into_iter().map(|it| it.sql).collect();
@@ -37,7 +105,7 @@ impl SchemaCheck {
     }
 }
 
-fn check_definition(db: &Connection, object: &Object, all: &[Object]) -> Result<(), SqlError> {
+fn check_definition(object: &Object, all: &[Object]) -> Result<(), SqlError> {
     let Object { kind, name, sql, .. } = object;
     if sql.to_ascii_lowercase().contains(OWN_TABLE) {
         let why = format!("`{name}` contains `{OWN_TABLE}`, which is reserved: use another name");
@@ -45,11 +113,7 @@ fn check_definition(db: &Connection, object: &Object, all: &[Object]) -> Result<
     }
 
     match kind {
-        Kind::Table => {
-            let columns = catalog::columns(db, name).map_err(SqlError::of)?;
-            check_column_names(columns.iter().map(|it| &*it.name))?;
-            check_dates(name, &[sql])
-        }
+        Kind::Table => check_dates(name, &[sql]),
         Kind::Index => {
             match all.iter().find(|it| it.kind == Kind::Table && it.name == object.table) {
                 Some(table) => check_dates(name, &[&table.sql, sql]),
@@ -76,32 +140,17 @@ fn check_dates(name: &str, definitions: &[&str]) -> Result<(), SqlError> {
     }
 }
 
-/// The columns of a view change with those of its tables.
-fn check_view(db: &Connection, name: &str) -> Result<(), SqlError> {
-    match catalog::columns(db, name).map_err(SqlError::of) {
-        Ok(columns) => check_column_names(columns.iter().map(|it| &*it.name)),
-        // A view may refer to a table that does not exist.
-        Err(error) if error.is_same_on_all_nodes() => Ok(()),
-        Err(error) => Err(error),
-    }
-}
-
 /// Rejects names that SQLite has drawn at random. It renames the duplicates of a column `a` to `a:1`
 /// up to `a:4`, and gives any further ones a random number.
-pub(super) fn check_column_names<'a>(
-    names: impl Iterator<Item = &'a str> + Clone,
-) -> Result<(), SqlError> {
-    let numbered = names.filter_map(|name| {
+pub(super) fn check_column_names<'a>(names: impl Iterator<Item = &'a str>) -> Result<(), SqlError> {
+    let numbered = BTreeSet::from_iter(names.filter_map(|name| {
         let (stem, number) = name.rsplit_once(':')?;
-        Some((stem, number.parse::<u32>().ok()?))
-    });
-    let stems = |numbers: fn(u32) -> bool| {
-        let all = numbered.clone().filter(move |(_, number)| numbers(*number));
-        all.map(|(stem, _)| stem.to_ascii_lowercase())
-    };
+        Some((stem.to_ascii_lowercase(), number.parse::<u32>().ok()?))
+    }));
+    let has_first_four = |stem: &String| (1..=4).all(|it| numbered.contains(&(stem.clone(), it)));
 
-    let fourth: BTreeSet<_> = stems(|it| it == 4).collect();
-    match stems(|it| it > 4).find(|stem| fourth.contains(stem)) {
+    let random = numbered.iter().find(|(stem, number)| *number > 4 && has_first_four(stem));
+    match random.map(|(stem, _)| stem) {
         Some(stem) => Err(SqlError::rejected(format!(
             "more than five columns have the name `{stem}`, so SQLite would rename them at random: \
              give them other names with `AS`"

@@ -176,6 +176,10 @@ impl SqlError {
         Self::new(ffi::SQLITE_AUTH, message)
     }
 
+    pub(super) fn is_rejection(&self) -> bool {
+        self.code == ffi::SQLITE_AUTH
+    }
+
     /// Returns the error for a text with only white space, comments and semicolons.
     pub(super) fn empty() -> Self {
         Self::rejected("the SQL is empty: leave it out")
@@ -188,6 +192,10 @@ impl SqlError {
     /// Whether SQL has taken too long, or has used too large a value.
     pub(super) fn exceeds_budget(&self) -> bool {
         self.is_interrupt() || self.kind() == ErrorCode::TooBig
+    }
+
+    pub(super) fn needs_trial() -> Self {
+        Self::new(ffi::SQLITE_TOOBIG, "the transaction checks the whole file, so it needs a trial")
     }
 
     /// Takes a lack of memory as the fault of SQL that has used up its allowance.

@@ -49,7 +49,7 @@ pub(super) fn install(db: &mut Connection) -> rusqlite::Result<Supervisor> {
     .checked()?;
 
     let shared = supervisor.clone();
-    let is_spent = move || lock(&shared).as_mut().is_some_and(|it| it.budget.spend_tick());
+    let is_spent = move || lock(&shared).as_mut().is_some_and(|it| it.spend_tick());
     db.progress_handler(INSTRUCTIONS_PER_TICK as i32, Some(is_spent)).checked()?;
 
     let shared = supervisor.clone();
@@ -71,19 +71,27 @@ impl Supervision {
         {
             self.rejection = Some(SqlError::not_created());
         }
-        match self.rules.authorize(action) {
+        let decision = self.rules.authorize(action);
+        // A check of the pages spends no budget, so it needs a trial.
+        if self.rules.statement.is_checking_pages && self.budget.value_bytes.is_some() {
+            self.rejection = Some(SqlError::needs_trial());
+        }
+
+        match decision {
             Ok(decision) if self.rejection.is_none() => return decision,
             Ok(_) => {}
             Err(why) => self.rejection = Some(SqlError::rejected(why)),
         }
         Authorization::Deny
     }
-}
 
-impl Budget {
-    /// Returns whether nothing is left.
+    /// Returns whether nothing is left of the budget.
     fn spend_tick(&mut self) -> bool {
-        self.instructions = self.instructions.map(|it| it.saturating_sub(INSTRUCTIONS_PER_TICK));
-        self.instructions == Some(0) || self.deadline.is_some_and(|it| Instant::now() >= it)
+        let Budget { instructions, deadline, .. } = &mut self.budget;
+        // A check reports its progress for pages, whose number differs between nodes.
+        if !self.rules.statement.is_checking_pages {
+            *instructions = instructions.map(|it| it.saturating_sub(INSTRUCTIONS_PER_TICK));
+        }
+        *instructions == Some(0) || deadline.is_some_and(|it| Instant::now() >= it)
     }
 }

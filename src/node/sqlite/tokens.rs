@@ -1,5 +1,8 @@
-//! This module splits SQL into tokens, to count its statements, to compare two definitions, and to
-//! take that of an index apart.
+//! This module splits SQL into tokens as SQLite does, and with them into statements and into the
+//! parts of an index.
+
+use std::iter;
+use std::ops::Range;
 
 /// A word, a quoted text or name, or a single other character.
 #[derive(Clone, Copy)]
@@ -13,15 +16,41 @@ impl Token<'_> {
         self.text.eq_ignore_ascii_case(text)
     }
 
+    pub(super) fn is_any(&self, texts: &[&str]) -> bool {
+        texts.iter().any(|text| self.is(text))
+    }
+
+    /// Whether SQLite can read the token as this name. It also accepts a string as a name.
+    pub(super) fn names(&self, name: &str) -> bool {
+        match self.text.as_bytes() {
+            [b'[', .., b']'] => self.within_quotes().eq_ignore_ascii_case(name),
+            [first @ (b'\'' | b'"' | b'`'), .., last] if first == last => {
+                let quote = &self.text[..1];
+                let escaped = name.replace(quote, &quote.repeat(2));
+                self.within_quotes().eq_ignore_ascii_case(&escaped)
+            }
+            _ => self.is(name),
+        }
+    }
+
     /// Returns the token in a form that does not depend on the case or the quoting of a name.
     pub(super) fn normalized(&self) -> String {
         match self.text.as_bytes() {
             [b'\'', ..] => self.text.to_owned(),
             [b'"' | b'`' | b'[', .., b'"' | b'`' | b']'] => {
-                self.text[1..self.text.len() - 1].to_ascii_lowercase()
+                self.within_quotes().to_ascii_lowercase()
             }
             _ => self.text.to_ascii_lowercase(),
         }
+    }
+
+    fn within_quotes(&self) -> &str {
+        &self.text[1..self.text.len() - 1]
+    }
+
+    /// Returns the place in the SQL of this token, of `last`, and of all between them.
+    pub(super) fn through(&self, last: &Self) -> Range<usize> {
+        self.start..last.end()
     }
 
     fn end(&self) -> usize {
@@ -30,58 +59,87 @@ impl Token<'_> {
 }
 
 /// Returns the tokens of `sql`, without white space and comments.
-pub(super) fn tokens(sql: &str) -> Vec<Token<'_>> {
-    let mut tokens = Vec::new();
+pub(super) fn tokens(sql: &str) -> impl Iterator<Item = Token<'_>> + Clone {
     let mut start = 0;
-    while let Some(first) = sql[start..].chars().next() {
+    let pieces = iter::from_fn(move || {
         let rest = &sql[start..];
-        let through = |from: usize, end: &str| {
-            rest[from..].find(end).map_or(rest.len(), |at| from + at + end.len())
-        };
-        let is_comment = rest.starts_with("--") || rest.starts_with("/*");
-        let length = match first {
-            '-' if is_comment => through(2, "\n"),
-            '/' if is_comment => through(2, "*/"),
-            '[' => through(1, "]"),
-            '\'' | '"' | '`' => {
-                // Two quotes in a row stand for one.
-                let mut length = through(1, &rest[..1]);
-                while rest[length..].starts_with(first) {
-                    length = through(length + 1, &rest[..1]);
-                }
-                length
-            }
-            _ if is_in_word(first) => rest.find(|it| !is_in_word(it)).unwrap_or(rest.len()),
-            _ => 1,
-        };
+        let token = Token { text: &rest[..length_of_piece(rest)?], start };
+        start = token.end();
+        Some(token)
+    });
+    pieces.filter(|it| !is_blank(it.text))
+}
 
-        if !is_comment && !first.is_ascii_whitespace() {
-            tokens.push(Token { text: &rest[..length], start });
+/// Returns the length of the token, comment or white space with which `sql` begins.
+fn length_of_piece(sql: &str) -> Option<usize> {
+    let through = |from: usize, end: &str| {
+        sql[from..].find(end).map_or(sql.len(), |at| from + at + end.len())
+    };
+    let until = |from: usize, is_end: fn(char) -> bool| {
+        sql[from..].find(is_end).map_or(sql.len(), |at| from + at)
+    };
+
+    let first = sql.chars().next()?;
+    Some(match first {
+        '-' if sql.starts_with("--") => through(2, "\n"),
+        '/' if sql.starts_with("/*") => through(2, "*/"),
+        '[' => through(1, "]"),
+        '\'' | '"' | '`' => {
+            // Two quotes in a row stand for one.
+            let mut length = through(1, &sql[..1]);
+            while sql[length..].starts_with(first) {
+                length = through(length + 1, &sql[..1]);
+            }
+            length
         }
-        start += length;
-    }
-    tokens
+        '$' | '@' | ':' | '#' => {
+            // The name of a parameter may end with any characters in parentheses.
+            let length = until(1, |it| !is_in_word(it) && it != ':');
+            if sql[length..].starts_with('(') { through(length, ")") } else { length }
+        }
+        BYTE_ORDER_MARK => first.len_utf8(),
+        _ if is_in_word(first) => until(0, |it| !is_in_word(it)),
+        _ => 1,
+    })
+}
+
+const BYTE_ORDER_MARK: char = '\u{feff}';
+
+fn is_blank(piece: &str) -> bool {
+    let is_space = |it: char| it.is_ascii_whitespace() || it == '\x0b' || it == BYTE_ORDER_MARK;
+    piece.starts_with(is_space) || piece.starts_with("--") || piece.starts_with("/*")
 }
 
 fn is_in_word(character: char) -> bool {
     character.is_ascii_alphanumeric() || matches!(character, '_' | '$') || !character.is_ascii()
 }
 
+/// Whether the first word of `sql` is one of these.
+pub(super) fn begins_with(sql: &str, words: &[&str]) -> bool {
+    tokens(sql).find(|it| !it.is(";")).is_some_and(|it| it.is_any(words))
+}
+
+/// Returns the statements of `sql`, each with its semicolon.
+pub(super) fn statements(sql: &str) -> impl Iterator<Item = &str> {
+    const BEFORE_TRIGGER: [&str; 6] = ["EXPLAIN", "QUERY", "PLAN", "CREATE", "TEMP", "TEMPORARY"];
+    let mut rest = tokens(sql);
+    iter::from_fn(move || {
+        let first = rest.find(|it| !it.is(";"))?;
+        let kind = iter::once(first).chain(rest.clone()).find(|it| !it.is_any(&BEFORE_TRIGGER));
+
+        // A trigger has semicolons of its own, and ends with `; END`.
+        if kind.is_some_and(|it| it.is("TRIGGER")) {
+            let mut previous = first;
+            rest.find(|it| std::mem::replace(&mut previous, *it).is(";") && it.is("END"));
+        }
+        let end = rest.find(|it| it.is(";")).map_or(sql.len(), |it| it.end());
+        Some(&sql[first.start..end])
+    })
+}
+
 /// Whether anything but semicolons follows the first statement.
 pub(super) fn has_several_statements(sql: &str) -> bool {
-    if !sql.trim_end_matches(';').contains(';') {
-        return false;
-    }
-    let tokens = Vec::from_iter(tokens(sql).into_iter().skip_while(|it| it.is(";")));
-    let is_prefix = |it: &&Token<'_>| {
-        ["EXPLAIN", "QUERY", "PLAN", "CREATE", "TEMP", "TEMPORARY"].iter().any(|word| it.is(word))
-    };
-
-    // A trigger has semicolons of its own, and ends with `; END`.
-    let is_trigger = tokens.iter().find(|it| !is_prefix(it)).is_some_and(|it| it.is("TRIGGER"));
-    let end_of_body = tokens.windows(2).position(|it| it[0].is(";") && it[1].is("END"));
-    let start = if is_trigger { end_of_body.map_or(tokens.len(), |it| it + 1) } else { 0 };
-    tokens[start..].iter().skip_while(|it| !it.is(";")).any(|it| !it.is(";"))
+    sql.trim_end_matches(';').contains(';') && statements(sql).nth(1).is_some()
 }
 
 /// The parts of a `CREATE INDEX` statement.
@@ -98,7 +156,7 @@ impl<'a> IndexDefinition<'a> {
         let mut definition = Self::default();
         let mut key = Vec::new();
         let mut depth = 0;
-        for token in tokens(sql).into_iter().skip_while(|it| !it.is("(")).skip(1) {
+        for token in tokens(sql).skip_while(|it| !it.is("(")).skip(1) {
             if depth > 0 || !(token.is(",") || token.is(")")) {
                 depth += i32::from(token.is("(")) - i32::from(token.is(")"));
                 key.push(token);
@@ -109,7 +167,7 @@ impl<'a> IndexDefinition<'a> {
                 key.pop_if(|last| last.is("ASC") || last.is("DESC"));
             }
             if let (Some(first), Some(last)) = (key.first(), key.last()) {
-                definition.keys.push(&sql[first.start..last.end()]);
+                definition.keys.push(&sql[first.through(last)]);
             }
             key.clear();
             if token.is(")") {
@@ -127,7 +185,7 @@ mod tests {
 
     #[test]
     fn comments_case_and_quoting_do_not_count_but_strings_do() {
-        let normalized = |sql| Vec::from_iter(tokens(sql).iter().map(Token::normalized));
+        let normalized = |sql| Vec::from_iter(tokens(sql).map(|it| it.normalized()));
         let plain = normalized("create table é(a default 'It''s --')");
         assert_eq!(plain, ["create", "table", "é", "(", "a", "default", "'It''s --'", ")"]);
         assert_eq!(normalized("CREATE /* ' */ TABLE [é] -- (\r\n(`A` DEFAULT 'It''s --')"), plain);
@@ -137,7 +195,13 @@ mod tests {
     fn statements_are_counted_as_by_sqlite() {
         let trigger =
             "create temp trigger t DELETE ON u BEGIN SELECT CASE WHEN 1 THEN 2 END; SELECT 3; end";
-        for one in ["SELECT ';' -- ; a", ";SELECT [;]; /* b */ ;", "SELECT 1 AS trigger", trigger] {
+        for one in [
+            "SELECT ';' -- ; a",
+            ";SELECT [;]; /* b */ ;",
+            "SELECT 1 AS trigger",
+            "SELECT $a(';), :b::c(;);\u{feff}",
+            trigger,
+        ] {
             assert!(!has_several_statements(one), "{one}");
             assert!(has_several_statements(&format!("{one}\n; SELECT 4")), "{one}");
         }

@@ -102,9 +102,9 @@ fn rejected_sql_succeeds_once_it_follows_the_advice() {
         ),
         ("SELECT * FROM sqlite_schema", "other columns by name", "SELECT name FROM sqlite_schema"),
         (
-            "CREATE VIEW d AS SELECT v, v, v, v, v, v FROM t",
+            "CREATE TABLE d AS SELECT v, v, v, v, v, v FROM t",
             "other names with `AS`",
-            "CREATE VIEW d AS SELECT v, v, v, v, v, v AS w FROM t",
+            "CREATE TABLE d AS SELECT v, v, v, v, v, v AS w FROM t",
         ),
     ] {
         assert_has(&run(rejected).unwrap_err().to_string(), &[advice]);
@@ -206,9 +206,8 @@ fn a_database_file_is_migrated_by_its_import_and_a_refused_one_changes_nothing()
     assert_eq!(nodes.each_ref().map(sum), [6; 3]);
 }
 
-/// SQLite's limit on memory is for the whole process, so other tests must not run meanwhile.
 #[test]
-#[ignore = "needs a process of its own: scripts/check sqlite"]
+#[ignore = "slow: scripts/check sqlite"]
 fn sql_that_needs_a_deep_stack_or_endless_memory_stops_no_node() {
     let site = Site::new();
     let node = sole::<Sqlite<First>>(&site);

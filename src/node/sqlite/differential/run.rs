@@ -15,7 +15,9 @@ type Reply = Result<Vec<Rows>, SqlError>;
 
 /// Parts of the errors with which jangada may refuse what plain SQLite does. `docs/sqlite.md` lists
 /// each of these refusals.
-const REFUSALS: [&str; 7] = [
+const REFUSALS: [&str; 9] = [
+    "hidden column",
+    "has columns that differ",
     "is reserved",
     "`sqlite_schema.rootpage`",
     "has a date function",

@@ -5,14 +5,17 @@ use std::path::Path;
 use std::time::Duration;
 
 use rusqlite::backup::Backup;
-use rusqlite::{Connection, OpenFlags};
+use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension, Row};
 
 use crate::DiskResult;
-use crate::sqlite::catalog::{self, Kind, OWN_TABLE, Object, quoted};
+use crate::sqlite::catalog::{self, Kind, OWN_TABLE, Object, Storage, quoted};
 use crate::sqlite::machine::with_schema;
+use crate::sqlite::pages::with_suffix;
 use crate::sqlite::rules::MODULES;
+use crate::sqlite::schema_check::check_beside_search_tables;
 use crate::sqlite::session::Session;
-use crate::sqlite::tokens::{Token, tokens};
+use crate::sqlite::tokens::tokens;
+use crate::sqlite::value::MAX_VALUE_BYTES;
 
 /// Leaves a checked copy of `source` at `copy`, and returns how many of the migrations it has had.
 pub(super) fn copy_and_check(source: &Path, copy: &Path, migrations: &[&str]) -> DiskResult<u32> {
@@ -31,10 +34,13 @@ pub(super) fn copy_and_check(source: &Path, copy: &Path, migrations: &[&str]) ->
     let objects = catalog::objects(db)?;
     objects.iter().try_for_each(check_module)?;
     session.check_schema()?;
+    check_beside_search_tables(db, &catalog::virtual_tables(db)?)?;
     let version = version_of(db, migrations.len())?;
     check_fit(&objects, &migrations[..version as usize])?;
 
+    objects.iter().try_for_each(|object| recompute_indexes(db, object))?;
     check_integrity(db)?;
+    check_row_sizes(db)?;
     session.check_foreign_keys()?;
     objects.iter().try_for_each(|object| check_rowids(db, object))?;
     db.pragma_update(None, "user_version", version)?;
@@ -43,14 +49,19 @@ pub(super) fn copy_and_check(source: &Path, copy: &Path, migrations: &[&str]) ->
 
 /// Copies a database through SQLite, which includes its write-ahead log and waits for its writers.
 fn copied(source: &Path, copy: &Path) -> DiskResult<Connection> {
-    if !source.metadata()?.is_file() {
-        return Err("it is not a regular file".into());
-    }
-    // SQLite would read a relative path that begins with `file:` as a URI.
-    let source = std::path::absolute(source)?;
-    let source = Connection::open_with_flags(source, OpenFlags::SQLITE_OPEN_READ_ONLY)?;
+    let source = open_source(source)?;
     // The read transaction keeps a writer from restarting the copy.
-    source.execute_batch("BEGIN; SELECT count(*) FROM sqlite_schema")?;
+    match source.execute_batch("BEGIN; SELECT count(*) FROM sqlite_schema") {
+        Err(error) if error.sqlite_error_code() == Some(ErrorCode::ReadOnly) => {
+            let why = "its journal has an unfinished transaction, or its folder is read-only: copy \
+                       it with its journal, and run `sqlite3 COPY .tables`, which recovers it";
+            return Err(why.into());
+        }
+        Err(error) if error.sqlite_error_code() == Some(ErrorCode::NotADatabase) => {
+            return Err("it is not a database. If it is a backup, use `Node::import`".into());
+        }
+        begun => begun?,
+    }
 
     let mut db = Connection::open(copy)?;
     Backup::new(&source, &mut db)?.run_to_completion(i32::MAX, Duration::ZERO, None)?;
@@ -58,13 +69,32 @@ fn copied(source: &Path, copy: &Path) -> DiskResult<Connection> {
     Ok(Connection::open(copy)?)
 }
 
+fn open_source(path: &Path) -> DiskResult<Connection> {
+    if !path.metadata()?.is_file() {
+        return Err("it is not a regular file".into());
+    }
+    if path.metadata()?.len() == 0 {
+        return Err("it is empty".into());
+    }
+
+    // Only a connection that may write removes the write-ahead log that it has created. But it would
+    // also change the file, if that had a journal to recover.
+    let has_journal = ["-wal", "-journal"].iter().any(|it| with_suffix(path, it).exists());
+    let flags = if has_journal {
+        OpenFlags::SQLITE_OPEN_READ_ONLY
+    } else {
+        OpenFlags::SQLITE_OPEN_READ_WRITE
+    };
+    // SQLite would read a relative path that begins with `file:` as a URI.
+    Ok(Connection::open_with_flags(std::path::absolute(path)?, flags)?)
+}
+
 fn check_module(object: &Object) -> DiskResult {
     if object.kind != Kind::VirtualTable {
         return Ok(());
     }
-    let tokens = tokens(&object.sql);
-    let module = tokens.iter().skip_while(|it| !it.is("USING")).nth(1).map(Token::normalized);
-    if module.is_some_and(|it| MODULES.contains(&it.as_str())) {
+    let module = tokens(&object.sql).skip_while(|it| !it.is("USING")).nth(1);
+    if module.is_some_and(|it| MODULES.iter().any(|name| it.names(name))) {
         return Ok(());
     }
     Err(format!("`{}` is a virtual table, but only FTS5 is replicated: drop it", object.name)
@@ -80,7 +110,8 @@ fn version_of(db: &Connection, migrations: usize) -> DiskResult<u32> {
         Ok(version @ 1..) if version as usize <= migrations => Ok(version),
         _ => Err(format!(
             "its `user_version` is {version}. Run `PRAGMA user_version = N` on it, where N is the \
-             number of migrations that it has had, from 1 to {migrations}"
+             number of migrations that it has had, from 1 to {migrations}. If it has had more, use \
+             a binary that has them"
         )
         .into()),
     }
@@ -88,10 +119,15 @@ fn version_of(db: &Connection, migrations: usize) -> DiskResult<u32> {
 
 /// Fails unless the file has each object that these migrations create, with the same definition.
 fn check_fit(objects: &[Object], migrations: &[&str]) -> DiskResult {
-    let normalized = |sql| Vec::from_iter(tokens(sql).iter().map(Token::normalized));
+    let normalized = |sql| Vec::from_iter(tokens(sql).map(|it| it.normalized()));
     let version = migrations.len();
-    for expected in &catalog::objects(&with_schema(migrations)?.db)? {
+    let empty = with_schema(migrations)?.db;
+    let search_tables = catalog::virtual_tables(&empty)?;
+    for expected in &catalog::objects(&empty)? {
         let name = &expected.name;
+        if catalog::is_shadow_table(name, &search_tables) {
+            continue;
+        }
         let is_it = |it: &&Object| it.kind == expected.kind && it.name.eq_ignore_ascii_case(name);
         let difference = match objects.iter().find(is_it) {
             Some(found) if normalized(&found.sql) == normalized(&expected.sql) => continue,
@@ -103,11 +139,45 @@ fn check_fit(objects: &[Object], migrations: &[&str]) -> DiskResult {
         return Err(format!(
             "it does not have the schema of version {version}: {difference}. Make the first \
              migration what `sqlite3 FILE '.schema --nosys'` prints, or correct the file's \
-             `user_version`"
+             `user_version`. If `execute` has changed the schema in a cluster, restore a backup \
+             instead of an exported file"
         )
         .into());
     }
     Ok(())
+}
+
+/// Builds the indexes of a table again if they depend on an expression. The program that wrote the file
+/// may have rounded or formatted a number differently.
+fn recompute_indexes(db: &Connection, object: &Object) -> DiskResult {
+    /// The column number by which `index_info` marks an expression.
+    const EXPRESSION: i64 = -2;
+    if object.kind != Kind::Table {
+        return Ok(());
+    }
+
+    let table = &object.name;
+    let is_computed = |it: &catalog::Column| it.storage == Storage::Virtual;
+    let mut has_expression = catalog::columns(db, table)?.iter().any(is_computed);
+    let index = |row: &Row<'_>| Ok((row.get::<_, String>("name")?, row.get::<_, bool>("partial")?));
+    for (name, is_partial) in catalog::describe(db, "index_list", table, index)? {
+        let keys: Vec<i64> = catalog::describe(db, "index_info", &name, |it| it.get("cid"))?;
+        has_expression |= is_partial || keys.contains(&EXPRESSION);
+    }
+
+    if has_expression {
+        db.execute_batch(&format!("REINDEX main.{}", quoted(table)))?;
+    }
+    Ok(())
+}
+
+fn check_row_sizes(db: &Connection) -> DiskResult {
+    let sql = "SELECT name FROM dbstat WHERE aggregate = TRUE AND mx_payload > ?";
+    let too_large = db.query_row(sql, [MAX_VALUE_BYTES as i64], |row| row.get::<_, String>(0));
+    match too_large.optional()? {
+        Some(name) => Err(format!("`{name}` has a row of more than 16 MiB: split it").into()),
+        None => Ok(()),
+    }
 }
 
 fn check_integrity(db: &Connection) -> DiskResult {

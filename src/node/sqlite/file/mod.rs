@@ -3,7 +3,7 @@
 
 mod check;
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::path::Path;
 use std::{env, iter};
 
@@ -77,7 +77,12 @@ impl<S: Schema> Node<Sqlite<S>> {
                 format!("{} cannot be imported: {why}. The state was not changed", path.display())
             })
         };
-        self.restore_from(send, replace).await
+        self.restore_from(send, replace).await.map_err(|error| match error {
+            NodeError::Refused(why) => {
+                NodeError::Refused(why.replace("import_replacing", "import_database_replacing"))
+            }
+            other => other,
+        })
     }
 }
 
@@ -141,6 +146,9 @@ pub(super) fn write_parts<S: Schema>(
     drop(db);
 
     check_replaceable(path)?;
+    if let Ok(replaced) = path.metadata() {
+        fs::set_permissions(&copy, replaced.permissions())?;
+    }
     Ok(replace_durably(&File::open(&copy)?, &copy, path)?)
 }
 

@@ -8,8 +8,9 @@ use tokio::time::Instant;
 
 use super::SqliteMachine;
 use super::step::{SHORT_INSTRUCTIONS, SHORT_VALUE_BYTES, Step, Work, normalized};
+use super::store::Effect;
 use crate::DiskResult;
-use crate::sqlite::catalog::{self, Kind, quoted};
+use crate::sqlite::catalog::{self, Kind};
 use crate::sqlite::rules::Edition;
 use crate::sqlite::session::Session;
 use crate::sqlite::supervision::Budget;
@@ -18,8 +19,8 @@ use crate::sqlite::{Rows, Schema, SqlError, Statement};
 /// The most time of a short query, which may have to wait for the disk.
 const QUERY_TIME: Duration = Duration::from_millis(20);
 /// How long a long query or a trial may take by default, and at most.
-const LONG_QUERY_TIMEOUTS: (Duration, Duration) =
-    (Duration::from_secs(60), Duration::from_secs(24 * 60 * 60));
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
+const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 
 type Answer = Result<Rows, SqlError>;
 
@@ -79,7 +80,8 @@ impl<S: Schema> SqliteMachine<S> {
         };
 
         let budget = Budget { deadline: Some(Instant::now() + limit), ..Budget::default() };
-        let tried = self.store()?.attempt(&step, budget, false)?.map(|_| Rows::default());
+        let tried =
+            self.store()?.attempt(&step, budget, Effect::RolledBack)?.map(|_| Rows::default());
         answer(tried.map_err(|mut error| {
             if error.is_interrupt() {
                 error.message = format!(
@@ -104,28 +106,42 @@ impl<S: Schema> SqliteMachine<S> {
 pub(in crate::sqlite) fn with_schema(migrations: &[&str]) -> DiskResult<Session> {
     let mut session = Session::new(Connection::open_in_memory()?)?;
     for (version, sql) in (1..).zip(migrations) {
-        session.own("SAVEPOINT step")?;
-        session.migrate(&normalized(sql), version, Edition::Second).map_err(|error| {
+        migrate_in_either_edition(&session, &normalized(sql), version)?.map_err(|error| {
             format!(
                 "migration {version} fails even on an empty database: {error}. Fix its SQL, or roll \
                  back to the previous binary. To use a table that no migration has created, begin \
                  with its `CREATE TABLE IF NOT EXISTS`"
             )
         })?;
-        session.own("RELEASE step")?;
     }
 
-    // The real database will get another time and other random numbers.
+    // The real database will get another time and other random numbers, on which any row may depend.
     if session.sources().has_used_entry {
-        for table in catalog::objects(&session.db)? {
-            let select = format!("SELECT 1 FROM {}", quoted(&table.name));
-            if table.kind == Kind::Table && session.db.prepare(&select)?.exists([])? {
-                session.unknown_tables.insert(table.name);
-            }
-        }
+        let objects = catalog::objects(&session.db)?.into_iter();
+        let tables = objects.filter(|it| matches!(it.kind, Kind::Table | Kind::VirtualTable));
+        session.unknown_tables = tables.map(|it| it.name).collect();
         session.reload()?;
     }
     Ok(session)
+}
+
+/// A migration that has run in edition 1 cannot be edited, so it may break the rules of edition 2.
+fn migrate_in_either_edition(
+    session: &Session,
+    sql: &str,
+    version: u32,
+) -> DiskResult<Result<(), SqlError>> {
+    session.own("SAVEPOINT step")?;
+    let mut migrated = session.migrate(sql, version, Edition::Second);
+    if migrated.as_ref().is_err_and(SqlError::is_rejection) {
+        session.own("ROLLBACK TO step")?;
+        session.after_rollback()?;
+        migrated = session.migrate(sql, version, Edition::First).or(migrated);
+    }
+    if migrated.is_ok() {
+        session.own("RELEASE step")?;
+    }
+    Ok(migrated)
 }
 
 /// Returns the error of a long query that must wait for another, after a pause before its retry.
@@ -138,8 +154,7 @@ fn defer() -> SqlError {
 }
 
 fn timeout_of(statement: &Statement) -> Duration {
-    let (usual, longest) = LONG_QUERY_TIMEOUTS;
-    statement.timeout().unwrap_or(usual).min(longest)
+    statement.timeout().unwrap_or(DEFAULT_TIMEOUT).min(MAX_TIMEOUT)
 }
 
 /// Separates the errors of a query from those of this node, such as a corrupted file.

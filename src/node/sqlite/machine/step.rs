@@ -72,7 +72,7 @@ impl Step {
 
     /// Does the work. Nothing is rolled back.
     pub(super) fn run(&self, session: &Session, budget: Budget) -> Reply {
-        session.sources().set_entry(self.time, self.seed);
+        session.sources().set_entry(self.edition, self.time, self.seed);
         match &self.work {
             Work::Transaction(all) => return session.write(all, self.edition, budget),
             Work::Migration { version, sql } => {

@@ -33,6 +33,13 @@ const SETUP: &str = "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; \
 /// An idle node holds the write lock too, so that other programs cannot edit its database.
 const BEGIN: &str = "BEGIN IMMEDIATE";
 
+/// What becomes of the changes of a step that succeeds.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Effect {
+    Kept,
+    RolledBack,
+}
+
 pub(super) struct Store {
     pub(super) checkpointer: Checkpointer,
     pub(super) session: Session,
@@ -92,7 +99,6 @@ impl Store {
         if !self.session.db.is_autocommit() {
             return Ok(());
         }
-        let _allowance = Allowance::unlimited();
         self.begin()?;
         self.session.after_rollback()?;
         let redone = self.uncommitted.iter().try_for_each(|step| self.redo(step));
@@ -116,14 +122,13 @@ impl Store {
 
         // A cached statement counts its instructions from where its last run has ended, which
         // differs between nodes. So only an attempt without any cache may decide against a step.
-        let mut reply = self.attempt(&step, budget(instructions / 2), true)?;
-        // Memory may also have run out because of a long query on this node.
-        if reply.as_ref().is_err_and(|it| it.is_interrupt() || *it == SqlError::too_much_memory()) {
+        let mut reply = self.attempt(&step, budget(instructions / 2), Effect::Kept)?;
+        if reply.as_ref().is_err_and(SqlError::is_interrupt) {
             match step.edition {
                 Edition::First => self.session.db.flush_prepared_statement_cache(),
                 Edition::Second => self.session.reload()?,
             }
-            reply = self.attempt(&step, budget(instructions), true)?;
+            reply = self.attempt(&step, budget(instructions), Effect::Kept)?;
         }
 
         match &mut reply {
@@ -139,22 +144,21 @@ impl Store {
         Ok(reply)
     }
 
-    /// Runs a step atomically. Unless it `is_kept`, it is rolled back even if it succeeds. The
-    /// reply to a step that is kept is the same on all nodes.
-    pub(super) fn attempt(&self, step: &Step, budget: Budget, is_kept: bool) -> DiskResult<Reply> {
-        self.recover()?;
+    /// Runs a step atomically. The reply to a step that is kept is the same on all nodes.
+    pub(super) fn attempt(&self, step: &Step, budget: Budget, effect: Effect) -> DiskResult<Reply> {
+        let is_kept = effect == Effect::Kept;
         let bytes = match (&step.work, step.edition) {
             _ if !is_kept => Some(memory::QUERY_BYTES),
             (Work::Transaction(_), Edition::Second) => Some(memory::TRANSACTION_BYTES),
             _ => None,
         };
-        let _allowance = bytes.map_or_else(Allowance::unlimited, Allowance::of);
 
+        self.recover()?;
         step.begin(&self.session)?;
-        let mut reply = step.run(&self.session, budget);
-        if bytes.is_some() {
-            reply = reply.map_err(SqlError::blaming_memory);
-        }
+        let reply = match bytes.map(Allowance::of) {
+            Some(_allowance) => step.run(&self.session, budget).map_err(SqlError::blaming_memory),
+            None => step.run(&self.session, budget),
+        };
 
         match &reply {
             Ok(_) if is_kept => {}
@@ -191,7 +195,12 @@ impl Store {
         // SQLite reports malformed pages first, under this heading.
         let reader = self.reader()?;
         functions::install(&reader, true)?;
-        let report: String = reader.query_row("PRAGMA quick_check(1)", [], |row| row.get(0))?;
+        let report = reader.query_row("PRAGMA quick_check(1)", [], |row| row.get::<_, String>(0));
+        let report = match report.map_err(SqlError::of) {
+            // It goes on to evaluate the application's expressions, which may fail.
+            Err(failure) if failure.is_same_on_all_nodes() => return Ok(()),
+            report => report?,
+        };
         match report.strip_prefix("*** in database main ***") {
             Some(fault) => Err(format!("{error}: {}", fault.trim()).into()),
             None => Ok(()),
@@ -199,7 +208,6 @@ impl Store {
     }
 
     pub(super) fn commit(&mut self, checkpoint: &[u8], edition: Edition) -> DiskResult {
-        let _allowance = Allowance::unlimited();
         self.recover()?;
         if edition == Edition::Second {
             // Each step has passed its own check of the deferred keys.

@@ -93,6 +93,30 @@ fn edition_1_keeps_its_refusals_and_edition_2_lifts_them() {
 }
 
 #[test]
+fn what_only_edition_1_accepts_keeps_no_node_from_starting_or_changing_its_schema() {
+    struct Released;
+    impl Schema for Released {
+        const NAME: &str = "released";
+        const MIGRATIONS: &[&str] =
+            &["CREATE TABLE old_schema AS SELECT * FROM sqlite_master", "CREATE TABLE t (a)"];
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let mut machine = SqliteMachine::<Released>::open(directory.path()).unwrap();
+
+    let first = at_edition(Context::for_test(1, TIME), 1);
+    let second = Context::for_test(2, TIME);
+    for (text, mut context) in [
+        ("CREATE VIEW v AS SELECT 1 a, 2 a, 3 a, 4 a, 5 a, rtreedepth(x'0001') a", first),
+        ("CREATE INDEX i ON t (a)", second),
+    ] {
+        machine.apply_with(vec![sql(text)], &mut context).unwrap().unwrap();
+    }
+
+    let depth = Replica::new().execute_in_first_edition("SELECT rtreedepth(x'0001');\u{feff}");
+    assert_eq!(depth.unwrap()[0].rows, [[1.into()]]);
+}
+
+#[test]
 fn a_node_that_edition_1_has_rebuilt_is_like_the_others_in_edition_2() {
     let mut replica = Replica::new();
     let history = "CREATE VIEW names AS SELECT name FROM items;; CREATE INDEX by_tag ON tags (tag);;

@@ -64,6 +64,11 @@ fn a_file_that_no_cluster_could_have_written_is_refused_with_the_reason() {
         ("CREATE VIRTUAL TABLE r USING rtree(id, a, b)", "`r` is a virtual table"),
         ("CREATE INDEX by_day ON items (date(size))", "ordinary column"),
         ("INSERT INTO tags (rowid) VALUES (9223372036854775807)", "reserved rowid"),
+        ("UPDATE items SET size = zeroblob(17000000)", "`items` has a row of more than 16 MiB"),
+        (
+            "CREATE VIRTUAL TABLE f USING fts5(a); CREATE INDEX i ON f_data (block)",
+            "reserved for FTS5",
+        ),
         ("CREATE TABLE _jangada_old (a)", "reserved"),
         (
             "CREATE INDEX i ON tags (tag); PRAGMA writable_schema = ON;
@@ -91,13 +96,14 @@ fn what_is_not_a_whole_database_in_utf_8_is_refused() {
     for (bytes, reason) in [
         (SCHEMA.as_bytes(), "not a database"),
         (&whole[..whole.len() - 4096], "malformed"),
-        (&[], "`user_version` is 0"),
+        (&[], "it is empty"),
     ] {
         fs::write(&file, bytes).unwrap();
         let error = parts_of(&file).unwrap_err();
         assert!(error.contains(reason), "{error}");
     }
 
+    fs::write(&file, []).unwrap();
     let wide = format!("PRAGMA encoding = 'UTF-16le'; {SCHEMA}");
     Connection::open(&file).unwrap().execute_batch(&wide).unwrap();
     assert!(parts_of(&file).unwrap_err().contains("encoded in UTF-16le"));
@@ -112,4 +118,57 @@ fn an_export_does_not_replace_a_database_that_is_in_use() {
     let parts = parts_of(&file).unwrap().into_iter().map(Ok);
     let error = write_parts::<Shop>(parts, &file).unwrap_err().to_string();
     assert!(error.contains("shop.db-wal exists"), "{error}");
+}
+
+#[test]
+fn a_file_with_fts5_fits_the_schema_that_sqlite3_prints() {
+    struct Printed;
+    impl Schema for Printed {
+        const NAME: &str = "printed";
+        const MIGRATIONS: &[&str] = &["CREATE VIRTUAL TABLE \"f\" USING fts5(a)
+            /* f(a) */;
+            CREATE TABLE IF NOT EXISTS 'f_data'(id INTEGER PRIMARY KEY, block BLOB);
+            CREATE TABLE \"f_config\"(k PRIMARY KEY, v) WITHOUT ROWID;"];
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("search.db");
+    let history = "CREATE VIRTUAL TABLE g USING fts5(a); ALTER TABLE g RENAME TO f";
+    Connection::open(&file).unwrap().execute_batch(history).unwrap();
+    read_file::<Printed>(&file, |_| true).unwrap();
+}
+
+#[test]
+fn an_index_on_an_expression_is_computed_again() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("shop.db");
+    let application = Connection::open(&file).unwrap();
+    let flags = rusqlite::functions::FunctionFlags::SQLITE_DETERMINISTIC;
+    application.create_scalar_function("exp", 1, flags, |_| Ok(7.389)).unwrap();
+    application.execute_batch(&format!("{SCHEMA} CREATE INDEX i ON tags (exp(item))")).unwrap();
+    parts_of(&file).unwrap();
+}
+
+#[test]
+fn an_import_leaves_a_file_as_it_is_after_a_close_and_after_a_crash() {
+    let folder = tempfile::tempdir().unwrap();
+    let [file, crashed] = ["shop.db", "crashed.db"].map(|it| folder.path().join(it));
+    let application = Connection::open(&file).unwrap();
+    let unfinished = "PRAGMA cache_size = 1; BEGIN; UPDATE items SET size = zeroblob(200000)";
+    application.execute_batch(&format!("{SCHEMA} {unfinished}")).unwrap();
+    fs::copy(&file, &crashed).unwrap();
+    fs::copy(file.with_extension("db-journal"), crashed.with_extension("db-journal")).unwrap();
+    assert!(parts_of(&crashed).unwrap_err().contains("unfinished transaction"));
+
+    application.execute_batch("ROLLBACK; PRAGMA journal_mode = WAL").unwrap();
+    drop(application);
+    let before = fs::read(&file).unwrap();
+    let parts = parts_of(&file).unwrap().into_iter().map(Ok);
+    assert_eq!(fs::read(&file).unwrap(), before);
+
+    // Nothing is left beside it that would keep an export from replacing it.
+    let mut permissions = file.metadata().unwrap().permissions();
+    permissions.set_readonly(true);
+    fs::set_permissions(&file, permissions).unwrap();
+    write_parts::<Shop>(parts, &file).unwrap();
+    assert!(file.metadata().unwrap().permissions().readonly());
 }

@@ -4,6 +4,7 @@
 mod editions;
 mod files;
 mod replicas;
+mod search;
 
 use std::fs;
 use std::path::Path;
@@ -210,7 +211,7 @@ fn sql_that_could_differ_between_nodes_is_rejected_and_changes_nothing() {
         ("SELECT * FROM pragma_page_count", "not replicated"),
         ("ATTACH ':memory:' AS other", "not replicated"),
         ("ANALYZE", "not replicated"),
-        ("VACUUM", "within a transaction"),
+        ("VACUUM", "not replicated"),
         ("EXPLAIN SELECT 1", "in a query"),
         ("CREATE VIRTUAL TABLE words USING fts4(text)", "only FTS5"),
         ("CREATE TEMP TABLE scratch (a)", "temporary"),
@@ -226,10 +227,21 @@ fn sql_that_could_differ_between_nodes_is_rejected_and_changes_nothing() {
         ("SELECT ?", "1 parameters, but 0"),
         ("SELECT * FROM (SELECT 1 a, 2 a, 3 a, 4 a, 5 a, 6 a)", "at random"),
         ("CREATE TABLE t AS SELECT 1 a, 2 A, 3 a, 4 a, 5 a, 6 a", "at random"),
-        ("CREATE VIEW v AS SELECT 1 a, 2 a, 3 a, 4 a, 5 a, 6 a", "at random"),
+        (
+            "CREATE VIEW v AS SELECT 1 a, 2 a, 3 a, 4 a, 5 a, 6 a;; PRAGMA table_info(v)",
+            "at random",
+        ),
+        ("CREATE TABLE t AS SELECT 1 a, 2 a, 3 a, 4 a, 5 a, 6 a;; DROP TABLE t", "at random"),
+        ("CREATE TABLE t (a BLOB);; INSERT INTO t SELECT * FROM '_jangada'", "differ between"),
+        ("SELECT 1 FROM (SELECT 1 checkpoint) NATURAL JOIN _jangada", "differ between"),
+        ("SELECT 1 FROM (SELECT 2 rootpage) JOIN sqlite_master USING (rootpage)", "differ between"),
+        ("SELECT * FROM pragma_quick_check", "in a query"),
+        ("PRAGMA main.data_version", "differs between nodes"),
+        ("PRAGMA defer_foreign_keys = ON", "`DEFERRABLE INITIALLY DEFERRED`"),
+        ("CREATE TABLE temp.t (a);; DROP TABLE t", "temporary"),
         ("SELECT fts5_locale('en', 'a')", "fts5_locale"),
-        ("SELECT fts5_source_id()", "differs between nodes"),
-        ("SELECT fts3_tokenizer('simple')", "differs between nodes"),
+        ("SELECT fts5_source_id()", "not replicated"),
+        ("SELECT fts3_tokenizer('simple')", "not replicated"),
         ("CREATE VIRTUAL TABLE temp.words USING fts5(text)", "temporary"),
         ("CREATE VIRTUAL TABLE w USING fts5(text);;DELETE FROM w_data", "may not be modified"),
         ("", "is empty"),

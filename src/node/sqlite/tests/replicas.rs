@@ -64,17 +64,53 @@ fn a_contradiction_that_sql_has_caused_fails_only_its_statement() {
     // The new column changes the meaning of the index's condition.
     let stale_index = "CREATE TABLE t (a, b);; CREATE INDEX i ON t (a) WHERE \"c\" = 'c';;
         INSERT INTO t VALUES (1, 1);; ALTER TABLE t ADD c;; DELETE FROM t WHERE b";
+    let and_failing_column = format!(
+        "{stale_index};; CREATE TABLE u (a);; INSERT INTO u VALUES ('');; \
+         ALTER TABLE u ADD k TEXT AS (a ->> 'k')"
+    );
     for (setup, text) in [
         (search, "INSERT INTO words (words, rank) VALUES ('integrity-check', 1)"),
         (stale_index, "SELECT b FROM t INDEXED BY i WHERE \"c\" = 'c'"),
+        (&and_failing_column, "SELECT b FROM t INDEXED BY i WHERE \"c\" = 'c'"),
     ] {
         let mut replica = Replica::new();
         replica.execute(setup).unwrap();
+        replica.0.commit(b"").unwrap();
         assert!(replica.execute(text).unwrap_err().is_corruption(), "{text}");
         replica.0.query(sql(text)).ok();
         replica.execute("INSERT INTO tags (tag) VALUES (1)").unwrap();
         assert_eq!(replica.restored().records(), replica.records());
     }
+}
+
+#[test]
+fn a_check_of_the_pages_needs_a_trial_and_spends_no_budget() {
+    let mut replica = Replica::new();
+    for text in ["PRAGMA quick_check", "ALTER TABLE tags ADD n DEFAULT 1 CHECK (n > 0)"] {
+        let transaction = vec![sql(text)];
+        assert!(replica.apply(Statement::untried(&transaction)).unwrap_err().exceeds_budget());
+        replica.apply(transaction).unwrap();
+    }
+}
+
+#[test]
+fn no_table_or_view_keeps_a_node_from_describing_its_database() {
+    let mut replica = Replica::new();
+    for pragma in ["table_list", "table_xinfo", "index_list", "index_info", "index_xinfo"] {
+        replica
+            .execute(&format!("CREATE TABLE pragma_{pragma} (a PRIMARY KEY) WITHOUT ROWID"))
+            .unwrap();
+    }
+    replica.execute(r#"CREATE TABLE slots ("09:00", "09:04", "09:30")"#).unwrap();
+
+    // SQLite would need terabytes to find the columns of the last view.
+    replica.execute("CREATE VIEW v0 AS SELECT 1").unwrap();
+    for it in 0..40 {
+        let view =
+            format!("CREATE VIEW v{} AS SELECT * FROM v{it} UNION SELECT * FROM v{it}", it + 1);
+        replica.execute(&view).unwrap();
+    }
+    assert_eq!(replica.restored().records(), replica.records());
 }
 
 #[test]
@@ -214,9 +250,9 @@ fn a_new_cluster_answers_a_query_unless_it_reads_what_a_migration_will_draw() {
     impl<const DRAWS: bool> Schema for Seeded<DRAWS> {
         const NAME: &str = "seeded";
         const MIGRATIONS: &[&str] = &[
-            "CREATE TABLE setup (at); CREATE TABLE notes (text); CREATE VIEW shown AS SELECT * FROM setup",
+            "CREATE TABLE setup (at); CREATE VIEW shown AS SELECT * FROM setup",
             if DRAWS {
-                "INSERT INTO setup VALUES (date())"
+                "INSERT INTO setup SELECT 1 WHERE date() > '2020-01-01'"
             } else {
                 "INSERT INTO setup VALUES (date(0))"
             },
@@ -231,6 +267,6 @@ fn a_new_cluster_answers_a_query_unless_it_reads_what_a_migration_will_draw() {
         answer.inspect_err(|error| assert!(error.is_not_created(), "{error}")).is_ok()
     }
 
-    assert!(is_answered::<Seeded<false>>("setup") && is_answered::<Seeded<true>>("notes"));
+    assert!(is_answered::<Seeded<false>>("setup") && is_answered::<Seeded<true>>("sqlite_schema"));
     assert!(!is_answered::<Seeded<true>>("SETUP") && !is_answered::<Seeded<true>>("shown"));
 }

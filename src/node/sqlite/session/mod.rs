@@ -9,17 +9,22 @@
 //! | prepared statements, including those of FTS5 | expired before each entry, and whenever a limit on values could depend on them |
 //! | the parsed schema, whose order decides between equal plans | reloaded after each change, so that it is as after a restart |
 //! | the instruction counters of statements | only an attempt after a reload may exceed a budget |
+//! | the number of pages, by which `quick_check` reports progress | spends no budget |
 //! | `last_insert_rowid()`, `changes()` | reset before each transaction |
 //! | `total_changes()`, `data_version`, page numbers | cannot be read |
 //! | the count of violated deferred keys | checked after each transaction, and reset before each entry |
 //! | FTS5's pending terms, counters and settings | written, dropped and read again after each transaction |
+//! | FTS5's count of cursors, which is the value of a hidden column | cannot be read |
 //! | the read-only mode after a corruption error | ended by a rollback |
 //! | pragmas, savepoints, temporary objects, attached databases, extensions | rejected |
 //! | statistics for the query planner | `ANALYZE` is rejected, and an imported file loses them |
 //! | the clock, the time zone, `random()`, the C library's math | replaced |
 //! | other uses of random numbers: rowids after the largest, duplicate column names | rejected |
 //! | functions that SQLite does not call deterministic | replaced by ones that fail |
+//! | the memory of other connections and threads | not counted |
 //! | limits, collations, other options | the same on every connection |
+
+mod execution;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -28,7 +33,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use jangada_net::internal::lock;
 use rusqlite::config::DbConfig::{SQLITE_DBCONFIG_DEFENSIVE, SQLITE_DBCONFIG_ENABLE_FKEY};
 use rusqlite::limits::Limit;
-use rusqlite::{Connection, OptionalExtension, ffi, params_from_iter};
+use rusqlite::{Connection, OptionalExtension, ffi};
 
 use super::compatibility::{MayFail, extended_code};
 use super::functions::{self, Sources};
@@ -37,7 +42,7 @@ use super::rules::{Access, Edition, Purpose, Rules};
 use super::schema_check::{SchemaCheck, check_column_names};
 use super::supervision::{self, Budget, Supervision, Supervisor};
 use super::value::MAX_VALUE_BYTES;
-use super::{Rows, SqlError, Statement, Value, catalog, deferred, first_edition, tokens};
+use super::{Rows, SqlError, Statement, catalog, deferred, first_edition, tokens};
 
 /// The most bytes of the results of one call, which must fit into a reply.
 const MAX_RESULT_BYTES: usize = crate::MAX_VALUE_BYTES - 1024;
@@ -146,11 +151,11 @@ impl Session {
         }
         self.cached_value_bytes.set(value_bytes);
 
-        let mut room = MAX_RESULT_BYTES;
-        let done = self.supervised(Rules::new(edition, Purpose::Transaction), budget, || {
+        let mut bytes_left = MAX_RESULT_BYTES;
+        let done = self.supervised(edition, Purpose::Transaction, budget, || {
             let mut results = Vec::with_capacity(all.len());
             for statement in all {
-                let result = self.run(statement, Some(edition), &mut room)?;
+                let result = self.run(statement, &mut bytes_left)?;
                 if edition == Edition::Second {
                     check_column_names(result.columns.iter().map(String::as_str))?;
                 }
@@ -158,8 +163,8 @@ impl Session {
             }
             // Only edition 1 reports this access.
             let why = "the rows of `sqlite_schema` differ between nodes: read them in a query";
-            match lock(&self.supervisor).as_ref().map(|it| it.rules.access) {
-                Some(Access::ReadsSchema) => Err(SqlError::rejected(why)),
+            match self.with_rules(|it| it.access) {
+                Access::ReadsSchema => Err(SqlError::rejected(why)),
                 _ => Ok(results),
             }
         });
@@ -173,11 +178,12 @@ impl Session {
 
     /// Runs a statement that must not write.
     pub(super) fn read(&self, statement: &Statement, budget: Budget) -> Result<Rows, SqlError> {
-        let mut room = MAX_RESULT_BYTES;
-        // A query is not replicated, so it need not keep to an old edition.
-        let rules = Rules::new(Edition::Second, Purpose::Query);
+        let mut bytes_left = MAX_RESULT_BYTES;
         let _allowance = Allowance::of(memory::QUERY_BYTES);
-        let rows = self.supervised(rules, budget, || self.run(statement, None, &mut room));
+        // A query is not replicated, so it need not keep to an old edition.
+        let rows = self.supervised(Edition::Second, Purpose::Query, budget, || {
+            self.run(statement, &mut bytes_left)
+        });
         rows.map_err(SqlError::blaming_memory)
     }
 
@@ -191,8 +197,11 @@ impl Session {
     ) -> Result<(), SqlError> {
         self.db.set_db_config(SQLITE_DBCONFIG_ENABLE_FKEY, false).map_err(SqlError::of)?;
         let done =
-            self.supervised(Rules::new(edition, Purpose::Migration), Budget::default(), || {
-                self.db.execute_batch(sql).map_err(SqlError::of)
+            self.supervised(edition, Purpose::Migration, Budget::default(), || match edition {
+                Edition::First => self.db.execute_batch(sql).map_err(SqlError::of),
+                Edition::Second => {
+                    tokens::statements(sql).try_for_each(|it| self.run_in_migration(it))
+                }
             });
         self.db.set_db_config(SQLITE_DBCONFIG_ENABLE_FKEY, true).map_err(SqlError::of)?;
         done?;
@@ -216,10 +225,12 @@ impl Session {
 
     fn supervised<T>(
         &self,
-        rules: Rules,
+        edition: Edition,
+        purpose: Purpose,
         budget: Budget,
         work: impl FnOnce() -> Result<T, SqlError>,
     ) -> Result<T, SqlError> {
+        let rules = Rules::new(edition, purpose, self.virtual_tables.borrow().clone());
         let unknown_tables = self.unknown_tables.clone();
         *lock(&self.supervisor) =
             Some(Supervision { budget, rules, unknown_tables, rejection: None });
@@ -234,7 +245,7 @@ impl Session {
         limit(i32::MAX)?;
 
         // A cached statement would not tell the rules again what it does with the schema.
-        let Rules { edition, purpose, access, .. } = supervision.rules;
+        let access = supervision.rules.access;
         if access != Access::Data {
             self.db.flush_prepared_statement_cache();
         }
@@ -247,6 +258,20 @@ impl Session {
             self.finish_write(edition, access == Access::ChangesSchema)?;
         }
         Ok(done)
+    }
+
+    /// Reads or changes the rules of the running SQL. The function must not use the connection.
+    fn with_rules<T>(&self, function: impl FnOnce(&mut Rules) -> T) -> T {
+        let mut supervision = lock(&self.supervisor);
+        function(&mut supervision.as_mut().expect("invariant: the SQL is supervised").rules)
+    }
+
+    /// Runs SQL of this module in the middle of the application's.
+    fn unsupervised<T>(&self, work: impl FnOnce(&mut Rules) -> T) -> T {
+        let mut supervision = lock(&self.supervisor).take().expect("invariant: it is supervised");
+        let done = work(&mut supervision.rules);
+        *lock(&self.supervisor) = Some(supervision);
+        done
     }
 
     /// Does at the end of a write what SQLite would leave to the node's next commit, and checks the
@@ -282,92 +307,5 @@ impl Session {
     pub(super) fn check_schema(&self) -> Result<(), SqlError> {
         self.reload().map_err(SqlError::of)?;
         self.schema_check.borrow_mut().check(&self.db)
-    }
-
-    /// Runs one statement, and takes the size of its result from `room`. A query has no edition.
-    fn run(
-        &self,
-        statement: &Statement,
-        edition: Option<Edition>,
-        room: &mut usize,
-    ) -> Result<Rows, SqlError> {
-        let db = &self.db;
-        let text = statement.text.trim();
-        let may_write = edition.is_some();
-        if text.starts_with(OWN) || text.contains('\0') {
-            return Err(SqlError::rejected(format!("the SQL has a NUL, or begins with {OWN}")));
-        }
-        if tokens::has_several_statements(text) {
-            // Edition 1 first reports a mistake in any of them.
-            if edition == Some(Edition::First) {
-                db.prepare(text).map_err(SqlError::of)?;
-            }
-            return Err(SqlError::of(rusqlite::Error::MultipleStatement));
-        }
-
-        let prepared = if may_write {
-            db.prepare_cached(text)
-        } else {
-            db.prepare_cached(&[QUERY, text].concat())
-        };
-        let mut prepared = match prepared {
-            Ok(prepared) => prepared,
-            Err(_) if tokens::tokens(text).iter().all(|it| it.is(";")) => {
-                return Err(SqlError::empty());
-            }
-            Err(error) => return Err(SqlError::of(error)),
-        };
-
-        let is_explain = prepared.is_explain() > 0;
-        if !may_write && !prepared.readonly() && !is_explain {
-            return Err(SqlError::rejected("a query cannot write: use `Database::execute`"));
-        }
-        if may_write && is_explain {
-            return Err(SqlError::rejected("`EXPLAIN` differs between nodes: use it in a query"));
-        }
-        let (given, needed) = (statement.parameters.len(), prepared.parameter_count());
-        if given != needed {
-            return Err(SqlError::of(rusqlite::Error::InvalidParameterCount(given, needed)));
-        }
-
-        let mut take = |bytes: usize| {
-            let why = "the result has more than 4 MiB: select fewer rows, for example with `LIMIT`";
-            room.checked_sub(bytes)
-                .map(|left| *room = left)
-                .ok_or_else(|| SqlError::new(ffi::SQLITE_TOOBIG, why))
-        };
-        let (before, mut result) = (db.total_changes(), Rows::default());
-        let parameters = params_from_iter(statement.parameters.iter().map(Value::to_sql));
-        let mut rows = prepared.query(parameters).map_err(SqlError::of)?;
-        while let Some(row) = rows.next().map_err(SqlError::of)? {
-            take(3)?;
-            let values = (0..).map_while(|place| row.get_ref(place).ok()).map(Value::of);
-            let values = values.map(|value| take(value.encoded_bytes()).map(|()| value));
-            result.rows.push(values.collect::<Result<_, _>>()?);
-        }
-        drop(rows);
-
-        // The names are read last, because a cached statement learns of a new schema when it runs.
-        result.columns = prepared.column_names().into_iter().map(str::to_owned).collect();
-        take(32 + result.columns.iter().map(|name| 5 + name.len()).sum::<usize>())?;
-
-        let has_changed = may_write && db.total_changes() != before;
-        if has_changed {
-            // SQLite counts no changes for a view, but `RETURNING` has a row for each.
-            result.changes = db.changes().max(result.rows.len() as u64);
-        }
-        if may_write {
-            result.last_insert_rowid = db.last_insert_rowid();
-        }
-        match statement.required_changes() {
-            Some(_) if has_changed && result.changes == 0 => Err(SqlError::rejected(
-                "`must_change` can count the rows of a view only by their result: add `RETURNING 1`",
-            )),
-            Some(rows) if rows != result.changes => Err(SqlError::new(
-                ffi::SQLITE_CONSTRAINT,
-                format!("`{text:.200}` must change {rows} rows, but changes {}", result.changes),
-            )),
-            _ => Ok(result),
-        }
     }
 }

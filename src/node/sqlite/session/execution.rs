@@ -1,0 +1,199 @@
+//! These methods of a [`Session`] take one statement from its text to its result, under supervision.
+
+use std::mem;
+
+use rusqlite::{ffi, params_from_iter};
+
+use super::{OWN, QUERY, Session};
+use crate::sqlite::rules::{Edition, Purpose};
+use crate::sqlite::schema_check::check_footprint;
+use crate::sqlite::tokens::{begins_with, has_several_statements, tokens};
+use crate::sqlite::{Rows, SqlError, Statement, Value, text_rules};
+
+/// The first words of the statements whose changes are counted.
+const CHANGES_ROWS: [&str; 5] = ["DELETE", "INSERT", "REPLACE", "UPDATE", "WITH"];
+
+impl Session {
+    /// Runs a statement of a transaction or a query, and subtracts the size of its result from
+    /// `bytes_left`.
+    pub(super) fn run(
+        &self,
+        statement: &Statement,
+        bytes_left: &mut usize,
+    ) -> Result<Rows, SqlError> {
+        let edition = self.with_rules(|it| it.edition);
+        let is_query = self.with_rules(|it| it.purpose == Purpose::Query);
+        let text = statement.text.trim();
+        self.check_form(text, edition)?;
+        if edition == Edition::Second {
+            self.admit(text)?;
+        }
+
+        let mut prepared = self.prepare(text, is_query)?;
+        self.allow_searches();
+        if is_query {
+            return fetch(&mut prepared, statement, bytes_left);
+        }
+
+        // FTS5 writes its pending terms at a savepoint. They must not count as this statement's.
+        if statement.required_changes().is_some()
+            && self.with_rules(|it| !it.search_tables.is_empty())
+        {
+            let flush = "SAVEPOINT counted; RELEASE counted";
+            self.unsupervised(|_| self.db.execute_batch(flush)).map_err(SqlError::of)?;
+        }
+        let before = self.db.total_changes();
+        let mut result = fetch(&mut prepared, statement, bytes_left)?;
+        let is_counted =
+            edition == Edition::First || !prepared.readonly() && begins_with(text, &CHANGES_ROWS);
+        drop(prepared);
+
+        let has_changed = is_counted && self.db.total_changes() != before;
+        if has_changed {
+            // SQLite counts no changes for a view, but `RETURNING` has a row for each.
+            result.changes = self.db.changes().max(result.rows.len() as u64);
+        }
+        result.last_insert_rowid = self.db.last_insert_rowid();
+        if edition == Edition::Second {
+            self.conclude()?;
+        }
+
+        match statement.required_changes() {
+            Some(_) if has_changed && result.changes == 0 => Err(SqlError::rejected(
+                "`must_change` can count the rows of a view only by their result: add `RETURNING 1`",
+            )),
+            Some(rows) if rows != result.changes => Err(SqlError::new(
+                ffi::SQLITE_CONSTRAINT,
+                format!("`{text:.200}` must change {rows} rows, but changes {}", result.changes),
+            )),
+            _ => Ok(result),
+        }
+    }
+
+    /// Runs a statement of a migration in edition 2.
+    pub(super) fn run_in_migration(&self, text: &str) -> Result<(), SqlError> {
+        if self.with_rules(|it| text_rules::recreates_shadow_table(text, &it.search_tables)) {
+            return Ok(());
+        }
+        self.admit(text)?;
+
+        let mut prepared = self.db.prepare(text).map_err(SqlError::of)?;
+        self.allow_searches();
+        prepared.raw_query().next().map_err(SqlError::of)?;
+        drop(prepared);
+        self.conclude()
+    }
+
+    /// Fails unless the text is at most one statement of the application.
+    fn check_form(&self, text: &str, edition: Edition) -> Result<(), SqlError> {
+        if text.starts_with(OWN) || text.contains('\0') {
+            return Err(SqlError::rejected(format!("the SQL has a NUL, or begins with {OWN}")));
+        }
+        if has_several_statements(text) {
+            // Edition 1 first reports a mistake in any of them.
+            if edition == Edition::First {
+                self.db.prepare(text).map_err(SqlError::of)?;
+            }
+            return Err(SqlError::of(rusqlite::Error::MultipleStatement));
+        }
+        Ok(())
+    }
+
+    /// Applies the [`text_rules`], and tells the rules for actions what this statement may do.
+    fn admit(&self, text: &str) -> Result<(), SqlError> {
+        text_rules::check_any(text).map_err(SqlError::rejected)?;
+        if self.with_rules(|it| it.purpose == Purpose::Query) {
+            self.allow_searches();
+            return Ok(());
+        }
+
+        let probe = self.with_rules(|rules| {
+            rules.statement.may_check_pages = begins_with(text, &["ALTER", "PRAGMA"]);
+            text_rules::check_write(text, &rules.search_tables)
+                .map(|()| text_rules::without_searches(text, &rules.search_tables))
+        });
+        if let Some(probe) = probe.map_err(SqlError::rejected)? {
+            self.db.prepare(&probe).map_err(SqlError::of)?;
+            self.allow_searches();
+        }
+        Ok(())
+    }
+
+    /// Once the application's SQL is prepared, only FTS5's own statements read a hidden column.
+    fn allow_searches(&self) {
+        self.with_rules(|it| it.statement.may_search = true);
+    }
+
+    fn prepare(
+        &self,
+        text: &str,
+        is_query: bool,
+    ) -> Result<rusqlite::CachedStatement<'_>, SqlError> {
+        let prepared = if is_query {
+            self.db.prepare_cached(&[QUERY, text].concat())
+        } else {
+            self.db.prepare_cached(text)
+        };
+        let prepared = match prepared {
+            Ok(prepared) => prepared,
+            Err(_) if tokens(text).all(|it| it.is(";")) => return Err(SqlError::empty()),
+            Err(error) => return Err(SqlError::of(error)),
+        };
+
+        let is_explain = prepared.is_explain() > 0;
+        if is_query && !prepared.readonly() && !is_explain {
+            return Err(SqlError::rejected("a query cannot write: use `Database::execute`"));
+        }
+        if !is_query && is_explain {
+            return Err(SqlError::rejected("`EXPLAIN` differs between nodes: use it in a query"));
+        }
+        Ok(prepared)
+    }
+
+    /// Checks what a statement has done with the schema, and forgets its footprint.
+    fn conclude(&self) -> Result<(), SqlError> {
+        self.unsupervised(|rules| {
+            let footprint = mem::take(&mut rules.statement);
+            // SQLite would prepare a cached statement again while it runs, and so may search.
+            if footprint.changes_schema {
+                self.db.flush_prepared_statement_cache();
+            }
+            check_footprint(&self.db, &footprint, &mut rules.search_tables)
+        })
+    }
+}
+
+/// Binds the parameters, and runs the statement to its end.
+fn fetch(
+    prepared: &mut rusqlite::Statement<'_>,
+    statement: &Statement,
+    bytes_left: &mut usize,
+) -> Result<Rows, SqlError> {
+    let given = statement.parameters.len();
+    let needed = prepared.parameter_count();
+    if given != needed {
+        return Err(SqlError::of(rusqlite::Error::InvalidParameterCount(given, needed)));
+    }
+
+    let mut take = |bytes: usize| {
+        let why = "the result has more than 4 MiB: select fewer rows, for example with `LIMIT`";
+        let left = bytes_left.checked_sub(bytes);
+        *bytes_left = left.ok_or_else(|| SqlError::new(ffi::SQLITE_TOOBIG, why))?;
+        Ok::<_, SqlError>(())
+    };
+    let mut result = Rows::default();
+    let parameters = params_from_iter(statement.parameters.iter().map(Value::to_sql));
+    let mut rows = prepared.query(parameters).map_err(SqlError::of)?;
+    while let Some(row) = rows.next().map_err(SqlError::of)? {
+        take(3)?;
+        let values = (0..).map_while(|place| row.get_ref(place).ok()).map(Value::of);
+        let values = values.map(|value| take(value.encoded_bytes()).map(|()| value));
+        result.rows.push(values.collect::<Result<_, _>>()?);
+    }
+    drop(rows);
+
+    // The names are read last, because a cached statement learns of a new schema when it runs.
+    result.columns = prepared.column_names().into_iter().map(str::to_owned).collect();
+    take(32 + result.columns.iter().map(|name| 5 + name.len()).sum::<usize>())?;
+    Ok(result)
+}

@@ -1,0 +1,115 @@
+//! These rules judge the text of a statement, in edition 2. They cover what SQLite does not tell the
+//! [rules](super::rules) for actions, or tells them in a misleading form.
+
+use super::catalog;
+use super::rules::{LOCAL_TABLES, SCHEMA_TABLES};
+use super::tokens::{Token, begins_with, tokens};
+
+/// Rejects two statements that would otherwise get a wrong result or an obscure error.
+pub(super) fn check_any(sql: &str) -> Result<(), String> {
+    if begins_with(sql, &["VACUUM"]) {
+        return Err("`VACUUM` is not replicated: remove it. Free pages are reused".to_owned());
+    }
+
+    // The rules must let this pragma pass without a result, because FTS5 runs it.
+    let is_pragma = begins_with(sql, &["PRAGMA"]);
+    let name = if is_pragma { "data_version" } else { "pragma_data_version" };
+    if tokens(sql).any(|it| it.names(name)) {
+        return Err("`PRAGMA data_version` is not replicated, and differs between nodes".to_owned());
+    }
+    Ok(())
+}
+
+/// Rejects a write that could read a column which differs between nodes. SQLite does not report the
+/// columns of `USING` and `NATURAL`, nor those of a table that it copies as a whole.
+pub(super) fn check_write(sql: &str, search_tables: &[String]) -> Result<(), String> {
+    let has = |word| tokens(sql).any(|it| it.is(word));
+    let has_pair = |first, second| {
+        tokens(sql).zip(tokens(sql).skip(1)).any(|(a, b)| a.is(first) && b.is(second))
+    };
+
+    let is_local = |token: &Token<'_>| {
+        LOCAL_TABLES.iter().chain(&SCHEMA_TABLES).any(|table| token.names(table))
+    };
+    if let Some(table) = tokens(sql).find(is_local)
+        && (has("NATURAL") || has_pair("USING", "(") || has("INTO") && has_pair("*", "FROM"))
+    {
+        return Err(format!(
+            "`{}` has columns that differ between nodes: select the others by name, and join it \
+             with `ON`, or read it in a query",
+            table.normalized()
+        ));
+    }
+
+    // In any other join, SQLite reports the column, or takes it as the operand of a search.
+    if search_tables.is_empty() || !has("FULL") {
+        return Ok(());
+    }
+    let mut rest = tokens(sql);
+    while rest.any(|it| it.is("USING")) {
+        let mut columns = rest.by_ref().take_while(|it| !it.is(")"));
+        if let Some(column) = columns.find(|it| names_any(it, search_tables)) {
+            return Err(hidden_column(&column.normalized()));
+        }
+    }
+    Ok(())
+}
+
+/// Returns why a write cannot read the hidden column that has the name of its FTS5 table. Its value
+/// is the number of a cursor, which counts all searches on the connection.
+pub(super) fn hidden_column(table: &str) -> String {
+    format!(
+        "the hidden column `{table}` differs between nodes. A write can use it only before `MATCH`, \
+         or in `bm25`, `highlight` and `snippet`. In a trigger or a view, use `FROM {table}('text')`"
+    )
+}
+
+/// Returns the SQL with `NULL` in each place where FTS5 itself takes such a hidden column, if it has
+/// any. If that SQL still reads the column, the original may reveal its value.
+pub(super) fn without_searches(sql: &str, search_tables: &[String]) -> Option<String> {
+    if !tokens(sql).any(|it| it.is("MATCH") || it.is_any(&SEARCH_FUNCTIONS)) {
+        return None;
+    }
+
+    let all = Vec::from_iter(tokens(sql));
+    let mut probe = String::new();
+    let mut copied = 0;
+    for (place, pair) in all.windows(2).enumerate() {
+        let [column, next] = pair else { continue };
+        let mut start = place;
+        while start >= 2 && all[start - 1].is(".") {
+            start -= 2;
+        }
+
+        let is_first_argument = matches!(&all[..start], [.., function, open]
+            if function.is_any(&SEARCH_FUNCTIONS) && open.is("(") && next.is_any(&[",", ")"]));
+        let replaced = all[start].through(column);
+        if (is_first_argument || next.is("MATCH"))
+            && names_any(column, search_tables)
+            && replaced.start >= copied
+        {
+            probe += &sql[copied..replaced.start];
+            probe += " NULL ";
+            copied = replaced.end;
+        }
+    }
+    (copied > 0).then(|| probe + &sql[copied..])
+}
+
+const SEARCH_FUNCTIONS: [&str; 3] = ["bm25", "highlight", "snippet"];
+
+/// Whether the statement creates a shadow table that exists, as the output of `.schema` in `sqlite3`
+/// does. SQLite would refuse the name, even after `IF NOT EXISTS`.
+pub(super) fn recreates_shadow_table(sql: &str, search_tables: &[String]) -> bool {
+    let is_shadow = |name: &Token<'_>| {
+        search_tables.iter().any(|it| names_any(name, &catalog::shadow_tables(it)))
+    };
+    let words =
+        Vec::from_iter(tokens(sql).filter(|it| !it.is_any(&["IF", "NOT", "EXISTS"])).take(3));
+    matches!(&words[..], [create, table, name]
+        if create.is("CREATE") && table.is("TABLE") && is_shadow(name))
+}
+
+fn names_any(token: &Token<'_>, names: &[String]) -> bool {
+    names.iter().any(|name| token.names(name))
+}
