@@ -5,6 +5,9 @@ use super::catalog;
 use super::rules::{LOCAL_TABLES, SCHEMA_TABLES};
 use super::tokens::{Token, begins_with, tokens};
 
+/// The functions of FTS5 whose first argument is the hidden column.
+const SEARCH_FUNCTIONS: [&str; 3] = ["bm25", "highlight", "snippet"];
+
 /// Rejects two statements that would otherwise get a wrong result or an obscure error.
 pub(super) fn check_any(sql: &str) -> Result<(), String> {
     if begins_with(sql, &["VACUUM"]) {
@@ -67,7 +70,8 @@ pub(super) fn hidden_column(table: &str) -> String {
 /// Returns the SQL with `NULL` in each place where FTS5 itself takes such a hidden column, if it has
 /// any. If that SQL still reads the column, the original may reveal its value.
 pub(super) fn without_searches(sql: &str, search_tables: &[String]) -> Option<String> {
-    if !tokens(sql).any(|it| it.is("MATCH") || it.is_any(&SEARCH_FUNCTIONS)) {
+    let is_search = |it: Token<'_>| it.is("MATCH") || it.is_any(&SEARCH_FUNCTIONS);
+    if search_tables.is_empty() || !tokens(sql).any(is_search) {
         return None;
     }
 
@@ -95,8 +99,6 @@ pub(super) fn without_searches(sql: &str, search_tables: &[String]) -> Option<St
     }
     (copied > 0).then(|| probe + &sql[copied..])
 }
-
-const SEARCH_FUNCTIONS: [&str; 3] = ["bm25", "highlight", "snippet"];
 
 /// Whether the statement creates a shadow table that exists, as the output of `.schema` in `sqlite3`
 /// does. SQLite would refuse the name, even after `IF NOT EXISTS`.

@@ -26,8 +26,11 @@ impl Token<'_> {
             [b'[', .., b']'] => self.within_quotes().eq_ignore_ascii_case(name),
             [first @ (b'\'' | b'"' | b'`'), .., last] if first == last => {
                 let quote = &self.text[..1];
-                let escaped = name.replace(quote, &quote.repeat(2));
-                self.within_quotes().eq_ignore_ascii_case(&escaped)
+                let within = self.within_quotes();
+                if name.contains(quote) {
+                    return within.eq_ignore_ascii_case(&name.replace(quote, &quote.repeat(2)));
+                }
+                within.eq_ignore_ascii_case(name)
             }
             _ => self.is(name),
         }
