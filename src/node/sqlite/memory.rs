@@ -132,7 +132,8 @@ mod tests {
     fn an_allowance_limits_what_is_held_at_once_on_its_own_thread() {
         let allowance = Allowance::of(3_000_000);
         assert_eq!(allocates_4_mb(), Err(Some(ErrorCode::OutOfMemory)));
-        assert_eq!(std::thread::spawn(allocates_4_mb).join().unwrap(), Ok(()));
+        let elsewhere = std::thread::scope(|scope| scope.spawn(allocates_4_mb).join().unwrap());
+        assert_eq!(elsewhere, Ok(()));
         drop(allowance);
         assert_eq!(allocates_4_mb(), Ok(()));
 

@@ -49,7 +49,7 @@ pub(super) fn install(db: &mut Connection) -> rusqlite::Result<Supervisor> {
     .checked()?;
 
     let shared = supervisor.clone();
-    let is_spent = move || lock(&shared).as_mut().is_some_and(|it| it.spend_tick());
+    let is_spent = move || lock(&shared).as_mut().is_some_and(Supervision::spend_tick);
     db.progress_handler(INSTRUCTIONS_PER_TICK as i32, Some(is_spent)).checked()?;
 
     let shared = supervisor.clone();

@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use rusqlite::config::DbConfig::SQLITE_DBCONFIG_DEFENSIVE;
 use rusqlite::{Connection, OpenFlags, params_from_iter};
 use tempfile::TempDir;
 
-use crate::sqlite::{Rows, SqlError, Statement, Value};
+use crate::sqlite::{Rows, SqlError, Statement, Value, first_edition};
 
 pub(super) struct Plain {
     db: Connection,
@@ -62,6 +63,13 @@ impl Plain {
         });
         self.db.execute_batch("PRAGMA foreign_keys = ON").unwrap();
         migrated
+    }
+
+    /// Sorts the schema as a raise does. Its order decides which of two errors SQLite reports.
+    pub(super) fn sort_schema(&self) {
+        first_edition::sort_schema(&self.db).unwrap();
+        self.db.set_db_config(SQLITE_DBCONFIG_DEFENSIVE, false).unwrap();
+        self.db.execute_batch("PRAGMA writable_schema = RESET").unwrap();
     }
 
     pub(super) fn query(&self, statement: &Statement) -> Result<Rows, SqlError> {

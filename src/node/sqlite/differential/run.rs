@@ -217,6 +217,7 @@ impl Run {
 
     fn raise_edition(&mut self) -> Result<(), String> {
         self.is_first_edition = false;
+        self.plain.sort_schema();
         self.append(&wire::raise_edition(2)).map(drop)
     }
 
