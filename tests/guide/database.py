@@ -65,7 +65,7 @@ def raise_edition(folder: Path) -> None:
         if number > 1:
             assert "stays at edition 1" in shell(f"{RAISE.strip()} 2>&1 || true")
         nodes.replace("bank_2", number)
-    assert "edition 1 is active" in shell("jangada upgrade")
+    assert "edition 1 is active" in shell("jangada upgrade 2>&1")
     open_account()
     nodes.replace("bank_released", 1)
     rebuild("bank_released", 1)
@@ -74,7 +74,7 @@ def raise_edition(folder: Path) -> None:
 
     nodes.replace("bank_2", 1)
     shell(RAISE)
-    assert "edition" not in shell("jangada upgrade")
+    assert "edition" not in shell("jangada upgrade 2>&1")
     open_account()
     rebuild("bank_2", 3)
     open_account()
