@@ -76,7 +76,8 @@ check_sqlite() {
 check_rusqlite() {
     local copy=target/rusqlite version failed=0
     rm -rf "$copy/sources" && mkdir -p "$copy/sources/benches" || return 1
-    cp -Rp Cargo.* examples src tests "$copy/sources" && cp -Rp benches/*.rs benches/size "$copy/sources/benches" || return 1
+    cp -Rp Cargo.* docs examples src tests "$copy/sources" || return 1
+    cp -Rp benches/*.rs benches/size "$copy/sources/benches" || return 1
     local in_copy=(--manifest-path "$copy/sources/Cargo.toml")
     for version in 0.32.1 0.44.0; do
         cargo update "${in_copy[@]}" rusqlite --precise "$version" &&

@@ -23,7 +23,7 @@ check_doctests() {
 check_slow_tests() {
     local names found
     read -ra names <<<"$(find src tests -name '*.rs' -exec \
-        sed -n '/^ *#\[ignore = "slow: /,/fn /s/.*fn \([a-z0-9_]*\).*/\1/p' {} + | tr '\n' ' ')"
+        sed -n '/^ *#\[ignore = "slow: .*slow_tests/,/fn /s/.*fn \([a-z0-9_]*\).*/\1/p' {} + | tr '\n' ' ')"
     found=$(cargo test --locked --tests -- --ignored --list "${names[@]:?}" | grep -c ': test$')
     ((found == ${#names[@]})) || { echo "${#names[@]} tests are marked as slow, but cargo finds $found" && return 1; }
     cargo_test --tests -- --ignored "${names[@]}"

@@ -47,7 +47,8 @@ class Crate:
 
     def build_once(self, features: str = "") -> None:
         """Builds a program that depends on a release, or takes it from the cache."""
-        program, recipe = TARGET / "debug" / self.folder.name, f'cargo build --features "{features}" && cp "$0" "$FOLDER"'
+        program = TARGET / "debug" / self.folder.name
+        recipe = f'cargo build --features "{features}" && cp "$0" "$FOLDER"'
         key = self.run("rustc", "-vV") + MANIFEST + (self.folder / "src/main.rs").read_text() + recipe
         cached = self.run(ROOT / "scripts/cached", program.name, key, "sh", "-c", recipe, program)
         shutil.copy(Path(cached.strip()) / program.name, program)
