@@ -15,7 +15,8 @@ type Reply = Result<Vec<Rows>, SqlError>;
 
 /// Parts of the errors with which jangada may refuse what plain SQLite does. `docs/sqlite.md` lists
 /// each of these refusals.
-const REFUSALS: [&str; 9] = [
+const REFUSALS: [&str; 10] = [
+    "may not be indexed",
     "hidden column",
     "has columns that differ",
     "is reserved",

@@ -50,7 +50,9 @@ fn nothing_may_depend_on_a_shadow_table() {
     ] {
         let insert = "INSERT INTO words VALUES ('sail')";
         let refusal = with_words().refusal(&format!("{insert};; {text};; {insert}"));
-        assert!(refusal.contains("reserved for FTS5"), "{text}: {refusal}");
+        // Later versions of SQLite refuse the index themselves.
+        let reasons = ["reserved for FTS5", "may not be indexed"];
+        assert!(reasons.iter().any(|it| refusal.contains(it)), "{text}: {refusal}");
     }
 }
 
