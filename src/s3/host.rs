@@ -115,4 +115,6 @@ pub enum Body {
     Full(Bytes),
     /// Exactly so many bytes. After an error, the connection must be broken.
     Stream(u64, RequestBody),
+    /// The same for a body whose length is not known yet.
+    Chunked(RequestBody),
 }

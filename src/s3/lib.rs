@@ -31,6 +31,7 @@ mod gate;
 mod host;
 #[doc(hidden)]
 pub mod internal;
+mod keep_alive;
 mod operations;
 mod payload;
 mod range;

@@ -16,6 +16,7 @@ use crate::form::Form;
 use crate::gate::signature::{Chain, Verifier};
 use crate::gate::{Claim, Domains, Head, Operation};
 use crate::host::{Answer, Body, Host, RequestBody};
+use crate::keep_alive::respond_in_time;
 use crate::operations::{Call, Remembered};
 use crate::payload::Wire;
 use crate::refusal::Refusal;
@@ -70,7 +71,7 @@ impl Service {
     /// [`Scheme::HTTPS`](http02::uri::Scheme::HTTPS) among its extensions, where the client's
     /// `IpAddr` may be, too. The body is read only after
     /// the signature was verified, and not always to its end.
-    pub async fn answer(&self, request: http02::Request<RequestBody>) -> Answer {
+    pub async fn answer(self: &Rc<Self>, request: http02::Request<RequestBody>) -> Answer {
         let (parts, body) = request.into_parts();
         let is_head = parts.method == Method::HEAD;
         self.request_id.set(self.request_id.get().wrapping_add(1));
@@ -119,7 +120,7 @@ impl Service {
     /// Sets `signer` to the access key, as soon as its signature is known to be valid, or a request
     /// without one is admitted.
     async fn respond(
-        &self,
+        self: &Rc<Self>,
         head: &mut Head,
         operation: Operation,
         body: RequestBody,
@@ -137,6 +138,17 @@ impl Service {
         let access_key = signer.insert(access_key);
         operation.admit(head)?;
         let wire = Wire::new(head, chain, body)?;
+
+        if operation.reuses_stored_bytes() {
+            // The operation may outlast this call.
+            let service = Rc::clone(self);
+            let head = head.clone();
+            let access_key = access_key.clone();
+            let running =
+                async move { service.call(&head, &access_key, now).run(operation, wire).await };
+            return respond_in_time(Box::pin(running)).await;
+        }
+
         match self.call(head, access_key, now).run(operation, wire).await {
             // What everybody may read, a key without rights in that bucket may read, too.
             Err(denied)

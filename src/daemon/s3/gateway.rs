@@ -44,7 +44,7 @@ const UNKNOWN: &str = "Unknown";
 struct Gateway {
     store: Rc<StoreClients>,
     port: Arc<S3Port>,
-    service: Service,
+    service: Rc<Service>,
 }
 
 /// What the S3 service of one worker gets from the server.
@@ -63,7 +63,7 @@ type NextPiece = Pin<Box<dyn Future<Output = (Box<Body>, Result<Option<Bytes>, P
 
 /// The body of a response.
 struct Outgoing {
-    size: u64,
+    size: BodySize,
     pieces: RequestBody,
     sent: Counter,
     /// Keeps requests behind it in the socket.
@@ -85,7 +85,7 @@ impl S3Port {
                 chosen.map(|(key, user)| ChosenKey { key, secret: user.secret.clone() }),
             )
             .with_previous_root(self.previous_secret.as_ref().map(|it| it.root.clone()));
-        Rc::new(Gateway { store, port: self, service })
+        Rc::new(Gateway { store, port: self, service: Rc::new(service) })
     }
 
     /// Returns a presigned URL; `None` if the endpoint is not one of HTTP or HTTPS without a path.
@@ -211,6 +211,11 @@ impl Gateway {
             response.headers_mut().insert(name, value);
         }
         let sent = &self.port.metrics.sent;
+        let outgoing = |size, pieces| {
+            let requests = request.conn_data::<Rc<RequestTracker>>().cloned();
+            let _in_flight = requests.map(RequestTracker::begin);
+            Outgoing { size, pieces, sent: sent.clone(), _in_flight }.boxed()
+        };
         response.set_body(match body {
             jangada_s3::internal::Body::None => body::None::new().boxed(),
             jangada_s3::internal::Body::Omitted(size) => HeadBody(BodySize::Sized(size)).boxed(),
@@ -219,10 +224,9 @@ impl Gateway {
                 bytes.boxed()
             }
             jangada_s3::internal::Body::Stream(size, pieces) => {
-                let requests = request.conn_data::<Rc<RequestTracker>>().cloned();
-                let _in_flight = requests.map(RequestTracker::begin);
-                Outgoing { size, pieces, sent: sent.clone(), _in_flight }.boxed()
+                outgoing(BodySize::Sized(size), pieces)
             }
+            jangada_s3::internal::Body::Chunked(pieces) => outgoing(BodySize::Stream, pieces),
         })
     }
 }
@@ -335,7 +339,7 @@ impl MessageBody for Outgoing {
     type Error = io::Error;
 
     fn size(&self) -> BodySize {
-        BodySize::Sized(self.size)
+        self.size
     }
 
     fn poll_next(

@@ -102,6 +102,11 @@ impl Operation {
         }
     }
 
+    /// Whether it makes an object or a part of stored bytes, which the server verifies first.
+    pub(crate) fn reuses_stored_bytes(self) -> bool {
+        matches!(self, Self::CopyObject | Self::UploadPartCopy | Self::CompleteMultipartUpload)
+    }
+
     /// Whether a bucket can let everybody ask for this.
     pub(crate) fn can_be_public(self) -> bool {
         matches!(

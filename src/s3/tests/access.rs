@@ -234,6 +234,7 @@ fn a_previous_root_key_signs_only_for_the_access_keys_that_it_created() {
         rig.sandbox.wait_for_agreement(Duration::from_secs(10)).await.unwrap();
         let service = Service::new(rig.host.clone(), current.clone(), &[])
             .with_previous_root(Some(root_key()));
+        let service = Rc::new(service);
         for (id, root, code) in [
             ("NEW", &previous, "SignatureDoesNotMatch"),
             ("NEW", &current, ""),

@@ -47,7 +47,7 @@ struct Rig {
     sandbox: Sandbox,
     native: Client,
     host: Rc<TestHost>,
-    service: Service,
+    service: Rc<Service>,
 }
 
 struct TestHost {
@@ -107,7 +107,7 @@ fn with_options(options: SandboxOptions, test: impl AsyncFnOnce(&Rig)) {
 }
 
 /// A service with a client of its own, as another server has it.
-fn serve(client: Client) -> (Rc<TestHost>, Service) {
+fn serve(client: Client) -> (Rc<TestHost>, Rc<Service>) {
     let (reserved, rounds, is_flooded) = Default::default();
     let host = Rc::new(TestHost {
         client,
@@ -116,7 +116,7 @@ fn serve(client: Client) -> (Rc<TestHost>, Service) {
         rounds,
         is_flooded,
     });
-    (Rc::clone(&host), Service::new(host, root_key(), &["s3.test".to_owned()]))
+    (Rc::clone(&host), Rc::new(Service::new(host, root_key(), &["s3.test".to_owned()])))
 }
 
 impl Rig {
@@ -167,13 +167,14 @@ impl Rig {
 }
 
 impl Reply {
-    async fn of(service: &Service, request: Request) -> Self {
+    async fn of(service: &Rc<Service>, request: Request) -> Self {
         let answer = service.answer(request.build()).await;
         let (parts, body) = answer.response.into_parts();
         let (length, body) = match body {
             Body::None => (None, Vec::new()),
             Body::Omitted(length) => (Some(length), Vec::new()),
             Body::Full(bytes) => (Some(bytes.len() as u64), bytes.into()),
+            Body::Chunked(_) => panic!("the operation has taken long"),
             Body::Stream(length, mut stream) => {
                 let mut body = Vec::new();
                 while let Some(piece) = poll_fn(|context| stream.as_mut().poll_next(context)).await

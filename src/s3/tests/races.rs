@@ -16,7 +16,7 @@ const ROUNDS: usize = 8;
 /// A client that retries as the SDKs do, and often hangs up before the answer.
 struct Racer {
     name: usize,
-    service: Service,
+    service: Rc<Service>,
     rng: RefCell<ChaCha8Rng>,
     /// Attempts that ended without a clear answer.
     unclear: Cell<usize>,

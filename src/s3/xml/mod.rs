@@ -10,6 +10,9 @@ use bytes::Bytes;
 pub(crate) use node::Node;
 pub(crate) use parser::{Invalid, Parsed, Parser, any, field, parse};
 
+/// The first line of every document that the server sends.
+pub(crate) const DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n";
+
 /// A document that is being written.
 pub(crate) struct Xml(String);
 
@@ -28,8 +31,7 @@ impl Xml {
     }
 
     fn with_root(root: &str, attributes: &str, content: impl FnOnce(&mut Self)) -> Bytes {
-        let mut xml =
-            Self(format!("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<{root}{attributes}>"));
+        let mut xml = Self(format!("{DECLARATION}<{root}{attributes}>"));
         content(&mut xml);
         xml.0.extend(["</", root, ">"]);
         xml.0.into()
