@@ -2,6 +2,10 @@
 //! metadata. The helpers that build their requests, with preconditions and fencing tokens, are here
 //! too.
 
+use std::convert::Infallible;
+use std::future::pending;
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use http::Method;
 use http::header::IF_NONE_MATCH;
 use jangada_engine::Consistency;
@@ -9,7 +13,7 @@ use jangada_files::{Attributes, FileName, FolderSize};
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
 use serde_json::{Value, json};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use super::call::Client;
@@ -92,7 +96,24 @@ impl Client {
         ];
         let target = with_query(&format!("{COPY}{}", encode_path(valid_name(to)?)), &parameters);
         let target = with_attributes(&target, attributes.unwrap_or(&Attributes::default()))?;
-        self.write(self.create_request(Method::POST, &target, precondition)?, to).await
+        let request = self.create_request(Method::POST, &target, precondition)?;
+
+        let reused_bytes = request.reused_bytes.clone();
+        tokio::select! {
+            biased;
+            copied = self.write(request, to) => copied,
+            never = Box::pin(self.look_up_size_later(from, &reused_bytes)) => match never {},
+        }
+    }
+
+    /// Finds the size of a file whose copy takes long. The server verifies the whole file first, so
+    /// the size tells how long to wait.
+    async fn look_up_size_later(&self, name: &str, size: &AtomicU64) -> Infallible {
+        sleep(self.silence() / 4).await;
+        if let Ok(file) = self.stat(name, None, Consistency::Linearizable).await {
+            size.store(file.size, Ordering::Relaxed);
+        }
+        pending().await
     }
 
     /// Replaces all attributes of a file. Without a time, it gets that of the leader.

@@ -1,6 +1,8 @@
 //! The calls for each step of a multipart upload: begin it, send parts, and complete or abort it.
 //! [`Client::put`] takes these steps by itself for a large content.
 
+use std::sync::atomic::Ordering;
+
 use http::Method;
 use jangada_files::Attributes;
 
@@ -116,6 +118,9 @@ impl Client {
         precondition: Precondition,
     ) -> Result<FileInfo, Error> {
         let request = self.create_request(Method::POST, &target(upload)?, precondition)?;
+        let size = parts.iter().fold(0, |sum, part| part.size.saturating_add(sum));
+        request.reused_bytes.store(size, Ordering::Relaxed);
+
         let answer = self.call_recent_route(request.json(&Parts { parts })).await?;
         let stored: FileInfo = answer.json()?;
         check_name(&answer, &stored.name, &upload.name)?;

@@ -5,7 +5,9 @@ pub use crate::content::checksum;
 pub use crate::protocol::attributes::is_playable;
 pub use crate::protocol::author::Author;
 pub use crate::protocol::bucket::{DELETED, is_bucket_name};
-pub use crate::protocol::corruption::{Dependency, dependencies, joined_parts, reuses_bytes};
+pub use crate::protocol::corruption::{
+    Dependency, UnreadableTail, appends, dependencies, joined_parts, reuses_bytes,
+};
 pub use crate::protocol::envelope::{timed, without_author, without_scope};
 pub use crate::protocol::escape::is_control;
 pub use crate::protocol::limits::{LARGE_CHUNK_BYTES, MAX_AGES, MAX_EXPIRED};
@@ -14,7 +16,8 @@ pub use crate::protocol::logged::{
 };
 pub use crate::protocol::operation::{
     command_of, expire_by_rules, expire_locks, expire_multiparts, keeps_time, may_date_in,
-    open_session_at, raise_level, raised_level, renews, report_ages, reports_ages, with_cluster,
+    open_session_at, raise_level, raised_level, renews, repair_tail, report_ages, reports_ages,
+    with_cluster,
 };
 pub use crate::protocol::page::PageQuery;
 pub use crate::protocol::query::{awaited_turn, reads_tokens};
@@ -27,7 +30,7 @@ pub use crate::protocol::traffic::{SessionSerial, Traffic};
 pub use crate::snapshot::snapshot;
 pub use crate::snapshot::{
     Damage, DescribedPieces, Losses, begins_snapshot, block_without_contents, files_of_block,
-    files_with_tail, pieces_of_large_contents,
+    files_with_tail, pieces_of_large_contents, tails_of_block,
 };
 pub use crate::store::FileStoreExt;
 pub use crate::store::archived::ArchivedFile;

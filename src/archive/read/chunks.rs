@@ -1,5 +1,6 @@
 //! Locates chunks in a set of packs, using the indexes of those packs.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::OnceLock;
 
@@ -173,7 +174,7 @@ impl Chunks {
     }
 
     /// Returns the length of a chunk that is stored as it is.
-    pub(super) fn stored_length(&self, id: &ChunkId) -> Option<usize> {
+    pub(crate) fn stored_length(&self, id: &ChunkId) -> Option<usize> {
         self.places_of(id).next().map(|it| (it.end - it.start) as usize - TAG_BYTES)
     }
 
@@ -195,6 +196,14 @@ impl Chunks {
         let place = self.places_of(id).next()?;
         let hints = &self.packs[place.pack as usize].hints;
         Some(&hints[hints.binary_search_by_key(&place.number, |it| it.0).ok()?].1)
+    }
+
+    /// Returns the blocks of files whose hints are selected, those of the newest packs first.
+    pub(crate) fn blocks(&self, is_selected: &dyn Fn(&Hint) -> bool) -> Vec<ChunkId> {
+        let is_wanted = |id| self.hint_of(id).is_some_and(is_selected);
+        let mut blocks = Vec::from_iter(self.places.iter().filter(|(id, _)| is_wanted(id)));
+        blocks.sort_by_key(|(_, place)| Reverse(*place));
+        blocks.into_iter().map(|(id, _)| *id).collect()
     }
 
     /// Returns the chunks of a snapshot without those that the hints show to have nothing of a file

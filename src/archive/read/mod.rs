@@ -112,6 +112,13 @@ impl Point {
         self.series.2.machine.as_deref()
     }
 
+    /// Whether it is the last point of its series, and its writer knew that it lacks something. The
+    /// catalogue does not record that for earlier points.
+    pub fn is_known_incomplete(&self) -> bool {
+        let (_, _, catalogue) = &*self.series;
+        catalogue.checksum.is_none() && self.record.number + 1 == catalogue.next_number()
+    }
+
     /// Returns for how long leaders had kept its series when it was taken.
     pub(crate) fn age_of_series(&self) -> Duration {
         Duration::from_millis(self.record.elapsed)

@@ -30,6 +30,8 @@ pub(super) struct State {
     pub(super) check_error: Option<String>,
     /// What a read-back has found to be wrong with earlier points.
     pub(super) read_back_warning: Option<String>,
+    /// Why the search for corrupted data fails, while it does.
+    pub(super) repair_warning: Option<String>,
     /// What is wrong with the place of the archive, although it works.
     pub(super) location_warning: Option<String>,
     /// Whether the archive was found to be inside this cluster's own file store.
@@ -50,7 +52,12 @@ impl Default for Progress {
 
 impl State {
     fn status(&self) -> Option<ArchiveStatus> {
-        let warnings = [&self.status.warning, &self.read_back_warning, &self.location_warning];
+        let warnings = [
+            &self.repair_warning,
+            &self.status.warning,
+            &self.read_back_warning,
+            &self.location_warning,
+        ];
         Some(ArchiveStatus {
             lag_seconds: self.leads.and(self.current_at)?.elapsed().as_secs(),
             warning: warnings.into_iter().find_map(Option::clone),
@@ -80,6 +87,10 @@ impl Progress {
     pub fn warn_of_location(&self, warning: String) {
         log::warn!("{warning}");
         self.0.send_modify(|state| state.location_warning = Some(warning));
+    }
+
+    pub(crate) fn report_repair(&self, warning: Option<String>) {
+        self.0.send_modify(|state| state.repair_warning = warning);
     }
 
     pub(super) fn report_read_back(&self, warning: Option<String>) {

@@ -153,6 +153,8 @@ const SILENCE: Duration = Duration::from_secs(8);
 /// through a content. Systems and proxies buffer megabytes of it, so the client sees no progress
 /// while the cluster replicates them. A server whose cluster makes none says so itself.
 const SLOWEST_CLUSTER: u64 = 4096;
+/// The lowest rate, in bytes per second, at which a server is expected to verify stored bytes.
+const SLOWEST_DISK: u64 = 1 << 20;
 /// How long a refusal may take to arrive after the time that a server was asked to try for.
 const REFUSAL_TIME: Duration = Duration::from_millis(500);
 /// The longest pause before the next round over all servers; the first is a sixteenth of that.
@@ -560,8 +562,13 @@ impl Client {
     ) {
         let (silence, mut heard) = (self.silence(), state.last_activity());
         heard = request.waits_until.map_or(heard, |until| until.max(heard));
+        let verified_by = || {
+            let seconds = request.reused_bytes.load(Relaxed) / SLOWEST_DISK;
+            state.last_activity() + Duration::from_secs(seconds)
+        };
         loop {
             let until = heard + silence;
+            let deadline = deadline.max(verified_by());
             sleep_until(if state.sent() == 0 { until.min(deadline) } else { until }).await;
             let activity = state.last_activity();
             if activity > heard {
@@ -569,6 +576,7 @@ impl Client {
                 continue;
             }
             let is_busy = activity.elapsed().as_secs() < state.sent() / SLOWEST_CLUSTER
+                || Instant::now() < verified_by()
                 || (request.is_slow && state.sent() > 0)
                 || ((request.wants_hash || request.is_slow) && Instant::now() < deadline);
             let answers = is_busy && self.prober().answers(endpoint, silence).await;

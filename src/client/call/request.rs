@@ -2,8 +2,8 @@
 //! response that it expects, and whether it is safe to repeat.
 
 use std::fmt::Write;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use http::Method;
@@ -36,6 +36,8 @@ pub(crate) struct Request {
     pub(crate) wants_hash: bool,
     /// The server may work for long before it answers.
     pub(crate) is_slow: bool,
+    /// How many stored bytes the server verifies before it answers, as far as that is known.
+    pub(crate) reused_bytes: Arc<AtomicU64>,
     /// Its content waits for `100 Continue`.
     asks_first: AtomicBool,
 }
@@ -86,6 +88,7 @@ impl Request {
             wanted: Media::Json,
             wants_hash: false,
             is_slow: false,
+            reused_bytes: Arc::default(),
             asks_first: AtomicBool::new(false),
         }
     }

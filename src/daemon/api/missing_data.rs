@@ -5,7 +5,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use actix_web::dev::Payload;
-use actix_web::http::header::USER_AGENT;
 use actix_web::http::{Method, StatusCode};
 use actix_web::{HttpRequest, HttpResponse};
 use jangada_client::internal::api::{ARCHIVE, BUCKETS, RESTORE, RESTORE_MARKER, UPLOADS};
@@ -14,6 +13,7 @@ use jangada_host::internal::{Code, Operation, Problem, preferred_wait};
 
 use super::FileApi;
 use super::router::ROUTER;
+use crate::api::headers::agent::is_up_to_0_1_2;
 use crate::missing_data::{MissingData, Verdict};
 
 /// The operations of the file API that neither show nor change files, and that a restore may need. A
@@ -32,9 +32,8 @@ const ADMINISTRATION: [&str; 11] = [
     "uploads",
 ];
 
-/// The clients whose restores do not send the header [`RESTORE`]. They plan with these operations,
-/// and then leave their marker, which ends the wait.
-const RELEASED_CLIENTS: [&str; 3] = ["jangada/0.1.0", "jangada/0.1.1", "jangada/0.1.2"];
+/// The restores of clients up to 0.1.2 do not send the header [`RESTORE`]. They plan with these
+/// operations, and then leave their marker, which ends the wait.
 const PLANNING: [&str; 3] = ["list", "buckets", "bucket"];
 /// The header of a response that has the bootstrap ID.
 const BOOTSTRAP_ID: &str = "x-jangada-founding";
@@ -55,7 +54,7 @@ impl FileApi {
         }
 
         let has_body = request.method() != Method::HEAD;
-        let may_be_backup = is_released(&request) && request.path() == BUCKETS;
+        let may_be_backup = is_up_to_0_1_2(&request) && request.path() == BUCKETS;
         let mut response = Self::answer(self, request, payload).await;
 
         // A released client's backup sends the same requests as its restore, and must not save the
@@ -115,16 +114,11 @@ impl FileApi {
     }
 }
 
-fn is_released(request: &HttpRequest) -> bool {
-    let agent = request.headers().get(USER_AGENT);
-    agent.is_some_and(|agent| RELEASED_CLIENTS.iter().any(|it| agent == it))
-}
-
 fn helps_restore(request: &HttpRequest, operation: &Operation) -> bool {
     let leaves_marker = request.path().starts_with(&format!("{UPLOADS}/{RESTORE_MARKER}"));
 
     request.headers().contains_key(RESTORE)
         || ADMINISTRATION.contains(&operation.name)
         || leaves_marker
-        || is_released(request) && PLANNING.contains(&operation.name)
+        || is_up_to_0_1_2(request) && PLANNING.contains(&operation.name)
 }

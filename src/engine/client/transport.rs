@@ -64,6 +64,11 @@ pub(crate) trait ClientTransport {
         false
     }
 
+    /// Whether the client runs beside a server that repairs corruption from an archive.
+    fn has_archive(&self) -> bool {
+        false
+    }
+
     /// Returns who leads, if the client runs beside a server that knows.
     fn leader(&self) -> Option<&watch::Receiver<Option<ServerId>>> {
         None

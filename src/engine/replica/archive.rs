@@ -1,6 +1,7 @@
 //! Lets an archive on another thread read the snapshots of a server, and return the chunks that
 //! the server has lost.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -30,6 +31,11 @@ pub impl ReplicaHandle {
     /// Sums up the state of a file server, unless that is being restored.
     async fn summary(&self) -> Option<StateSummary> {
         self.0.state_machine.send(Summarize).await.ok()?
+    }
+
+    /// Whether the server knows of chunks that it cannot repair.
+    fn has_corruption(&self) -> bool {
+        self.0.has_corruption.load(Ordering::Relaxed)
     }
 
     /// Runs a query on the state as it is, even if that is being replaced. The query starts no
@@ -80,6 +86,7 @@ pub impl ReplicaHandle {
     fn requests_for_chunks(&self) -> mpsc::Receiver<ChunkId> {
         let (requests, receiver) = mpsc::channel(MAX_SEARCHES);
         self.0.server.do_send(UseArchive(requests));
+        self.0.has_archive.store(true, Ordering::Relaxed);
         receiver
     }
 

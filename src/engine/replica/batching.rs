@@ -116,6 +116,10 @@ impl ClientTransport for BatchingTransport {
         self.handle.0.has_corruption.load(Ordering::Relaxed)
     }
 
+    fn has_archive(&self) -> bool {
+        self.handle.0.has_archive.load(Ordering::Relaxed)
+    }
+
     fn date(&self) -> Option<Timestamp> {
         Some(Timestamp::from_seconds((self.handle.0.wall_clock)().as_secs().cast_signed()))
     }

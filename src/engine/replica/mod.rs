@@ -144,6 +144,8 @@ struct Shared {
     call_queue: Arc<CallQueue>,
     /// Whether the server knows of chunks that it cannot repair.
     has_corruption: Arc<AtomicBool>,
+    /// Whether the server asks an archive for the chunks that it has lost.
+    has_archive: AtomicBool,
     wall_clock: WallClock,
     /// The transport, which the server owns. It holds a handle to deliver to, and a cycle of strong
     /// references would never be freed.
@@ -325,6 +327,7 @@ pub impl Replica {
             gate,
             call_queue: running.call_queue.clone(),
             has_corruption: running.has_corruption.clone(),
+            has_archive: AtomicBool::new(false),
             wall_clock,
             transport: OnceLock::new(),
             leader: watch::Sender::new(None),

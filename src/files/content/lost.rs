@@ -40,7 +40,7 @@ pub(crate) struct LostChunks {
     asked_for: RefCell<BTreeSet<ContentHash>>,
     /// Those that only a restored snapshot has reported, and that the server has yet to confirm.
     unconfirmed: RefCell<BTreeSet<ContentHash>>,
-    /// How often a chunk was lost or came back.
+    /// How often a chunk was lost, or a chunk or a tail came back.
     changes: Cell<u64>,
     /// How many of those changes the latest durable snapshot reflects.
     saved_changes: Cell<u64>,
@@ -71,7 +71,7 @@ impl LostChunks {
     pub(crate) fn insert(&self, id: ContentHash) {
         self.unconfirmed.borrow_mut().remove(&id);
         if self.ids.borrow_mut().insert(id) {
-            self.changes.update(|changes| changes + 1);
+            self.note_change();
         }
     }
 
@@ -102,8 +102,13 @@ impl LostChunks {
     pub(crate) fn remove(&self, id: &ContentHash) {
         self.unconfirmed.borrow_mut().remove(id);
         if self.ids.borrow_mut().remove(id) {
-            self.changes.update(|changes| changes + 1);
+            self.note_change();
         }
+    }
+
+    /// Keeps the next snapshot from reusing subtrees, which may hide a block that is outdated now.
+    pub(crate) fn note_change(&self) {
+        self.changes.update(|changes| changes + 1);
     }
 
     /// Returns the number of changes so far, unless the latest durable snapshot reflects them all.
@@ -181,6 +186,20 @@ impl Content {
         let mut tail = TailBuffer::default();
         tail.add(&bytes);
         (self.checksum_with(&tail) == lost.checksum).then_some(bytes)
+    }
+
+    /// Replaces an evicted tail by these bytes, if they are the same. Returns whether it has.
+    pub(crate) fn repair_tail(&mut self, bytes: &[u8]) -> bool {
+        let Some(stored) = self.lost_tail() else { return false };
+        let mut tail = TailBuffer::default();
+        tail.add(bytes);
+        let repaired = Self { frozen: self.frozen.clone(), tail: Tail::InMemory(tail) };
+
+        let is_same = repaired.checksum() == stored.checksum && repaired.hash() == stored.hash;
+        if is_same {
+            *self = repaired;
+        }
+        is_same
     }
 
     /// Sets the tail of a restored content to one that its snapshot does not contain.

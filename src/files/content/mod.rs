@@ -452,11 +452,9 @@ impl Content {
         }
     }
 
-    fn checksum_with(&self, TailBuffer { bytes, checksum: full_parts, .. }: &TailBuffer) -> u64 {
-        let rest =
-            checksum::of(&bytes[bytes.len() / CHECKSUM_BLOCK_BYTES * CHECKSUM_BLOCK_BYTES..]);
+    fn checksum_with(&self, tail: &TailBuffer) -> u64 {
         let (_, size, checksum) = self.frozen();
-        checksum::of_words(&[checksum, size + bytes.len() as u64, *full_parts, rest])
+        tail.checksum_after(size, checksum)
     }
 
     pub(crate) fn size(&self) -> u64 {
@@ -606,7 +604,22 @@ impl Content {
     }
 }
 
+/// Returns the checksum of a content whose pieces have this size and checksum.
+pub(crate) fn checksum_of_parts(size: u64, checksum: u64, tail: &[u8]) -> u64 {
+    let mut buffer = TailBuffer::default();
+    buffer.add(tail);
+    buffer.checksum_after(size, checksum)
+}
+
 impl TailBuffer {
+    /// Returns the checksum of a content that ends with this tail, after pieces that have this size
+    /// and checksum.
+    fn checksum_after(&self, size: u64, checksum: u64) -> u64 {
+        let in_full_blocks = self.bytes.len() / CHECKSUM_BLOCK_BYTES * CHECKSUM_BLOCK_BYTES;
+        let rest = checksum::of(&self.bytes[in_full_blocks..]);
+        checksum::of_words(&[checksum, size + self.bytes.len() as u64, self.checksum, rest])
+    }
+
     /// Returns the hash of its bytes, which every read and every listing of a small file needs.
     fn hash(&self) -> ContentHash {
         /// The hash of fewer bytes is not worth its memory.

@@ -26,6 +26,18 @@ pub struct CorruptedFile {
     pub former_end: Option<Bytes>,
 }
 
+/// A file whose *tail* a server cannot read: all of a small file, or the appended end of a large one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct UnreadableTail {
+    /// The name of the file.
+    pub name: FileName,
+    /// Its uuid.
+    pub uuid: Uuid,
+    /// The checksum of its whole content.
+    pub checksum: u64,
+}
+
 /// Stored bytes that become part of what a command writes.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Dependency<'a> {
@@ -63,6 +75,15 @@ pub fn joined_parts(command: &Command) -> Option<(&Multipart, Vec<u32>)> {
         return None;
     };
     Some((upload, completion.parts.iter().map(|(number, _)| *number).collect()))
+}
+
+/// Returns whether a command appends to a file. This allocates nothing.
+pub fn appends(command: &Command) -> bool {
+    match command.innermost() {
+        Command::Batch { parts } => parts.iter().any(|part| appends(&part.command)),
+        Command::Append { .. } | Command::AppendStaged { .. } => true,
+        _ => false,
+    }
 }
 
 /// Returns whether a command makes a file or a part of stored bytes. This allocates nothing.

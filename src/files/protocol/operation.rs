@@ -74,6 +74,11 @@ pub(crate) enum Operation<R = Request> {
         now: Timestamp,
         due: Vec<Uuid>,
     },
+    /// The data is the tail of this file. It changes no replicated state, and so needs no feature
+    /// level: a release that cannot decode it stays in step.
+    RepairTail {
+        file: Uuid,
+    },
 }
 
 /// Returns the payload that opens a session; answered with `SessionOpened`. If it is logged twice,
@@ -111,6 +116,12 @@ pub fn expire_multiparts(now: Timestamp) -> Bytes {
 /// [`MAX_DELETIONS`], that have expired at this time; answered with `Expired`.
 pub fn expire_by_rules(now: Timestamp, due: Vec<Uuid>) -> Bytes {
     Operation::<()>::ExpireByRules { now, due }.encode(&[])
+}
+
+/// Returns the payload that gives all servers the tail of a file back; answered with `Verified`.
+/// They ignore bytes that are not its tail.
+pub fn repair_tail(file: Uuid, tail: &[u8]) -> Bytes {
+    Operation::<()>::RepairTail { file }.encode(tail)
 }
 
 /// Returns whether these bytes begin like a request without an envelope.
@@ -223,6 +234,7 @@ pub(crate) fn describe(payload: &Bytes) -> String {
         Ok((Operation::ExpireByRules { due, .. }, _)) => {
             format!("expire {} by the rules of a bucket", due.len())
         }
+        Ok((Operation::RepairTail { file }, _)) => format!("repair the end of file {file}"),
         Err(_) => format!("not a file command ({})", ByteSize(payload.len() as u64)),
     }
 }
@@ -232,7 +244,9 @@ pub(crate) fn describe(payload: &Bytes) -> String {
 /// on full disks, so that counts, too. Accepts any bytes.
 pub fn makes_room(payload: &Bytes) -> bool {
     Operation::decode(payload).is_ok_and(|(operation, _)| match operation {
-        Operation::Ages(_) | Operation::RaiseLevel { opens_session: false, .. } => false,
+        Operation::Ages(_)
+        | Operation::RaiseLevel { opens_session: false, .. }
+        | Operation::RepairTail { .. } => false,
         _ => operation.request().is_none_or(|request| request.command.makes_room()),
     })
 }
@@ -317,7 +331,8 @@ impl Operation {
             | Self::Ages(_)
             | Self::RaiseLevel { .. }
             | Self::ExpireMultiparts { .. }
-            | Self::ExpireByRules { .. } => return Err(scope.refuse("a server's operation")),
+            | Self::ExpireByRules { .. }
+            | Self::RepairTail { .. } => return Err(scope.refuse("a server's operation")),
         };
         *session = scope.session(*session);
         if let Some(key) = key {
@@ -333,7 +348,8 @@ impl Operation {
             | Self::CloseSession { .. }
             | Self::Request(_)
             | Self::Keyed(..)
-            | Self::RaiseLevel { .. } => FeatureLevel::FIRST,
+            | Self::RaiseLevel { .. }
+            | Self::RepairTail { .. } => FeatureLevel::FIRST,
             Self::WithCluster { request, .. } => request.command.level().max(FeatureLevel::LOCKS),
             Self::Renew { .. } | Self::Expire(_) | Self::Ages(_) => FeatureLevel::LOCKS,
             Self::ExpireMultiparts { .. } => FeatureLevel::ATTRIBUTES,
@@ -354,7 +370,8 @@ impl Operation {
     }
 
     fn takes_data(&self) -> bool {
-        self.request().is_some_and(|request| request.command.takes_data())
+        matches!(self, Self::RepairTail { .. })
+            || self.request().is_some_and(|request| request.command.takes_data())
     }
 
     pub(crate) fn request(&self) -> Option<&Request> {
@@ -418,6 +435,13 @@ mod tests {
             }
             other => panic!("{other:?}"),
         }
+    }
+
+    /// Logs hold it, and later releases have to read it.
+    #[test]
+    fn the_repair_of_a_tail_is_a_format() {
+        let golden = [&[11, 16][..], UPLOAD.as_bytes(), b"tail"].concat();
+        assert_eq!(repair_tail(UPLOAD, b"tail"), golden);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The queries that read the store. A query changes nothing, so it does not go through the log: one
 //! server answers it from its own copy, in `store/queries.rs`.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use uuid::Uuid;
 use super::access_keys::Access;
 use super::command::IdempotencyKey;
 use super::listing::{Selection, Span};
+use super::metadata::ContentHash;
 use super::multipart::Multipart;
 use super::nested;
 use super::refusal::Refusal;
@@ -264,8 +266,9 @@ pub enum Query {
         file: String,
         /// The bytes that remain to be verified. The range may end beyond the file.
         range: Range<u64>,
-        /// About how many of those bytes to read; at most 4 MiB are. The query is also refused if
-        /// the server knows that the others are corrupted.
+        /// About how many of those bytes to read; at most 4 MiB are. With 0, only the bytes are
+        /// read that an append would be joined to. The query is also refused if the server knows
+        /// that the others are corrupted.
         limit: u64,
     },
     /// Makes the asked server read those parts of an upload from its disk that were sent before a
@@ -280,6 +283,14 @@ pub enum Query {
         now: Option<Timestamp>,
         /// The offset in these parts at which to continue: 0, and then the last answer's `next`.
         from: u64,
+    },
+    /// The files that end with bytes in one of these blocks of a snapshot, and whose bytes the asked
+    /// server cannot read there, page by page; answered with `UnreadableTails`.
+    UnreadableTails {
+        /// The IDs of the blocks.
+        blocks: BTreeSet<ContentHash>,
+        /// The first name to look at: the empty one, and then the last answer's `next`.
+        from: String,
     },
 }
 

@@ -488,9 +488,9 @@ pub enum Refusal {
     },
     /// The asked server cannot read the content of a file, and has found no intact copy of it.
     #[error(
-        "`{}` is corrupted on the server's disk, and the server has found no intact copy yet. If \
-         its archive cannot be reached, it keeps trying; otherwise upload the file again, or \
-         restore it from a backup",
+        "`{}` is corrupted on the server's disk, and the server has found no intact copy yet. \
+         Upload the file again, or restore it from a backup or a restore point; `jangada doctor` \
+         says if a repair is still pending",
         printable(name.as_str())
     )]
     Corrupted {

@@ -14,7 +14,7 @@ use super::bucket::Bucket;
 use super::capacity::Usage;
 use super::change::Change;
 use super::condition::Removal;
-use super::corruption::CorruptedFile;
+use super::corruption::{CorruptedFile, UnreadableTail};
 use super::level::FeatureLevel;
 use super::limits::MIN_SHARED_BYTES;
 use super::listing::{Excerpt, FolderSize, Listing};
@@ -263,6 +263,13 @@ pub enum Answer {
     Verified {
         /// The offset at which to continue, unless the whole range is verified.
         next: Option<u64>,
+    },
+    /// A page of files whose last bytes cannot be read. It may be empty although more follow.
+    UnreadableTails {
+        /// The files, by name.
+        tails: Vec<UnreadableTail>,
+        /// The name at which to continue, unless all files were looked at.
+        next: Option<String>,
     },
 }
 

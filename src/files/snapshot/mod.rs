@@ -69,7 +69,7 @@ pub use frozen::FrozenStore;
 pub use fuzzing::snapshot;
 pub use pieces::{
     DescribedPieces, block_without_contents, files_of_block, files_with_tail,
-    pieces_of_large_contents,
+    pieces_of_large_contents, tails_of_block,
 };
 pub use record::begins_snapshot;
 pub use restore::{Restore, RestoreError};

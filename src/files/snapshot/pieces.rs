@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::record::{ContentSummary, MAGIC, PieceSummary, Record, records};
+use crate::content::checksum_of_parts;
 use crate::content::pieces::RUN_PIECES;
 use crate::protocol::name::FileName;
 
@@ -82,6 +83,16 @@ pub fn block_without_contents(chunk: &[u8]) -> Option<Vec<u8>> {
 pub fn files_with_tail(block: &[u8]) -> impl Iterator<Item = FileName> {
     records(block).map_while(Result::ok).filter_map(|(record, _)| match record {
         Record::File { name, content, .. } if !content.tail.is_empty() => Some(name),
+        _ => None,
+    })
+}
+
+/// Returns the tails that a block holds, each with the checksum of the content that ends with it.
+pub fn tails_of_block(block: &[u8]) -> impl Iterator<Item = (u64, &[u8])> {
+    records(block).map_while(Result::ok).filter_map(|(record, _)| match record {
+        Record::File { content, .. } if !content.tail.is_empty() => {
+            Some((checksum_of_parts(content.bytes, content.checksum, content.tail), content.tail))
+        }
         _ => None,
     })
 }

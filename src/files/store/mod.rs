@@ -236,6 +236,7 @@ impl FileStore {
                 self.record_changes();
                 Ok(answer)
             }
+            Operation::RepairTail { file } => Ok(self.repair_tail(file, &data)),
         };
         encode_inline(&reply)
     }

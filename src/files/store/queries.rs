@@ -191,6 +191,7 @@ impl FileStore {
                 Ok(Answer::AccessKeys(self.files.access_keys.select(id.as_deref())))
             }
             Query::Corrupted { from } => Ok(self.corrupted_files(visible, &from)),
+            Query::UnreadableTails { blocks, from } => Ok(self.unreadable_tails(&blocks, &from)),
             Query::Verify { file, range, limit } => self.verify(&file, range, limit),
             Query::VerifyParts { upload, numbers, now, from } => {
                 self.verify_parts(&upload, &numbers, now, from)

@@ -216,6 +216,11 @@ impl Catalogue {
         }
     }
 
+    /// Replaces the evicted tail of a file by the same bytes in memory. Returns whether it has.
+    pub(crate) fn repair_tail(&mut self, uuid: Uuid, tail: &[u8]) -> bool {
+        self.files.get_mut(uuid).is_some_and(|file| file.content_mut().repair_tail(tail))
+    }
+
     /// Fills the nodes of the map of names, which are half empty after files were added in order,
     /// unless that would take long.
     pub(crate) fn pack(&mut self) {

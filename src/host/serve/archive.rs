@@ -189,9 +189,10 @@ impl Archiving {
         };
         let source = self.archive.clone();
         let server = admin.handle.clone();
-        let repair = async move {
+        let progress = self.progress.clone();
+        let repair = async move || {
             if let Some(requests) = self.lost_chunks {
-                source.repair(&server, requests).await;
+                source.repair(&server, &progress, requests).await;
             }
         };
         let archiver = Archiver {
@@ -211,7 +212,7 @@ impl Archiving {
             tokio::select! {
                 biased;
                 () = alive.closed() => {}
-                _ = async { tokio::join!(biased; recheck, repair, archiver.run()) } => {}
+                _ = async { tokio::join!(biased; recheck, repair(), archiver.run()) } => {}
             }
         })?;
         Ok(ended)

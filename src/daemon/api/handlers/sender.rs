@@ -11,6 +11,7 @@ use jangada_files::{Command, LockToken, Via};
 use jangada_host::internal::{AuthContext, Code, Problem, Token};
 
 use crate::api::FileApi;
+use crate::api::headers::agent::is_up_to_0_1_2;
 use crate::api::headers::idempotency::RequestId;
 use crate::api::headers::prefer::with_wait;
 
@@ -60,7 +61,11 @@ impl FileApi {
     /// Returns the client for the change that a request asks for. It has the sender's name and
     /// scope.
     pub(crate) fn writer(&self, request: &HttpRequest) -> Result<Client, Problem> {
-        let client = scoped(with_wait(self.store.writer()?, request), request);
+        let mut client = scoped(with_wait(self.store.writer()?, request), request);
+        // These clients give up after eight seconds, so they could not copy a large file at all.
+        if is_up_to_0_1_2(request) {
+            client = client.with_short_verification();
+        }
         Ok(if self.shared.admin.keeps_authors() { attributed(client, request) } else { client })
     }
 }

@@ -2,32 +2,34 @@
 //!
 //! A command must have the same result on every server, so the store cannot refuse one because of
 //! its own disk. The client therefore has a server verify the old bytes on which a command builds,
-//! before it sends that command. The verification ends after the client's timeout, because the
-//! caller would give up. Only corruption that the server knows of is noticed in the rest.
+//! before it sends that command.
+//!
+//! An append does not build on the pieces of a file, so its bytes stay readable whatever became of
+//! those. It is joined only to the tail, which each server verifies when it applies the append.
 
 use std::ops::Range;
-use std::time::Duration;
 
 use easy_ext::ext;
 use jangada_files::internal::prelude::*;
-use jangada_files::internal::{Dependency, dependencies, joined_parts, reuses_bytes};
+use jangada_files::internal::{
+    Dependency, appends, dependencies, joined_parts, repair_tail, reuses_bytes,
+};
 use jangada_files::{Answer, Command, CorruptedFile, Multipart, Query, Refusal};
-use jangada_net::Consistency;
+use jangada_net::{Consistency, Request};
 use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::session::ClientSessionExt;
 use super::{Client, ClientError, ClientResponse, answer};
 
-/// The limit for a client whose timeout is longer, or too long to add to a time.
-const MAX_VERIFICATION_TIME: Duration = Duration::from_secs(3600);
-
 impl Client {
-    /// Whether a command may build on corrupted bytes. The bytes of an append stay readable whatever
-    /// precedes them, so an append is checked only if the server already knows of corruption.
+    /// Whether a command may build on corrupted bytes. An append gives up a corrupted tail for good,
+    /// so it must wait for the repair if an archive may have that tail.
     pub(super) fn must_verify(&self, command: &Command) -> bool {
         let transport = &self.shared.requester.transport;
-        transport.has_corruption() || reuses_bytes(command) && transport.verifies_reused_bytes()
+        transport.has_corruption()
+            || reuses_bytes(command) && transport.verifies_reused_bytes()
+            || transport.has_archive() && appends(command)
     }
 
     /// Sends a command, unless it builds on corrupted bytes. Then it sends a stand-in, which is
@@ -37,7 +39,11 @@ impl Client {
         command: Command,
         data: &[u8],
     ) -> Result<ClientResponse, ClientError> {
-        match self.with(Consistency::Linearizable).find_corruption(&command).await? {
+        // The tail of a file that the server in this process does not have yet is recent.
+        let is_local = !reuses_bytes(&command) && !self.shared.requester.transport.has_corruption();
+        let consistency = if is_local { Consistency::Stale } else { Consistency::Linearizable };
+
+        match self.with(consistency).find_corruption(&command).await? {
             Some(refusal) => self.request(refusal.stand_in(), &[], self.key).await,
             None => self.request(command, data, self.key).await,
         }
@@ -45,14 +51,14 @@ impl Client {
 
     /// Returns why a command must be refused, if it builds on corrupted bytes.
     async fn find_corruption(&self, command: &Command) -> Result<Option<Refusal>, ClientError> {
-        let deadline = Instant::now() + self.timeout().min(MAX_VERIFICATION_TIME);
+        let deadline = self.verification_limit.map(|limit| Instant::now() + limit);
         if let Some((upload, numbers)) = joined_parts(command) {
             return corruption_in(self.verify_parts(upload, &numbers, deadline).await);
         }
 
         for Dependency { file, range, is_copied } in dependencies(command) {
             let limit = if is_copied { u64::MAX } else { 0 };
-            let verified = self.verify_until(file, range, limit, Some(deadline)).await;
+            let verified = self.verify_until(file, range, limit, deadline).await;
             if let Some(refusal) = corruption_in(verified)? {
                 return Ok(Some(refusal));
             }
@@ -64,7 +70,7 @@ impl Client {
         &self,
         upload: &Multipart,
         numbers: &[u32],
-        deadline: Instant,
+        deadline: Option<Instant>,
     ) -> Result<(), ClientError> {
         let now = self.shared.requester.transport.date();
         let mut from = 0;
@@ -72,7 +78,7 @@ impl Client {
             let query =
                 Query::VerifyParts { upload: upload.clone(), numbers: numbers.to_vec(), now, from };
             match self.query(query).await?.answer {
-                Answer::Verified { next: Some(next) } if Instant::now() < deadline => from = next,
+                Answer::Verified { next: Some(next) } if has_time(deadline) => from = next,
                 _ => return Ok(()),
             }
         }
@@ -87,7 +93,6 @@ impl Client {
         deadline: Option<Instant>,
     ) -> Result<(), ClientError> {
         let stop = range.start.saturating_add(limit);
-        let has_time = || deadline.is_none_or(|deadline| Instant::now() < deadline);
         let mut start = range.start;
         loop {
             let query = Query::Verify {
@@ -100,11 +105,17 @@ impl Client {
                 response => response?,
             };
             match response.answer {
-                Answer::Verified { next: Some(next) } if next < stop && has_time() => start = next,
+                Answer::Verified { next: Some(next) } if next < stop && has_time(deadline) => {
+                    start = next
+                }
                 _ => return Ok(()),
             }
         }
     }
+}
+
+fn has_time(deadline: Option<Instant>) -> bool {
+    deadline.is_none_or(|deadline| Instant::now() < deadline)
 }
 
 /// Returns the refusal with which a verification has reported corruption. Any other refusal is for
@@ -122,6 +133,20 @@ fn corruption_in(verified: Result<(), ClientError>) -> Result<Option<Refusal>, C
 /// The methods of [`Client`] that are for the other crates, and not for programs.
 #[ext(ClientCorruptionExt)]
 pub impl Client {
+    /// Returns the same client for a caller that would give up: it verifies old bytes only until
+    /// its timeout. In the rest, it notices only the corruption that the server knows of.
+    fn with_short_verification(self) -> Client {
+        Client { verification_limit: Some(self.timeout()), ..self }
+    }
+
+    /// Gives all servers the tail of a file back.
+    ///
+    /// # Errors
+    /// [`ClientError`] lists the ways in which this can fail.
+    async fn repair_tail(&self, file: Uuid, tail: &[u8]) -> Result<ClientResponse, ClientError> {
+        self.call(Request::Write(repair_tail(file, tail)), None).await.into_response()
+    }
+
     /// Has a server read about `limit` bytes of a range of a file, and repair them if necessary. A
     /// server of release 0.1.2 or earlier reads nothing.
     ///

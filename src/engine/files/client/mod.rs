@@ -110,6 +110,8 @@ pub struct Client {
     chunk_lost: Option<Rc<Cell<Option<NotDone>>>>,
     /// Limits the memory for the chunks of its upload.
     chunk_memory: Option<Rc<ChunkMemory>>,
+    /// Limits the time for verifying the old bytes on which a change builds.
+    verification_limit: Option<Duration>,
 }
 
 /// What the clones of a client share.
@@ -220,6 +222,7 @@ impl Client {
             scope: None,
             chunk_lost: None,
             chunk_memory: None,
+            verification_limit: None,
         }
     }
 

@@ -174,7 +174,7 @@ impl Server {
         self.schedule_log_cleanup(self.clock.now());
         log::warn!(
             "{}: {error}. No intact copy was found, so the files that need this chunk cannot be \
-             read. `jangada doctor` lists them",
+             read. While the server runs, `jangada doctor` lists them",
             self.id
         );
         true

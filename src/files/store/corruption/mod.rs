@@ -3,15 +3,17 @@
 //! The server says which chunks it has failed to repair. That knowledge is not replicated, and no
 //! snapshot has it. [`lost`](crate::content::lost) explains what becomes of the contents.
 
+use std::collections::BTreeSet;
 use std::ops::{Bound, Range};
 use std::rc::Rc;
 
 use bytes::Bytes;
 use easy_ext::ext;
+use uuid::Uuid;
 
 use super::FileStore;
 use crate::content::lost::LostChunks;
-use crate::protocol::corruption::CorruptedFile;
+use crate::protocol::corruption::{CorruptedFile, UnreadableTail};
 use crate::protocol::limits::MAX_PAGE;
 use crate::protocol::metadata::ContentHash;
 use crate::protocol::multipart::Multipart;
@@ -56,6 +58,37 @@ impl FileStore {
         Answer::Corrupted { files, next: None }
     }
 
+    /// Returns those among some of the files, from this name on, whose tails cannot be read from
+    /// one of these blocks.
+    pub(super) fn unreadable_tails(&self, blocks: &BTreeSet<ContentHash>, from: &str) -> Answer {
+        let files = self.files.catalogue.within(Scope::ALL, Bound::Included(from));
+        let mut tails = Vec::new();
+        for (work, (uuid, file)) in (0..).zip(files) {
+            if work >= SEARCH_STEP || tails.len() >= MAX_PAGE {
+                return Answer::UnreadableTails { tails, next: Some(file.name.to_string()) };
+            }
+
+            let content = file.content();
+            let is_in_blocks = content.block().is_some_and(|block| blocks.contains(&block.id));
+            if is_in_blocks && content.tail(&self.files.cache).is_err() {
+                let name = file.name.clone();
+                tails.push(UnreadableTail { name, uuid, checksum: content.checksum() });
+            }
+        }
+        Answer::UnreadableTails { tails, next: None }
+    }
+
+    /// Takes the tail of a file from a log entry, whether or not this server could still read it.
+    /// So all servers have the tail for the entries that follow.
+    pub(super) fn repair_tail(&mut self, uuid: Uuid, tail: &[u8]) -> Answer {
+        if self.files.catalogue.repair_tail(uuid, tail)
+            && let Some(lost) = self.files.cache.lost()
+        {
+            lost.note_change();
+        }
+        Answer::Verified { next: None }
+    }
+
     /// Reads the beginning of a range of a file from the disk, and says where to go on.
     pub(super) fn verify(&self, file: &str, range: Range<u64>, limit: u64) -> Reply {
         let (_, file) = self.files.catalogue.resolve(file)?;
@@ -69,8 +102,9 @@ impl FileStore {
         if content.first_lost(range.clone(), cache).is_some() {
             return Err(corrupted(&file.name));
         }
-        if limit == 0 {
-            return Ok(Answer::Verified { next: Some(range.start) });
+        let (_, tail_start, _) = content.frozen();
+        if range.end > tail_start {
+            content.tail(cache).map_err(|_| corrupted(&file.name))?;
         }
 
         let step_end = range.start.saturating_add(limit.min(VERIFY_STEP_BYTES));
@@ -79,11 +113,6 @@ impl FileStore {
                 return Ok(Answer::Verified { next: Some(placed.start) });
             }
             cache.verify(&placed.piece).map_err(|_| corrupted(&file.name))?;
-        }
-
-        let (_, tail_start, _) = content.frozen();
-        if range.end > tail_start {
-            content.tail(cache).map_err(|_| corrupted(&file.name))?;
         }
         Ok(Answer::Verified { next: None })
     }

@@ -1,7 +1,7 @@
 use std::fs;
 
 use super::*;
-use crate::internal::timed;
+use crate::internal::{repair_tail, tails_of_block, timed};
 use crate::protocol::command::Command;
 use crate::protocol::query::Query;
 use crate::testing::{Harness, MemoryChunkStore, content, create_from, pattern, uuid};
@@ -255,4 +255,35 @@ fn golden_snapshot_with_a_lost_tail_is_restored() {
     assert_eq!(disk.harness.stat("small").unwrap(), before);
     assert_eq!(disk.harness.cat("small"), Err(refusal("small")));
     assert_eq!(disk.harness.cat("later").unwrap(), b"intact");
+}
+
+#[test]
+fn tail_from_the_log_repairs_a_file_and_changes_no_replicated_state() {
+    let mut disk = Disk::new();
+    let end = pattern(500, 7);
+    disk.upload(1, "large");
+    disk.harness.append("large", &end).unwrap();
+    disk.take_snapshot();
+    let (block, bytes) = disk.remove_chunk(&end);
+    disk.harness.store.mark_chunk_lost(block);
+    disk.take_snapshot();
+    let before = (disk.harness.store.state_hash(), disk.harness.stat("large"));
+
+    let query = Query::UnreadableTails { blocks: [block].into(), from: String::new() };
+    let Ok(Answer::UnreadableTails { tails, next: None }) = disk.harness.query(&query) else {
+        panic!("no list of tails")
+    };
+    assert_eq!(Vec::from_iter(tails_of_block(&bytes)), [(tails[0].checksum, &end[..])]);
+
+    for wrong in [&end[1..], &pattern(500, 8), &[]] {
+        disk.harness.apply(repair_tail(uuid(1), wrong)).unwrap();
+        assert_eq!(disk.harness.cat("large"), Err(refusal("large")));
+    }
+    disk.harness.apply(repair_tail(uuid(1), &end)).unwrap();
+    assert_eq!(disk.corrupted_files(), []);
+    assert_eq!((disk.harness.store.state_hash(), disk.harness.stat("large")), before);
+
+    disk.take_snapshot();
+    let whole = [pieces().concat(), end].concat();
+    assert_eq!(disk.harness.cat("large").unwrap(), whole);
 }

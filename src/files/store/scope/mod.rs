@@ -231,6 +231,7 @@ impl FileStore {
             | Query::WithLocks { .. } => Ok(()),
             Query::Checksum
             | Query::Uploads
+            | Query::UnreadableTails { .. }
             | Query::AccessKeys { .. }
             | Query::Granted { .. }
             | Query::Tokens { .. } => Err(scope.refuse(ADMINISTRATION)),

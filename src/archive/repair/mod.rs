@@ -2,6 +2,11 @@
 //!
 //! A restore point consists of the very chunks of a snapshot, and a chunk's ID is its hash. So the
 //! archive can serve as one more peer, whichever of its series has the chunk.
+//!
+//! A block of small files changes with each of them, so the archive may lack the block and still
+//! have most of its files. `tails.rs` repairs those one by one.
+
+mod tails;
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -14,8 +19,10 @@ use jangada_raft::ChunkId;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
+use self::tails::TailRepair;
 use crate::Result;
 use crate::format::Archive;
+use crate::write::Progress;
 
 /// How many chunks are fetched at a time, each of at most 1 MiB.
 const FETCHED_AT_ONCE: usize = 4;
@@ -28,21 +35,26 @@ impl Archive {
     pub async fn repair(
         &self,
         server: &ReplicaHandle,
+        progress: &Progress,
         mut requests: mpsc::Receiver<ChunkId>,
     ) -> Infallible {
+        let mut tails = TailRepair::new(server);
         while let Some(first) = requests.recv().await {
             let mut wanted = BTreeSet::from([first]);
             let mut pause = FIRST_PAUSE;
             loop {
                 wanted.extend(std::iter::from_fn(|| requests.try_recv().ok()));
-                let Err(error) = self.return_chunks(server, &mut wanted).await else { break };
-                log::warn!(
+                let Err(error) = self.search(server, &mut wanted, &mut tails).await else { break };
+                let warning = format!(
                     "cannot look for corrupted data in the archive, and will retry: {error}"
                 );
+                log::warn!("{warning}");
+                progress.report_repair(Some(warning));
                 sleep(pause).await;
                 pause = (pause * 2).min(MAX_PAUSE);
             }
 
+            progress.report_repair(None);
             for id in wanted {
                 server.return_chunk(id, None);
             }
@@ -51,11 +63,12 @@ impl Archive {
     }
 
     /// Gives the server those of the `wanted` chunks that the archive has, and removes them from
-    /// that set.
-    async fn return_chunks(
+    /// that set. Then repairs the files in the others as far as possible.
+    async fn search(
         &self,
         server: &ReplicaHandle,
         wanted: &mut BTreeSet<ChunkId>,
+        tails: &mut TailRepair<'_>,
     ) -> Result {
         let points = self.points().await?;
         for latest in points.series.iter().rev().filter_map(|series| series.last()) {
@@ -73,6 +86,7 @@ impl Archive {
                 }
             }
         }
-        Ok(())
+
+        tails.repair(&points, wanted).await
     }
 }

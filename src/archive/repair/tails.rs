@@ -1,0 +1,142 @@
+//! Repairs the files of a corrupted block from other blocks in the archive.
+//!
+//! A block holds the *tails* of some files: all of a small file, or the appended end of a large one.
+//! An older block has the same tail if the content has not changed since, and the checksum of the
+//! content identifies it. The tail reaches the servers as a log entry, because they must all have
+//! it, or all lack it, when they apply an append.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use jangada_engine::ReplicaHandle;
+use jangada_engine::internal::prelude::*;
+use jangada_files::internal::{UnreadableTail, tails_of_block};
+use jangada_files::{Answer, ContentHash, Query};
+use jangada_raft::{ChunkId, Index};
+use tokio::time::{sleep, timeout};
+
+use crate::Result;
+use crate::format::hint::{Hint, Mark};
+use crate::read::{Chunks, Points, batches};
+
+/// The most tails that one search looks for. The server asks again for the others.
+const MAX_TAILS: usize = 10_000;
+/// The most contents that are remembered as absent from the archive.
+const MAX_ABSENT: usize = 100_000;
+/// How long to wait for the local server to apply a repair, and how often to look.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The files whose tails are wanted, by the checksums of their contents.
+type Wanted = BTreeMap<u64, Vec<UnreadableTail>>;
+
+/// Repairs the tails that one server cannot read.
+pub(super) struct TailRepair<'a> {
+    server: &'a ReplicaHandle,
+    /// The checksums of the contents that no block had. All blocks are read only once for each.
+    absent: BTreeSet<u64>,
+}
+
+impl<'a> TailRepair<'a> {
+    pub(super) fn new(server: &'a ReplicaHandle) -> Self {
+        Self { server, absent: BTreeSet::new() }
+    }
+
+    /// Repairs the tails in those of these chunks that are blocks.
+    pub(super) async fn repair(&mut self, points: &Points, lost: &BTreeSet<ChunkId>) -> Result {
+        if lost.is_empty() || points.series.is_empty() {
+            return Ok(());
+        }
+        let mut wanted = self.unreadable_tails(lost).await;
+
+        // The names lead to a few blocks. A file that was renamed or copied may be in any.
+        let marks = wanted.values().flatten().map(|tail| Mark::of(tail.name.as_str()));
+        let marks = BTreeSet::from_iter(marks);
+        let may_have_name = |hint: &Hint| marks.iter().any(|mark| hint.may_have(*mark));
+        self.search(points, &may_have_name, &mut wanted).await?;
+
+        wanted.retain(|checksum, _| !self.absent.contains(checksum));
+        self.search(points, &|hint| !may_have_name(hint), &mut wanted).await?;
+
+        if self.absent.len() + wanted.len() > MAX_ABSENT {
+            self.absent.clear();
+        }
+        self.absent.extend(wanted.keys());
+        Ok(())
+    }
+
+    /// Asks the server which tails it cannot read from these chunks.
+    async fn unreadable_tails(&self, lost: &BTreeSet<ChunkId>) -> Wanted {
+        let blocks = BTreeSet::from_iter(lost.iter().map(|id| ContentHash(id.0)));
+        let query = |from| Query::UnreadableTails { blocks: blocks.clone(), from }.encode();
+
+        let mut wanted = Wanted::new();
+        let mut following = Some(String::new());
+        while let Some(from) = following.take().filter(|_| wanted.len() < MAX_TAILS)
+            && let Some(page) = self.server.peek(query(from)).await
+            && let Ok(Answer::UnreadableTails { tails, next }) = Answer::decode(&page)
+        {
+            for tail in tails {
+                wanted.entry(tail.checksum).or_default().push(tail);
+            }
+            following = next;
+        }
+        wanted
+    }
+
+    /// Reads the selected blocks of all series, the newest series first, until no tail is wanted.
+    async fn search(
+        &self,
+        points: &Points,
+        is_selected: &dyn Fn(&Hint) -> bool,
+        wanted: &mut Wanted,
+    ) -> Result {
+        for latest in points.series.iter().rev().filter_map(|series| series.last()) {
+            if wanted.is_empty() {
+                break;
+            }
+            let chunks = latest.chunks_of_series().await?;
+            self.search_blocks(&chunks, &chunks.blocks(is_selected), wanted).await?;
+        }
+        Ok(())
+    }
+
+    async fn search_blocks(
+        &self,
+        chunks: &Chunks,
+        blocks: &[ChunkId],
+        wanted: &mut Wanted,
+    ) -> Result {
+        for batch in batches(blocks, |id| chunks.stored_length(id).unwrap_or(0)) {
+            if wanted.is_empty() {
+                break;
+            }
+            let found = chunks.fetch(batch.to_vec()).await?.found;
+            for (checksum, tail) in found.values().flat_map(|block| tails_of_block(block)) {
+                for file in wanted.remove(&checksum).unwrap_or_default() {
+                    self.log_tail(&file, tail).await;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives all servers a tail. If that fails, the server asks for the block again later.
+    async fn log_tail(&self, file: &UnreadableTail, tail: &[u8]) {
+        let name = &file.name;
+        match self.server.client().repair_tail(file.uuid, tail).await {
+            Ok(response) => {
+                log::warn!("`{name}` was corrupted on the disk, and was repaired from the archive");
+                // The reads that wait for the block are refused as soon as the search ends.
+                _ = timeout(APPLY_TIMEOUT, self.until_applied(response.index)).await;
+            }
+            Err(error) => log::warn!("cannot repair `{name}` from the archive yet: {error}"),
+        }
+    }
+
+    async fn until_applied(&self, index: Index) {
+        while self.server.observe().await.is_some_and(|seen| seen.applied < index) {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}
