@@ -207,6 +207,22 @@ fn the_secret_of_a_server_that_got_its_archive_later_is_taken_from_beside_the_ke
 }
 
 #[test]
+fn a_start_with_a_wrong_archive_key_leaves_no_secret_behind() {
+    let it = Standalone::new();
+    let old = it.start();
+    let key = it.fill();
+    drop(old);
+
+    it.host.run("rm -r data; cp saved/archive-key right");
+    it.host.run("echo another-key-which-is-long-enough-too > saved/archive-key");
+    it.host.expect_refusal(&it.serve, "the archive cannot be used");
+    it.host.run("test -e data/identity; cp right saved/archive-key");
+    let _new = it.start();
+    it.host.run(&it.restore);
+    it.expect_files(&key);
+}
+
+#[test]
 fn a_standalone_server_serves_nothing_until_its_volume_is_mounted() {
     let it = Standalone::new();
     let old = it.start();

@@ -57,7 +57,9 @@ impl CredentialPlan {
     pub(super) fn obstacle(&self) -> Option<String> {
         let name = &self.saved.keys.iter().find(|it| !self.fits_secret(it))?.label;
         Some(format!(
-            "the access key `{name}` cannot be restored: give all servers the old `s3-secret`"
+            "the access key `{name}` cannot be restored: give all servers the old `s3-secret`. A \
+             standalone server takes it from its archive's key, or from beside that key, if you \
+             delete `s3-secret` in its data directory and restart it"
         ))
     }
 

@@ -48,13 +48,14 @@ impl Standalone {
     }
 
     /// Checks that the server is the only member of its cluster, and generates its `s3-secret`.
+    /// Returns whether that is new.
     pub(crate) fn prepare(
         &self,
         environment: &Environment,
         config: &Config,
         directory: &DataDir,
         derived_secret: Option<String>,
-    ) -> Result<(), ServerError> {
+    ) -> Result<bool, ServerError> {
         let (id, state) = (directory.identity().server, directory.storage().load().persistent);
         let latest = state.log.iter().rev().find_map(|entry| entry.configuration.as_deref());
         let members = latest.unwrap_or(&state.snapshot.configuration).members();
@@ -67,10 +68,19 @@ impl Standalone {
             ))
             .into());
         }
-        if self.generates_secret {
-            provide_secret(environment, config, directory, derived_secret)?;
+        if !self.generates_secret {
+            return Ok(false);
         }
-        Ok(())
+        provide_secret(environment, config, directory, derived_secret)
+    }
+
+    /// Deletes a new `s3-secret` when the archive has refused the start. The secret may come from a
+    /// wrong key, and would then keep the access keys from being restored.
+    pub(crate) fn discard_secret(environment: &Environment, directory: &DataDir) {
+        let path = directory.path().join(STANDALONE_SECRET);
+        if let Err(error) = environment.files.locate(&path).remove_file() {
+            log::warn!("cannot delete {}, which may be wrong: {error}", path.display());
+        }
     }
 
     /// Records the settings with which the server has started.
@@ -89,12 +99,13 @@ impl Standalone {
 /// Gives the data directory an `s3-secret`, unless it has one. Generated access keys work only with
 /// that secret, so a server with an archive takes one that it can find again without its volume: the
 /// file beside the archive's key, as `cluster up` does, or else the secret `derived` from that key.
+/// Returns whether the secret is new.
 fn provide_secret(
     environment: &Environment,
     config: &Config,
     directory: &DataDir,
     derived: Option<String>,
-) -> Result<(), ServerError> {
+) -> Result<bool, ServerError> {
     let files = &*environment.files;
     let path = directory.path().join(STANDALONE_SECRET);
     let saved = config.archive.as_ref().map(|it| it.key.with_file_name(STANDALONE_SECRET));
@@ -106,11 +117,12 @@ fn provide_secret(
         if !is_saved && derived.is_some_and(|derived| derived != own.trim()) {
             log::warn!(
                 "keys from `jangada key create` can be restored from the archive only with {}: \
-                 keep a copy of that file next to `archive-key`",
+                 keep a copy of that file next to `archive-key`. If you are rebuilding this \
+                 server and have created no key yet, delete that file instead, and restart",
                 path.display()
             );
         }
-        return Ok(());
+        return Ok(false);
     }
 
     let random = || [(); 2].map(|()| environment.new_uuid().simple().to_string()).concat();
@@ -119,5 +131,6 @@ fn provide_secret(
         None => derived.unwrap_or_else(random),
     };
     let failed = |error: io::Error| ServerError::System { what: "to store `s3-secret`", error };
-    files.locate(&path).replace(&format!("{}\n", secret.trim())).map_err(failed)
+    files.locate(&path).replace(&format!("{}\n", secret.trim())).map_err(failed)?;
+    Ok(true)
 }

@@ -47,6 +47,11 @@ impl Incidents {
         incidents
     }
 
+    /// Records a repair that no event reports, because it preceded the start of the actors.
+    pub(crate) fn note_repair(&self) {
+        lock(&self.0).repaired_at = Some(Instant::now());
+    }
+
     /// Records the totals of S3 requests, and of those that the server has failed.
     pub(crate) fn note_s3(&self, totals: [u64; 2]) {
         let History { s3, s3_now, .. } = &mut *lock(&self.0);

@@ -110,6 +110,11 @@ impl Metrics {
         }
     }
 
+    /// Counts repairs that preceded the start of the actors.
+    pub(crate) fn count_repairs(&self, count: usize) {
+        self.repaired.inc_by(count as u64);
+    }
+
     /// Counts all further events of a server.
     pub(crate) fn count_events(&self, recorder: &Recorder) {
         let counts = self.clone();
@@ -222,7 +227,8 @@ impl Collector for ArchiveCollector {
         let Some(status) = self.0.status() else { return Ok(()) };
         gauge(
             "archive_lag_seconds",
-            "Time since the archive last contained all changes. Only the leader reports it",
+            "Time since the archive was last known to contain all changes, which an idle leader \
+             checks once in each interval. Only the leader reports it",
             status.lag_seconds,
         )?;
         gauge(

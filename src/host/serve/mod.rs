@@ -30,6 +30,7 @@ use jangada_engine::{Recorder, Replica};
 use jangada_net::internal::prelude::*;
 use jangada_net::{BoxFuture, Peers};
 use jangada_storage::DataDir;
+use jangada_storage::internal::prelude::*;
 use listeners::{advertised_http, listen_error, listen_for_http, peers_config, start_http};
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
@@ -147,9 +148,11 @@ impl Process {
             Standalone::create(&environment, &settings, cluster)?;
         }
         let directory = open_directory(files, &settings, machine.name(), seed)?;
+        let mut has_new_secret = false;
         if let Some(standalone) = &standalone {
             let derived_secret = archiving.as_ref().map(|it| it.derive_secret(STANDALONE_SECRET));
-            standalone.prepare(&environment, &config, &directory, derived_secret)?;
+            has_new_secret =
+                standalone.prepare(&environment, &config, &directory, derived_secret)?;
         }
         let cluster = directory.identity().cluster;
         let watched = WatchedFiles::of(&environment, &config);
@@ -164,7 +167,12 @@ impl Process {
             .transpose()?;
         let name = machine.name();
         if let Some(archiving) = &mut archiving {
-            archiving.check_once(&environment, &config, &credentials, &directory, name).await?;
+            let checked =
+                archiving.check_once(&environment, &config, &credentials, &directory, name).await;
+            if checked.is_err() && has_new_secret {
+                Standalone::discard_secret(&environment, &directory);
+            }
+            checked?;
         }
         let (acceptor, http) = match listeners {
             Some(open) => open,
@@ -188,6 +196,9 @@ impl Process {
             .is_none()
             .then(|| ClockFile::open(&environment, directory.path(), &server, &mut registry));
         let incidents = Incidents::watch(server.events());
+        if !directory.corrected_bytes().is_empty() {
+            incidents.note_repair();
+        }
         let removed = RemovedServers::open(environment.clone(), directory.path(), server.events());
         let failed = watch_failures(server.events(), &directory);
         let handle = server.handle();

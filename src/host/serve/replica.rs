@@ -111,6 +111,7 @@ pub(super) fn start_server(
     let machine = environment.files.native_path(&directory.path().join("machine"));
     server.host_machine(&machine, environment.threads.spawner());
     logging::log_events(server.events());
+    counts.count_repairs(directory.corrected_bytes().len());
     counts.count_events(server.events());
     Ok(server)
 }
@@ -181,11 +182,12 @@ pub(super) async fn watch_directory(directory: &DataDir) -> ServerError {
 }
 
 /// Waits for a snapshot of all that a file server has applied. Its next start then survives the
-/// corruption of any of those entries.
+/// corruption of any of those entries, and does not need a block that is known to be corrupted.
 pub(super) async fn cover_log(server: &ReplicaHandle) {
     let Some(seen) = server.observe().await else { return };
     let Some(summary) = server.summary().await else { return };
-    if seen.catching_up || summary.index <= seen.raft.snapshot {
+    let is_covered = summary.index <= seen.raft.snapshot && !server.has_corruption();
+    if seen.catching_up || is_covered {
         return;
     }
 
