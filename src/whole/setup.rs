@@ -50,6 +50,8 @@ pub(crate) struct Setup {
     /// Whether the members follow the setting `replicas-file`, as they do on Kubernetes.
     pub(crate) has_replicas_file: bool,
     pub(crate) has_archive: bool,
+    /// Whether restore points are written only on request, and when a server stops.
+    pub(crate) archives_rarely: bool,
     /// Whether the first cluster's `s3-secret` has become the `s3-previous-secret`.
     pub(crate) has_rotated_secret: bool,
     /// The lines of the settings that are the same on all servers.
@@ -79,6 +81,7 @@ impl Setup {
             init_level,
             has_replicas_file,
             has_archive: rng.chance(0.4),
+            archives_rarely: false,
             has_rotated_secret: false,
             tuning,
         }
@@ -138,8 +141,14 @@ impl Setup {
         }
         drive.write_text(AUDIT_LOG, "");
         if self.has_archive {
-            let all =
-                [("archive", URL), ("archive-key", KEY_FILE)].into_iter().chain(ARCHIVE_SETTINGS);
+            let schedule: &[_] = if self.archives_rarely {
+                &[("archive-interval", "1h")]
+            } else {
+                &ARCHIVE_SETTINGS
+            };
+            let all = [("archive", URL), ("archive-key", KEY_FILE)]
+                .into_iter()
+                .chain(schedule.iter().copied());
             settings.extend(all.map(|(name, value)| format!("{name} = {value:?}\n")));
             drive.write_text(KEY_FILE, KEY);
         }

@@ -12,6 +12,8 @@ pub(super) struct Case {
     /// Whether later writes have retired the log segment in which the block was written.
     pub(super) is_old: bool,
     pub(super) cure: Cure,
+    /// The kind of block of another file that is hit at the same time.
+    pub(super) second: Option<Block>,
 }
 
 /// The kind of stored data that is hit.
@@ -59,6 +61,8 @@ pub(super) enum Archive {
     Off,
     /// It has all files before they are corrupted.
     On,
+    /// It has all contents, but other names, so it lacks the blocks that describe the files.
+    Outdated,
     /// It is switched on afterwards.
     Late,
 }
@@ -101,11 +105,24 @@ impl Case {
         for block in BLOCKS {
             for damage in [Damage::FlippedBit, Damage::ZeroedBytes] {
                 for &(servers, moment) in clusters {
-                    for archive in [Archive::Off, Archive::On, Archive::Late] {
+                    for archive in [Archive::Off, Archive::On, Archive::Outdated, Archive::Late] {
                         let is_old = rng.chance(0.3);
                         let cure =
                             *rng.pick(&[Cure::Upload, Cure::Restore, Cure::Sync, Cure::Delete]);
-                        cases.push(Self { block, damage, servers, moment, archive, is_old, cure });
+                        let second =
+                            *rng.pick(&[None, Some(Block::SmallFile), Some(Block::OnlyPiece)]);
+                        let second =
+                            second.filter(|_| matches!(moment, Moment::Running | Moment::OneLags));
+                        cases.push(Self {
+                            block,
+                            damage,
+                            servers,
+                            moment,
+                            archive,
+                            is_old,
+                            cure,
+                            second,
+                        });
                     }
                 }
             }
@@ -123,15 +140,46 @@ impl Case {
     /// Whether the servers can restart only after they have noticed the corruption, and have taken
     /// another snapshot. A start needs all blocks of its snapshot.
     pub(super) fn must_be_noticed(&self) -> bool {
-        self.is_in_snapshot_block() && self.is_beyond_repair()
+        self.loses_block() || self.of_second_file().is_some_and(|second| second.loses_block())
+    }
+
+    /// Whether the file is in a block of the snapshot that does not come back.
+    fn loses_block(&self) -> bool {
+        let is_archive_useless = self.archive == Archive::Outdated && !self.is_correctable();
+        self.is_in_snapshot_block() && (self.is_beyond_repair() || is_archive_useless)
+    }
+
+    /// Whether a checksum can correct the block. The second file may be in the same one.
+    fn is_correctable(&self) -> bool {
+        let may_be_hit_twice = self.of_second_file().is_some_and(|it| it.is_in_snapshot_block());
+        self.is_in_snapshot_block() && self.damage == Damage::FlippedBit && !may_be_hit_twice
+    }
+
+    /// Whether the server is stopped right after the first read of the corrupted block.
+    pub(super) fn stops_at_once(&self) -> bool {
+        let is_only_block = self.loses_block() && self.second.is_none();
+        self.servers == 1
+            && self.moment == Moment::Running
+            && self.archive == Archive::Off
+            && is_only_block
+    }
+
+    /// Returns the case as it is for the second file.
+    pub(super) fn of_second_file(&self) -> Option<Self> {
+        Some(Self { block: self.second?, second: Some(self.block), ..*self })
+    }
+
+    pub(super) fn begins_with_archive(&self) -> bool {
+        matches!(self.archive, Archive::On | Archive::Outdated)
     }
 
     /// Whether the archive decides the case, or makes it equal to another: a restore point takes a
     /// snapshot.
     fn is_redundant(&self) -> bool {
         match self.moment {
-            Moment::Running | Moment::Stopped => false,
-            Moment::OneLags => self.archive == Archive::Late,
+            Moment::Running => self.archive == Archive::Outdated && !self.is_in_snapshot_block(),
+            Moment::Stopped => self.archive == Archive::Outdated,
+            Moment::OneLags => matches!(self.archive, Archive::Outdated | Archive::Late),
             Moment::BeforeSnapshot | Moment::OneIsAbsent | Moment::OneIsFarBehind => {
                 self.archive != Archive::Off
             }
@@ -148,13 +196,12 @@ impl Case {
 
     /// Whether the servers have no way to get the bytes back by themselves.
     pub(super) fn is_beyond_repair(&self) -> bool {
-        let is_correctable = self.is_in_snapshot_block() && self.damage == Damage::FlippedBit;
         let has_peer_copy = match self.moment {
             Moment::OneIsAbsent => true,
             Moment::OneIsFarBehind => !self.is_in_snapshot_block(),
             _ => false,
         };
-        self.archive != Archive::On && !has_peer_copy && !is_correctable
+        !self.begins_with_archive() && !has_peer_copy && !self.is_correctable()
     }
 }
 

@@ -74,7 +74,7 @@ pub(super) struct Trial<'a> {
 impl<'a> Trial<'a> {
     pub(super) fn new(cluster: &'a Cluster, case: Case, model: Model) -> Self {
         let saved = model.files.clone();
-        let has_archive = case.archive == Archive::On;
+        let has_archive = case.begins_with_archive();
         Self { cluster, case, model, backup: Arc::default(), saved, has_archive }
     }
 
@@ -82,10 +82,30 @@ impl<'a> Trial<'a> {
     pub(super) async fn prepare(&mut self, rng: &mut Rng) -> Check {
         let client = self.cluster.client(rng);
         back_up(&client, &self.backup).await?;
-        self.archive_now(&client).await?;
+        if self.case.archive == Archive::Outdated {
+            self.archive_under_other_names(&client, rng).await?;
+        } else {
+            self.archive_now(&client).await?;
+        }
         self.has_archive |=
             self.case.archive == Archive::Late && self.case.moment == Moment::Stopped;
         Ok(())
+    }
+
+    /// Writes a restore point, and then changes the name or at least the revision of each file.
+    async fn archive_under_other_names(&self, client: &Client, rng: &mut Rng) -> Check {
+        const OTHER: &str = "other";
+        let folder = FOLDER.trim_end_matches('/');
+        let is_renamed = rng.chance(0.5);
+        if !is_renamed {
+            self.archive_now(client).await?;
+        }
+
+        succeeds(client.rename_folder(folder, OTHER).await)?;
+        if is_renamed {
+            succeeds(client.archive_now(|_, _| {}).await)?;
+        }
+        succeeds(client.rename_folder(OTHER, folder).await).map(drop)
     }
 
     /// Copies the victim or uploads it again, while its bytes are in memory and in the log alone.
@@ -127,6 +147,9 @@ impl<'a> Trial<'a> {
 
         // No saved copy has what was appended to this file.
         self.model.put(&client, TWIN, rng.bytes(10)).await?;
+        if let Some((second, _)) = self.model.second {
+            self.model.put(&client, second, self.saved[second].clone()).await?;
+        }
         match self.case.cure {
             Cure::Upload => self.model.put(&client, VICTIM, self.saved[VICTIM].clone()).await?,
             Cure::Restore => self.restore(&client).await?,
@@ -197,20 +220,28 @@ impl<'a> Trial<'a> {
         Ok(())
     }
 
-    /// The bytes of an acknowledged append must be readable, whatever became of those before them.
     pub(super) async fn append(&mut self, client: &Client, rng: &mut Rng) -> Check {
+        self.append_to(TWIN, client, rng).await?;
+        match self.model.second {
+            Some((second, _)) => self.append_to(second, client, rng).await,
+            None => Ok(()),
+        }
+    }
+
+    /// The bytes of an acknowledged append must be readable, whatever became of those before them.
+    async fn append_to(&mut self, name: &str, client: &Client, rng: &mut Rng) -> Check {
         let size = *rng.pick(&[10, 100_000]);
         let added = rng.bytes(size);
         let content = Content::from_bytes(added.clone());
-        let appended = client.append(TWIN, &content, Precondition::Always, |_| {}).await;
-        if self.model.excuse(TWIN, appended)?.is_none() {
+        let appended = client.append(name, &content, Precondition::Always, |_| {}).await;
+        if self.model.excuse(name, appended)?.is_none() {
             return Ok(());
         }
 
-        let before = self.model.files[TWIN].clone();
+        let before = self.model.files[name].clone();
         let range = before.len()..before.len() + size;
-        self.model.files.insert(TWIN.to_owned(), [before, added].concat().into());
-        let is_readable = self.model.read(client, TWIN, range).await?;
+        self.model.files.insert(name.to_owned(), [before, added].concat().into());
+        let is_readable = self.model.read(client, name, range).await?;
         ensure!(is_readable, CONTAINED, "the bytes that were just appended are corrupted");
         Ok(())
     }
@@ -271,11 +302,28 @@ impl<'a> Trial<'a> {
     /// Restores the backup without `--replace`.
     async fn restore(&mut self, client: &Client) -> Check {
         succeeds(client.delete(TWIN, Precondition::Always).await)?;
+        if let Some((second, _)) = self.model.second {
+            succeeds(client.delete(second, Precondition::Always).await)?;
+        }
         let source = succeeds(BackupSource::read(self.backup.clone()).await)?;
         let report = succeeds(client.restore_from(&source, false, |_, _| {}).await)?;
         ensure!(report.failed.is_empty(), CONTAINED, "the restore fails: {report:?}");
         self.model.files.extend(self.saved.clone());
         Ok(())
+    }
+
+    /// Stops a single server as soon as a read has noticed the corruption of the only block that was
+    /// hit. The stop must replace the snapshot that needs this block.
+    pub(super) async fn stop_after_first_read(&self, rng: &mut Rng) -> Check {
+        let Some(name) = self.model.at_risk.first() else { return Ok(()) };
+        let client = self.cluster.client(rng);
+        if self.model.read(&client, name, 0..self.model.files[name].len()).await? {
+            return Ok(());
+        }
+
+        drop(self.cluster.machines()[0].stop(Signal::Terminate).await);
+        self.cluster.count("stops right after a failed read");
+        heal(self.cluster, rng).await
     }
 
     async fn restart(&mut self, rng: &mut Rng) -> Check {

@@ -7,6 +7,8 @@
 
 mod case;
 mod commands;
+#[cfg(test)]
+mod long_copy;
 mod model;
 mod records;
 
@@ -68,11 +70,14 @@ async fn run(other: &Cluster, case: Case, rng: &mut Rng) -> Check {
     } else if case.moment == Moment::OneLags {
         corrupt_after_append(cluster, case, &mut trial, rng).await?;
     } else {
-        corrupt(cluster, case, trial.model.sample(), rng).await?;
+        corrupt(cluster, case, &trial.model, rng).await?;
     }
     if case.moment == Moment::BeforeSnapshot {
         trial.build_on_recent_file(rng).await?;
         take_snapshots(cluster, rng).await;
+    }
+    if case.stops_at_once() {
+        trial.stop_after_first_read(rng).await?;
     }
 
     let mut commands = Command::ALL.to_vec();
@@ -106,7 +111,8 @@ fn setup(case: Case, rng: &mut Rng) -> Setup {
     if case.must_be_noticed() {
         setup.scrub_often();
     }
-    setup.has_archive = case.archive == Archive::On;
+    setup.has_archive = case.begins_with_archive();
+    setup.archives_rarely = case.archive == Archive::Outdated;
     setup
 }
 
@@ -114,8 +120,8 @@ fn open_archive(cluster: &Cluster, _: &mut Rng) -> Arc<dyn Bucket> {
     cluster.lasting::<ObjectStore>().0.clone()
 }
 
-/// Changes all copies of a sample on all disks.
-async fn corrupt(cluster: &Cluster, case: Case, sample: &[u8], rng: &mut Rng) -> Check {
+/// Changes all copies of the samples on all disks.
+async fn corrupt(cluster: &Cluster, case: Case, model: &Model, rng: &mut Rng) -> Check {
     if case.moment == Moment::Running || case.moment == Moment::Stopped && case.is_old {
         take_snapshots(cluster, rng).await;
     }
@@ -132,7 +138,9 @@ async fn corrupt(cluster: &Cluster, case: Case, sample: &[u8], rng: &mut Rng) ->
     }
 
     for machine in cluster.machines() {
-        corrupt_disk(cluster, &machine, &case.damage.apply(sample, rng), sample)?;
+        for sample in model.samples() {
+            corrupt_disk(cluster, &machine, &case.damage.apply(sample, rng), sample)?;
+        }
 
         // The next start reads these settings.
         if case.archive == Archive::Late {
@@ -166,9 +174,10 @@ async fn corrupt_after_append(
         client.snapshots().await;
         sleep(SNAPSHOT_TIME).await;
     }
-    let sample = trial.model.sample();
     for machine in cluster.machines() {
-        corrupt_disk(cluster, &machine, &case.damage.apply(sample, rng), sample)?;
+        for sample in trial.model.samples() {
+            corrupt_disk(cluster, &machine, &case.damage.apply(sample, rng), sample)?;
+        }
     }
 
     drop(cut);

@@ -18,6 +18,8 @@ pub(super) const FOLDER: &str = "kept/";
 /// so both are hit, but each has its own bytes in a block of the snapshot.
 pub(super) const VICTIM: &str = "kept/victim";
 pub(super) const TWIN: &str = "kept/twin";
+const SMALL: &str = "kept/small";
+const MEDIUM: &str = "kept/medium";
 /// A later upload of the victim's content.
 const DUPLICATE: &str = "kept/duplicate";
 /// The file of an upload that is completed only after the corruption.
@@ -39,6 +41,8 @@ pub(super) struct Model {
     pub(super) at_risk: BTreeSet<String>,
     /// The stored bytes that are to be corrupted.
     sample: Bytes,
+    /// The file that is hit at the same time, and those of its bytes that are.
+    pub(super) second: Option<(&'static str, Bytes)>,
     /// An upload whose only part is the first one of the victim, until it is completed.
     unfinished: Option<(Upload, Part)>,
 }
@@ -48,8 +52,8 @@ impl Model {
     pub(super) async fn store(cluster: &Cluster, case: Case, rng: &mut Rng) -> Check<Self> {
         let client = cluster.client(rng);
         let mut model = Self::default();
-        model.put(&client, "kept/small", rng.bytes(300)).await?;
-        model.put(&client, "kept/medium", rng.bytes(20_000)).await?;
+        model.put(&client, SMALL, rng.bytes(300)).await?;
+        model.put(&client, MEDIUM, rng.bytes(20_000)).await?;
         model.put(&client, NAMED, rng.bytes(100)).await?;
 
         model.store_victims(&client, case.block, rng).await?;
@@ -112,10 +116,23 @@ impl Model {
         if case.is_beyond_repair() {
             self.at_risk.extend(hit.into_iter().map(str::to_owned));
         }
+
+        if let Some(second) = case.of_second_file() {
+            let name = if second.block == Block::SmallFile { SMALL } else { MEDIUM };
+            self.second = Some((name, self.files[name].slice(..SAMPLE_BYTES)));
+            if second.is_beyond_repair() {
+                self.at_risk.insert(name.to_owned());
+            }
+        }
     }
 
     pub(super) fn sample(&self) -> &[u8] {
         &self.sample
+    }
+
+    /// Returns all bytes that are to be corrupted.
+    pub(super) fn samples(&self) -> impl Iterator<Item = &Bytes> {
+        std::iter::once(&self.sample).chain(self.second.as_ref().map(|(_, sample)| sample))
     }
 
     pub(super) async fn put(&mut self, client: &Client, name: &str, content: Bytes) -> Check {

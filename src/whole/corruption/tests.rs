@@ -7,7 +7,7 @@ use jangada_engine::ClockKind;
 
 use super::case::Case;
 use super::records::{self, RecordCase};
-use super::{open_archive, run};
+use super::{long_copy, open_archive, run};
 use crate::cluster::Cluster;
 use crate::journal::{Journal, Outcome};
 use crate::network::Network;
@@ -83,6 +83,12 @@ fn all_corrupted_records_are_corrected_or_salvaged() {
 #[test]
 fn some_cases_cost_only_the_files_that_were_hit() {
     sweep(Case::all, |number| number % 11 == 0);
+}
+
+#[test]
+fn a_long_copy_is_verified_to_its_end() {
+    let is_traced = variable("JANGADA_CASE").is_some();
+    assert_eq!(outcome_of(long_copy::run, 1, is_traced).violation, None);
 }
 
 #[test]

@@ -1,0 +1,61 @@
+//! Copies a file whose verification takes longer than any timeout of the server or the client.
+
+use std::time::Duration;
+
+use jangada_client::Precondition;
+use jangada_files::Attributes;
+use jangada_raft::ServerId;
+use tokio::time::Instant;
+
+use super::model::succeeds;
+use super::{corrupt_disk, open_archive, take_snapshots};
+use crate::cluster::Cluster;
+use crate::cluster::waiting::heal;
+use crate::network::{Effect, Hosts};
+use crate::operator;
+use crate::random::Rng;
+use crate::setup::Setup;
+use crate::violation::{Check, ensure};
+
+const FILE_BYTES: usize = 36 << 20;
+/// Each step of a verification at a follower takes a round trip to the leader.
+const DELAY: Duration = Duration::from_millis(500);
+const LONGEST_TIMEOUT: Duration = Duration::from_secs(8);
+
+pub(super) async fn run(other: &Cluster, rng: &mut Rng) -> Check {
+    let mut setup = Setup::draw(rng);
+    setup.founders = (1..=3).map(ServerId).collect();
+    setup.init_level = None;
+    setup.has_archive = false;
+    let cluster = &other.unrelated(setup, open_archive, rng);
+    operator::found(cluster, rng)?;
+    heal(cluster, rng).await?;
+
+    let content = rng.bytes(FILE_BYTES);
+    let client = cluster.client(rng);
+    succeeds(client.put_bytes("large", content.clone(), Attributes::default()).await)?;
+    take_snapshots(cluster, rng).await;
+
+    let (leaders, followers): (Vec<_>, _) =
+        cluster.machines().into_iter().partition(|it| it.leads());
+    let slow = Effect::Slow { delay: DELAY, bytes_per_ms: 100_000 };
+    let (leader, follower) = (Hosts::only(leaders[0].id.0), Hosts::only(followers[0].id.0));
+    let _slow_link = cluster.network.between(leader, follower, slow);
+    let client = cluster.client_of(&followers[..1], rng);
+
+    let began = Instant::now();
+    succeeds(client.copy("large", "first", None, Precondition::Absent).await)?;
+    let took = began.elapsed();
+    ensure!(took > LONGEST_TIMEOUT, "copy_takes_long", "the copy has taken only {took:?}");
+
+    let sample = &content[FILE_BYTES - 16..];
+    for machine in cluster.machines() {
+        corrupt_disk(cluster, &machine, &[0; 16], sample)?;
+    }
+    // Over the slow link, the search for an intact copy takes several attempts.
+    let client = client.with_timeout(Duration::from_secs(120));
+    let copied = client.copy("large", "second", None, Precondition::Absent).await;
+    let is_refused = copied.as_ref().is_err_and(|error| error.code() == "damaged");
+    ensure!(is_refused, "corruption_is_contained", "a copy of corrupted bytes gives {copied:?}");
+    Ok(())
+}
