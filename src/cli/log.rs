@@ -9,7 +9,7 @@ use clap::Subcommand;
 use jangada::daemon::rejoin_instructions;
 use jangada::raft::Index;
 use jangada::storage::{DataDir, Inspection, LogDumpLine, StorageError, inspect};
-use jangada_daemon::internal::{damage_remedy, damage_report, inspect_damage};
+use jangada_daemon::internal::{damage_remedy, damage_report, earlier_corruption, inspect_damage};
 use jangada_host::internal::STANDALONE_SETTINGS;
 use jangada_storage::internal::DataPath;
 
@@ -65,7 +65,17 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
         None | Some(StorageError::ChunkLost { .. }) => true,
         Some(_) => DataPath::real(directory).starts_despite_corruption(*identity),
     };
+    let is_verify = matches!(arguments, Arguments::Verify { .. });
+    let earlier = (is_verify && damage.is_none() && in_use.is_none())
+        .then(|| earlier_corruption(&DataPath::real(directory), &inspection))
+        .flatten();
+
     let (verdict, next) = match damage {
+        None if earlier.is_some() => {
+            let verdict = "the log is intact, but these files were corrupted earlier".to_owned();
+            let next = "start the server: `jangada doctor` says how to repair them";
+            (verdict, Some(next.to_owned()))
+        }
         None => ("sound".to_owned(), None),
         Some(error) if can_start => {
             let next = "start the server: it repairs the data from another server or from the \
@@ -92,6 +102,9 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
             let _ = writeln!(out, "{line}");
         }
     }
+    for line in earlier.iter().flat_map(damage_report) {
+        let _ = writeln!(out, "{line}");
+    }
     let _ = out.flush();
     if let Some(process) = in_use {
         let process = process.map_or(String::new(), |id| format!(" (pid {id})"));
@@ -100,10 +113,8 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
              corrupted"
         ));
     }
-    Ok(match damage {
-        None => ExitCode::SUCCESS,
-        Some(_) => ExitCode::FAILURE,
-    })
+    let is_sound = damage.is_none() && earlier.is_none();
+    Ok(if is_sound { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// Returns the message of an error without the advice to join the cluster again.
@@ -119,10 +130,13 @@ fn without_other_servers(
     inspection: &Inspection,
     can_start: bool,
 ) -> Vec<String> {
-    // Only a start tells whether the archive has what is lost.
+    // Only a start tells whether the lost data can be repaired.
     let unless_archived = |remedy: &str| {
         if can_start {
-            format!("start the server if it has an archive. If it has none, or exits: {remedy}")
+            format!(
+                "start the server, which corrects flipped bits and repairs data from an archive. \
+                 Only if it exits: {remedy}"
+            )
         } else {
             remedy.to_owned()
         }

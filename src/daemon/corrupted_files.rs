@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-const FILE: &str = "corrupted";
+pub(crate) const FILE: &str = "corrupted";
 const FORMAT: u32 = 1;
 /// The most files that are counted and saved.
 const MAX_FILES: usize = 100_000;
@@ -94,6 +94,9 @@ impl CorruptionMonitor {
             report.names.truncate(MAX_NAMED);
             following = next;
         }
+        if self.is_up_to_date.load(Ordering::Relaxed) {
+            self.count.set(report.count as i64);
+        }
         report
     }
 
@@ -101,6 +104,7 @@ impl CorruptionMonitor {
     pub(crate) async fn run(&self, server: ReplicaHandle) {
         let client = local_client(&server);
         let mut saved = self.load();
+        self.count.set(saved.len() as i64);
         for place in &saved {
             read_again(&server, *place).await;
         }

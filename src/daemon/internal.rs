@@ -6,7 +6,9 @@ pub use crate::api::fuzzing::{http_body, http_path};
 pub use crate::durable::{at, replace};
 pub use crate::hosting::file_store_from;
 pub use crate::renewal::Holdings;
-pub use crate::salvage::{damage_remedy, damage_report, inspect_damage, salvage_damaged};
+pub use crate::salvage::{
+    damage_remedy, damage_report, earlier_corruption, inspect_damage, salvage_damaged,
+};
 pub use crate::server::ServerExt;
 
 /// Returns a warning for each setting that probably does not mean what its author meant.

@@ -92,6 +92,14 @@ pub fn inspect_damage(data: &DataPath, inspection: &Inspection) -> Result<Damage
     }
 }
 
+/// Returns the files of an intact directory whose bytes were given up when their block was replaced.
+/// This reads the directory again, so it looks only if the server has ever listed corrupted files.
+pub fn earlier_corruption(data: &DataPath, inspection: &Inspection) -> Option<Damage> {
+    data.join(crate::corrupted_files::FILE).read_to_string().ok()?;
+    let (storage, lost) = data.find_losses(inspection.identity, tolerance_of(data)).ok()?;
+    find_damage(&storage, &lost).ok().filter(|damage| !damage.files.is_empty())
+}
+
 /// Returns a line for everything that is missing or damaged, with the files last.
 pub fn damage_report(damage: &Damage) -> Vec<String> {
     let nameless = damage.missing_files.saturating_sub(damage.missing_names.len() as u64);

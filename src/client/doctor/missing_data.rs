@@ -6,8 +6,8 @@ use crate::api::{DATA_MISSING, DATA_MISSING_REMEDY, NOT_RESTORED};
 /// Takes the servers' warnings of missing data out of their reports, and returns one finding for all.
 pub(super) fn take_finding(reports: &mut [Report]) -> Option<Finding> {
     let warning = take_warning(reports, DATA_MISSING)?;
-    let problem = warning.trim_end_matches(DATA_MISSING_REMEDY).trim_end_matches([';', ' ']);
-    Some(Finding::new("data_missing", &[], problem, DATA_MISSING_REMEDY))
+    let (problem, remedy) = warning.rsplit_once("; ").unwrap_or((&warning, DATA_MISSING_REMEDY));
+    Some(Finding::new("data_missing", &[], problem, remedy))
 }
 
 /// Does the same for the warnings that an earlier cluster's files were never restored.

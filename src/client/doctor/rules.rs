@@ -354,7 +354,12 @@ fn of_archive(leader: &Checkup, archive: &ArchiveStatus) -> impl Iterator<Item =
         let state = if archive.is_late() { "is behind" } else { "fails" };
         let problem =
             format!("the archive {state}, and {last}{}", reason(archive.error.as_deref()));
-        ("archive_behind", problem, "check the object store, and run `jangada archive now`")
+        let remedy = if archive.error.is_some() {
+            "remove the cause of this error; the leader then catches up by itself"
+        } else {
+            "check the object store, and run `jangada archive now`"
+        };
+        ("archive_behind", problem, remedy)
     });
     let remedy = "check the lifecycle rules and permissions of the archive's bucket, and run \
                   `jangada archive verify`";

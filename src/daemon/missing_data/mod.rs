@@ -337,9 +337,10 @@ fn verdict_on(predecessors: &Predecessors) -> Verdict {
 fn verdict_without_archive() -> Verdict {
     Verdict::Missing(format!(
         "{DATA_MISSING}: it started empty beside an archive that may have restore points of an \
-         earlier cluster, so it serves no files, although `archive` is off now (to start over \
-         without an archive, delete the file `{FILE}` in each data directory, and restart the \
-         servers); {DATA_MISSING_REMEDY}"
+         earlier cluster, so it serves no files, although `archive` is off now; if a volume is not \
+         mounted, stop all servers, mount it, and start them again. If the data is lost, set \
+         `archive` again, and run `jangada archive restore --credentials`. To start over with no \
+         files, delete the file `{FILE}` in each data directory, and restart the servers"
     ))
 }
 

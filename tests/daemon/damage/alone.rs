@@ -52,7 +52,7 @@ fn all_damage_is_named_and_others_can_join() {
         let (code, output, error) = run(command);
         assert!(code == expected && output.ends_with(&damage), "{output}{error}");
         assert!(output.contains("\nstaged contents lost: 1\n"), "{output}");
-        let advice = "\nif alone    start the server if it has an archive";
+        let advice = "\nif alone    start the server, which corrects flipped bits";
         assert_eq!(output.contains(advice), command[0] == "log", "{output}");
     }
 
@@ -136,4 +136,6 @@ fn flipped_bit_in_a_recent_write_costs_nothing_after_a_crash() {
     assert!(cluster.get(1, "/v1/files/f0").unwrap() == (200, content(0)));
     let warning = format!("corrected the corrupted byte {} of 00000001.log", at + 1000);
     assert!(cluster.log(1).contains(&warning), "{}", cluster.log(1));
+    let (_, findings, _) = run(&["doctor", "--endpoints", &format!("http://{}", cluster.http(1))]);
+    assert!(findings.contains("has lost data, which was repaired"), "{findings}");
 }

@@ -33,12 +33,16 @@ impl Server {
 
     /// Gives the server an archive, with a restore point of all files.
     fn add_archive(&mut self) {
+        self.add_archive_without_point();
+        self.expect(&["archive", "now"], 0, "has all changes");
+    }
+
+    fn add_archive_without_point(&mut self) {
         let key = self.path("key");
         fs::write(&key, "the-key-of-this-test-which-is-long-enough").unwrap();
         let url = format!("file://{}", self.path("archive"));
         self.flags = ["--archive", &url, "--archive-key", &key].map(str::to_owned).into();
         self.restart_after(|_| {});
-        self.expect(&["archive", "now"], 0, "has all changes");
     }
 
     fn corrupt(&mut self) {
@@ -224,9 +228,10 @@ fn advice_fits_a_single_server_whose_archive_is_away() {
     fs::write(&archive, "").unwrap();
     server.corrupt();
 
-    server.expect(&["cat", "f1"], 1, "keeps trying");
+    server.expect(&["cat", "f1"], 1, "if a repair is still pending");
     server.wait_until_reported(1);
     server.expect(&["doctor"], 1, "jangada archive restore --at");
+    server.expect(&["doctor"], 1, "cannot look for corrupted data in the archive");
 
     fs::remove_file(&archive).unwrap();
     fs::rename(&away, &archive).unwrap();
@@ -234,5 +239,38 @@ fn advice_fits_a_single_server_whose_archive_is_away() {
     assert!(server.has("f1", 1));
     until("doctor names the cure", || {
         server.run(&["doctor"]).1.contains("copy its data directory to a new disk").then_some(())
+    });
+}
+
+#[test]
+fn small_file_stays_reported_after_its_block_is_replaced() {
+    const TEXT: &str = "the content that only the small file has";
+    let mut server = Server::with_files();
+    let source = server.path("small");
+    fs::write(&source, TEXT).unwrap();
+    server.expect(&["put", &source, "small"], 0, "");
+    server.restart_after(|_| {});
+
+    for entry in fs::read_dir(server.cluster.data(1).join("log")).unwrap() {
+        let path = entry.unwrap().path();
+        let bytes = fs::read(&path).unwrap();
+        let places = bytes.windows(TEXT.len()).enumerate().filter(|(_, it)| *it == TEXT.as_bytes());
+        for (at, _) in places {
+            rot(&path, at);
+        }
+    }
+    server.expect(&["cat", "small"], 1, "`small` is corrupted");
+    server.restart_after(|_| {});
+    server.expect(&["cat", "small"], 1, "`small` is corrupted");
+    until("the list is saved", || server.cluster.data(1).join("corrupted").exists().then_some(()));
+
+    server.add_archive_without_point();
+    server.expect(&["archive", "now"], 1, "is incomplete");
+    server.expect_of_archive(&["list"], 0, "is incomplete");
+    server.expect(&["status"], 0, "because of corruption on the server");
+
+    server.restart_after(|cluster| {
+        let (code, output, _) = run(&["log", "verify", cluster.data(1).to_str().unwrap()]);
+        assert!(code == 1 && output.ends_with("\ndamaged: small\n"), "{output}");
     });
 }

@@ -96,6 +96,13 @@ impl ClientCommand for List {
             choice::check_complete(&points)?;
             return Err(self.source.no_point());
         }
+        for point in points.iter().filter(|point| point.is_known_incomplete()) {
+            print_error(&format!(
+                "jangada: warning: the point {} is incomplete; `jangada archive verify` names the \
+                 files, and the other points that lack them",
+                point.summary.id
+            ));
+        }
         if screen.is_json() {
             screen.print_json(&Vec::from_iter(points.iter().map(|it| &it.summary)))?;
             return choice::check_complete(&points);
@@ -390,6 +397,9 @@ pub(super) fn status_line(status: &ArchiveStatus, clock_ms: i64) -> String {
         }
         _ if status.is_late() => format!("; behind for at least {}", span(status.lag_seconds)),
         (_, Some(warning)) => format!("; {warning}"),
+        _ if !status.corrupted_files.is_empty() => {
+            format!("; it {}", describe_corrupted(&status.corrupted_files))
+        }
         _ => String::new(),
     };
     format!("archive: {last}{}\n", escape_control(&state))

@@ -8,6 +8,7 @@ use clap::Args;
 use jangada::client::{Client, Error, MachineBackup, MachineSource};
 use jangada::files::BucketSettings;
 use jangada_archive::internal::{Files, Point};
+use jangada_client::internal::api::DATA_MISSING;
 use jangada_client::internal::prelude::*;
 use jangada_sync::internal::{Extracted, extract, local_error, plan_extraction};
 use jangada_text::internal::replace_durably;
@@ -79,6 +80,12 @@ impl ClientCommand for Restore {
                         &"jangada: this bucket had settings, which are restored only when you \
                              restore all files; check the current settings with `jangada bucket \
                              show`",
+                    );
+                }
+                if self.prefix.is_some() && waits_for_restore(client).await {
+                    print_error(
+                        &"jangada: warning: the cluster waits for a restore, and serves files as \
+                          soon as these are restored, although it lacks all others",
                     );
                 }
                 let mut buckets = found.settings.iter().flat_map(|it| it.buckets.values());
@@ -205,4 +212,10 @@ fn total_bytes(found: &Files) -> u64 {
 async fn series_of(client: &Client) -> Result<Option<String>, Error> {
     let last = client.checkup_of_leader().await?.and_then(|it| it.archive?.last_point);
     Ok(last.and_then(|point| Some(point.id.split_once('.')?.0.to_owned())))
+}
+
+/// Whether a cluster has started empty, and serves no files until a restore begins.
+async fn waits_for_restore(client: &Client) -> bool {
+    let leader = client.checkup_of_leader().await.ok().flatten();
+    leader.is_some_and(|it| it.warnings.iter().any(|warning| warning.starts_with(DATA_MISSING)))
 }

@@ -172,7 +172,7 @@ pub(super) fn restore(screen: &Screen, report: &RestoreReport) -> Result<(), Fai
     print_unconfigured(&report.unconfigured_buckets);
     if !report.configured_buckets.is_empty() && !screen.is_json() {
         screen.say(format!(
-            "the saved settings, including any public access and expiry rules, now apply to {}",
+            "the saved settings, including any public access and expiry rules, apply to {}",
             some_of(&report.configured_buckets)
         ));
     }

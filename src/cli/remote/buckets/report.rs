@@ -117,8 +117,8 @@ pub(in crate::cli) fn print_effects(
             )),
             _ => print_error(&format!(
                 "jangada: warning: {start}, counted from their modification times: that includes \
-                 {expired}, within an hour. To keep a file, move it elsewhere, or change the \
-                 rule with `jangada bucket set`"
+                 {expired}, usually within an hour. To keep a file, move it elsewhere, or change \
+                 the rule with `jangada bucket set`"
             )),
         }
     }
