@@ -317,12 +317,15 @@ impl<'a> Trial<'a> {
     pub(super) async fn stop_after_first_read(&self, rng: &mut Rng) -> Check {
         let Some(name) = self.model.at_risk.first() else { return Ok(()) };
         let client = self.cluster.client(rng);
-        if self.model.read(&client, name, 0..self.model.files[name].len()).await? {
-            return Ok(());
-        }
+        let machine = &self.cluster.machines()[0];
 
-        drop(self.cluster.machines()[0].stop(Signal::Terminate).await);
-        self.cluster.count("stops right after a failed read");
+        // A fast disk would have the next snapshot before the stop.
+        machine.drive.set_latency(Duration::from_millis(200));
+        if !self.model.read(&client, name, 0..self.model.files[name].len()).await? {
+            drop(machine.stop(Signal::Terminate).await);
+            self.cluster.count("stops right after a failed read");
+        }
+        machine.drive.set_latency(Duration::ZERO);
         heal(self.cluster, rng).await
     }
 

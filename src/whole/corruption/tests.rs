@@ -86,6 +86,15 @@ fn some_cases_cost_only_the_files_that_were_hit() {
 }
 
 #[test]
+fn a_stop_replaces_a_block_that_was_just_found_corrupted() {
+    let cases = |rng: &mut Rng| {
+        let all = [Case::all(rng), Case::all(rng)].into_iter().flatten();
+        all.map(|case| Case { second: None, ..case }).filter(Case::stops_at_once).collect()
+    };
+    sweep(cases, |number| number < 6);
+}
+
+#[test]
 fn a_long_copy_is_verified_to_its_end() {
     let is_traced = variable("JANGADA_CASE").is_some();
     assert_eq!(outcome_of(long_copy::run, 1, is_traced).violation, None);
