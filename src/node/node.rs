@@ -75,6 +75,10 @@ impl<M: AnyMachine> Node<M> {
         let data = &config.settings.data;
         let is_new = environment.files.locate(&data.join("log")).metadata().is_err();
         check_types::<M>(is_new && config.founders.contains(&id))?;
+        // A node with data reports this when it opens its state machine, which the start waits for.
+        if is_new {
+            M::check_migrations().map_err(|error| NodeError::Start(error.to_string()))?;
+        }
         let (proof, make) = Proof::new::<M>(&environment, data, arguments);
         let operator = Operator::new(M::NAME, environment.clone(), proof.clone());
         let machine = Hosted::new(name, make).with_admin(operator.clone());

@@ -69,6 +69,10 @@ impl<D: DiskMachine> AnyMachine for OnDisk<D> {
         check_type::<D::Record>()
     }
 
+    fn check_migrations() -> DiskResult {
+        D::check_migrations()
+    }
+
     fn migration_hashes() -> Vec<u64> {
         D::migration_hashes()
     }

@@ -61,6 +61,12 @@ pub trait AnyMachine: Sealed + Sized + 'static {
     #[doc(hidden)]
     fn check_stored_type() -> Result<(), String>;
 
+    /// Checks that the migrations can run at all, if the state machine has them as text.
+    #[doc(hidden)]
+    fn check_migrations() -> DiskResult {
+        Ok(())
+    }
+
     /// Returns a hash of the migration to each version, if the state machine has them as text.
     #[doc(hidden)]
     fn migration_hashes() -> Vec<u64> {

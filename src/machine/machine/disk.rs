@@ -166,6 +166,12 @@ pub trait DiskMachine: Sized + 'static {
     #[doc(hidden)]
     fn draw_secret(&mut self, _draw: &dyn Fn() -> Uuid) {}
 
+    /// Checks that the migrations can run at all, before a node creates its data directory.
+    #[doc(hidden)]
+    fn check_migrations() -> DiskResult {
+        Ok(())
+    }
+
     /// Returns a hash of the migration to each version, so that nodes can detect an edited one.
     #[doc(hidden)]
     fn migration_hashes() -> Vec<u64> {

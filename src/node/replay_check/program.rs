@@ -26,6 +26,10 @@ pub(super) struct Program {
     /// The commands that are left out, so that no replay depends on the operator's file.
     pub(super) skips: Vec<Skip>,
     pub(super) types: Types,
+    /// The newest edition that the directory's first program has supported, unless that is 1.
+    /// Release 0.1.2 ignores this field, and drops it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) first_edition: Option<u32>,
 }
 
 /// The types that a cluster's data has.

@@ -109,6 +109,9 @@ impl<M: AnyMachine> Records<M> {
         };
         let predecessor = program.as_ref().and_then(|it| it.predecessor_of(fingerprint.as_ref()));
         proof.rollout.fingerprints.get_or_init(|| (fingerprint, predecessor));
+        let first_edition = program.as_ref().map_or(M::EDITION, |it| it.first_edition.unwrap_or(1));
+        proof.rollout.first_edition.get_or_init(|| first_edition);
+        controls.set_editions_of_voters([first_edition].into_iter());
         if !is_same_program {
             proof.rollout.begin();
         }
@@ -220,11 +223,18 @@ impl<M: AnyMachine> Records<M> {
         }
         let (fingerprint, predecessor) =
             proof.rollout.fingerprints.get().cloned().unwrap_or_default();
+        let first_edition = proof.rollout.first_edition.get().copied().filter(|it| *it > 1);
         let same = self.program.as_ref().filter(|it| it.fingerprint == fingerprint);
         let (proven_up_to, skips) =
             (same.map_or(self.at, |it| it.proven_up_to), controls.skips.all());
-        let program =
-            Program { fingerprint, predecessor, proven_up_to, skips, types: types.clone() };
+        let program = Program {
+            fingerprint,
+            predecessor,
+            proven_up_to,
+            skips,
+            types: types.clone(),
+            first_edition,
+        };
         if self.program.as_ref() != Some(&program)
             && let Err(error) = program.write(&proof.folder())
         {

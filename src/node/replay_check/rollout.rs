@@ -46,6 +46,8 @@ const PAUSE: Duration = Duration::from_millis(20);
 pub(super) struct Rollout {
     /// The fingerprints of this program, and of the one that it has replaced.
     pub(super) fingerprints: OnceLock<(Option<String>, Option<String>)>,
+    /// The edition of this node's first program. A voter that has not responded may still run that.
+    pub(super) first_edition: OnceLock<u32>,
     pub(super) controls: OnceLock<Arc<Controls>>,
     others: Mutex<BTreeMap<ServerId, Relation>>,
     elders: Mutex<Elders>,
@@ -218,7 +220,9 @@ pub(super) async fn follow_programs(proof: Arc<Proof>, handle: ReplicaHandle) {
         editions.retain(|id, _| voters.contains(id));
         if let Some(controls) = rollout.controls.get() {
             controls.set_elder(rollout.has_elder());
-            controls.set_editions_of_voters(editions.values().copied());
+            let edition_of = |id| editions.get(id).or(rollout.first_edition.get()).copied();
+            let others = voters.iter().filter(|id| **id != handle.id());
+            controls.set_editions_of_voters(others.filter_map(edition_of));
         }
         match (seen.raft.leader.filter(|_| was_open), elders.first()) {
             (None, _) => {}

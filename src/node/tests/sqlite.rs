@@ -49,6 +49,43 @@ fn an_edited_migration_is_refused_by_a_node_and_by_a_restore() {
     assert_eq!(sum(&sole::<Sqlite<FromWindows>>(&site)), 1);
 }
 
+/// Node 3 is down, and may be of release 0.1.2 if the others have been.
+#[test]
+fn a_cluster_without_a_write_begins_at_an_edition_that_an_absent_voter_knows() {
+    for was_old in [false, true] {
+        let site = Site::new();
+        let start_two = || {
+            let mut members = [1, 2, 3].map(|id| (id, ANY.to_owned()));
+            [1, 2].map(|id| {
+                let builder = site.builder::<Sqlite<First>>(id).members(members.clone());
+                let node = builder.start_blocking().unwrap();
+                members[id as usize - 1].1 = node.address().to_owned();
+                node
+            })
+        };
+        let nodes = start_two();
+        let addresses = [nodes[0].address(), nodes[1].address(), ANY];
+        let third = site.builder::<Sqlite<First>>(3).members((1..).zip(addresses));
+        let third = third.start_blocking().unwrap();
+        wait(third.wait_for_leader()).unwrap();
+        let programs = [1, 2].map(|id| site.path(&format!("{id}/applied/program-1.json")));
+        until(|| programs.iter().all(|it| it.exists()));
+        for node in nodes.into_iter().chain([third]) {
+            node.stop_blocking().unwrap();
+        }
+
+        for path in programs.iter().filter(|_| was_old) {
+            let text = std::fs::read_to_string(path).unwrap();
+            std::fs::write(path, text.replace(r#","first_edition":2"#, "")).unwrap();
+        }
+        let nodes = start_two();
+        let only_in_edition_2 = sql("CREATE VIRTUAL TABLE words USING fts5(a)");
+        let created = wait(database(&nodes[0]).execute(only_in_edition_2));
+        assert_eq!(matches!(created, Err(crate::sqlite::Error::Sql(_))), was_old, "{created:?}");
+        assert_eq!(created.is_ok(), !was_old, "{created:?}");
+    }
+}
+
 #[test]
 fn a_migration_that_always_fails_needs_a_rollback_or_a_fix() {
     let site = Site::new();
@@ -57,6 +94,8 @@ fn a_migration_that_always_fails_needs_a_rollback_or_a_fix() {
     node.stop_blocking().unwrap();
     let advice = ["migration 2 fails even on an empty database", "Fix its SQL, or roll back"];
     assert_has(&refusal::<Sqlite<Misspelled>>(&site), &advice);
+    let first_start = Site::new().alone::<Sqlite<Misspelled>>().start_blocking();
+    assert_has(&first_start.unwrap_err().to_string(), &advice);
     let old = sole::<Sqlite<First>>(&site);
     assert_eq!(sum(&old), 1);
     old.stop_blocking().unwrap();
