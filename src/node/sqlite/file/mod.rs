@@ -2,6 +2,7 @@
 //! through a backup, which it converts with a state machine in a temporary directory.
 
 mod check;
+mod scratch;
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -17,6 +18,7 @@ use jangada_text::internal::replace_durably;
 use rusqlite::Connection;
 use tokio::sync::mpsc;
 
+use self::scratch::Scratch;
 use super::machine::{FILE, SqliteMachine};
 use super::{Schema, Sqlite, catalog};
 use crate::backup::on_thread;
@@ -89,7 +91,7 @@ impl<S: Schema> Node<Sqlite<S>> {
 /// Converts a database file to the frames of a backup, and passes them to `send` while that returns
 /// true.
 pub(super) fn read_file<S: Schema>(path: &Path, mut send: impl FnMut(&[u8]) -> bool) -> DiskResult {
-    let directory = tempfile::tempdir().map_err(|error| {
+    let directory = Scratch::new_in(&env::temp_dir()).map_err(|error| {
         format!("cannot use {}: {error}; set `TMPDIR` to another folder", env::temp_dir().display())
     })?;
     let version = check::copy_and_check(path, &directory.path().join(FILE), S::MIGRATIONS)?;
@@ -131,7 +133,7 @@ pub(super) fn write_parts<S: Schema>(
     path: &Path,
 ) -> DiskResult {
     check_replaceable(path)?;
-    let directory = tempfile::tempdir_in(path.with_file_name("."))?;
+    let directory = Scratch::new_in(&path.with_file_name("."))?;
     let mut machine = SqliteMachine::<S>::open(directory.path())?;
     from_backup(&mut machine, parts)?;
     drop(machine);
