@@ -99,7 +99,9 @@ impl<S: Schema> Database<S> {
         while is_due {
             let left = self.timeout.saturating_sub(began.elapsed());
             let client = self.client.with_timeout(left);
-            answer = client.long_query(statement.clone().with_timeout(left)).await?;
+            // The query ends first, or its error would look like an outage.
+            let limit = left - (left / 10).min(LAST_RETRY);
+            answer = client.long_query(statement.clone().with_timeout(limit)).await?;
             is_due = answer.as_ref().is_err_and(SqlError::is_busy) && left > LAST_RETRY;
         }
         Ok(answer?)

@@ -5,6 +5,11 @@ use rusqlite::{Connection, ffi};
 
 use super::SqlError;
 
+/// Whether any table may have a deferred foreign key.
+pub(super) fn may_be_in_schema(db: &Connection) -> rusqlite::Result<bool> {
+    db.prepare("SELECT 1 FROM sqlite_schema WHERE sql LIKE '%DEFERRED%'")?.exists([])
+}
+
 /// Fails as `COMMIT` would, if a deferred foreign key is violated.
 pub(super) fn check(db: &Connection) -> Result<(), SqlError> {
     let mut violations = 0;

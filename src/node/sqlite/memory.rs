@@ -15,14 +15,16 @@ use std::{mem, ptr};
 
 use rusqlite::ffi;
 
-/// The most bytes that a transaction may allocate. The cache of pages counts too, and differs between
-/// nodes. So a trial gets less, and a transaction that has passed it is far from the limit everywhere.
+/// The most bytes that a transaction may allocate. The growth of the cache of pages counts too. A trial
+/// gets less, so a transaction that has passed it is far from the limit everywhere.
 pub(super) const TRANSACTION_BYTES: i64 = 512 << 20;
 pub(super) const QUERY_BYTES: i64 = 384 << 20;
 
 thread_local! {
     /// How many more bytes SQLite may allocate on this thread, if there is a limit.
     static BYTES_LEFT: Cell<Option<i64>> = const { Cell::new(None) };
+    /// The limit. It does not grow if SQLite frees what it has allocated before.
+    static LIMIT: Cell<i64> = const { Cell::new(0) };
 }
 
 /// Limits what SQLite allocates on this thread while it exists.
@@ -32,6 +34,7 @@ pub(super) struct Allowance(PhantomData<*const ()>);
 impl Allowance {
     pub(super) fn of(bytes: i64) -> Self {
         BYTES_LEFT.set(Some(bytes));
+        LIMIT.set(bytes);
         Self(PhantomData)
     }
 }
@@ -44,7 +47,7 @@ impl Drop for Allowance {
 
 /// Takes bytes from this thread's allowance, unless it has too few. A negative number gives some back.
 fn take(bytes: c_int) -> bool {
-    let left = BYTES_LEFT.get().map(|it| it - i64::from(bytes));
+    let left = BYTES_LEFT.get().map(|it| (it - i64::from(bytes)).min(LIMIT.get()));
     let is_allowed = left.is_none_or(|it| it >= 0);
     if is_allowed {
         BYTES_LEFT.set(left);

@@ -35,6 +35,25 @@ pub(super) fn check_footprint(
             Err(error) => return Err(error),
         }
         check_shadow_tables(db, table, search_tables)?;
+        check_rowid_has_name(db, table)?;
+    }
+    Ok(())
+}
+
+/// Rejects a table whose rowids no query can read, because nodes could not compare them.
+pub(super) fn check_rowid_has_name(db: &Connection, table: &str) -> Result<(), SqlError> {
+    let is_hidden = || {
+        let sql = "SELECT 1 FROM sqlite_schema \
+            WHERE type = 'table' AND rootpage > 0 AND name = ? COLLATE NOCASE";
+        Ok(db.prepare(sql)?.exists([table])?
+            && catalog::has_rowid(db, table)?
+            && catalog::rowid_name(&catalog::columns(db, table)?).is_none())
+    };
+    if is_hidden().map_err(SqlError::of)? {
+        return Err(SqlError::rejected(format!(
+            "`{table}` has the columns `rowid`, `_rowid_` and `oid`, but one of these names is \
+             reserved for the rowid: rename a column"
+        )));
     }
     Ok(())
 }

@@ -203,6 +203,10 @@ impl SqlError {
         if self.kind() == ErrorCode::OutOfMemory { Self::too_much_memory() } else { self }
     }
 
+    pub(super) fn needs_memory(&self) -> bool {
+        *self == Self::too_much_memory()
+    }
+
     pub(super) fn too_much_memory() -> Self {
         let why =
             "the SQL needs too much memory: simplify it, or select fewer large values at once";

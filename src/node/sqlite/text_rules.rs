@@ -3,19 +3,20 @@
 
 use super::catalog;
 use super::rules::{LOCAL_TABLES, SCHEMA_TABLES};
-use super::tokens::{Token, begins_with, tokens};
+use super::tokens::{Token, tokens};
 
 /// The functions of FTS5 whose first argument is the hidden column.
 const SEARCH_FUNCTIONS: [&str; 3] = ["bm25", "highlight", "snippet"];
 
 /// Rejects two statements that would otherwise get a wrong result or an obscure error.
 pub(super) fn check_any(sql: &str) -> Result<(), String> {
-    if begins_with(sql, &["VACUUM"]) {
+    let first_word = tokens(sql).find(|it| !it.is(";"));
+    if first_word.is_some_and(|it| it.is("VACUUM")) {
         return Err("`VACUUM` is not replicated: remove it. Free pages are reused".to_owned());
     }
 
     // The rules must let this pragma pass without a result, because FTS5 runs it.
-    let is_pragma = begins_with(sql, &["PRAGMA"]);
+    let is_pragma = first_word.is_some_and(|it| it.is("PRAGMA"));
     let name = if is_pragma { "data_version" } else { "pragma_data_version" };
     if tokens(sql).any(|it| it.names(name)) {
         return Err("`PRAGMA data_version` is not replicated, and differs between nodes".to_owned());
@@ -31,9 +32,7 @@ pub(super) fn check_write(sql: &str, search_tables: &[String]) -> Result<(), Str
         tokens(sql).zip(tokens(sql).skip(1)).any(|(a, b)| a.is(first) && b.is(second))
     };
 
-    let is_local = |token: &Token<'_>| {
-        LOCAL_TABLES.iter().chain(&SCHEMA_TABLES).any(|table| token.names(table))
-    };
+    let is_local = |token: &Token<'_>| token.names_any(LOCAL_TABLES.iter().chain(&SCHEMA_TABLES));
     if let Some(table) = tokens(sql).find(is_local)
         && (has("NATURAL") || has_pair("USING", "(") || has("INTO") && has_pair("*", "FROM"))
     {
@@ -51,7 +50,7 @@ pub(super) fn check_write(sql: &str, search_tables: &[String]) -> Result<(), Str
     let mut rest = tokens(sql);
     while rest.any(|it| it.is("USING")) {
         let mut columns = rest.by_ref().take_while(|it| !it.is(")"));
-        if let Some(column) = columns.find(|it| names_any(it, search_tables)) {
+        if let Some(column) = columns.find(|it| it.names_any(search_tables)) {
             return Err(hidden_column(&column.normalized()));
         }
     }
@@ -89,7 +88,7 @@ pub(super) fn without_searches(sql: &str, search_tables: &[String]) -> Option<St
             if function.is_any(&SEARCH_FUNCTIONS) && open.is("(") && next.is_any(&[",", ")"]));
         let replaced = all[start].through(column);
         if (is_first_argument || next.is("MATCH"))
-            && names_any(column, search_tables)
+            && column.names_any(search_tables)
             && replaced.start >= copied
         {
             probe += &sql[copied..replaced.start];
@@ -104,14 +103,10 @@ pub(super) fn without_searches(sql: &str, search_tables: &[String]) -> Option<St
 /// does. SQLite would refuse the name, even after `IF NOT EXISTS`.
 pub(super) fn recreates_shadow_table(sql: &str, search_tables: &[String]) -> bool {
     let is_shadow = |name: &Token<'_>| {
-        search_tables.iter().any(|it| names_any(name, &catalog::shadow_tables(it)))
+        search_tables.iter().any(|it| name.names_any(catalog::shadow_tables(it)))
     };
     let words =
         Vec::from_iter(tokens(sql).filter(|it| !it.is_any(&["IF", "NOT", "EXISTS"])).take(3));
     matches!(&words[..], [create, table, name]
         if create.is("CREATE") && table.is("TABLE") && is_shadow(name))
-}
-
-fn names_any(token: &Token<'_>, names: &[String]) -> bool {
-    names.iter().any(|name| token.names(name))
 }

@@ -1,6 +1,7 @@
 //! This module splits SQL into tokens as SQLite does, and with them into statements and into the
 //! parts of an index.
 
+use std::borrow::Cow;
 use std::iter;
 use std::ops::Range;
 
@@ -22,17 +23,27 @@ impl Token<'_> {
 
     /// Whether SQLite can read the token as this name. It also accepts a string as a name.
     pub(super) fn names(&self, name: &str) -> bool {
+        self.as_name().eq_ignore_ascii_case(name)
+    }
+
+    /// Whether SQLite can read the token as one of these names.
+    pub(super) fn names_any(&self, names: impl IntoIterator<Item = impl AsRef<str>>) -> bool {
+        let own = self.as_name();
+        names.into_iter().any(|name| own.eq_ignore_ascii_case(name.as_ref()))
+    }
+
+    fn as_name(&self) -> Cow<'_, str> {
         match self.text.as_bytes() {
-            [b'[', .., b']'] => self.within_quotes().eq_ignore_ascii_case(name),
+            [b'[', .., b']'] => self.within_quotes().into(),
             [first @ (b'\'' | b'"' | b'`'), .., last] if first == last => {
                 let quote = &self.text[..1];
                 let within = self.within_quotes();
-                if name.contains(quote) {
-                    return within.eq_ignore_ascii_case(&name.replace(quote, &quote.repeat(2)));
+                if within.contains(quote) {
+                    return within.replace(&quote.repeat(2), quote).into();
                 }
-                within.eq_ignore_ascii_case(name)
+                within.into()
             }
-            _ => self.is(name),
+            _ => self.text.into(),
         }
     }
 
@@ -78,8 +89,8 @@ fn length_of_piece(sql: &str) -> Option<usize> {
     let through = |from: usize, end: &str| {
         sql[from..].find(end).map_or(sql.len(), |at| from + at + end.len())
     };
-    let until = |from: usize, is_end: fn(char) -> bool| {
-        sql[from..].find(is_end).map_or(sql.len(), |at| from + at)
+    let until = |from: usize, is_end: fn(u8) -> bool| {
+        sql.as_bytes()[from..].iter().position(|it| is_end(*it)).map_or(sql.len(), |at| from + at)
     };
 
     let first = sql.chars().next()?;
@@ -97,11 +108,11 @@ fn length_of_piece(sql: &str) -> Option<usize> {
         }
         '$' | '@' | ':' | '#' => {
             // The name of a parameter may end with any characters in parentheses.
-            let length = until(1, |it| !is_in_word(it) && it != ':');
+            let length = until(1, |it| !is_in_word(it) && it != b':');
             if sql[length..].starts_with('(') { through(length, ")") } else { length }
         }
         BYTE_ORDER_MARK => first.len_utf8(),
-        _ if is_in_word(first) => until(0, |it| !is_in_word(it)),
+        _ if is_in_word(sql.as_bytes()[0]) => until(0, |it| !is_in_word(it)),
         _ => 1,
     })
 }
@@ -113,8 +124,8 @@ fn is_blank(piece: &str) -> bool {
     piece.starts_with(is_space) || piece.starts_with("--") || piece.starts_with("/*")
 }
 
-fn is_in_word(character: char) -> bool {
-    character.is_ascii_alphanumeric() || matches!(character, '_' | '$') || !character.is_ascii()
+fn is_in_word(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'$') || !byte.is_ascii()
 }
 
 /// Whether the first word of `sql` is one of these.

@@ -12,7 +12,7 @@ use crate::sqlite::catalog::{self, Kind, OWN_TABLE, Object, Storage, quoted};
 use crate::sqlite::machine::with_schema;
 use crate::sqlite::pages::with_suffix;
 use crate::sqlite::rules::MODULES;
-use crate::sqlite::schema_check::check_beside_search_tables;
+use crate::sqlite::schema_check::{check_beside_search_tables, check_rowid_has_name};
 use crate::sqlite::session::Session;
 use crate::sqlite::tokens::tokens;
 use crate::sqlite::value::MAX_VALUE_BYTES;
@@ -196,6 +196,7 @@ fn check_rowids(db: &Connection, object: &Object) -> DiskResult {
     if object.kind != Kind::Table || !catalog::has_rowid(db, name)? {
         return Ok(());
     }
+    check_rowid_has_name(db, name)?;
     let Some(rowid) = catalog::rowid_name(&catalog::columns(db, name)?) else { return Ok(()) };
     let select = format!("SELECT 1 FROM {} WHERE {rowid} = ?", quoted(name));
     if db.prepare(&select)?.exists([i64::MAX])? {

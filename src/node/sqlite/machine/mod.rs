@@ -63,6 +63,11 @@ impl<S: Schema> SqliteMachine<S> {
         Ok(self.store.as_mut().ok_or(IS_IMPORTING)?)
     }
 
+    #[cfg(test)]
+    pub(super) fn limit_transactions(&mut self, bytes: i64) {
+        self.store_mut().unwrap().transaction_bytes = bytes;
+    }
+
     fn open_store(&mut self) -> DiskResult {
         let store = Store::open(&self.file)?;
         self.version = catalog::version(&store.session.db)?;
@@ -75,7 +80,7 @@ impl<S: Schema> SqliteMachine<S> {
         // Only the commands of one entry share prepared statements.
         let is_new_entry = self.entry.replace(context.index()) != Some(context.index());
         if is_new_entry && self.edition == Edition::Second {
-            self.store()?.session.expire_statements()?;
+            self.store()?.session.forget_transactions()?;
         }
 
         self.time = context.time();
@@ -227,6 +232,10 @@ impl<S: Schema> DiskMachine for SqliteMachine<S> {
 
     fn draw_secret(&mut self, draw: &dyn Fn() -> Uuid) {
         self.secret = draw();
+    }
+
+    fn check_migrations() -> DiskResult {
+        with_schema(S::MIGRATIONS).map(drop)
     }
 
     fn migration_hashes() -> Vec<u64> {

@@ -11,6 +11,7 @@ use super::step::{SHORT_INSTRUCTIONS, SHORT_VALUE_BYTES, Step, Work, normalized}
 use super::store::Effect;
 use crate::DiskResult;
 use crate::sqlite::catalog::{self, Kind};
+use crate::sqlite::memory::QUERY_BYTES;
 use crate::sqlite::rules::Edition;
 use crate::sqlite::session::Session;
 use crate::sqlite::supervision::Budget;
@@ -32,6 +33,8 @@ impl<S: Schema> SqliteMachine<S> {
 
         let store = self.store()?;
         store.recover()?;
+        // A check of the data evaluates the constraints, which may read these counters.
+        store.session.reset_counters()?;
         let session = if self.version == 0 { &self.empty } else { &store.session };
         session.sources().set_query(self.next_random());
         let budget = Budget {
@@ -58,11 +61,21 @@ impl<S: Schema> SqliteMachine<S> {
             _ => Session::new(store.reader()?)?,
         };
         session.sources().set_query(self.next_random());
-        let deadline = Some(Instant::now() + timeout_of(&statement));
+        let limit = timeout_of(&statement);
+        let deadline = Some(Instant::now() + limit);
         let admitted = (!must_wait).then(|| (session, self.readers.clone()));
         Ok(move || match admitted {
             Some((session, _reader)) => {
-                answer(session.read(&statement, Budget { deadline, ..Budget::default() }))
+                let mut result = session.read(&statement, Budget { deadline, ..Budget::default() });
+                if let Err(error) = &mut result
+                    && error.is_interrupt()
+                {
+                    error.message = format!(
+                        "the query was interrupted after {limit:.1?}: add an index, or allow more \
+                         time with `with_timeout`"
+                    );
+                }
+                answer(result)
             }
             None => Ok(Err(defer())),
         })
@@ -80,8 +93,8 @@ impl<S: Schema> SqliteMachine<S> {
         };
 
         let budget = Budget { deadline: Some(Instant::now() + limit), ..Budget::default() };
-        let tried =
-            self.store()?.attempt(&step, budget, Effect::RolledBack)?.map(|_| Rows::default());
+        let tried = self.store()?.attempt(&step, budget, Some(QUERY_BYTES), Effect::RolledBack)?;
+        let tried = tried.map(|_| Rows::default());
         answer(tried.map_err(|mut error| {
             if error.is_interrupt() {
                 error.message = format!(

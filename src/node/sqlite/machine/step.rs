@@ -60,12 +60,11 @@ impl Step {
         })
     }
 
-    /// Opens the savepoint `step`, after resetting `last_insert_rowid()` and `changes()`, which a
-    /// node that has restarted would not know.
+    /// Opens the savepoint `step`, after resetting `last_insert_rowid()` and `changes()`.
     pub(super) fn begin(&self, session: &Session) -> rusqlite::Result<()> {
-        session.own("REPLACE INTO _jangada (rowid) VALUES (0)")?;
-        if self.edition == Edition::Second {
-            session.own("DELETE FROM _jangada WHERE 0")?;
+        match self.edition {
+            Edition::First => session.own("REPLACE INTO _jangada (rowid) VALUES (0)")?,
+            Edition::Second => session.reset_counters()?,
         }
         session.own("SAVEPOINT step")
     }

@@ -51,6 +51,8 @@ pub(super) struct Store {
     data_version: i64,
     /// The successful steps since the last commit. The node commits after 16 MiB of commands.
     uncommitted: Vec<Step>,
+    /// The most bytes that a transaction may allocate. Only tests change it.
+    pub(super) transaction_bytes: i64,
 }
 
 impl Store {
@@ -75,6 +77,7 @@ impl Store {
             file: Arc::new(File::open(path)?),
             path: path.to_owned(),
             uncommitted: Vec::new(),
+            transaction_bytes: memory::TRANSACTION_BYTES,
         })
     }
 
@@ -120,15 +123,24 @@ impl Store {
         let value_bytes = step.value_bytes();
         let budget = |it| Budget { instructions: Some(it), deadline: None, value_bytes };
 
-        // A cached statement counts its instructions from where its last run has ended, which
-        // differs between nodes. So only an attempt without any cache may decide against a step.
-        let mut reply = self.attempt(&step, budget(instructions / 2), Effect::Kept)?;
-        if reply.as_ref().is_err_and(SqlError::is_interrupt) {
+        let is_limited =
+            matches!((&step.work, step.edition), (Work::Transaction(_), Edition::Second));
+        let memory = is_limited.then_some(self.transaction_bytes);
+
+        // A cached statement counts its instructions from where its last run has ended, and a cached
+        // page takes no new memory. Both differ between nodes, so only an attempt without any cache
+        // may decide against a step.
+        let half = memory.map(|bytes| bytes / 2);
+        let mut reply = self.attempt(&step, budget(instructions / 2), half, Effect::Kept)?;
+        if reply.as_ref().is_err_and(|it| it.is_interrupt() || is_limited && it.needs_memory()) {
             match step.edition {
                 Edition::First => self.session.db.flush_prepared_statement_cache(),
-                Edition::Second => self.session.reload()?,
+                Edition::Second => {
+                    self.session.reload()?;
+                    self.session.release_pages()?;
+                }
             }
-            reply = self.attempt(&step, budget(instructions), Effect::Kept)?;
+            reply = self.attempt(&step, budget(instructions), memory, Effect::Kept)?;
         }
 
         match &mut reply {
@@ -144,18 +156,20 @@ impl Store {
         Ok(reply)
     }
 
-    /// Runs a step atomically. The reply to a step that is kept is the same on all nodes.
-    pub(super) fn attempt(&self, step: &Step, budget: Budget, effect: Effect) -> DiskResult<Reply> {
+    /// Runs a step atomically, with so many bytes of `memory`. The reply to a step that is kept is
+    /// the same on all nodes.
+    pub(super) fn attempt(
+        &self,
+        step: &Step,
+        budget: Budget,
+        memory: Option<i64>,
+        effect: Effect,
+    ) -> DiskResult<Reply> {
         let is_kept = effect == Effect::Kept;
-        let bytes = match (&step.work, step.edition) {
-            _ if !is_kept => Some(memory::QUERY_BYTES),
-            (Work::Transaction(_), Edition::Second) => Some(memory::TRANSACTION_BYTES),
-            _ => None,
-        };
 
         self.recover()?;
         step.begin(&self.session)?;
-        let reply = match bytes.map(Allowance::of) {
+        let reply = match memory.map(Allowance::of) {
             Some(_allowance) => step.run(&self.session, budget).map_err(SqlError::blaming_memory),
             None => step.run(&self.session, budget),
         };

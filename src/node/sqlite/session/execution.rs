@@ -21,8 +21,8 @@ impl Session {
         statement: &Statement,
         bytes_left: &mut usize,
     ) -> Result<Rows, SqlError> {
-        let edition = self.with_rules(|it| it.edition);
-        let is_query = self.with_rules(|it| it.purpose == Purpose::Query);
+        let (edition, purpose) = self.with_rules(|it| (it.edition, it.purpose));
+        let is_query = purpose == Purpose::Query;
         let text = statement.text.trim();
         self.check_form(text, edition)?;
         if edition == Edition::Second {
@@ -129,11 +129,12 @@ impl Session {
         text: &str,
         is_query: bool,
     ) -> Result<rusqlite::CachedStatement<'_>, SqlError> {
-        let prepared = if is_query {
-            self.db.prepare_cached(&[QUERY, text].concat())
+        let key = if is_query {
+            [QUERY, text].concat()
         } else {
-            self.db.prepare_cached(text)
+            [&self.cache_prefix.borrow(), text].concat()
         };
+        let prepared = self.db.prepare_cached(&key);
         let prepared = match prepared {
             Ok(prepared) => prepared,
             Err(_) if tokens(text).all(|it| it.is(";")) => return Err(SqlError::empty()),

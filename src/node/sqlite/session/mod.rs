@@ -6,9 +6,9 @@
 //!
 //! | state | treatment |
 //! |---|---|
-//! | prepared statements, including those of FTS5 | expired before each entry, and whenever a limit on values could depend on them |
+//! | prepared statements, including those of FTS5 | not used by a later entry, nor under a lower limit on values |
 //! | the parsed schema, whose order decides between equal plans | reloaded after each change, so that it is as after a restart |
-//! | the instruction counters of statements | only an attempt after a reload may exceed a budget |
+//! | the instruction counters of statements, the cache of pages | only an attempt without any cache may exceed a budget |
 //! | the number of pages, by which `quick_check` reports progress | spends no budget |
 //! | `last_insert_rowid()`, `changes()` | reset before each transaction |
 //! | `total_changes()`, `data_version`, page numbers | cannot be read |
@@ -58,6 +58,13 @@ pub(super) struct Session {
     schema_check: RefCell<SchemaCheck>,
     /// The highest limit on values under which a cached statement may have written.
     cached_value_bytes: Cell<usize>,
+    /// The prefix under which the statements of transactions are cached. A new one hides them, and
+    /// keeps all other statements.
+    cache_prefix: RefCell<String>,
+    /// How many such prefixes there have been.
+    generation: Cell<u64>,
+    /// Whether the schema may have a deferred foreign key, as of the last reload.
+    may_defer_keys: Cell<bool>,
     /// Whether the schema was reloaded in the open transaction.
     has_reloaded: Cell<bool>,
     /// The virtual tables as of the last reload.
@@ -76,6 +83,9 @@ impl Session {
             supervisor: supervision::install(&mut db)?,
             schema_check: RefCell::default(),
             cached_value_bytes: Cell::new(0),
+            cache_prefix: RefCell::default(),
+            generation: Cell::new(0),
+            may_defer_keys: Cell::new(true),
             has_reloaded: Cell::new(false),
             virtual_tables: RefCell::default(),
             unknown_tables: BTreeSet::new(),
@@ -98,11 +108,43 @@ impl Session {
         self.db.execute_batch("PRAGMA defer_foreign_keys = OFF")
     }
 
+    /// Keeps later transactions from using what earlier ones have prepared or counted.
+    pub(super) fn forget_transactions(&self) -> rusqlite::Result<()> {
+        let generation = self.generation.get() + 1;
+        self.generation.set(generation);
+        self.cache_prefix.replace(format!("{OWN}/*{generation:016x}*/"));
+        self.cached_value_bytes.set(0);
+
+        // FTS5 has a cache of its own. A key that was dropped may have left a count behind.
+        if self.has_virtual_tables() || self.may_defer_keys.get() || self.has_reloaded.get() {
+            self.expire_statements()?;
+        }
+        Ok(())
+    }
+
+    /// Resets `last_insert_rowid()` and `changes()`, which a node that has restarted would not know.
+    /// This also loads a schema that a rollback has dropped, which could fail under a limit on values.
+    pub(super) fn reset_counters(&self) -> rusqlite::Result<()> {
+        #[expect(unsafe_code, reason = "rusqlite cannot set this number")]
+        // SAFETY: the handle is valid while `db` is borrowed.
+        unsafe {
+            ffi::sqlite3_set_last_insert_rowid(self.db.handle(), 0);
+        }
+        self.own("DELETE FROM _jangada WHERE 0")
+    }
+
+    /// Empties the cache of pages, whose growth counts as the memory of a transaction.
+    pub(super) fn release_pages(&self) -> rusqlite::Result<()> {
+        self.db.cache_flush()?;
+        self.db.execute_batch("PRAGMA shrink_memory")
+    }
+
     /// Drops all that the connection has derived from the database, as a restart does.
     pub(super) fn reload(&self) -> rusqlite::Result<()> {
         self.has_reloaded.set(true);
         self.db.flush_prepared_statement_cache();
         self.db.execute_batch("PRAGMA writable_schema = RESET")?;
+        self.may_defer_keys.set(deferred::may_be_in_schema(&self.db)?);
         self.virtual_tables.replace(catalog::virtual_tables(&self.db)?);
         self.load_virtual_tables()
     }
@@ -147,7 +189,7 @@ impl Session {
         // SQLite compares a literal with the limit only the first time that it runs a statement.
         let value_bytes = budget.value_bytes.unwrap_or(MAX_VALUE_BYTES);
         if edition == Edition::Second && value_bytes < self.cached_value_bytes.get() {
-            self.expire_statements().map_err(SqlError::of)?;
+            self.forget_transactions().map_err(SqlError::of)?;
         }
         self.cached_value_bytes.set(value_bytes);
 

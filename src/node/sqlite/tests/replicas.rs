@@ -270,3 +270,57 @@ fn a_new_cluster_answers_a_query_unless_it_reads_what_a_migration_will_draw() {
     assert!(is_answered::<Seeded<false>>("setup") && is_answered::<Seeded<true>>("sqlite_schema"));
     assert!(!is_answered::<Seeded<true>>("SETUP") && !is_answered::<Seeded<true>>("shown"));
 }
+
+/// The first statement fills the cache of pages, unless that is warm.
+#[test]
+fn the_verdict_on_memory_does_not_depend_on_the_cache_of_pages() {
+    const LIMIT: i64 = 16 << 20;
+    let mut warm = Replica::new();
+    let fill = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 2000) \
+        INSERT INTO tags (tag) SELECT zeroblob(2000) FROM n";
+    warm.execute(fill).unwrap();
+    let mut cold = warm.restored();
+    warm.0.limit_transactions(LIMIT);
+
+    let mut verdicts = Vec::new();
+    for kib in (2000..10_000).step_by(500) {
+        let scan = "SELECT count(*) FROM tags";
+        let text = format!("{scan};; SELECT length(CAST(zeroblob({kib} * 1024) AS TEXT) || 'x')");
+        warm.execute(scan).unwrap();
+        cold = cold.restarted();
+        cold.0.limit_transactions(LIMIT);
+
+        let reply = warm.execute(&text);
+        assert_eq!(cold.execute(&text), reply, "{kib} KiB");
+        verdicts.push(reply.is_ok());
+    }
+    assert!(verdicts.contains(&true) && verdicts.contains(&false), "{verdicts:?}");
+}
+
+#[test]
+fn a_table_must_leave_a_name_for_its_rowid() {
+    let mut replica = Replica::new();
+    replica.execute("CREATE TABLE t (rowid, oid)").unwrap();
+    for text in ["ALTER TABLE t ADD _rowid_", "CREATE TABLE u (_ROWID_, oid, rowid)"] {
+        assert!(replica.refusal(text).contains("reserved for the rowid"), "{text}");
+    }
+    replica.execute("CREATE TABLE v (rowid PRIMARY KEY, oid, _rowid_) WITHOUT ROWID").unwrap();
+}
+
+#[test]
+fn a_check_of_the_data_does_not_see_the_counters_of_a_transaction() {
+    let mut replica = Replica::new();
+    replica.execute("CREATE TABLE t (a CHECK (last_insert_rowid() + changes() = 0))").unwrap();
+    replica.execute("INSERT INTO t VALUES (1)").unwrap();
+    assert_eq!(replica.select("PRAGMA integrity_check"), [["ok".into()]]);
+}
+
+#[test]
+fn an_endless_query_says_that_it_was_interrupted() {
+    let endless =
+        sql("WITH RECURSIVE c AS (SELECT 1 UNION ALL SELECT 1 FROM c) SELECT count(*) FROM c");
+    let replica = Replica::new();
+    let query = replica.0.long_query(endless.with_timeout(Duration::ZERO)).unwrap();
+    let error = query().unwrap().unwrap_err();
+    assert!(error.message.contains("the query was interrupted after"), "{error}");
+}
