@@ -3,7 +3,8 @@
 //!
 //! SQLite's own limit is for the whole process, so a query on one node could decide whether a
 //! transaction fails there. This module therefore wraps SQLite's allocator, and counts for each
-//! thread. Connections of the application have no allowance, and so are not affected.
+//! thread. Connections of the application have no allowance, and so are not affected. For the same
+//! reason it switches off SQLite's own count, which also takes a global lock for each allocation.
 
 #![expect(unsafe_code, reason = "rusqlite does not wrap SQLite's allocator")]
 
@@ -91,6 +92,8 @@ fn wrap_allocator() -> Option<()> {
     ORIGINAL.set(original).ok()?;
     // SAFETY: SQLite copies the methods, each of which passes its call on to the original.
     unsafe { ffi::sqlite3_config(ffi::SQLITE_CONFIG_MALLOC, &raw const methods) };
+    // SAFETY: this option takes one integer.
+    unsafe { ffi::sqlite3_config(ffi::SQLITE_CONFIG_MEMSTATUS, 0) };
     Some(())
 }
 
@@ -129,6 +132,13 @@ mod tests {
         let sql = "SELECT length(CAST(zeroblob(4000000) AS TEXT) || 'x')";
         let db = Connection::open_in_memory().unwrap();
         db.query_row(sql, [], |_| Ok(())).map_err(|it| it.sqlite_error_code())
+    }
+
+    #[test]
+    fn the_heap_limit_of_another_connection_has_no_effect() {
+        let db = Connection::open_in_memory().unwrap();
+        db.pragma_update(None, "hard_heap_limit", 3_000_000).unwrap();
+        assert_eq!(allocates_4_mb(), Ok(()));
     }
 
     #[test]

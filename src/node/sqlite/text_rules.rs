@@ -1,12 +1,44 @@
 //! These rules judge the text of a statement, in edition 2. They cover what SQLite does not tell the
 //! [rules](super::rules) for actions, or tells them in a misleading form.
 
+use std::collections::BTreeSet;
+
 use super::catalog;
 use super::rules::{LOCAL_TABLES, SCHEMA_TABLES};
 use super::tokens::{Token, tokens};
 
 /// The functions of FTS5 whose first argument is the hidden column.
 const SEARCH_FUNCTIONS: [&str; 3] = ["bm25", "highlight", "snippet"];
+
+/// The most statements that [`Passed`] remembers, and the most bytes of each.
+const MAX_PASSED: usize = 128;
+const MAX_PASSED_BYTES: usize = 4096;
+
+/// The recent writes that have passed these rules in a database without FTS5 tables. That verdict
+/// depends only on the text, so this only saves time.
+#[derive(Default)]
+pub(super) struct Passed(BTreeSet<String>);
+
+impl Passed {
+    /// Applies [`check_any`] and [`check_write`].
+    pub(super) fn check(&mut self, sql: &str, search_tables: &[String]) -> Result<(), String> {
+        let is_remembered = search_tables.is_empty() && sql.len() <= MAX_PASSED_BYTES;
+        if is_remembered && self.0.contains(sql) {
+            return Ok(());
+        }
+
+        check_any(sql)?;
+        check_write(sql, search_tables)?;
+
+        if is_remembered {
+            if self.0.len() == MAX_PASSED {
+                self.0.clear();
+            }
+            self.0.insert(sql.to_owned());
+        }
+        Ok(())
+    }
+}
 
 /// Rejects two statements that would otherwise get a wrong result or an obscure error.
 pub(super) fn check_any(sql: &str) -> Result<(), String> {

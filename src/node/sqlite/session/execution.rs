@@ -101,15 +101,16 @@ impl Session {
 
     /// Applies the [`text_rules`], and tells the rules for actions what this statement may do.
     fn admit(&self, text: &str) -> Result<(), SqlError> {
-        text_rules::check_any(text).map_err(SqlError::rejected)?;
         if self.with_rules(|it| it.purpose == Purpose::Query) {
             self.allow_searches();
-            return Ok(());
+            return text_rules::check_any(text).map_err(SqlError::rejected);
         }
 
         let probe = self.with_rules(|rules| {
             rules.statement.may_check_pages = begins_with(text, &["ALTER", "PRAGMA"]);
-            text_rules::check_write(text, &rules.search_tables)
+            self.passed_texts
+                .borrow_mut()
+                .check(text, &rules.search_tables)
                 .map(|()| text_rules::without_searches(text, &rules.search_tables))
         });
         if let Some(probe) = probe.map_err(SqlError::rejected)? {

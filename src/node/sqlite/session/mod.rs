@@ -21,7 +21,7 @@
 //! | the clock, the time zone, `random()`, the C library's math | replaced |
 //! | other uses of random numbers: rowids after the largest, duplicate column names | rejected |
 //! | functions that SQLite does not call deterministic | replaced by ones that fail |
-//! | the memory of other connections and threads | not counted |
+//! | the memory of other connections and threads | not counted, and SQLite's own heap limit is off |
 //! | limits, collations, other options | the same on every connection |
 
 mod execution;
@@ -42,7 +42,7 @@ use super::rules::{Access, Edition, Purpose, Rules};
 use super::schema_check::{SchemaCheck, check_column_names};
 use super::supervision::{self, Budget, Supervision, Supervisor};
 use super::value::MAX_VALUE_BYTES;
-use super::{Rows, SqlError, Statement, catalog, deferred, first_edition, tokens};
+use super::{Rows, SqlError, Statement, catalog, deferred, first_edition, text_rules, tokens};
 
 /// The most bytes of the results of one call, which must fit into a reply.
 const MAX_RESULT_BYTES: usize = crate::MAX_VALUE_BYTES - 1024;
@@ -56,6 +56,7 @@ pub(super) struct Session {
     sources: Arc<Mutex<Sources>>,
     supervisor: Supervisor,
     schema_check: RefCell<SchemaCheck>,
+    passed_texts: RefCell<text_rules::Passed>,
     /// The highest limit on values under which a cached statement may have written.
     cached_value_bytes: Cell<usize>,
     /// The prefix under which the statements of transactions are cached. A new one hides them, and
@@ -82,6 +83,7 @@ impl Session {
             sources: functions::install(&db, true)?,
             supervisor: supervision::install(&mut db)?,
             schema_check: RefCell::default(),
+            passed_texts: RefCell::default(),
             cached_value_bytes: Cell::new(0),
             cache_prefix: RefCell::default(),
             generation: Cell::new(0),
