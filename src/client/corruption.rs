@@ -25,17 +25,21 @@ pub impl Client {
 impl Client {
     /// Has a server read a file from its disk, and returns whether that has failed.
     pub(crate) async fn finds_corruption(&self, file: &FileInfo) -> Result<bool, Error> {
-        let path = target(&file.name, "/stat")?;
         for offset in (0..file.size).step_by(VERIFIED_BYTES as usize) {
-            let path = with_query(&path, &[("verify", Some(offset.to_string()))]);
-            match self.call_recent_route(Request::get(&path)).await {
-                Ok(_) => {}
+            match self.verify_from(&file.name, offset).await {
+                Ok(()) => {}
                 Err(error) if error.is_corrupted_file() => return Ok(true),
                 Err(error) if matches!(error.code(), "needs_upgrade" | "no_such_file") => break,
                 Err(error) => return Err(error),
             }
         }
         Ok(false)
+    }
+
+    /// Has a server read [`VERIFIED_BYTES`] of a file from its disk.
+    pub(crate) async fn verify_from(&self, name: &str, offset: u64) -> Result<(), Error> {
+        let path = with_query(&target(name, "/stat")?, &[("verify", Some(offset.to_string()))]);
+        self.call_recent_route(Request::get(&path)).await.map(drop)
     }
 }
 

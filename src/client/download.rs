@@ -238,7 +238,7 @@ impl Download<'_> {
             };
             self.broken += 1;
             if self.broken > MAX_BROKEN {
-                return Err(Error::Unavailable(format!("{}: {reason}", self.answer.endpoint)));
+                return Err(Box::pin(self.explain_break(&reason)).await);
             }
             log::debug!("{}: {reason}; continuing at {}", self.name, self.left.start);
             self.answer = self.resume().await?;
@@ -254,6 +254,16 @@ impl Download<'_> {
                 Err(Error::Damaged(reason))
             }
             _ => Ok(None),
+        }
+    }
+
+    /// Returns why the download breaks again and again. A server that meets corruption in the middle
+    /// of a response can only close the connection.
+    async fn explain_break(&mut self, reason: &str) -> Error {
+        let client = self.client.with_timeout(self.client.silence());
+        match client.verify_from(&self.name, self.left.start).await {
+            Err(error) if error.is_corrupted_file() => error,
+            _ => Error::Unavailable(format!("{}: {reason}", self.answer.endpoint)),
         }
     }
 
