@@ -106,7 +106,7 @@ impl Client {
             };
             match response.answer {
                 Answer::Verified { next: Some(next) } if next < stop && has_time(deadline) => {
-                    start = next
+                    start = next;
                 }
                 _ => return Ok(()),
             }
