@@ -94,6 +94,12 @@ impl<'a> Run<'a> {
         self.note(error);
         let is_explained = match error {
             Error::Refused(it) if EXPECTED_REFUSALS.contains(&&*it.code) => true,
+            // A stale backup reads from one server, and must start over if that loses its disk.
+            Error::Refused(it) if it.code == "other_cluster" => {
+                !self.is_healed
+                    && self.command.contains("Stale")
+                    && self.cluster.has_happened("disks lost")
+            }
             Error::Refused(it) => !self.is_healed && matches!(it.status, 408 | 429 | 502..),
             _ => !self.is_healed && error.is_outage(),
         };
