@@ -31,6 +31,7 @@ pub fn requests(puts: u32, gets: u32) -> Result<u32, String> {
         key.grants.insert("*".to_owned(), Access::Admin);
         sandbox.client().create_key(key).await.map_err(|error| error.to_string())?;
         let service = Service::new(Rc::new(SandboxHost(sandbox.client())), root, &[]);
+        let service = Rc::new(service);
         let request =
             |method, target| signer::Request::with_key(method, target, (KEY, &secret), NOW);
         repeat(&service, request("PUT", "/box"), &[], 1).await?;
@@ -43,7 +44,7 @@ pub fn requests(puts: u32, gets: u32) -> Result<u32, String> {
 
 /// Signs a request once, and sends it so many `times`.
 async fn repeat(
-    service: &Service,
+    service: &Rc<Service>,
     request: signer::Request,
     body: &'static [u8],
     times: u32,
