@@ -39,7 +39,8 @@ pub(super) async fn run(other: &Cluster, rng: &mut Rng) -> Check {
     let (leaders, followers): (Vec<_>, _) =
         cluster.machines().into_iter().partition(|it| it.leads());
     let slow = Effect::Slow { delay: DELAY, bytes_per_ms: 100_000 };
-    let (leader, follower) = (Hosts::only(leaders[0].id.0), Hosts::only(followers[0].id.0));
+    let leader = Hosts::only(leaders[0].id.0);
+    let follower = Hosts::only(followers[0].id.0);
     let _slow_link = cluster.network.between(leader, follower, slow);
     let client = cluster.client_of(&followers[..1], rng);
 
