@@ -302,7 +302,9 @@ fn a_table_must_leave_a_name_for_its_rowid() {
     let mut replica = Replica::new();
     replica.execute("CREATE TABLE t (rowid, oid)").unwrap();
     for text in ["ALTER TABLE t ADD _rowid_", "CREATE TABLE u (_ROWID_, oid, rowid)"] {
-        assert!(replica.refusal(text).contains("reserved for the rowid"), "{text}");
+        // SQLite 3.55 refuses to add such a column by itself, in its own words.
+        let why = replica.refusal(text);
+        assert!(why.contains("reserved for the rowid") || why.contains("rowid alias"), "{why}");
     }
     replica.execute("CREATE TABLE v (rowid PRIMARY KEY, oid, _rowid_) WITHOUT ROWID").unwrap();
 }
