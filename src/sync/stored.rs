@@ -151,14 +151,26 @@ impl<'a> StoredFolder<'a> {
             Err(error) if error.code() == "precondition_failed" => {}
             read => return read.map(Some),
         }
-        match self.current(path).await? {
-            None => Ok(None),
-            Some(now) if kind_of(&now) != listed.kind => Err(Error::Conflict(
+
+        let Some(now) = self.current(path).await? else { return Ok(None) };
+        if kind_of(&now) != listed.kind {
+            return Err(Error::Conflict(
                 "it has turned from a file into a link, or the reverse: repeat the command".into(),
-            )),
-            // A file that is appended to all the time would never have the version just seen.
-            Some(_) => self.client.read(&name, options(None)).await.map(Some),
+            ));
         }
+
+        // Read the very version whose kind was checked. It comes from the history, because a file that
+        // is appended to all the time would never still have it.
+        let at = ReadOptions { at: Some(now.file.index), ..options(None) };
+        match self.client.read(&name, at).await {
+            Err(error) if error.code() == "history_gone" => {}
+            read => return read.map(Some),
+        }
+        self.client
+            .read(&name, options(Some((now.file.uuid, now.file.revision))))
+            .await
+            .map(Some)
+            .map_err(explain)
     }
 }
 

@@ -192,3 +192,31 @@ fn a_file_that_changes_after_the_walk_is_stored_as_it_is_then_or_not_at_all() {
         "jangada get -rp t got; test $(ls got) = a; diff <(facts got) <(facts tree | grep ^./a)",
     );
 }
+
+#[test]
+fn a_file_that_becomes_a_link_during_a_download_is_not_written_as_a_file() {
+    let place = Place::new(Cluster::alone(&[]));
+    place.sh("echo first | jangada put - d/a; mkdir links; ln -s elsewhere links/a");
+    let real = http(&place.cluster, 1);
+    let folder = place.folder.path().to_owned();
+
+    // The file changes after the listing, and again after the client has checked its kind.
+    let mut changes = vec![
+        ("/stat", "jangada sync --links links d"),
+        ("GET /v1/files?after=d.", "echo second | jangada put - d/a"),
+    ];
+    let proxy = server(move |client, request| {
+        let answer = answer_of(&real, request);
+        let line = String::from_utf8_lossy(request.split(|byte| *byte == b'\n').next().unwrap());
+        if let Some((_, script)) = changes.pop_if(|(trigger, _)| line.contains(*trigger)) {
+            let mut script = shell(script, &folder);
+            script.env("JANGADA_ENDPOINTS", &real);
+            output_of(script);
+        }
+        let _ = client.write_all(&answer);
+    });
+
+    let raced = run(&proxy, place.folder.path(), &["sync", "--down", "d", "out"], b"");
+    assert_eq!(raced.code, 0, "{raced:?}");
+    place.sh("jangada cat d/a | grep elsewhere; grep second out/a");
+}
