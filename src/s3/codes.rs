@@ -64,6 +64,7 @@ codes! {
     AuthorizationHeaderMalformed => BAD_REQUEST,
     AuthorizationQueryParametersError => BAD_REQUEST,
     BadDigest => BAD_REQUEST,
+    BucketAlreadyOwnedByYou => CONFLICT,
     BucketNotEmpty => CONFLICT,
     EntityTooLarge => BAD_REQUEST,
     EntityTooSmall => BAD_REQUEST,

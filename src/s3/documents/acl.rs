@@ -23,14 +23,31 @@ pub(crate) fn is_public(head: &Head) -> bool {
     head.header("x-amz-acl").is_some_and(|acl| acl.eq_ignore_ascii_case("public-read"))
 }
 
+/// Returns whether the ACL in the headers of a request is `public-read`, if they have an ACL.
+pub(crate) fn requested(head: &Head) -> Option<bool> {
+    let is_acl = |name: &str| name == "x-amz-acl" || name.starts_with("x-amz-grant-");
+    let has_acl = head.all_headers().any(|(name, value)| is_acl(name) && !value.is_empty());
+    has_acl.then(|| is_public(head))
+}
+
+/// Refuses a request that cannot change an ACL, but asks for another than the present one.
+pub(crate) fn require_unchanged(head: &Head, is_public: bool) -> S3Result {
+    if requested(head).is_none_or(|requested| requested == is_public) {
+        return Ok(());
+    }
+    let present = if is_public { "public-read" } else { "private" };
+    Err(s3_error!(
+        NotImplemented,
+        "this operation cannot change the ACL, which is `{present}`: omit the ACL, or change it \
+         with a request of its own"
+    ))
+}
+
 /// Returns whether a request that puts an ACL, in its headers or its body, asks for `public-read`.
 pub(crate) fn parse(head: &Head, body: &[u8]) -> S3Result<bool> {
     if body.is_empty() {
-        let is_acl = |name: &str| name == "x-amz-acl" || name.starts_with("x-amz-grant-");
-        if !head.all_headers().any(|(name, value)| is_acl(name) && !value.is_empty()) {
-            return Err(s3_error!(MissingSecurityHeader, "the request has no ACL"));
-        }
-        return Ok(is_public(head));
+        let missing = || s3_error!(MissingSecurityHeader, "the request has no ACL");
+        return requested(head).ok_or_else(missing);
     }
     if is_public(head) {
         return Err(s3_error!(
@@ -58,7 +75,12 @@ pub(crate) fn parse(head: &Head, body: &[u8]) -> S3Result<bool> {
         }
         grant.finish()?;
     }
-    list.finish().and(root.finish()).map(|()| is_public)
+    list.finish().and(root.finish())?;
+
+    if is_public && requested(head).is_some() {
+        return Err(s3_error!(InvalidRequest, "the header and the body have different ACLs"));
+    }
+    Ok(is_public)
 }
 
 /// Whether an element names nobody but the one owner that there is.

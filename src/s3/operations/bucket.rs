@@ -68,7 +68,8 @@ impl Call<'_> {
         }))
     }
 
-    /// As in `us-east-1`, creating a bucket again succeeds and changes nothing.
+    /// As in `us-east-1`, creating a bucket again changes nothing. It succeeds unless the request has
+    /// another ACL than the bucket.
     pub(super) async fn create_bucket(&self, body: &[u8]) -> S3Result<Response> {
         let tags = if body.is_empty() { Tags::new() } else { parse_configuration(body)? };
         let bucket = &self.head.bucket;
@@ -102,6 +103,18 @@ impl Call<'_> {
                 S3ErrorCode::ServiceUnavailable => error,
                 _ => refused,
             })?;
+        }
+
+        if let Some(is_public) = acl::requested(self.head)
+            && self.has_settings().await?
+        {
+            let settings = self.settings(Access::Write).await?;
+            if is_public != (settings.public_acls && settings.has_public_acl) {
+                return Err(s3_error!(
+                    BucketAlreadyOwnedByYou,
+                    "the bucket exists, and has another ACL: change that with `PutBucketAcl`"
+                ));
+            }
         }
         Ok(empty(StatusCode::OK).with("location", &format!("/{bucket}")))
     }

@@ -169,15 +169,16 @@ impl Call<'_> {
     /// Renames within the bucket, in one step, and replaces what has the new name.
     pub(super) async fn rename_object(&self) -> S3Result<Response> {
         let name = self.name()?;
-        let prepared = || {
+        let prepared = async {
             let from = self.rename_source()?;
+            self.require_present_acl(&from).await?;
             let writer =
                 Conditions::of(self.head, "x-amz-rename-source-")?.on(self.writer()?, &from);
             let writer = Conditions::of(self.head, "")?.on(writer, &name);
             let command = Command::Move { file: format!("/{from}"), name, replace: true };
             Ok(Change { writer, command, pinned: None })
         };
-        self.change(&[], prepared()).await?;
+        self.change(&[], prepared.await).await?;
         Ok(empty(StatusCode::OK))
     }
 

@@ -15,6 +15,7 @@ use super::idempotency::{Change, Received, answer, unexpected};
 use super::{Call, attributes, seconds};
 use crate::checksum::{Algorithm, Checksum, Kind, md5};
 use crate::codes::{S3ErrorCode, S3Result, s3_error};
+use crate::documents::acl;
 use crate::error::{OrS3, no_such_upload, precondition_failed};
 use crate::gate::Head;
 use crate::payload::Payload;
@@ -140,6 +141,10 @@ impl Call<'_> {
             Err(error) if error.code == S3ErrorCode::NoSuchUpload => None,
             listing => Some(listing?),
         };
+        if let Some(listing) = &listing {
+            acl::require_unchanged(head, listing.upload.attributes.has_public_acl())?;
+        }
+
         // If a part is replaced from now on, the command finds that its MD5 is another.
         let checksum = listing.map(|listing| check_parts(head, &listing, &chosen)).transpose()?;
         let etag = joined_etag(&chosen);
@@ -203,9 +208,11 @@ impl Call<'_> {
         Ok(Multipart::new(self.name()?, parse_id(id).unwrap_or_default()))
     }
 
-    /// Looks up the upload, for a key that may write to it.
+    /// Looks up the upload, for a key that may write to it. The request may repeat its ACL.
     pub(super) async fn upload_info(&self) -> S3Result<MultipartInfo> {
-        Ok(self.reader(Access::Write).parts(&self.upload()?, 0, 0).await.or_s3()?.upload)
+        let info = self.reader(Access::Write).parts(&self.upload()?, 0, 0).await.or_s3()?.upload;
+        acl::require_unchanged(self.head, info.attributes.has_public_acl())?;
+        Ok(info)
     }
 }
 

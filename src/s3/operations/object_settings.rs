@@ -58,6 +58,16 @@ impl Call<'_> {
         Ok(())
     }
 
+    /// Refuses a request that keeps the ACL of an object, but asks for another one.
+    pub(super) async fn require_present_acl(&self, name: &str) -> S3Result {
+        if acl::requested(self.head).is_none() {
+            return Ok(());
+        }
+        let reader = self.reader(Access::Write);
+        let object = Box::pin(reader.details(name)).await.or_s3()?;
+        acl::require_unchanged(self.head, object.attributes.has_public_acl())
+    }
+
     /// Sends a command for the object. Below its feature level, only the defaults are `allowed`,
     /// which every object has already.
     async fn amend(

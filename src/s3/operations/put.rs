@@ -11,6 +11,7 @@ use super::idempotency::{Outcome, Received, unexpected};
 use super::{Call, attributes};
 use crate::checksum::{Checksum, Kind};
 use crate::codes::{S3Result, s3_error};
+use crate::documents::acl;
 use crate::error::{OrS3, full, is_missing};
 use crate::payload::Payload;
 use crate::response::{Response, WithHeader, empty, quoted};
@@ -96,12 +97,14 @@ impl Call<'_> {
                 if is_missing(&found) {
                     return Ok(Mode::Create);
                 }
-                found.map(|_| if describes { Mode::ReplaceEmpty } else { Mode::Append(0) })
+                let is_public = found?.attributes.has_public_acl();
+                let changes_acl = acl::requested(self.head).is_some_and(|it| it != is_public);
+                Ok(if describes || changes_acl { Mode::ReplaceEmpty } else { Mode::Append(0) })
             }
             Some(_) if describes => {
                 Err(s3_error!(NotImplemented, "an append cannot change the metadata"))
             }
-            Some(offset) => Ok(Mode::Append(offset)),
+            Some(offset) => self.require_present_acl(name).await.map(|()| Mode::Append(offset)),
         }
     }
 

@@ -135,7 +135,11 @@ fn creating_a_bucket_again_does_not_make_it_public() {
     with_rig(async |rig| {
         rig.native.load_bytes("native/a", "").await.unwrap();
         for (bucket, outcome) in [("box", DENIED), ("native", DENIED), ("new", "200")] {
-            rig.ok(public(&format!("PUT /{bucket}"))).await;
+            let created = rig.send(public(&format!("PUT /{bucket}"))).await.outcome();
+            assert_eq!(
+                created,
+                if outcome == DENIED { "409 BucketAlreadyOwnedByYou" } else { "200" }
+            );
             assert_eq!(rig.unsigned(&format!("GET /{bucket}")).await, outcome, "{bucket}");
         }
     });
@@ -279,5 +283,42 @@ fn a_policy_without_a_condition_lets_everybody_list_all_names() {
             [rig.set("policy", &policy).await, rig.unsigned("GET /box").await],
             ["204", "200"]
         );
+    });
+}
+
+#[test]
+fn a_request_that_cannot_change_an_acl_is_refused_if_it_names_another() {
+    with_rig(async |rig| {
+        assert_eq!(rig.set("ownershipControls", WITH_ACLS).await, "200");
+        let private = |line: &str| Request::new(line).header("x-amz-acl", "private");
+        let append = |key: &str, offset: &str| {
+            private(&format!("PUT /box/{key}")).header("x-amz-write-offset-bytes", offset).body("x")
+        };
+        rig.ok(public("PUT /box/open").body("a")).await;
+        rig.ok(public("PUT /box/empty")).await;
+        rig.put("closed", "a").await;
+        let id = rig.ok(public("POST /box/parts?uploads")).await.one("UploadId");
+        let part = format!("PUT /box/parts?uploadId={id}&partNumber=1");
+        let etag = rig.ok(public(&part).body("a")).await.header("etag").to_owned();
+        let parts = format!(
+            "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{etag}</ETag></Part>\
+             </CompleteMultipartUpload>"
+        );
+
+        for request in [
+            append("open", "1"),
+            private("PUT /box/new?renameObject").header("x-amz-rename-source", "open").body(""),
+            private(&part).body("b"),
+            private(&format!("POST /box/parts?uploadId={id}")).body(parts),
+        ] {
+            assert_eq!(rig.error(request).await, "501 NotImplemented");
+        }
+        assert_eq!(rig.get("open").await.unwrap(), "a");
+        assert_eq!(rig.error(public("PUT /box")).await, "409 BucketAlreadyOwnedByYou");
+
+        rig.ok(private("PUT /box").body("")).await;
+        rig.ok(append("closed", "1")).await;
+        rig.ok(append("empty", "0")).await;
+        assert_eq!(rig.unsigned("GET /box/empty").await, DENIED);
     });
 }
