@@ -47,6 +47,16 @@ impl Archive {
         })
     }
 
+    /// Returns the last restore point of the cluster with this `identity`, or else of any cluster.
+    pub async fn last_point(&self, identity: Option<&str>) -> Result<Option<Point>> {
+        let mut names = Vec::from_iter(self.all_series().await?.into_keys());
+        names.retain(|name| identity.is_none_or(|identity| self.is_series_of(name, identity)));
+
+        let points = self.points().await?;
+        let is_wanted = |point: &&Point| names.iter().any(|name| name.starts_with(point.series()));
+        Ok(points.iter().rfind(is_wanted).cloned())
+    }
+
     /// Returns the last restore point of an earlier cluster whose files, by the sizes of all later
     /// points, have not reached the cluster with this `identity`.
     pub async fn unrestored_point(&self, identity: &str) -> Result<Option<ArchivePoint>> {

@@ -9,10 +9,8 @@ use clap::builder::{PathBufValueParser, TypedValueParser};
 use jangada::daemon::{BootstrapError, bootstrap, join, rejoin, server_ids};
 use jangada::raft::{MachineName, ServerId};
 use jangada::storage::{DataDir, Identity};
-use jangada_daemon::internal::{damage_remedy, damage_report, salvage_damaged};
-use jangada_host::internal::{STANDALONE_SECRET, bootstrap_if_missing};
+use jangada_host::internal::bootstrap_if_missing;
 use jangada_raft::internal::prelude::*;
-use jangada_storage::internal::DataPath;
 use uuid::Uuid;
 
 use super::{Failure, Outcome, print};
@@ -57,20 +55,6 @@ pub(crate) struct Join {
     /// from the other servers
     #[arg(long)]
     damaged: bool,
-}
-
-#[derive(Args)]
-pub(crate) struct Salvage {
-    /// The data directory of a surviving server, which must be stopped; the directory is not
-    /// modified
-    #[arg(value_parser = directory())]
-    old: PathBuf,
-    /// The data directory to create
-    #[arg(value_parser = directory())]
-    new: PathBuf,
-    /// The new cluster's UUID [default: generate and print a new one]
-    #[arg(long, value_name = "UUID")]
-    cluster: Option<Uuid>,
 }
 
 #[derive(Args)]
@@ -151,46 +135,6 @@ pub(crate) fn join_cluster(arguments: &Join) -> Outcome {
     )
 }
 
-/// Creates the data directory of a new cluster from the data of one server.
-pub(crate) fn salvage(Salvage { old, new, cluster }: &Salvage) -> Outcome {
-    let made = salvage_damaged(
-        &DataPath::real(old),
-        &DataPath::real(new),
-        cluster.unwrap_or_else(Uuid::new_v4),
-    );
-    let message = made.map(|(salvage, damage)| {
-        let mut lines = vec![format!(
-            "the server with the data directory {}{} {salvage}",
-            new.display(),
-            machine_note(new)
-        )];
-        let secret = old.join(STANDALONE_SECRET);
-        lines.push(match secret.exists().then(|| copy_s3_secret(&secret, new)) {
-            None => {
-                "the new cluster needs its own certificates: see `jangada cluster salvage --help`"
-                    .to_owned()
-            }
-            Some(Ok(())) => {
-                "it has the same `s3-secret`, and can start with --standalone".to_owned()
-            }
-            Some(Err(error)) => format!(
-                "cannot copy {}: {error}. Copy it to the new directory, or generated access keys \
-                 stop working",
-                secret.display()
-            ),
-        });
-        lines.extend(damage_remedy(&damage).map(|remedy| format!("next: {remedy}")));
-        lines.extend(damage_report(&damage));
-        lines.join("\n")
-    });
-    finish("salvage", message)
-}
-
-/// Durably copies the generated secret of a standalone server to a new data directory.
-fn copy_s3_secret(secret: &Path, new: &Path) -> std::io::Result<()> {
-    DataPath::real(&new.join(STANDALONE_SECRET)).replace(&std::fs::read_to_string(secret)?)
-}
-
 /// Records the state machine of a data directory.
 pub(crate) fn adopt(Adopt { directory, machine, replace }: &Adopt) -> Outcome {
     let adopted = DataDir::adopt(directory, *machine, *replace).map_err(BootstrapError::from);
@@ -204,7 +148,7 @@ pub(super) fn own_machine(data: &Path) -> Option<MachineName> {
 }
 
 /// Names the state machine of a directory in parentheses, unless that is the file store.
-fn machine_note(data: &Path) -> String {
+pub(super) fn machine_note(data: &Path) -> String {
     own_machine(data).map(|name| format!(" (state machine `{name}`)")).unwrap_or_default()
 }
 
@@ -219,7 +163,7 @@ fn moved_log_note(data: &Path, aside: &Path) -> String {
     )
 }
 
-fn finish(command: &str, made: Result<String, BootstrapError>) -> Outcome {
+pub(super) fn finish(command: &str, made: Result<String, BootstrapError>) -> Outcome {
     let message = made.map_err(|error| {
         let code = if matches!(error, BootstrapError::Directory(_)) { 3 } else { 2 };
         Failure { code, why: format!("jangada {command}: {error}") }

@@ -18,6 +18,7 @@ mod museum;
 mod remote;
 mod replay;
 mod run;
+mod salvage;
 mod serve;
 mod shell;
 mod sim;
@@ -73,7 +74,7 @@ enum Command {
     /// Create the data directory of a server that joins an existing cluster.
     Join(bootstrap::Join),
     /// Create a new cluster from one server, after a majority is permanently lost.
-    Salvage(bootstrap::Salvage),
+    Salvage(salvage::Arguments),
     /// Record which state machine a data directory belongs to.
     Adopt(bootstrap::Adopt),
     /// Show the settings of a server.
@@ -215,7 +216,7 @@ fn run(cli: Cli) -> Outcome {
         Some(Command::Serve(arguments)) => serve::serve(arguments),
         Some(Command::Init(arguments)) => bootstrap::init(&arguments),
         Some(Command::Join(arguments)) => bootstrap::join_cluster(&arguments),
-        Some(Command::Salvage(arguments)) => bootstrap::salvage(&arguments),
+        Some(Command::Salvage(arguments)) => salvage::run(&arguments),
         Some(Command::Adopt(arguments)) => bootstrap::adopt(&arguments),
         Some(Command::Config(serve::Config::Show(given))) => serve::show(&given),
         Some(Command::Remote(remote)) => Ok(remote::run(*remote)),

@@ -1,19 +1,22 @@
 //! Items of `jangada-client` that the other crates of the workspace need. They are not part of the
 //! stable API, and may change in any release.
 
+pub use crate::backup::later_state::LaterState;
 pub use crate::backup::plan::{Expired, RestoreOptions, RestorePlan};
 pub use crate::backup::remote::{StoreSettings, remote_backup, spooled_content};
 pub use crate::backup::source::RemoteContents;
 pub use crate::backup::{FrameReader, FrameWriter, Names, ReadFolder, WriteFolder};
-pub use crate::bucket_rules::{BucketEffects, FileFacts, RuleEffects};
 pub use crate::call::client_in;
 pub use crate::doctor::exposure::record_exposure;
-pub use crate::doctor::layout_warnings;
+pub use crate::doctor::{finding_of, layout_warnings};
 pub use crate::environment::{Environment, Socket};
 pub use crate::error::FailureKind;
 pub use crate::forward::Forwarded;
 pub use crate::members::host_of;
-pub use crate::procedure::{AT_POINT, Procedure};
+pub use crate::procedure::{MARKER_PREFIX, Procedure};
+pub use crate::rules::effects::{BucketEffects, RuleEffects};
+pub use crate::rules::judge::{Facts, apply_rules};
+pub use crate::rules::planned;
 pub use crate::transport::connection::{Connection as HttpConnection, ResponseBody};
 pub use crate::transport::exchange::OtherServer;
 
@@ -40,9 +43,12 @@ pub mod prelude {
     pub use crate::call::ClientTuningExt as _;
     pub use crate::cluster::ClientHealthExt as _;
     pub use crate::corruption::ClientCorruptionExt as _;
+    pub use crate::doctor::dismissal::ClientDismissalExt as _;
     pub use crate::error::RefusalExt as _;
     pub use crate::forward::ClientForwardExt as _;
     pub use crate::guard::LockExt as _;
     pub use crate::members::ClientMembersExt as _;
+    pub use crate::procedure::ClientProcedureExt as _;
+    pub use crate::rules::ClientRulesExt as _;
     pub use crate::tokens::ClientScopeExt as _;
 }

@@ -17,20 +17,32 @@ pub(super) struct Roster {
     pub(super) endpoints: Vec<(u64, Endpoint)>,
     /// The servers of the cluster that have answered, and are not members.
     pub(super) outsiders: Vec<u64>,
+    /// The client's endpoints that have not answered.
+    pub(super) silent: Vec<Endpoint>,
 }
 
 impl Client {
     pub(super) async fn roster(&self) -> Result<Roster, Error> {
-        let answers = self.statuses().await.into_iter();
-        let mut answers: Vec<_> =
-            answers.filter_map(|(endpoint, status)| Some((endpoint, status.ok()?))).collect();
+        let mut answers = Vec::new();
+        let mut silent = Vec::new();
+        for (endpoint, status) in self.statuses().await {
+            match status {
+                Ok(status) => answers.push((endpoint, status)),
+                Err(_) => silent.push(endpoint),
+            }
+        }
         if answers.is_empty() {
             // An ordinary request retries, and explains its failure.
             let answer = self.call(Request::get(super::cluster::CLUSTER)).await?;
             answers.push((answer.endpoint.clone(), answer.json()?));
         }
+
+        // An empty server that has heard from no leader knows only the initial members.
         answers.sort_by_key(|(_, it)| {
-            std::cmp::Reverse((it.term, it.leader.is_some(), it.leader == Some(it.id)))
+            let is_led = it.leader.is_some();
+            let is_informed = is_led || !it.recovering;
+            let leads = it.leader == Some(it.id);
+            std::cmp::Reverse((is_informed, it.term, is_led, leads, it.configuration_index))
         });
         let (source, status) = &answers[0];
         let way_to = |member: &Member| match answers
@@ -60,6 +72,7 @@ impl Client {
                 .collect(),
             endpoints: status.members.iter().filter_map(way_to).collect(),
             status: status.clone(),
+            silent,
         })
     }
 

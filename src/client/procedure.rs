@@ -1,49 +1,136 @@
-//! A command with many steps leaves a marker in the cluster until it is done, so that `jangada doctor`
-//! can report it if it is interrupted.
+//! A command with many steps has a record in the cluster until it succeeds, so that `jangada doctor`
+//! can report it if it is interrupted or fails.
 //!
-//! The marker is an empty upload, because no listing of files shows one, and it expires after seven
-//! days. A command continues without a marker if the cluster refuses it.
+//! Below feature level 6, and for clients up to 0.1.2, an empty upload stands in for the record. No
+//! listing of files shows such a marker, but it expires after seven days. A command continues without
+//! a record if the cluster refuses it.
 
 use std::time::Duration;
 
-use jangada_files::Attributes;
+use easy_ext::ext;
+use jangada_files::{Attributes, Procedure as Record};
 
+use crate::api::{PROCEDURES, ProcedureList, ProcedureUpdate, RESTORE_PROCEDURE, RESTORES};
 use crate::call::Client;
+use crate::call::request::Request;
+use crate::error::{Error, if_available};
+use crate::{Backup, RestoreReport};
 
 /// The name of each marker begins with this.
-pub(crate) const PREFIX: &str = ".jangada-unfinished-";
-/// In the name of a restore, this precedes the ID of its restore point.
-pub const AT_POINT: &str = "-at-point-";
-const TIMEOUT: Duration = Duration::from_secs(2);
+pub const MARKER_PREFIX: &str = ".jangada-unfinished-";
+/// In the marker of a restore, this precedes the ID of its restore point.
+const AT_POINT: &str = "-at-point-";
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A command that may take several runs.
 pub struct Procedure {
     client: Client,
-    marker: String,
+    record: Record,
 }
 
 impl Procedure {
-    /// All runs must have the same `name`, such as `restore-of-12-files`.
+    /// All runs must have the same `name`. Up to a `.`, it says what the command does, as in
+    /// `addition-of-a-server`.
     pub fn new(client: &Client, name: &str) -> Self {
-        Self::with_timeout(client, name, TIMEOUT)
+        Self { client: client.with_timeout(TIMEOUT), record: Record::new(name) }
     }
 
-    /// The same, with another timeout for each request.
-    pub(crate) fn with_timeout(client: &Client, name: &str, timeout: Duration) -> Self {
-        Self { client: client.with_timeout(timeout), marker: format!("{PREFIX}{name}") }
+    /// Returns the procedure that restores the files of a backup, or of the restore point with this
+    /// ID. Any restore of the same names finishes it.
+    pub fn of_restore(client: &Client, backup: &Backup, point: Option<&str>) -> Self {
+        let mut names = blake3::Hasher::new();
+        for file in &backup.files {
+            names.update(file.name.as_bytes());
+            names.update(&[0]);
+        }
+
+        let count = backup.files.len();
+        let hash = &names.finalize().to_hex()[..6];
+        let mut this = Self::new(client, &format!("{RESTORE_PROCEDURE}-of-{count}-files.{hash}"));
+        this.record.point = point.unwrap_or_default().to_owned();
+        this
     }
 
-    /// Leaves the marker, unless an earlier run has.
+    /// Records that the command runs.
     pub async fn begin(&self) {
-        if self.client.uploads(&self.marker).await.is_ok_and(|it| it.is_empty()) {
-            _ = self.client.begin_upload(&self.marker, None, &Attributes::default()).await;
+        self.record(0).await;
+    }
+
+    /// Finishes a restore, unless it has failed to bring something back. It has had `other_failures`
+    /// besides those in its report.
+    pub async fn end_restore(&self, report: &RestoreReport, other_failures: usize) {
+        match report.losses_of_data() + other_failures {
+            0 => self.finish().await,
+            failures => self.record(failures as u64).await,
         }
     }
 
-    /// Removes the marker, if there is one.
-    pub async fn finish(&self) {
-        for upload in self.client.uploads(&self.marker).await.unwrap_or_default() {
-            _ = self.client.abort_upload(&upload).await;
+    async fn record(&self, failures: u64) {
+        let mut procedure = self.record.clone();
+        procedure.failures = failures;
+        let recorded = self.send(ProcedureUpdate { procedure, is_finished: false }).await;
+
+        if matches!(recorded, Err(Error::Refused(_)))
+            && self.client.uploads(&self.marker()).await.is_ok_and(|it| it.is_empty())
+        {
+            let mut marker = self.marker();
+            if !self.record.point.is_empty() {
+                marker = format!("{marker}{AT_POINT}{}", self.record.point);
+            }
+            _ = self.client.begin_upload(&marker, None, &Attributes::default()).await;
         }
+    }
+
+    /// Removes the record and the marker, if there are any.
+    pub async fn finish(&self) {
+        _ = self.try_finish().await;
+    }
+
+    pub(crate) async fn try_finish(&self) -> Result<(), Error> {
+        let update = ProcedureUpdate { procedure: self.record.clone(), is_finished: true };
+        if_available(self.send(update).await)?;
+
+        let markers = if_available(self.client.uploads(&self.marker()).await)?;
+        for upload in markers.unwrap_or_default() {
+            self.client.abort_upload(&upload).await?;
+        }
+        Ok(())
+    }
+
+    async fn send(&self, update: ProcedureUpdate) -> Result<(), Error> {
+        let is_restore = self.record.name.starts_with(RESTORE_PROCEDURE);
+        let request = Request::idempotent(if is_restore { RESTORES } else { PROCEDURES });
+        self.client.call_recent_route(request.json(&update)).await?.without_content()
+    }
+
+    fn marker(&self) -> String {
+        format!("{MARKER_PREFIX}{}", subject_of(&self.record))
+    }
+}
+
+/// Returns the part of a procedure's name that says what it does.
+pub(crate) fn subject_of(procedure: &Record) -> &str {
+    procedure.name.split('.').next().unwrap_or_default()
+}
+
+/// The methods of [`Client`] that are for the other crates, and not for programs.
+#[ext(ClientProcedureExt)]
+pub impl Client {
+    /// Returns the procedures that have a record or a marker, as far as this client may read them.
+    async fn unfinished_procedures(&self) -> Result<Vec<Record>, Error> {
+        let mut all = Vec::new();
+        if let Some(answer) = if_available(self.call_recent_route(Request::get(PROCEDURES)).await)?
+        {
+            all = answer.json::<ProcedureList>()?.procedures;
+        }
+
+        for upload in if_available(self.uploads(MARKER_PREFIX).await)?.unwrap_or_default() {
+            let rest = &upload.name[MARKER_PREFIX.len()..];
+            let (name, point) = rest.split_once(AT_POINT).unwrap_or((rest, ""));
+            let mut procedure = Record::new(name);
+            point.clone_into(&mut procedure.point);
+            all.push(procedure);
+        }
+        Ok(all)
     }
 }

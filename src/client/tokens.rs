@@ -4,7 +4,8 @@ use http::Method;
 
 use super::api::{NewToken, TOKENS, TokenInfo, TokenList, encode};
 use super::call::Client;
-use super::error::Error;
+use super::error::{Error, if_available};
+use crate::api::Overview;
 use crate::call::request::Request;
 
 impl Client {
@@ -106,9 +107,13 @@ impl Client {
 pub impl Client {
     /// Returns the prefixes of this client's token, or none if it may use all names.
     async fn scope(&self) -> Result<Vec<String>, Error> {
-        match self.call(Request::get("/v1/overview")).await {
-            Err(error) if error.code() == "no_such_route" => Ok(Vec::new()),
-            answer => Ok(answer?.json::<crate::api::Overview>()?.prefixes),
-        }
+        Ok(self.overview().await?.map(|it| it.prefixes).unwrap_or_default())
+    }
+
+    /// Returns what a server tells of itself and of this client's token, unless the server is too old
+    /// or the token may not read.
+    async fn overview(&self) -> Result<Option<Overview>, Error> {
+        let answer = if_available(self.call(Request::get("/v1/overview")).await)?;
+        answer.map(|it| it.json()).transpose()
     }
 }

@@ -10,11 +10,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use jangada_client::internal::api::CorruptedFiles;
+use jangada_client::internal::api::{CorruptedFiles, Incident, IncidentKind};
 use jangada_engine::internal::prelude::*;
 use jangada_engine::{Client, ClientError, Consistency, ReplicaHandle};
 use jangada_files::{Answer, CorruptedFile, Query, Refusal};
-use jangada_host::internal::Environment;
+use jangada_host::internal::{Admin, Environment};
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use serde::{Deserialize, Serialize};
@@ -101,7 +101,7 @@ impl CorruptionMonitor {
     }
 
     /// Keeps the metric and the saved list up to date. Runs until it is dropped.
-    pub(crate) async fn run(&self, server: ReplicaHandle) {
+    pub(crate) async fn run(&self, admin: &dyn Admin, server: ReplicaHandle) {
         let client = local_client(&server);
         let mut saved = self.load();
         self.count.set(saved.len() as i64);
@@ -115,7 +115,12 @@ impl CorruptionMonitor {
             if let Ok(files) = client.corrupted_files("", None, MAX_FILES).await {
                 self.count.set(files.len() as i64);
                 for file in &files {
-                    self.save_former_end(file).await;
+                    if let Some(detail) = self.save_former_end(file).await
+                        && let Some(incidents) = admin.open_incidents()
+                    {
+                        let server = server.id().0;
+                        incidents.record(Incident { kind: IncidentKind::Rescued, server, detail });
+                    }
                 }
 
                 let place = |file: &CorruptedFile| Place { uuid: file.uuid, offset: file.offset };
@@ -135,6 +140,7 @@ impl CorruptionMonitor {
         }
         let places = files.read_text(&self.path, MAX_FILE_BYTES).and_then(|text| decode(&text));
         places.unwrap_or_else(|why| {
+            // No finding: the scrub finds the corrupted files again.
             log::warn!("ignoring the list of corrupted files in {}: {why}", self.path.display());
             Vec::new()
         })
@@ -146,22 +152,25 @@ impl CorruptionMonitor {
     }
 
     /// Saves the only intact copy of a file's end for the operator, unless that was done before.
-    async fn save_former_end(&self, file: &CorruptedFile) {
-        let Some(bytes) = &file.former_end else { return };
+    /// Returns what it has saved where.
+    async fn save_former_end(&self, file: &CorruptedFile) -> Option<String> {
+        let bytes = file.former_end.as_ref()?;
         let path = self.path.with_file_name(format!("rescued-{}", file.uuid));
-        if self.environment.files.status(&path).is_some() {
-            return;
+        if self.environment.files.status(&path).is_some() || !self.write(&path, bytes.clone()).await
+        {
+            return None;
         }
 
-        if self.write(&path, bytes.clone()).await {
-            log::warn!(
-                "the other servers have lost the last {} bytes of `{}`. This server has saved its \
-                 copy of them as {}",
-                bytes.len(),
-                file.name,
-                path.display()
-            );
-        }
+        let detail = format!(
+            "the other servers have lost the last {} bytes of `{}`. This server has saved its copy \
+             of them as {}",
+            bytes.len(),
+            file.name,
+            path.display()
+        );
+        // Finding: rescued
+        log::warn!("{detail}");
+        Some(detail)
     }
 
     /// Returns whether the file was written. The disk may be full, and the next search tries again.

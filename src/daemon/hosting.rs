@@ -196,10 +196,15 @@ impl Services for FileServices {
                 self.missing_data.compare_with_predecessor(admin, &client).await;
                 std::future::pending::<()>().await;
             };
+            let catch_up = async {
+                self.missing_data.catch_up_after_salvage(admin, &server.client()).await;
+                std::future::pending::<()>().await;
+            };
             tokio::select! {
                 biased;
+                () = catch_up => {}
                 () = create_buckets => {}
-                () = self.corruption.run(server.clone()) => {}
+                () = self.corruption.run(admin, server.clone()) => {}
                 () = idle_uploads::drop_abandoned(server.clone()) => {}
                 () = foreign_keys::report(self.s3.as_deref(), server.clone()) => {}
             }

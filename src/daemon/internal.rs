@@ -7,7 +7,7 @@ pub use crate::durable::{at, replace};
 pub use crate::hosting::file_store_from;
 pub use crate::renewal::Holdings;
 pub use crate::salvage::{
-    damage_remedy, damage_report, earlier_corruption, inspect_damage, salvage_damaged,
+    Salvaged, damage_remedy, damage_report, earlier_corruption, inspect_damage, salvage_damaged,
 };
 pub use crate::server::ServerExt;
 

@@ -22,6 +22,7 @@ mod idle_uploads;
 #[doc(hidden)]
 pub mod internal;
 mod missing_data;
+mod queries;
 mod renewal;
 mod replicated_tokens;
 mod s3;

@@ -3,17 +3,30 @@
 
 use std::path::Path;
 
-use jangada_client::internal::api::{UPLOAD, encode_path};
+use jangada_client::internal::api::{Incident, IncidentKind, UPLOAD, encode_path};
 use jangada_engine::internal::{find_damage, recover_files};
 use jangada_files::FileName;
 use jangada_files::internal::Damage;
 use jangada_host::BootstrapError;
-use jangada_host::internal::CLOCKS_FILE;
-use jangada_raft::MachineName;
+use jangada_host::internal::{CLOCKS_FILE, OpenIncidents, bootstrap_id_in};
 use jangada_raft::internal::prelude::*;
+use jangada_raft::{MachineName, ServerId};
 use jangada_storage::internal::{DataPath, Tolerance};
-use jangada_storage::{Inspection, Salvage, Storage, StorageError};
+use jangada_storage::{ExpectedIdentity, Inspection, Salvage, Storage, StorageError};
 use uuid::Uuid;
+
+use crate::missing_data::salvaged::SalvageRecord;
+
+/// The outcome of a salvage.
+#[derive(Debug)]
+pub struct Salvaged {
+    /// Where the salvaged log ends.
+    pub salvage: Salvage,
+    /// What the old disk has lost.
+    pub damage: Damage,
+    /// What the operator must check. The new server reports these, too.
+    pub incidents: Vec<Incident>,
+}
 
 /// Creates a data directory for a new cluster with everything that is in the one at `old`; see
 /// [`DataDir::salvage`]. Returns also how many files are lost with their names, and the names of
@@ -30,7 +43,8 @@ pub fn salvage(
     cluster: Uuid,
 ) -> Result<(Salvage, u64, Vec<FileName>), BootstrapError> {
     let old = DataPath::real(old);
-    let (salvage, damage) = copy(&old, &DataPath::real(data), cluster, Tolerance::Chunks)?;
+    let Salvaged { salvage, damage, .. } =
+        copy(&old, &DataPath::real(data), cluster, Tolerance::Chunks)?;
     Ok((salvage, damage.missing_files, damage.files))
 }
 
@@ -43,7 +57,7 @@ pub fn salvage_damaged(
     old: &DataPath,
     data: &DataPath,
     cluster: Uuid,
-) -> Result<(Salvage, Damage), BootstrapError> {
+) -> Result<Salvaged, BootstrapError> {
     copy(old, data, cluster, tolerance_of(old))
 }
 
@@ -57,10 +71,11 @@ fn copy(
     data: &DataPath,
     cluster: Uuid,
     tolerance: Tolerance,
-) -> Result<(Salvage, Damage), BootstrapError> {
+) -> Result<Salvaged, BootstrapError> {
     let mut damage = Damage::default();
     let machine = old.machine()?;
-    let salvage = old.salvage(data, cluster, tolerance, |storage, lost| {
+    let server = old.identify(ExpectedIdentity::default())?.server;
+    let (salvage, former) = old.salvage(data, cluster, tolerance, |storage, lost| {
         // Only the file store can do without a part of its snapshot.
         if let Some(chunk) = lost.chunks.first().filter(|_| !MachineName::FILES.admits(machine)) {
             return Err(storage.chunk_error(*chunk));
@@ -73,9 +88,50 @@ fn copy(
     if let Ok(clocks) = old.join(CLOCKS_FILE).read_to_string()
         && let Err(error) = data.join(CLOCKS_FILE).replace(&clocks)
     {
+        // No finding: no server is running, and the command prints this.
         log::warn!("cannot copy `{CLOCKS_FILE}`, so check the clock before a start: {error}");
     }
-    Ok((salvage, damage))
+
+    // The new server reports these doubts, and settles what its archive can settle.
+    let incidents = doubts(server, &former.members, &damage, machine);
+    let complete = if damage.lost_entries > 0 { salvage.snapshot } else { salvage.last };
+    let bootstrap_id = bootstrap_id_in(server, former.charter.as_deref());
+    let mut written = Ok(());
+    if !incidents.is_empty() {
+        written = OpenIncidents::write(data, &incidents);
+    }
+    if MachineName::FILES.admits(machine) {
+        let record = SalvageRecord::new(salvage.old_cluster, bootstrap_id, complete.index.0);
+        written = written.and_then(|()| record.write(data));
+    }
+    if let Err(error) = written {
+        // No finding: no server is running, and the command prints this.
+        log::warn!("cannot record the salvage, so `jangada doctor` will not report it: {error}");
+    }
+    Ok(Salvaged { salvage, damage, incidents })
+}
+
+/// Returns what the operator must check after the salvage of a server that knew these members.
+fn doubts(
+    server: ServerId,
+    members: &[ServerId],
+    damage: &Damage,
+    machine: Option<MachineName>,
+) -> Vec<Incident> {
+    let incident = |kind, detail| Incident { kind, server: server.0, detail };
+    let mut incidents = Vec::new();
+    if !members.is_empty() && !members.contains(&server) {
+        let later_members = Vec::from_iter(members.iter().map(ToString::to_string)).join(", ");
+        incidents.push(incident(IncidentKind::SalvagedAfterRemoval, later_members));
+    }
+
+    // A server that was alone has all acknowledged writes, unless its disk has lost some.
+    let may_lack_writes = members != [server] || damage.lost_entries > 0;
+    if may_lack_writes && MachineName::FILES.admits(machine) {
+        let detail = format!("the salvaged data of {server} may lack the last writes");
+        incidents.push(incident(IncidentKind::AccessMayBeBack, detail));
+    }
+    incidents
 }
 
 /// Returns what a salvage of this directory would find, and changes nothing.

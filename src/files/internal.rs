@@ -39,9 +39,9 @@ pub use crate::tables::session;
 
 /// The extension traits, which give public types their internal methods.
 pub mod prelude {
-    pub use crate::protocol::bucket::BucketSettingsExt as _;
     pub use crate::protocol::declined::RefusalExt as _;
     pub use crate::protocol::listing::FolderExt as _;
+    pub use crate::protocol::public_access::BucketSettingsExt as _;
     pub use crate::protocol::reply::AnswerExt as _;
     pub use crate::snapshot::FileStoreSnapshotExt as _;
     pub use crate::snapshot::restore::RestoreExt as _;

@@ -100,6 +100,7 @@ pub use protocol::multipart::{
 pub use protocol::name::{FileName, NameError};
 pub use protocol::operation::{close_session, makes_room, open_session, renew};
 pub use protocol::query::Query;
+pub use protocol::recovery::{Procedure, Revocation};
 pub use protocol::refusal::Refusal;
 pub use protocol::reply::{Answer, PendingUploads, Reply};
 pub use protocol::tags::Tags;

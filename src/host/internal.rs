@@ -2,6 +2,7 @@
 //! stable API under these paths, and may change in any release.
 
 pub use crate::admin::control::Control;
+pub use crate::bootstrap::bootstrap_id_in;
 pub use crate::bootstrap::data_directory::{
     bootstrap_at, bootstrap_if_missing, join_at, rejoin_at,
 };
@@ -51,9 +52,12 @@ pub use crate::members::goal::{Goal, Missed};
 pub use crate::members::grace_period::expired;
 pub use crate::monitoring::audit::{ChangeFeed, ChangePage};
 pub use crate::monitoring::logging::print_after_log;
+pub use crate::monitoring::open_incidents::OpenIncidents;
 pub use crate::run::embedded::{run_server, spawn};
 pub use crate::run::foreground::run_in_foreground;
 pub use crate::run::system::{print_panics_after_log, raise_file_limit};
+pub use crate::serve::archive::series_identity;
+pub use crate::serve::clocks::FILE as CLOCKS_FILE;
 
 /// The extension traits, which give public types their internal methods.
 pub mod prelude {
@@ -62,4 +66,3 @@ pub mod prelude {
     pub use crate::config::s3::S3SettingsExt as _;
     pub use crate::http::access::tokens::TokensExt as _;
 }
-pub use crate::serve::clocks::FILE as CLOCKS_FILE;

@@ -2,4 +2,4 @@
 //! protocol does not use it, but the handshake and the data directory must agree on the newest one.
 
 /// The newest feature level that this binary understands.
-pub const NEWEST_LEVEL: u32 = 5;
+pub const NEWEST_LEVEL: u32 = 6;

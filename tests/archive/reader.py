@@ -110,7 +110,7 @@ class Archive:
     def files(self, point: str) -> Iterator[File]:
         chunks = self.chunks(point)
         header = Postcard(next(chunks))
-        assert (header.number(), header.sized()) == (0, b"jangada files") and 3 <= header.number() <= 6
+        assert (header.number(), header.sized()) == (0, b"jangada files") and 3 <= header.number() <= 7
         while (block := next(chunks))[0] == FILE:
             for file in files_in(Postcard(block)):
                 pieces = []

@@ -511,7 +511,7 @@ def a_restore_keeps_its_download_whatever_interrupts_it():
                 resume(flags)
 
         shell(ENV + "jangada limits --file-size 1MiB")
-        refused(restore, "Raise the limit")
+        refused(restore + "--partial", "Raise the limit")
         shell(ENV + "jangada limits --file-size 1GiB")
         resume("")
 
@@ -569,7 +569,7 @@ def the_download_of_a_failed_file_gives_way_if_the_disk_is_full():
         restore = ENV + f"TMPDIR=$PWD/spools jangada archive restore --at {point()}"
         shell(ENV + "jangada rm refused taken; jangada limits --file-size 130MiB")
         shell("mount -t tmpfs -o size=200m none spools")
-        attempt(restore)
+        attempt(restore + " --partial")
         shell(ENV + "jangada stat taken; umount spools")
 
 
@@ -838,7 +838,8 @@ def a_rebuild_that_was_given_up_is_not_taken_for_the_cluster():
         shell(ENV + f"jangada archive restore --at {whole}")
         write("rebuilt")
         assert shell(ENV + "jangada rm -q note; jangada archive restore -q note; jangada cat note") == "rebuilt"
-        refused(ENV + "jangada archive restore --credentials", whole)
+        assert f"point {whole}" in shell(ENV + "jangada archive restore --credentials 2>&1")
+        refused(ENV + "jangada archive restore --credentials --replace", whole)
 
 
 @test

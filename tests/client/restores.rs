@@ -56,7 +56,7 @@ fn a_restore_goes_on_past_bad_files_and_lists_them() {
         rm $(grep -l damaged saved/contents/*); tar -cf saved.tar saved");
     let endpoint = http(&place.cluster, 1);
     for path in ["saved", "saved.tar"] {
-        let ran = jangada(&place, &endpoint, &format!("restore {path} -o json"));
+        let ran = jangada(&place, &endpoint, &format!("restore {path} --partial -o json"));
         let report = ran.json();
         assert_eq!((ran.code, &report["stored"]), (1, &json!(2)), "{}", ran.error);
         assert_eq!(names_in(&report["failed"]), ["../misnamed", "d/damaged", "d/large"]);
@@ -189,7 +189,9 @@ fn a_restore_names_what_it_does_not_bring_back() {
     fs::write(older.data(1).join("identity"), identity).unwrap();
     older.serve(1, &[]);
 
-    let ran = jangada(&place, &http(&older, 1), "restore saved -o json");
+    let refused = jangada(&place, &http(&older, 1), "restore saved");
+    assert!(refused.error.contains("the name needs feature level 3"), "{}", refused.error);
+    let ran = jangada(&place, &http(&older, 1), "restore saved --partial -o json");
     let report = ran.json();
     assert_eq!((ran.code, &report["stored"]), (1, &json!(1)), "{}", ran.error);
     assert_eq!(names_in(&report["failed"]), [format!("bucket/{:01024}", 7)]);
@@ -199,7 +201,7 @@ fn a_restore_names_what_it_does_not_bring_back() {
     assert_eq!(causes(&ran.error), [true, false], "{}", ran.error);
     let left_out = json!({ "locks": ["master"], "uploads": ["big"], "keys": ["ci"], "limits": { "files": 77 } });
     assert_eq!(report["left_out"], left_out);
-    let said = jangada(&place, &http(&older, 1), "restore saved").error;
+    let said = jangada(&place, &http(&older, 1), "restore saved --partial").error;
     for part in
         ["`metadata` of 1 file: `a`", "`bucket/`", "`master`", "`big`", "`ci`", "--files 77`"]
     {

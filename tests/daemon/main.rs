@@ -46,5 +46,6 @@ mod standalone;
 mod support;
 mod torture;
 mod web;
+mod write_table;
 
 use support::{generated, process, raw_client, released, signer, terminal};

@@ -18,7 +18,7 @@ pub(crate) const SETUP: &str = include_str!("../../docs/setup.md");
 pub(crate) const SECURITY: &str = include_str!("../../docs/security.md");
 pub(crate) const OPERATIONS: &str = include_str!("../../docs/operations.md");
 const UPGRADING: &str = include_str!("../../docs/upgrading.md");
-const RECOVERY: &str = include_str!("../../docs/recovery.md");
+pub(crate) const RECOVERY: &str = include_str!("../../docs/recovery.md");
 const TROUBLESHOOTING: &str = include_str!("../../docs/troubleshooting.md");
 const TUTORIAL: &str = include_str!("../../docs/first-cluster.md");
 const STORAGE: &str = include_str!("../../docs/storage.md");
@@ -35,16 +35,17 @@ pub(crate) const RENEWAL: &str = "jangada cert renew ";
 pub(crate) const ROTATION: &str = "jangada cert rotate ";
 pub(crate) const TOKENS: &str = "jangada token create deploy ";
 pub(crate) const SCOPE: &str = "jangada token create app ";
-pub(crate) const WIPED: &str = "jangada uploads --abort .jangada-unfinished-wipe";
+pub(crate) const WIPED: &str = "jangada doctor --dismiss wipe";
 pub(crate) const GROWTH: &str = "jangada cluster replace ";
 pub(crate) const SPACE: &str = "jangada du ";
 const LOG: &str = "jangada log verify ";
-const RESCUE: &str = "jangada salvage ";
+pub(crate) const REBUILD: &str = "jangada cluster salvage ";
+pub(crate) const RESCUE: &str = "jangada salvage ";
 pub(crate) const CREATE: &str = "jangada cluster create ";
 pub(crate) const SERVE: &str = "jangada serve --config 1/";
 pub(crate) const CLIENTS: &str = "eval \"$(jangada cluster env --dir ";
 const UPGRADE: &str = "curl -fsS --retry ";
-const RUN: [&str; 18] = [
+const RUN: [&str; 19] = [
     SCOPE,
     ROTATION,
     TOKENS,
@@ -59,6 +60,7 @@ const RUN: [&str; 18] = [
     CERTIFICATES,
     RENEWAL,
     LOG,
+    REBUILD,
     RESCUE,
     CREATE,
     SERVE,
@@ -220,9 +222,7 @@ fn cluster_is_operated_as_shown() {
     let picture = fs::read_to_string(founded.folder.path().join("t.svg")).unwrap();
     assert!(picture.contains("</svg>"));
 
-    let rescue = block(RECOVERY, RESCUE);
-    assert!(rescue.matches(" /var/lib/jangada/").count() == 2, "{rescue}");
-    let output = founded.run(&rescue.replace("/var/lib/jangada/", "lib/"));
+    let output = founded.run("jangada salvage lib/3 lib/new");
     assert!(output.contains("is now the only member of the new cluster "), "{output}");
 
     let log = block(STORAGE, LOG);

@@ -369,10 +369,13 @@ fn scheduled_commands_fail_while_the_data_is_missing() {
     let _empty = it.start();
     it.host.expect_missing_data();
 
-    let commands = ["archive now", "status", "key create new --read media"];
+    let commands = ["archive now", "key create new --read media"];
     let script = commands.map(|command| format!("jangada {command} 2>&1 >/dev/null || echo $?"));
     let said = script.map(|line| it.host.run(&line));
     assert!(said.iter().all(|it| it.contains(MISSING) && it.ends_with("\n4\n")), "{said:#?}");
+
+    // A script waits for this command before it restores.
+    assert!(it.host.run("jangada status 2>&1").contains(MISSING));
 }
 
 #[test]

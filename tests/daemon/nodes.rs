@@ -146,7 +146,7 @@ fn nothing_of_the_file_store_reaches_a_bank() {
         }
     }
     answered.sort_unstable();
-    let own = "chaos cluster cluster/archive cluster/checkup cluster/level cluster/members \
+    let own = "chaos cluster cluster/archive cluster/checkup cluster/dismiss cluster/level cluster/members \
                cluster/snapshot cluster/transfer cluster/why machine machine/restore \
                machine/upgrade";
     assert_eq!(answered.join(" "), own);

@@ -11,25 +11,25 @@ use crate::process::{output_of, request, shell, until};
 use crate::signer::Key;
 use crate::terminal::Terminal;
 
-const SECRET: &str = "correct/horse+battery";
+pub(crate) const SECRET: &str = "correct/horse+battery";
 const SERVE: &str = "jangada serve --standalone --data data --s3 127.0.0.1:0 --http 127.0.0.1:0";
 
-fn credentials(secret: &str) -> String {
+pub(crate) fn credentials(secret: &str) -> String {
     format!("export JANGADA_S3_ACCESS_KEY=dev@example.org JANGADA_S3_SECRET_KEY={secret}")
 }
 
-fn key(id: &str, secret: &str) -> Key {
+pub(crate) fn key(id: &str, secret: &str) -> Key {
     Key { id: id.to_owned(), secret: secret.to_owned() }
 }
 
-struct Server {
+pub(crate) struct Server {
     terminal: Terminal,
     /// The line of JSON with which it has announced itself.
     announced: Value,
 }
 
 impl Server {
-    fn start(folder: &TempDir, before: &str, flags: &str) -> Self {
+    pub(crate) fn start(folder: &TempDir, before: &str, flags: &str) -> Self {
         let script = format!("{before}\nexec {SERVE} {flags}");
         let terminal = Terminal::open(shell(&script, folder.path()), folder.path());
         terminal.wait_for("]}");
@@ -38,19 +38,19 @@ impl Server {
         Self { announced: serde_json::from_str(line).unwrap(), terminal }
     }
 
-    fn s3(&self) -> &str {
+    pub(crate) fn s3(&self) -> &str {
         self.announced["s3"][0].as_str().unwrap()
     }
 
-    fn status(&self, key: &Key, method: &str, target: &str) -> u16 {
+    pub(crate) fn status(&self, key: &Key, method: &str, target: &str) -> u16 {
         key.ask(self.s3(), method, target, "").status
     }
 
-    fn anonymous(&self, path: &str) -> u16 {
+    pub(crate) fn anonymous(&self, path: &str) -> u16 {
         request(self.s3(), "GET", path, "text/plain", "", Duration::from_secs(60)).unwrap().0
     }
 
-    fn run(&self, folder: &TempDir, script: &str) -> String {
+    pub(crate) fn run(&self, folder: &TempDir, script: &str) -> String {
         let mut command = shell(&format!("exec 2>&1; {script}"), folder.path());
         command.env("JANGADA_ENDPOINTS", self.announced["http"][0].as_str().unwrap());
         output_of(command)
@@ -367,4 +367,49 @@ fn a_failed_start_names_only_the_cures_for_a_single_server() {
     fs::remove_dir_all(folder.path().join("data/log")).unwrap();
     check(SERVE, "`jangada restore");
     check(&with_archive, "`jangada archive restore --credentials`");
+}
+
+#[test]
+fn the_setting_buckets_does_not_undo_a_command_that_removes_public_access() {
+    let folder = tempfile::tempdir().unwrap();
+    let names = ["private", "limited", "deleted", "kept"];
+    let start = |suffix: &str| {
+        let buckets = names.map(|name| format!("{name}{suffix}")).join(",");
+        Server::start(&folder, &credentials(SECRET), &format!("--buckets {buckets}"))
+    };
+    let statuses = |server: &Server| names.map(|name| server.anonymous(&format!("/{name}/a")));
+    start(":public").run(
+        &folder,
+        "jangada bucket set private --private; jangada bucket set limited --public open/
+        jangada bucket set deleted --private; jangada bucket delete deleted",
+    );
+
+    // A public bucket tells that the file is missing.
+    assert_eq!(statuses(&start(":public")), [403, 403, 403, 404]);
+    assert_eq!(statuses(&start("")), [403; 4]);
+    let server = start(":public");
+    assert_eq!(statuses(&server), [403, 403, 403, 404]);
+    server.terminal.wait_for("has `private:public`, but a command has removed");
+
+    server.run(&folder, "jangada bucket set private --public '*'");
+    drop(server);
+    assert_eq!(statuses(&start(":public")), [404, 403, 403, 404]);
+}
+
+#[test]
+fn a_bucket_outlasts_the_removal_of_its_folder() {
+    let folder = tempfile::tempdir().unwrap();
+    let user = key("dev@example.org", SECRET);
+    let server = Server::start(&folder, &credentials(SECRET), "--buckets media");
+    let said = server.run(
+        &folder,
+        "for it in media plain; do echo a | jangada put - $it/a; done; jangada rm -r media/ plain",
+    );
+
+    assert!(
+        said.contains("`media` stays") && said.contains("`plain` ends with its last"),
+        "{said}"
+    );
+    assert_eq!(server.status(&user, "GET", "/media/a"), 404);
+    assert_eq!(server.status(&user, "PUT", "/media/a"), 200);
 }

@@ -17,7 +17,8 @@ const FOREIGN: &str = "secret/file";
 /// The routes that a token with a scope may use, besides those that need no token.
 const ALLOWED: &str = "put get head delete append rename stat list copy set_attributes delete_each \
     begin_upload uploads put_part parts complete_upload abort_upload limits lock holder renew \
-    release watch buckets bucket set_tags folder_size holders overview cluster level";
+    release watch buckets bucket set_tags folder_size holders overview cluster level plan \
+    update_restore";
 
 struct Tenants {
     cluster: Cluster,
@@ -138,8 +139,8 @@ fn no_route_reaches_outside_the_scope() {
             let is_public = operation["security"].as_array().is_none_or(Vec::is_empty);
             let is_allowed = ALLOWED.split_whitespace().any(|it| it == id);
             allowed.extend(is_allowed.then_some(id));
-            // A watch does not end, and has a test of its own.
-            let attempts = if id == "watch" {
+            // These respond with success whatever the names are, and have tests of their own.
+            let attempts = if ["watch", "plan", "update_restore"].contains(&id) {
                 Vec::new()
             } else {
                 it.attempts(id, path, &operation["parameters"])
@@ -166,6 +167,25 @@ fn no_route_reaches_outside_the_scope() {
     assert_eq!(allowed, ALLOWED.split_whitespace().collect());
     assert_eq!(it.outside(), before);
     assert_eq!(it.run(&it.token, "jangada ls --names"), "app/own\n");
+}
+
+#[test]
+fn a_plan_and_the_record_of_a_restore_stay_within_the_scope() {
+    let it = Tenants::new();
+    it.run("admin", "jangada bucket set secret --public hidden/ --expire 7 --quota 1KiB");
+    let post = |token: &str, path, body: &str| it.send(token, "POST", path, &[], body).good();
+
+    let request = r#"{"files":[{"name":"secret/hidden/a"}],"stored":"secret/file",
+        "growth":{"bytes":{"secret":5000}}}"#;
+    let plan = post(&it.token, "/v1/plan", request).json();
+    assert_eq!(plan["files"][0]["refusal"]["status"], 403);
+    assert!(!plan.to_string().contains("secret") && plan["stored"].is_null(), "{plan}");
+    assert!(plan["files"][0]["is_public"] == false && plan["files"][0]["expiry"].is_null());
+
+    for name in ["restore-a", "restore-b"] {
+        post(&it.token, "/v1/restores", &format!(r#"{{"procedure":{{"name":"{name}"}}}}"#));
+    }
+    assert_eq!(it.run("admin", "(jangada doctor || true) | grep -c 'is not finished'"), "1\n");
 }
 
 #[test]

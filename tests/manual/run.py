@@ -97,15 +97,17 @@ def test_a_lost_cluster_is_restored():
     old = start_servers("prod")
     shell(old + "echo kept | jangada put - notes/a; jangada key create app --read notes; jangada archive now")
     processes.close()
-    shell("mkdir saved; cp prod/1/{archive-key,s3-secret} saved; rm -r prod")
+    shell("mkdir saved; cp prod/archive/archive-key saved; mv prod old")
 
     create, *steps = commands("recovery.md", "Recover from the loss of all servers")
-    shell(create.replace("HOSTS", HOSTS).replace("URL", url) + " --s3")
+    create = create.replace("HOSTS", HOSTS).replace("URL", url) + " --s3"
+    assert "s3-secret is missing" in attempt(create).stderr
     plan = attempt(start_servers("prod2") + "jangada archive restore --credentials --dry-run")
     assert "old `s3-secret`" in plan.stderr.splitlines()[-1] and "`app` is accepted" not in plan.stdout, plan
     processes.close()
-    shell("for n in 1 2 3; do cp saved/s3-secret prod2/$n; done")
+    shell("rm -r prod2; cp old/archive/s3-secret saved; " + create)
     new = start_servers("prod2")
+    steps = [step for step in steps if "BACKUP" not in step]
     shell("\n".join(steps))
     assert shell(new + "jangada cat notes/a; jangada key list | grep -c app") == "kept\n1\n"
 

@@ -25,9 +25,9 @@ pub(crate) const GOLDEN: &str = include_str!("../golden/wire/v1.txt");
 const LEVELS: &str = include_str!("../golden/wire/v1-levels.txt");
 /// And about state machines.
 const MACHINES: &str = include_str!("../golden/wire/v1-machines.txt");
-/// The greetings of a program that understands feature level 5. `tests/daemon` runs the releases of
+/// The greetings of a program that understands feature level 6. `tests/daemon` runs the releases of
 /// earlier levels.
-const LEVEL_5: &str = include_str!("../golden/wire/v1-level-5.txt");
+const LEVEL_6: &str = include_str!("../golden/wire/v1-level-6.txt");
 
 fn position(term: u64, index: u64) -> Position {
     Position::new(Term(term), Index(index))
@@ -284,7 +284,7 @@ fn encoded() -> Vec<(&'static str, Vec<u8>)> {
 
 /// Returns the frame or greeting of this name.
 pub(crate) fn golden(name: &str) -> Bytes {
-    let mut lines = [GOLDEN, LEVELS, MACHINES, LEVEL_5].into_iter().flat_map(str::lines);
+    let mut lines = [GOLDEN, LEVELS, MACHINES, LEVEL_6].into_iter().flat_map(str::lines);
     let line = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     let hex = line.unwrap_or_else(|| panic!("{name} is not in tests/golden/wire"));
     let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).expect("hexadecimal");

@@ -59,7 +59,7 @@ fn log_of_the_receiver(has_room: bool) -> Vec<String> {
     sim.client("s1", async {
         let peers = start(S1, &EventLog::default(), true).await;
         tokio::time::sleep(PATIENCE).await;
-        assert_eq!(peers.levels().understood_by(S2), Some(5));
+        assert_eq!(peers.levels().understood_by(S2), Some(6));
         peers.levels().raise(2)?;
         peers.send(S2, heartbeat(1), Attachment::Empty);
         tokio::time::sleep(PATIENCE).await;
@@ -108,7 +108,7 @@ fn an_older_server_gets_nothing_after_the_level_has_risen() {
                 if Hello::decode(&hello.clone().into()).expect("it greets").0.lane
                     == Lane::Consensus
                 {
-                    assert_eq!(hello, golden("level-5-hello"));
+                    assert_eq!(hello, golden("level-6-hello"));
                     stream.write_all(&framed(&golden("welcome"))).await.expect("it reads");
                     return stream;
                 }
@@ -125,7 +125,7 @@ fn an_older_server_gets_nothing_after_the_level_has_risen() {
         }
         assert!(closes(&mut welcome().await, PATIENCE).await);
         let (_, reply) = say(&greeting(Role::Server(S2), Lane::Consensus)).await;
-        assert_eq!(reply, golden("level-5-refused"));
+        assert_eq!(reply, golden("level-6-refused"));
         let (_, reply) = say(&greeting(Role::Client(String::new()), Lane::Bulk)).await;
         assert_eq!(reply, golden("welcome"), "clients need no level");
         // Other attempts would fail for another reason.
@@ -159,7 +159,7 @@ fn only_servers_are_told_the_level_and_tell_it() {
         assert!(reply == golden("welcome") && closes(&mut stream, PATIENCE).await);
         assert_eq!(log.count("level"), 0);
         let (mut stream, reply) = greet(Role::Server(S2)).await;
-        assert_eq!(reply, golden("level-5-welcome"));
+        assert_eq!(reply, golden("level-6-welcome"));
         while read_frame(&mut stream).await != golden("level-notice") {}
         assert_eq!(log.count("level 2"), 1);
         Ok(())

@@ -141,13 +141,13 @@ fn names_are_encoded_as_they_were() {
         let (mut stream, _) = listener.accept().await.expect("a connection");
         let hello = read_frame(&mut stream).await;
         assert!(
-            hello == golden("level-5-bank-hello") || hello == golden("level-5-bank-hello-bulk"),
+            hello == golden("level-6-bank-hello") || hello == golden("level-6-bank-hello-bulk"),
             "{hello:x?}"
         );
         for (hello, reply) in [
-            ("bank-hello-client", "level-5-bank-welcome"),
-            ("any-hello-client", "level-5-bank-welcome"),
-            ("shop-hello-client", "level-5-bank-refused"),
+            ("bank-hello-client", "level-6-bank-welcome"),
+            ("any-hello-client", "level-6-bank-welcome"),
+            ("shop-hello-client", "level-6-bank-refused"),
         ] {
             assert_eq!(say(&framed(&golden(hello))).await.1, golden(reply), "{hello}");
         }

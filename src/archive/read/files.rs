@@ -8,12 +8,10 @@ use bytes::Bytes;
 use futures_util::TryStreamExt;
 use jangada_client::Error;
 use jangada_client::internal::StoreSettings;
-use jangada_client::internal::api::Credentials;
+use jangada_client::internal::api::{Credentials, Revocations};
 use jangada_files::internal::prelude::*;
 use jangada_files::internal::{ArchivedFile, Losses, files_with_tail};
-use jangada_files::{
-    Answer, BearerToken, ChunkStore, ContentHash, FileStore, Query, RestoreError, Selection,
-};
+use jangada_files::{Answer, ChunkStore, ContentHash, FileStore, Query, RestoreError, Selection};
 use jangada_raft::ChunkId;
 use jangada_storage::internal::is_list;
 use uuid::Uuid;
@@ -158,15 +156,18 @@ impl Point {
         Ok(found)
     }
 
-    /// Reads the valid and the revoked tokens, and as few blocks of files as it can.
-    pub async fn tokens(&self) -> Result<Vec<BearerToken>> {
+    /// Reads the credentials and the settings, and as few blocks of files as it can.
+    pub async fn settings(&self) -> Result<StoreSettings> {
         const NO_FILE: &str = "\0";
         let (mut chunks, leaves) = self.chunks().await?;
         let restored = match chunks.only_for(NO_FILE, &leaves) {
             Some(needed) => self.store(&mut chunks, &needed, true, &|_| {}).await?,
             None => self.store(&mut chunks, &leaves, false, &|_| {}).await?,
         };
-        Ok(settings_of(&restored.store, &[]).credentials.tokens)
+        Ok(StoreSettings {
+            is_complete: restored.has_settings(),
+            ..settings_of(&restored.store, &[])
+        })
     }
 
     /// Says what the reader of a file or folder, or with `""` of everything, has lost without a name.
@@ -292,6 +293,7 @@ fn settings_of(store: &FileStore, locks: &[ArchivedFile]) -> StoreSettings {
     let mut settings = StoreSettings {
         buckets: BTreeMap::new(),
         credentials: Credentials { keys: Vec::new(), tokens: Vec::new() },
+        revocations: Revocations::default(),
         capacity: store.usage().capacity,
         locks: locks.iter().map(|it| it.details.info.name.to_string()).collect(),
         uploads: Vec::new(),
@@ -300,6 +302,7 @@ fn settings_of(store: &FileStore, locks: &[ArchivedFile]) -> StoreSettings {
     let mut queries = vec![
         Query::AccessKeys { id: None },
         Query::Tokens { known: None },
+        Query::Revocations,
         Query::Multiparts { selection: Selection::new(""), after_id: None },
         Query::Buckets { after: None },
     ];
@@ -307,6 +310,7 @@ fn settings_of(store: &FileStore, locks: &[ArchivedFile]) -> StoreSettings {
         match Answer::decode(&store.query(&query.encode())) {
             Ok(Answer::AccessKeys(keys)) => settings.credentials.keys = keys,
             Ok(Answer::Tokens { tokens, .. }) => settings.credentials.tokens = tokens,
+            Ok(Answer::Revocations(all)) => settings.revocations = all.into_iter().collect(),
             Ok(Answer::Multiparts(page)) => {
                 settings.uploads.extend(page.uploads.into_iter().map(|it| it.upload.name));
             }

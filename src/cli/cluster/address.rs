@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv6Addr};
 use jangada::raft::ServerId;
 use jangada_net::internal::is_host;
 
-use super::{PEER_PORT_OFFSET, Result};
+use super::{DEFAULT_PORT, PEER_PORT_OFFSET, Result};
 
 /// Where a server is.
 #[derive(PartialEq, Eq, Debug)]
@@ -38,6 +38,11 @@ impl Machine {
                  `10.0.0.1:3001` or `[fd00::1]:3001`, with a port up to {most}"
             )),
         }
+    }
+
+    /// Returns the port to which each server of its cluster adds its ID.
+    pub(super) fn base_port(&self) -> u16 {
+        self.http.checked_sub(self.id.0 as u16).unwrap_or(DEFAULT_PORT)
     }
 
     pub(super) fn folder(&self) -> String {

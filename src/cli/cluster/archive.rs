@@ -41,6 +41,8 @@ pub(super) struct Setup {
     pub(super) url: String,
     /// The text of each file, by its name, which is also that of its setting.
     pub(super) files: Vec<(&'static str, String)>,
+    /// The place of `s3-secret` beside the key, if the key is that of an earlier cluster.
+    saved_secret: Option<PathBuf>,
 }
 
 impl Arguments {
@@ -151,6 +153,7 @@ impl Setup {
     fn prepare(url: &str, key: Option<PathBuf>) -> Result<(Self, OpenArchive)> {
         let draft = tempfile::tempdir().map_err(at(&std::env::temp_dir()))?;
 
+        let saved_secret = key.as_ref().map(|key| key.with_file_name(layout::S3_SECRET));
         if key.is_none() {
             layout::write(draft.path(), ARCHIVE_KEY, &layout::generate_s3_secret())?;
         }
@@ -177,7 +180,23 @@ impl Setup {
         }
         let mut files = vec![(ARCHIVE_KEY, read(&settings.key)?), (Credentials::FILE, used)];
         files.retain(|(_, text)| !text.is_empty());
-        Ok((Self { url: url.to_owned(), files }, opened))
+        Ok((Self { url: url.to_owned(), files, saved_secret }, opened))
+    }
+
+    /// Returns the `s3-secret` of the archived cluster, whose access keys work only with that secret.
+    pub(super) fn saved_s3_secret(&self, serves_s3: bool) -> Result<Option<String>> {
+        let Some(path) = &self.saved_secret else { return Ok(None) };
+        let why = match (path.exists(), serves_s3) {
+            (true, true) => return read(path).map(Some),
+            (false, false) => return Ok(None),
+            (true, false) => "is not used without --s3",
+            (false, true) => "is missing",
+        };
+        print_error(&format!(
+            "warning: {} {why}, so the access keys of an earlier cluster cannot be restored",
+            path.display()
+        ));
+        Ok(None)
     }
 
     /// Returns the lines for a settings file that has the files beside it.

@@ -6,6 +6,7 @@
 //! | `1`, `2`, ... | one host each | `N.toml`, `ca.pem`, `serverN.pem`, `serverN.key`, `tokens`, `s3-secret` |
 //! | `client` | clients | `endpoints`, `ca.pem`, `admin.token`, `metrics.token`, `s3-endpoints` |
 //! | `authority` | the operator, to issue certificates | `ca.pem`, `ca.key` |
+//! | `archive` | the operator, to restore | `archive-url`, `archive-key`, `archive-credentials`, `s3-secret` |
 //!
 //! No data directory is written, because any later copy of it would look like a new cluster.
 //! Instead, the setting `founders` makes a server ask the other initial members whether the cluster
@@ -166,14 +167,20 @@ impl Plan<'_> {
                 archive.files.iter().try_for_each(|(name, text)| write(&folder, name, text))?;
             }
         }
+        let mut secret = self.standalone.as_ref().map(|it| it.s3_secret.clone());
+        if let Some(archive) = self.archive.as_ref().filter(|_| secret.is_none()) {
+            secret = archive.saved_s3_secret(self.s3)?;
+        }
         if self.s3 {
             let is_plain = self.standalone.as_ref().is_some_and(Standalone::serves_plain_s3);
             let scheme = if is_plain { "http" } else { scheme };
             endpoints(S3_ENDPOINTS, scheme, S3_PORT_OFFSET)?;
-            let secret = self.standalone.as_ref().map(|it| it.s3_secret.clone());
             let secret = secret.unwrap_or_else(layout::generate_s3_secret);
             let give = |it: &Machine| write(&dir.join(it.folder()), layout::S3_SECRET, &secret);
             self.machines.iter().try_for_each(give)?;
+            if self.archive.is_some() {
+                write(&dir.join(layout::ARCHIVE_FOLDER), layout::S3_SECRET, &secret)?;
+            }
         }
         for machine in &self.machines {
             let (folder, name) = (dir.join(machine.folder()), format!("{}.toml", machine.id.0));

@@ -20,10 +20,10 @@ use super::create::{read_urls, warn_of};
 use super::folder::Shape;
 use super::layout::{CA, CLIENT, ENDPOINTS, S3_ENDPOINTS};
 use super::template::Template;
-use super::{DEFAULT_PORT, Result, S3_PORT_OFFSET, at, joined, quote_path, say};
+use super::{Result, S3_PORT_OFFSET, at, joined, quote_path, say};
 use crate::cli::bootstrap::{file, parse_server_id};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const PROCEDURE: &str = "addition-of-a-server";
 const BY_HAND: &str =
     "If the cluster was set up in another way, use `jangada join` and `jangada member add`";
@@ -44,6 +44,11 @@ pub(super) struct Arguments {
 }
 
 impl Arguments {
+    /// Returns the arguments that add a server whose directory is written already.
+    pub(super) fn for_prepared(new: &Machine, wait: Duration) -> Self {
+        Self { host: new.address(&new.host, 0), id: Some(new.id), wait, token_file: None }
+    }
+
     /// Makes the new machine's server a voter, in place of `old` if that is given.
     pub(super) async fn run(&self, dir: &Path, shape: Shape, old: Option<u64>) -> Result {
         if shape.servers.is_some() || shape.port.is_some() || shape.insecure || shape.s3 {
@@ -147,8 +152,7 @@ impl Arguments {
                 status.cluster
             )
         })?;
-        let base =
-            template.machine.http.checked_sub(template.machine.id.0 as u16).unwrap_or(DEFAULT_PORT);
+        let base = template.machine.base_port();
         let numbered = |id: u64| Machine::parse(&self.host, id as u16, base);
         let old_is_due = old.is_some_and(|old| {
             matches!(membership(status, old), Some(Membership::Voter | Membership::Joining))
@@ -310,7 +314,7 @@ fn is_among(machine: &Machine, urls: &[String]) -> bool {
 }
 
 /// Returns the folder of a former member, which keeps its number from being used again.
-fn retired(dir: &Path, id: u64) -> PathBuf {
+pub(super) fn retired(dir: &Path, id: u64) -> PathBuf {
     dir.join(format!("{id}.replaced"))
 }
 

@@ -182,7 +182,7 @@ impl Arguments {
             Verb::Create(arguments) => {
                 create::run(arguments, &dir, shape, self.archiving.for_machines()?)
             }
-            Verb::Salvage(arguments) => arguments.run(&dir),
+            Verb::Salvage(arguments) => jangada::client::run(arguments.run(&dir, shape)),
             Verb::Add(new) => jangada::client::run(new.run(&dir, shape, None)),
             Verb::Replace { old, new } => jangada::client::run(new.run(&dir, shape, Some(old.0))),
         }

@@ -1,16 +1,21 @@
 //! `jangada cluster salvage` writes the operator's directory for a cluster that is salvaged from
 //! one surviving server. The directory contains that server's settings and tokens, a new UUID and a
-//! new CA, so that `cluster add` and `cert renew` continue to work.
+//! new CA, so that `cluster add` and `cert renew` continue to work. With `--add`, the command also
+//! brings the cluster back to its size. It can be run again after an interruption.
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::Args;
 use jangada::net::tls::Authority;
 use jangada::raft::ServerId;
+use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-use super::grow::update_endpoints;
+use super::address::Machine;
+use super::folder::Shape;
+use super::grow::{self, update_endpoints};
 use super::layout::{AUTHORITY, CA, CLIENT, TOKENS, publish, write};
 use super::template::Template;
 use super::{Result, at, layout, quote_path, say};
@@ -27,18 +32,82 @@ pub(super) struct Arguments {
     /// The UUID that `jangada salvage` printed, if you have already run it [default: a new UUID]
     #[arg(long, value_name = "UUID")]
     cluster: Option<Uuid>,
+    /// Also write directories for new servers on these hosts, and wait until they are voters
+    #[arg(long, value_name = "HOST,HOST,...", value_delimiter = ',')]
+    add: Vec<String>,
+    /// How long to wait for each server, with --add
+    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = jangada_text::duration)]
+    wait: Duration,
 }
 
 impl Arguments {
-    pub(super) fn run(&self, old: &Path) -> Result {
-        let (Self { survivor, new, .. }, folders) = (self, Template::all(old)?);
-        let template = folders.iter().find(|it| it.machine.id == *survivor).ok_or_else(|| {
+    pub(super) async fn run(&self, old: &Path, shape: Shape) -> Result {
+        let survivor = self.survivor;
+        let folders = Template::all(old)?;
+        let template = folders.iter().find(|it| it.machine.id == survivor).ok_or_else(|| {
             format!(
                 "{} contains no directory for {survivor}: check the server ID, and pass the old \
                  cluster's directory with --dir",
                 old.display()
             )
         })?;
+        let newcomers = self.newcomers(old, template)?;
+
+        let cluster = match self.cluster_of_earlier_run(template) {
+            Some(cluster) => cluster,
+            None => self.write_directory(old, &folders, template)?,
+        };
+        self.write_newcomers(&newcomers)?;
+        say(self.instructions(template, cluster, &newcomers));
+        if newcomers.is_empty() {
+            return Ok(());
+        }
+
+        self.wait_for_survivor().await?;
+        for new in &newcomers {
+            grow::Arguments::for_prepared(new, self.wait).run(&self.new, shape, None).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the servers of `--add`. They get IDs that the old cluster has never used, so their
+    /// directories and ports are free even on the old hosts.
+    fn newcomers(&self, old: &Path, survivor: &Template) -> Result<Vec<Machine>> {
+        let is_used =
+            |id: &u64| old.join(id.to_string()).exists() || grow::retired(old, *id).exists();
+        let first = (1..=ServerId::MAX_NUMBER).rfind(is_used).unwrap_or(0) + 1;
+
+        let mut newcomers = Vec::new();
+        for (id, host) in (first..).zip(&self.add) {
+            if id > ServerId::MAX_NUMBER {
+                return Err("there are not enough unused server IDs: leave out --add".to_owned());
+            }
+            let host = jangada_text::trim(host);
+            newcomers.push(Machine::parse(host, id as u16, survivor.machine.base_port())?);
+        }
+        Ok(newcomers)
+    }
+
+    /// Returns the UUID of the new cluster, if an earlier run has written its directory.
+    fn cluster_of_earlier_run(&self, old: &Template) -> Option<Uuid> {
+        let folders = Template::all(&self.new).ok()?;
+        let survivor = folders.iter().find(|it| it.machine == old.machine)?;
+        let cluster =
+            survivor.setting("cluster").filter(|it| Some(*it) != old.setting("cluster"))?;
+
+        let is_salvaged = survivor.setting("founders").is_none() && self.new.join(CLIENT).is_dir();
+        let cluster = cluster.parse().ok().filter(|_| is_salvaged)?;
+        self.cluster.is_none_or(|wanted| wanted == cluster).then_some(cluster)
+    }
+
+    /// Writes the directory with the survivor alone, and returns the new cluster's UUID.
+    fn write_directory(
+        &self,
+        old: &Path,
+        folders: &[Template],
+        template: &Template,
+    ) -> Result<Uuid> {
+        let new = &self.new;
         let cluster = self.cluster.unwrap_or_else(Uuid::new_v4);
         if template.setting("cluster") == Some(&cluster.to_string()) {
             return Err(
@@ -47,6 +116,7 @@ impl Arguments {
                     .into(),
             );
         }
+
         fs::create_dir_all(new).map_err(at(new))?;
         let draft = tempfile::tempdir_in(new).map_err(at(new))?;
         let [home, client] = [AUTHORITY, CLIENT].map(|it| draft.path().join(it));
@@ -66,30 +136,75 @@ impl Arguments {
         }
         template.write_survivor(draft.path(), cluster)?;
         publish(draft.path(), new)?;
-        let (id, host, new) = (survivor.0, &template.machine.host, quote_path(new));
-        let data = Path::new(template.setting("data").unwrap_or("data"));
-        let [mut from, to] =
-            [".old", ""].map(|it| quote_path(&Path::new(&format!("{id}{it}")).join(data)));
-        let mut aside = String::new();
-        if data.is_absolute() {
-            from = quote_path(&data.with_added_extension("old"));
-            aside = format!("mv {to} {from}\n  ");
-        }
-        let data = match self.cluster {
-            Some(_) => {
-                format!("{aside}mv SALVAGED {to}    # SALVAGED is the output of `jangada salvage`")
+        Ok(cluster)
+    }
+
+    fn write_newcomers(&self, newcomers: &[Machine]) -> Result {
+        let folders = Template::all(&self.new)?;
+        let survivor = folders.iter().find(|it| it.machine.id == self.survivor);
+        let survivor = survivor.expect("invariant: its directory was written");
+        let peers = format!("{}={}", self.survivor.0, survivor.machine.addresses()[1]);
+
+        for new in newcomers {
+            if folders.iter().all(|it| it.machine != *new) {
+                survivor.write_sibling(&self.new, new, peers.clone())?;
             }
-            None => format!("{aside}jangada salvage {from} {to} --cluster {cluster}"),
-        };
-        say(format_args!(
-            "On {host}, stop the server, and rename its directory {id} to {id}.old. Copy {new}/{id} there, \
-             and run this\n(for systemd: as the user jangada, with the data in /var/lib/jangada/{id}):\
-             \n  {data}\
-             \n  jangada serve --config {id}/{id}.toml\
-             \nThen give clients {new}/{CLIENT}, and add hosts with \
-             `jangada cluster add HOST --dir {new}`."
-        ));
+        }
         Ok(())
+    }
+
+    fn instructions(&self, survivor: &Template, cluster: Uuid, newcomers: &[Machine]) -> String {
+        let id = self.survivor.0;
+        let host = &survivor.machine.host;
+        let new = quote_path(&self.new);
+        let data = Path::new(&id.to_string()).join(survivor.setting("data").unwrap_or("data"));
+        let aside = quote_path(&data.with_added_extension("old"));
+        let data = quote_path(&data);
+
+        let mut lines = vec![format!(
+            "On {host}, stop the server, and copy the files in {new}/{id} into its directory {id}. \
+             Then run this\n(for systemd: as the user jangada, with the data in \
+             /var/lib/jangada/{id}):"
+        )];
+        if self.cluster.is_some() {
+            lines.push(format!("  mv {data} {aside}"));
+            lines.push(format!(
+                "  mv SALVAGED {data}    # SALVAGED is the output of `jangada salvage`"
+            ));
+        } else {
+            lines.push(format!("  jangada salvage {data} --in-place --cluster {cluster}"));
+        }
+        lines.push(format!("  jangada serve --config {id}/{id}.toml"));
+
+        for Machine { id: ServerId(id), host, .. } in newcomers {
+            lines.push(format!("Copy {new}/{id} to {host}, and start the server there:"));
+            lines.push(format!("  jangada serve --config {id}/{id}.toml"));
+        }
+        lines.push(format!(
+            "Then give clients {new}/{CLIENT}. `jangada cluster add HOST --dir {new}` adds a host."
+        ));
+        lines.join("\n")
+    }
+
+    async fn wait_for_survivor(&self) -> Result {
+        let client = grow::client_of(&self.new, None, None)?;
+        let began = Instant::now();
+        say(format_args!("waiting for {} to start", self.survivor));
+        loop {
+            let reason = match client.status().await {
+                Ok(status) if status.leader.is_some() => return Ok(()),
+                Ok(_) => "it has no leader".to_owned(),
+                Err(error) => error.to_string(),
+            };
+            if began.elapsed() >= self.wait {
+                return Err(format!(
+                    "timed out while waiting for the salvaged cluster: {reason}. Run the command \
+                     again when {} is running",
+                    self.survivor
+                ));
+            }
+            sleep(grow::POLL_INTERVAL).await;
+        }
     }
 }
 

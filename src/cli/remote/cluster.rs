@@ -205,8 +205,11 @@ impl ClientCommand for Status {
             }
         }
         if !answers.is_empty() {
-            let mut troubles = troubles(&answers, current, &silent);
-            troubles.extend(missing_data.cloned());
+            // This is no failure, because a script that restores the data first waits for `status`.
+            if let Some(warning) = missing_data {
+                print_error(&format!("jangada: warning: {warning}"));
+            }
+            let troubles = troubles(&answers, current, &silent);
             troubles.iter().for_each(|trouble| screen.say(trouble));
             return if troubles.is_empty() {
                 Ok(())

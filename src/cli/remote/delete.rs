@@ -7,6 +7,8 @@ use clap::Args;
 use jangada::actors::Consistency;
 use jangada::client::{Client, Error, Precondition};
 use jangada::files::{FileName, MAX_DELETIONS};
+use jangada_client::internal::api::is_bucket;
+use jangada_client::internal::prelude::*;
 use jangada_sync::internal::{
     Reason, Reporter, absent, affects_all_files, delete_listed, is_only_refused_for_many,
     nothing_below,
@@ -23,7 +25,7 @@ pub(crate) struct Rm {
     /// The files
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
-    /// Delete all files whose names begin with `NAME/`, except locks
+    /// Delete all files whose names begin with `NAME/`, except locks; an S3 bucket itself stays
     #[arg(short, long, conflicts_with = "if_revision")]
     recursive: bool,
     #[command(flatten)]
@@ -46,6 +48,23 @@ impl Rm {
                 failed = Some(NOT_FOUND);
             }
         }
+
+        let buckets = self.emptied_buckets(client).await?;
+        let mut notes = Vec::new();
+        for bucket in buckets {
+            let marker = format!("{bucket}/");
+            if found.remove(&marker).is_some() {
+                notes.push(format!(
+                    "the bucket `{bucket}` stays; `jangada bucket delete {bucket}` deletes it"
+                ));
+            } else if found.keys().any(|name| name.starts_with(&marker)) {
+                notes.push(format!(
+                    "unless it has settings, the bucket `{bucket}` ends with its last file; `jangada \
+                     bucket create {bucket}` keeps it for S3 clients"
+                ));
+            }
+        }
+
         let report = Report::of_count(screen, "deleted", "");
         // The marker of a folder, which has its mode, goes after what is in it.
         let (locks, files): (Vec<_>, Vec<_>) =
@@ -53,7 +72,23 @@ impl Rm {
         locks.iter().for_each(|lock| report.skip(lock.file.name.as_bytes(), &Reason::TimeToLive));
         delete_listed(client, &files, "", &report).await;
         let deleted = report.finish();
+        if !screen.is_json() {
+            notes.iter().for_each(|note| screen.say(note));
+        }
         failed.map_or(deleted, |code| Err(Failure::AlreadyReported(code)))
+    }
+
+    /// Returns those of the folders that S3 clients can use as buckets.
+    async fn emptied_buckets(&self, client: &Client) -> Result<Vec<String>, Failure> {
+        let mut buckets = Vec::new();
+        for name in &self.names {
+            let folder = folder::prefix(name)?;
+            buckets.extend(folder.strip_suffix('/').filter(|it| is_bucket(it)).map(str::to_owned));
+        }
+        if !buckets.is_empty() && client.overview().await?.is_none_or(|it| it.s3.is_none()) {
+            buckets.clear();
+        }
+        Ok(buckets)
     }
 
     /// Returns the outcomes in the order of the names.

@@ -3,20 +3,30 @@
 use clap::Args;
 use jangada::client::{Client, Finding};
 use jangada::files::escape_control;
+use jangada_client::internal::prelude::*;
 use serde_json::json;
 
 use super::failure::FAILED;
 use super::{ClientCommand, Failure, Screen, print_result};
 
 #[derive(Args)]
-pub(crate) struct Doctor {}
+pub(crate) struct Doctor {
+    /// Dismiss the finding with this name, after you have dealt with it; requires the role `admin`
+    #[arg(long, value_name = "NAME")]
+    dismiss: Option<String>,
+}
 
 impl ClientCommand for Doctor {
     fn only_prints(&self) -> bool {
-        true
+        self.dismiss.is_none()
     }
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
+        if let Some(name) = &self.dismiss {
+            let finding = client.dismiss(name).await?;
+            return Ok(screen.show(&finding, format!("dismissed: {}", finding.problem))?);
+        }
+
         let findings = client.diagnose().await?;
         if screen.is_json() {
             screen.print_json(&json!({ "healthy": findings.is_empty(), "findings": findings }))?;

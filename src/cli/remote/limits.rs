@@ -2,8 +2,9 @@
 //! aborts the unfinished uploads that take up some of that space.
 
 use clap::Args;
-use jangada::client::{Client, NewLimits};
+use jangada::client::{Client, Error, NewLimits};
 use jangada::files::ByteSize;
+use jangada_client::internal::MARKER_PREFIX;
 use jangada_client::internal::prelude::*;
 use serde_json::json;
 
@@ -85,6 +86,10 @@ impl ClientCommand for Uploads {
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let uploads = client.uploads(&self.prefix).await?;
         if self.abort {
+            // Releases up to 0.1.2 have dismissed findings in this way.
+            if let Some(beginning) = self.prefix.strip_prefix(MARKER_PREFIX) {
+                dismiss_procedures(client, beginning).await?;
+            }
             for upload in &uploads {
                 match client.abort_upload(upload).await {
                     Err(error) if error.code() == "no_such_upload" => {}
@@ -102,4 +107,19 @@ impl ClientCommand for Uploads {
         });
         Ok(screen.print_table(&["SIZE", "PARTS", "BEGAN", "NAME"], rows.collect())?)
     }
+}
+
+/// Dismisses the unfinished procedures whose names have this beginning, if the token may do so.
+async fn dismiss_procedures(client: &Client, beginning: &str) -> Result<(), Error> {
+    for finding in client.diagnose().await? {
+        let is_procedure = matches!(finding.code, "unfinished" | "secrets_exposed");
+        if let Some(name) = finding.name.filter(|it| is_procedure && it.starts_with(beginning)) {
+            match client.dismiss(&name).await {
+                // Such a token can still abort the upload that stands for a procedure.
+                Err(error) if error.code() == "forbidden" => {}
+                dismissed => _ = dismissed?,
+            }
+        }
+    }
+    Ok(())
 }

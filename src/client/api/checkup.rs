@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{ArchiveStatus, Status};
+use super::{ArchivePoint, ArchiveStatus, Incident, Status};
 
 /// The path of a server's checkup.
 pub const CHECKUP: &str = "/v1/cluster/checkup";
@@ -57,6 +57,12 @@ pub struct Checkup {
     /// The files that it cannot read.
     #[serde(default)]
     pub corrupted_files: CorruptedFiles,
+    /// The incidents that no administrator has dismissed.
+    #[serde(default)]
+    pub open_incidents: Vec<Incident>,
+    /// The cluster's last restore point, if this server knows no leader, and can read the archive.
+    #[serde(default)]
+    pub last_point: Option<ArchivePoint>,
 }
 
 /// The files that are corrupted on a server's disk, and of which it has found no intact copy.

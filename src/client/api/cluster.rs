@@ -151,6 +151,9 @@ pub struct Priority {
 #[derive(Debug, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Overview {
+    /// The name of the sender's token, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<String>,
     /// Which of the roles `read`, `write` and `admin` the sender has.
     pub roles: Vec<String>,
     /// The prefixes of the sender's scope, if it has one.

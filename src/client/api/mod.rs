@@ -9,6 +9,7 @@ pub(crate) mod buckets;
 mod checkup;
 mod cluster;
 pub(crate) mod files;
+mod incidents;
 pub(crate) mod keys;
 pub(crate) mod level;
 mod limits;
@@ -16,6 +17,8 @@ pub(crate) mod locks;
 pub(crate) mod machine;
 mod missing_data;
 mod percent_encoding;
+mod plan;
+mod recovery;
 mod tokens;
 pub(crate) mod uploads;
 
@@ -34,6 +37,7 @@ pub use files::{
     FilePart, Names, Page, Renamed, Stat, VERIFIED_BYTES, Version, encode_path, etag,
     file_location, file_target,
 };
+pub use incidents::{DISMISS, Dismissal, Incident, IncidentKind};
 pub use jangada_files::internal::is_bucket_name;
 pub use keys::{
     AccessKey, AccessKeys, KEYS, KeyRequest, Link, LinkRequest, check_credential_name, is_bucket,
@@ -46,6 +50,13 @@ pub use machine::{MACHINE, MachineVersions, MemberVersion, NewVersion, Restored}
 pub(crate) use machine::{MACHINE_BACKUP, MACHINE_RESTORE, MACHINE_UPGRADE};
 pub use missing_data::{DATA_MISSING, DATA_MISSING_REMEDY, NOT_RESTORED, RESTORE, RESTORE_MARKER};
 pub use percent_encoding::encode;
+pub use plan::{
+    Expiry, Growth, MAX_PLAN_BYTES, PLAN, Plan, PlanRequest, PlannedFile, PlannedRefusal, Verdict,
+};
+pub use recovery::{
+    PROCEDURES, ProcedureList, ProcedureUpdate, RESTORE_PROCEDURE, RESTORES, REVOCATIONS,
+    Revocations,
+};
 pub use tokens::{
     CREDENTIALS, Credentials, NewToken, PREFIX_ROLE, TOKENS, TokenInfo, TokenList, prefix_role,
 };

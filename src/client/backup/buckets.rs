@@ -16,11 +16,15 @@ use jangada_engine::Consistency;
 use jangada_files::internal::prelude::*;
 use jangada_files::{Bucket, BucketChange, BucketSettings, Timestamp};
 
+use super::manifest::disable_due_rules;
 use super::plan::{Expired, RestoreOptions};
 use super::{BackupEntry, FailedFile, Manifest, RestoreReport};
-use crate::bucket_rules::{FileFacts, RuleEffects};
+use crate::api::{PlannedFile, PlannedRefusal};
 use crate::call::Client;
 use crate::error::Error;
+use crate::rules::effects::RuleEffects;
+use crate::rules::judge::{apply_rules, bucket_of};
+use crate::rules::planned;
 
 const MADE_PRIVATE: &str = "the bucket's public access has been removed since the backup";
 
@@ -31,6 +35,10 @@ pub(super) struct BucketPlan {
     present: BTreeMap<String, BucketSettings>,
     /// The settings that buckets are to have in the end, including those that have them already.
     wanted: BTreeMap<String, BucketSettings>,
+    /// The buckets that were private in the backup, but that the setting `buckets` has made public.
+    declared_public: BTreeSet<String>,
+    /// The buckets in which `replace` undoes a command that has made them private.
+    pub(super) republished: Vec<String>,
     replace: bool,
 }
 
@@ -65,11 +73,14 @@ impl BucketPlan {
         [self.present(bucket), self.wanted[bucket].clone()]
     }
 
-    pub(super) fn interim_quota(&self, bucket: &str) -> u64 {
-        match self.wanted.contains_key(bucket) {
-            true => self.interim(bucket).quota,
-            false => self.present(bucket).quota,
-        }
+    /// Returns the quotas that the restore changes before it stores the files.
+    pub(super) fn interim_quotas(&self) -> BTreeMap<String, u64> {
+        self.wanted.keys().map(|name| (name.clone(), self.interim(name).quota)).collect()
+    }
+
+    /// Whether a bucket is going to have the saved rules, so that its present ones do not count.
+    pub(super) fn decides_rules_of(&self, bucket: &str) -> bool {
+        self.wanted.contains_key(bucket)
     }
 
     /// Whether a bucket must lose public access or expiry rules before it gets any file.
@@ -77,20 +88,61 @@ impl BucketPlan {
         self.replace && self.interim(bucket) != without_quota(&self.present(bucket))
     }
 
-    /// Adds a file to the effects of the rules that its bucket is going to have.
-    fn examine(&mut self, file: FileFacts<'_>, expiry: (Timestamp, Expired), to: &mut RuleEffects) {
-        let (Some(bucket), (now, expired)) = (file.bucket(), expiry) else { return };
-        if expired == Expired::Keep
-            && let Some(wanted) = self.wanted.get_mut(bucket)
-            && self.present.get(bucket) != Some(wanted)
-        {
-            for rule in &mut wanted.expiry {
-                rule.disabled |= file.expiry(rule).is_some_and(|date| date <= now);
+    /// Fails if the plan relies on the removal of rules. The caller knows that it may not remove any.
+    pub(super) fn require_no_loss_of_rules(&self) -> Result<(), Error> {
+        let Some(name) = self.changed().find(|it| self.must_lose_rules(it)) else { return Ok(()) };
+        Err(Error::Conflict(format!(
+            "nothing was restored, because the current rules of the bucket `{name}` could publish or \
+             delete the files: use a token with the role `admin`, or add --no-settings"
+        )))
+    }
+
+    /// Gives up all changes of settings, because the cluster would refuse them. Returns the obstacle,
+    /// if the backup has settings to restore.
+    pub(super) fn leave_unchanged(
+        &mut self,
+        refusal: &PlannedRefusal,
+        report: &mut RestoreReport,
+    ) -> Option<String> {
+        let mut first = None;
+        for name in Vec::from_iter(self.changed().map(str::to_owned)) {
+            // The mark alone must not make a restore need the role `admin`, or a feature level.
+            if self.wanted.remove(&name).is_some_and(is_only_marked) {
+                continue;
             }
+            first.get_or_insert_with(|| name.clone());
+            report.unconfigured_buckets.push(FailedFile { name, error: refusal.clone().into() });
         }
-        if let Some(settings) = self.wanted.get(bucket).or(self.present.get(bucket)) {
-            to.add(settings, file, now);
+        self.republished.clear();
+
+        let reason = &refusal.detail;
+        first.map(|name| {
+            format!(
+                "the cluster refuses the settings of `{name}`, because {reason} (--no-settings leaves \
+                 them out)"
+            )
+        })
+    }
+
+    /// Returns the obstacle if a bucket that was made private would get these files while it is public.
+    pub(super) fn exposure_of(&self, stored: &[&BackupEntry]) -> Option<String> {
+        let mut buckets = stored.iter().filter_map(|entry| bucket_of(&entry.name));
+        let name = buckets.find(|name| self.declared_public.contains(*name))?;
+        Some(format!(
+            "the bucket `{name}` had been made private, but the servers' setting `buckets` has made it \
+             public here: run `jangada bucket set {name} --private` first"
+        ))
+    }
+
+    /// Adds a file to the effects, if its bucket is going to have the saved rules.
+    fn examine(&mut self, file: &PlannedFile, expiry: (Timestamp, Expired), to: &mut RuleEffects) {
+        let (now, expired) = expiry;
+        let Some(bucket) = bucket_of(&file.name) else { return };
+        let Some(wanted) = self.wanted.get_mut(bucket) else { return };
+        if expired == Expired::Keep && self.present.get(bucket) != Some(wanted) {
+            disable_due_rules(wanted, file, now);
         }
+        to.add(wanted, &file.name, &apply_rules(wanted, file, now), now);
     }
 }
 
@@ -115,9 +167,20 @@ impl Client {
         let configured = self.configured_buckets(Consistency::Linearizable).await?;
         plan.present = configured.into_iter().map(|it| (it.name, it.settings)).collect();
         plan.replace = replace;
-        let made_private: BTreeSet<_> = (plan.present.iter_mut())
+        for (name, present) in &plan.present {
+            let was_private = saved.get(name).is_some_and(BucketSettings::was_made_private);
+            if was_private && present.was_declared_public() && present.is_public() && !replace {
+                plan.declared_public.insert(name.clone());
+            }
+        }
+
+        let mut made_private: BTreeSet<_> = (plan.present.iter_mut())
             .filter_map(|(name, it)| it.take_private_mark().then(|| name.clone()))
             .collect();
+        if manifest.has_public_bucket() {
+            made_private.extend(self.revocations().await?.buckets);
+        }
+
         // The mark is restored only into a bucket without settings, so it never causes a conflict.
         saved.retain(|name, it| {
             let loses_mark = plan.present.contains_key(name) && it.take_private_mark();
@@ -130,6 +193,9 @@ impl Client {
             }
         }
         for (name, settings) in saved {
+            if replace && settings.is_public() && made_private.contains(&name) {
+                plan.republished.push(name.clone());
+            }
             let obstacle = match &manifest.doubt {
                 _ if replace => None,
                 Some(_) => Some("the manifest may be corrupted"),
@@ -174,8 +240,8 @@ impl Client {
         }
     }
 
-    /// Works out what the rules of buckets are going to do to the files that are to be `stored`, and
-    /// to all other files in buckets that get new settings.
+    /// Adds to the `effects` of the present rules what the saved ones are going to do: to the files
+    /// that are to be `stored`, and to all other files in buckets that get new settings.
     ///
     /// # Errors
     /// [`Error::InvalidRequest`] if the rules would delete files at once, unless that is allowed.
@@ -185,10 +251,10 @@ impl Client {
         manifest: &Manifest,
         stored: &[&BackupEntry],
         expiry: (Timestamp, Expired),
-    ) -> Result<RuleEffects, Error> {
-        let (mut effects, none) = (RuleEffects::default(), Default::default());
+        effects: &mut RuleEffects,
+    ) -> Result<(), Error> {
         let changed = Vec::from_iter(plan.changed().map(str::to_owned));
-        let stored = BTreeMap::from_iter(stored.iter().map(|it| (it.name.as_str(), it.size)));
+        let stored = BTreeMap::from_iter(stored.iter().map(|it| (it.name.as_str(), *it)));
         for bucket in &changed {
             let wanted = &plan.wanted[bucket];
             if !wanted.is_public() && wanted.expiry.is_empty() {
@@ -198,19 +264,18 @@ impl Client {
             while let Some(page) = list.next_page().await? {
                 let others =
                     page.files.iter().filter(|it| !stored.contains_key(it.file.name.as_str()));
-                for it in others.filter(|it| it.ttl_ms.is_none()) {
-                    let (name, size, attributes) = (&it.file.name, it.file.size, &it.attributes);
-                    plan.examine(FileFacts { name, size, attributes }, expiry, &mut effects);
+                for file in others.filter_map(planned) {
+                    plan.examine(&file, expiry, effects);
                 }
             }
         }
-        for (name, size) in stored {
-            let attributes = manifest.attributes(name).unwrap_or(&none);
-            plan.examine(FileFacts { name, size, attributes }, expiry, &mut effects);
+        for entry in stored.into_values() {
+            plan.examine(&manifest.planned(entry), expiry, effects);
         }
+
         let deleting = effects.0.iter().find(|(_, it)| it.expired.count > 0);
         let Some((bucket, it)) = deleting.filter(|_| expiry.1 != Expired::Delete) else {
-            return Ok(effects);
+            return Ok(());
         };
         let (whose, remedy) = match changed.contains(bucket) {
             true => ("saved", "add `--expired keep` to restore those rules disabled"),
@@ -221,20 +286,6 @@ impl Client {
              once: {remedy}, or add `--expired delete`",
             it.expired
         )))
-    }
-
-    /// Fails if the plan relies on the removal of rules that this client may not remove.
-    pub(super) async fn check_may_prepare(&self, plan: &BucketPlan) -> Result<(), Error> {
-        if let Some(name) = plan.changed().find(|it| plan.must_lose_rules(it))
-            && self.tokens().await.is_err_and(|it| it.code() == "forbidden")
-        {
-            return Err(Error::Conflict(format!(
-                "nothing was restored, because the current rules of the bucket `{name}` could \
-                 publish or delete the files: use a token with the role `admin`, or add \
-                 --no-settings"
-            )));
-        }
-        Ok(())
     }
 
     /// Gives buckets the settings that they need while files are stored. A harmless refusal is met
@@ -259,7 +310,7 @@ impl Client {
         for (name, wanted) in &plan.wanted {
             match self.change_settings(name, plan.present(name), wanted).await {
                 Ok(()) => report.configured_buckets.push(name.clone()),
-                // The mark alone must not make a restore need the role `admin`, or a feature level.
+                // A server that is too old to judge a plan may refuse the mark only now.
                 Err(Error::Refused(_)) if is_only_marked(wanted.clone()) => {}
                 Err(error) => {
                     report.unconfigured_buckets.push(FailedFile { name: name.clone(), error });

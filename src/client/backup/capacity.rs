@@ -1,54 +1,42 @@
-//! Predicts whether the files of a restore fit within the limits of the file store and the quotas
-//! of buckets. A restore that does not fit still restores as many files as it can.
+//! Adds up what a restore writes, so that a server can judge whether that fits.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
-use jangada_engine::Consistency;
-use jangada_files::ByteSize;
+use jangada_files::FileName;
 
 use super::BackupEntry;
-use super::buckets::BucketPlan;
-use crate::NewLimits;
-use crate::call::Client;
+use crate::api::Growth;
+use crate::rules::judge::bucket_of;
 
-impl Client {
-    /// Returns a sentence for each limit that the `new` files exceed. The restore sets the `saved`
-    /// limits first. A cluster that is too old to report a limit is taken to have none.
-    pub(super) async fn exceeded_limits(
-        &self,
-        new: &[&BackupEntry],
-        saved: NewLimits,
-        buckets: &BucketPlan,
-    ) -> Vec<String> {
-        let (mut exceeded, mut by_bucket) = (Vec::new(), BTreeMap::<_, u64>::new());
-        let Some(largest) = new.iter().map(|it| it.size).max() else { return exceeded };
-        for file in new {
-            let bytes =
-                by_bucket.entry(file.name.split_once('/').unwrap_or_default().0).or_default();
-            *bytes = bytes.saturating_add(file.size);
+/// A request has a size limit, so it names only the top folders that grow the most. The others count
+/// towards the limits of the store, but not towards their quotas.
+const MAX_BUCKETS: usize = 2000;
+
+/// Returns by how much the store grows with these files. `replaced` has the sizes of the files that
+/// the cluster has under their names.
+pub(super) fn growth_by(stored: &[&BackupEntry], replaced: &BTreeMap<&str, u64>) -> Growth {
+    let mut growth = Growth::default();
+    let mut bytes = BTreeMap::<&str, i128>::new();
+    let mut contents = BTreeSet::new();
+    for file in stored {
+        let old_size = replaced.get(file.name.as_str()).copied();
+        growth.files += u64::from(old_size.is_none());
+        growth.largest = growth.largest.max(file.size);
+        if contents.insert(&file.hash) {
+            growth.disk_bytes = growth.disk_bytes.saturating_add(file.size);
         }
-        if let Ok(now) = self.limits().await {
-            let bytes = by_bucket.values().copied().fold(now.used_bytes, u64::saturating_add);
-            for (name, needed, limit) in [
-                ("file-size", largest, saved.file_bytes.unwrap_or(now.file_bytes)),
-                ("store-size", bytes, saved.store_bytes.unwrap_or(now.store_bytes)),
-                ("files", now.used_files + new.len() as u64, saved.files.unwrap_or(now.files)),
-            ] {
-                exceeded.extend((needed > limit).then(|| {
-                    format!(
-                        "not all files fit in the file store: run `jangada limits --{name} \
-                         {needed}`, or set a higher limit"
-                    )
-                }));
-            }
-        }
-        for bucket in self.configured_buckets(Consistency::Linearizable).await.unwrap_or_default() {
-            let (name, quota) = (bucket.name.as_str(), buckets.interim_quota(&bucket.name));
-            let needed = by_bucket.get(name).map_or(0, |it| it.saturating_add(bucket.bytes));
-            exceeded.extend((quota > 0 && needed > quota).then(|| {
-                format!("not all files fit: raise the quota of `{name}` above {}", ByteSize(needed))
-            }));
-        }
-        exceeded
+
+        let added = i128::from(file.size) - i128::from(old_size.unwrap_or(0));
+        *bytes.entry(bucket_of(&file.name).unwrap_or_default()).or_default() += added;
     }
+
+    let mut bytes = Vec::from_iter(bytes);
+    bytes.sort_by_key(|(_, added)| Reverse(*added));
+    for (place, (bucket, added)) in bytes.into_iter().enumerate() {
+        let is_named = place < MAX_BUCKETS && bucket.len() <= FileName::MAX_BUCKET_BYTES;
+        let sum = growth.bytes.entry(if is_named { bucket } else { "" }.to_owned()).or_default();
+        *sum = sum.saturating_add(added.clamp(0, u64::MAX.into()) as u64);
+    }
+    growth
 }

@@ -2,15 +2,17 @@
 //! secrets.
 
 use jangada_engine::Consistency;
-use jangada_files::AccessKey;
+use jangada_files::{AccessKey, BearerToken, FeatureLevel};
 
 use super::{BackupSource, FailedFile, Manifest};
 use crate::NewLimits;
-use crate::api::{CREDENTIALS, Credentials};
+use crate::api::{CREDENTIALS, Credentials, PREFIX_ROLE, REVOCATIONS, Revocations};
 use crate::call::Client;
 use crate::call::request::Request;
-use crate::error::Error;
+use crate::error::{Error, if_available};
 use crate::members::ClientMembersExt;
+use crate::rules::judge::needs_level;
+use crate::tokens::ClientScopeExt;
 
 /// Stands for what a server adds to the name of a restored key or token, if that name is taken.
 const RENAMED: &str = "-restored-XXXX";
@@ -32,8 +34,10 @@ pub(super) struct CredentialPlan {
     saved: Credentials,
     before: Credentials,
     pub(super) limits: Option<NewLimits>,
-    /// The fingerprints of the servers' current and previous `s3-secret`, if they report any.
-    secrets: Vec<String>,
+    /// What the saved cluster had revoked, and what this one has.
+    saved_revocations: Revocations,
+    revocations: Revocations,
+    cluster: Capabilities,
     /// The sentences about limits, and about keys that are not sent.
     notes: Vec<String>,
     /// What [`RestoredCredentials::effects`] is going to say, unless the cluster refuses something.
@@ -42,36 +46,107 @@ pub(super) struct CredentialPlan {
     pub(super) is_origin: bool,
 }
 
+/// What decides whether a cluster takes a key or a token.
+struct Capabilities {
+    level: FeatureLevel,
+    /// The fingerprints of the servers' current and previous `s3-secret`, if they tell them. There are
+    /// none without an S3 port.
+    secrets: Option<Vec<String>>,
+    has_authentication: bool,
+    /// The hash of the token with which the restore runs.
+    own_token: Option<String>,
+}
+
+impl Capabilities {
+    /// Says why the cluster is going to refuse a key, if it is.
+    fn refusal_of_key(&self, key: &AccessKey) -> Option<String> {
+        let [a, b, ..] = key.check;
+        let fits = |secret: &String| secret.ends_with(&format!("{a:02x}{b:02x}"));
+        match &self.secrets {
+            _ if self.level < FeatureLevel::ATTRIBUTES => {
+                Some(needs_level("an access key", FeatureLevel::ATTRIBUTES).detail)
+            }
+            Some(secrets) if secrets.is_empty() => Some(
+                "give the servers an S3 port, with the settings `s3` and the old `s3-secret`"
+                    .into(),
+            ),
+            Some(secrets) if !secrets.iter().any(fits) => Some(
+                "give all servers the old `s3-secret`. A standalone server takes it from its \
+                 archive's key, or from beside that key, if you delete `s3-secret` in its data \
+                 directory and restart it"
+                    .into(),
+            ),
+            _ => None,
+        }
+    }
+
+    /// Says why the cluster is going to refuse to add or to revoke a token, if it is.
+    fn refusal_of_token(&self, token: &BearerToken) -> Option<String> {
+        let has_scope = token.roles.split(',').any(|role| role.starts_with(PREFIX_ROLE));
+        if !self.has_authentication {
+            Some("token authentication is off: give the servers the setting `tokens`".into())
+        } else if self.level < FeatureLevel::BUCKET_SETTINGS {
+            Some(needs_level("a token", FeatureLevel::BUCKET_SETTINGS).detail)
+        } else if self.level < FeatureLevel::SCOPES && has_scope && !token.is_revoked {
+            Some(needs_level("a token with a scope", FeatureLevel::SCOPES).detail)
+        } else if token.is_revoked && self.own_token.as_ref() == Some(&token.hash) {
+            Some("it is revoked in the backup, so create another token for the restore".into())
+        } else {
+            None
+        }
+    }
+}
+
 impl CredentialPlan {
-    /// Leaves out the keys that the cluster lacks. The caller knows that it is the saved cluster, so it
-    /// has revoked them.
-    pub(super) fn keep_keys_revoked(&mut self) {
-        let is_revoked = |key: &mut AccessKey| self.before.keys.iter().all(|it| it.id != key.id);
+    /// Leaves out the keys that this cluster has revoked. If it is the saved cluster, then it has
+    /// revoked all keys that it lacks, even without a record of that.
+    pub(super) fn keep_keys_revoked(&mut self, is_origin: bool) {
+        let is_revoked = |key: &mut AccessKey| {
+            self.revocations.access_keys.contains(&key.id)
+                || is_origin && self.before.keys.iter().all(|it| it.id != key.id)
+        };
         self.notes.extend(self.saved.keys.extract_if(.., is_revoked).map(|key| {
             format!("the access key `{}` stays revoked; use --replace to restore it", key.label)
         }));
         self.predict();
     }
 
-    /// Says why the cluster is going to refuse a saved key, if it is.
-    pub(super) fn obstacle(&self) -> Option<String> {
-        let name = &self.saved.keys.iter().find(|it| !self.fits_secret(it))?.label;
-        Some(format!(
-            "the access key `{name}` cannot be restored: give all servers the old `s3-secret`. A \
-             standalone server takes it from its archive's key, or from beside that key, if you \
-             delete `s3-secret` in its data directory and restart it"
-        ))
+    /// Says why the cluster is going to refuse a saved key, a token or the limits, if it is.
+    pub(super) fn obstacles(&self) -> Vec<String> {
+        let key = self.saved.keys.iter().find_map(|key| {
+            let why = self.cluster.refusal_of_key(key)?;
+            Some(format!("the access key `{}` cannot be restored: {why}", key.label))
+        });
+        let token = self.changed_tokens().find_map(|token| {
+            let why = self.cluster.refusal_of_token(token)?;
+            Some(format!("the token `{}` cannot be restored: {why}", token.name))
+        });
+        let lacks_limits = self.limits.is_some() && self.cluster.level < FeatureLevel::ATTRIBUTES;
+        let limits = lacks_limits.then(|| needs_level("a limit", FeatureLevel::ATTRIBUTES).detail);
+        key.into_iter().chain(token).chain(limits).collect()
     }
 
-    fn fits_secret(&self, key: &AccessKey) -> bool {
-        let [a, b, ..] = key.check;
-        self.secrets.is_empty()
-            || self.secrets.iter().any(|it| it.ends_with(&format!("{a:02x}{b:02x}")))
+    /// Returns whether the restore adds a key or a valid token.
+    pub(super) fn adds_any(&self) -> bool {
+        let is_new = |key: &AccessKey| self.before.keys.iter().all(|it| it.id != key.id);
+        self.saved.keys.iter().any(is_new) || self.changed_tokens().any(|it| !it.is_revoked)
+    }
+
+    /// Returns the saved tokens that the cluster must add or revoke.
+    fn changed_tokens(&self) -> impl Iterator<Item = &BearerToken> {
+        self.saved.tokens.iter().filter(|token| {
+            match self.before.tokens.iter().find(|it| it.hash == token.hash) {
+                Some(present) => token.is_revoked && !present.is_revoked,
+                // The cluster may get the token file of the saved one later.
+                None => !token.is_revoked || token.created.is_none(),
+            }
+        })
     }
 
     fn predict(&mut self) {
         let (before, mut after) = (&self.before, self.saved.clone());
-        after.keys.retain(|key| self.fits_secret(key));
+        after.keys.retain(|key| self.cluster.refusal_of_key(key).is_none());
+        after.tokens.retain(|token| self.cluster.refusal_of_token(token).is_none());
         for key in &mut after.keys {
             if before.keys.iter().any(|it| it.label == key.label && it.id != key.id) {
                 key.label += RENAMED;
@@ -113,8 +188,36 @@ impl Client {
         }
     }
 
+    /// Returns what the cluster has revoked, as far as it keeps records and this client may read them.
+    pub(super) async fn revocations(&self) -> Result<Revocations, Error> {
+        match if_available(self.call_recent_route(Request::get(REVOCATIONS)).await)? {
+            Some(answer) => answer.json(),
+            None => Ok(Revocations::default()),
+        }
+    }
+
+    async fn capabilities(&self, present: &Credentials) -> Result<Capabilities, Error> {
+        let settings = if_available(self.checkup().await)?.map(|it| it.shared_settings);
+        let secrets = settings.as_ref().map(|settings| {
+            let secrets = ["s3-secret", "s3-previous-secret"].map(|name| settings.get(name));
+            secrets.into_iter().flatten().cloned().collect()
+        });
+        let token_file = settings.as_ref().and_then(|it| it.get("tokens"));
+        let own_name = self.overview().await?.and_then(|it| it.token);
+        let mut valid = present.tokens.iter().filter(|token| !token.is_revoked);
+        let own_token = valid.find(|token| Some(&token.name) == own_name.as_ref());
+
+        Ok(Capabilities {
+            level: FeatureLevel::new(self.level().await?.level),
+            secrets,
+            has_authentication: token_file.is_none_or(|it| it != "none"),
+            own_token: own_token.map(|token| token.hash.clone()),
+        })
+    }
+
     /// Brings back the limits, access keys and tokens of a backup, which takes the role `admin`. It
-    /// can be repeated, and removes nothing. If a name is taken by now, the
+    /// can be repeated, and removes nothing. A key or token that the cluster remembers as revoked
+    /// stays revoked. If a name is taken by now, the
     /// restored key or token gets a longer one.
     ///
     /// # Errors
@@ -124,7 +227,9 @@ impl Client {
         &self,
         source: &BackupSource,
     ) -> Result<RestoredCredentials, Error> {
-        self.apply_credentials(self.plan_credentials(&source.manifest).await?).await
+        let mut plan = self.plan_credentials(&source.manifest).await?;
+        plan.keep_keys_revoked(false);
+        self.apply_credentials(plan).await
     }
 
     /// Compares the credentials and limits of a backup with those of the cluster.
@@ -162,22 +267,31 @@ impl Client {
         let is_origin =
             saved.keys.iter().any(|it| it.created.is_some() && before.keys.contains(it))
                 || saved.tokens.iter().any(|it| it.created.is_some() && before.tokens.contains(it));
-        let mut settings = self.checkup().await.map(|it| it.shared_settings).unwrap_or_default();
-        let secrets = ["s3-secret", "s3-previous-secret"]
-            .into_iter()
-            .filter_map(|name| settings.remove(name))
-            .collect();
-        let (saved, effects) = (saved.clone(), Vec::new());
-        let mut plan =
-            CredentialPlan { saved, before, limits, secrets, notes: of_limits, effects, is_origin };
+
+        let mut plan = CredentialPlan {
+            cluster: self.capabilities(&before).await?,
+            saved: saved.clone(),
+            before,
+            limits,
+            saved_revocations: manifest.revocations().clone(),
+            revocations: self.revocations().await?,
+            notes: of_limits,
+            effects: Vec::new(),
+            is_origin,
+        };
         plan.predict();
         Ok(plan)
     }
 
     pub(super) async fn apply_credentials(
         &self,
-        CredentialPlan { saved, before, limits, notes: mut effects, .. }: CredentialPlan,
+        plan: CredentialPlan,
     ) -> Result<RestoredCredentials, Error> {
+        let CredentialPlan { saved, before, limits, notes: mut effects, .. } = plan;
+        if !plan.saved_revocations.is_empty() && plan.cluster.level >= FeatureLevel::RECOVERY {
+            let request = Request::idempotent(REVOCATIONS).json(&plan.saved_revocations);
+            self.call(request).await?.without_content()?;
+        }
         if let Some(limits) = limits {
             self.set_limits(&limits).await?;
         }

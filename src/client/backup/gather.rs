@@ -137,8 +137,11 @@ impl Client {
         let credentials = client.credentials(consistency).await?;
         // Only an administrator gets the credentials, and no administrator has a scope.
         let scope = if credentials.is_some() { Vec::new() } else { client.scope().await? };
+        let revocations =
+            if credentials.is_some() { client.revocations().await? } else { Default::default() };
         let manifest = Manifest::new(index, saved, buckets, credentials, left_out, incomplete);
-        Ok(manifest.with_scope(scope).with_founding(client.founding()))
+        let manifest = manifest.with_scope(scope).with_founding(client.founding());
+        Ok(manifest.with_revocations(revocations))
     }
 
     /// Returns why the server is not ready, if it is not. It may be far behind the others, or still

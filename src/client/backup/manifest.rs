@@ -11,8 +11,9 @@
 //! version 0: every release then knows that the settings of a bucket may be missing from it.
 //!
 //! A manifest with access keys or public buckets also has its cluster's bootstrap ID, in
-//! `founding`. A backup by a token with a scope has the prefixes in `scope`. These fields are only
-//! hints. The checksum does not cover them, so that a release that does not know them still
+//! `founding`. A backup by a token with a scope has the prefixes in `scope`. `revocations` has the
+//! IDs of revoked access keys, and the buckets that were made private and then deleted. These fields
+//! are only hints. The checksum does not cover them, so that a release that does not know them still
 //! considers the backup intact.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,9 +24,9 @@ use serde::{Deserialize, Serialize, Serializer};
 use uuid::Uuid;
 
 use super::LeftOut;
-use crate::api::{Credentials, FilePart, Version, attributes};
-use crate::bucket_rules::FileFacts;
+use crate::api::{Credentials, FilePart, PlannedFile, Revocations, Version, attributes};
 use crate::error::Error;
+use crate::rules::judge::apply_rules;
 
 /// The manifest of a backup, `manifest.json`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -107,10 +108,28 @@ struct Additions {
     founding: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     scope: Vec<String>,
+    #[serde(skip_serializing_if = "Revocations::is_empty")]
+    revocations: Revocations,
 }
 
 #[derive(PartialEq, Eq, Debug, Serialize, Deserialize)]
 struct Fields(#[serde(with = "attributes")] Attributes);
+
+/// Switches off the rules by which a file has expired at the time `now`. Returns whether there are any.
+pub(super) fn disable_due_rules(
+    settings: &mut BucketSettings,
+    file: &PlannedFile,
+    now: Timestamp,
+) -> bool {
+    let mut has_any = false;
+    while let Some(expiry) = apply_rules(settings, file, now).expiry
+        && expiry.date <= now.seconds()
+    {
+        settings.expiry[expiry.rule].disabled = true;
+        has_any = true;
+    }
+    has_any
+}
 
 const FORMATS: [&str; 2] = ["jangada-backup-1", "jangada-backup-2"];
 const MINOR_VERSION: u32 = 2;
@@ -180,7 +199,23 @@ impl Manifest {
         self
     }
 
-    fn has_public_bucket(&self) -> bool {
+    /// Records what the saved cluster had revoked, so that no older backup brings it back.
+    pub(super) fn with_revocations(mut self, revocations: Revocations) -> Self {
+        self.additions.revocations = revocations;
+        self
+    }
+
+    pub(super) fn revocations(&self) -> &Revocations {
+        &self.additions.revocations
+    }
+
+    /// Returns what the rules of a bucket look at in one of its files.
+    pub(super) fn planned(&self, entry: &BackupEntry) -> PlannedFile {
+        let attributes = self.attributes(&entry.name);
+        PlannedFile::new(&entry.name, entry.size, attributes.unwrap_or(&Attributes::default()))
+    }
+
+    pub(super) fn has_public_bucket(&self) -> bool {
         self.buckets().values().any(BucketSettings::is_public)
     }
 
@@ -237,17 +272,13 @@ impl Manifest {
         buckets: &mut BTreeMap<String, BucketSettings>,
         now: Timestamp,
     ) -> BTreeSet<String> {
-        let (none, mut changed) = (Attributes::default(), BTreeSet::new());
-        for BackupEntry { name, size, .. } in &self.backup.files {
-            let (bucket, _) = name.split_once('/').unwrap_or_default();
-            let Some(settings) = buckets.get_mut(bucket) else { continue };
-            let file =
-                FileFacts { name, size: *size, attributes: self.attributes(name).unwrap_or(&none) };
-            for rule in &mut settings.expiry {
-                if file.expiry(rule).is_some_and(|date| date <= now) {
-                    rule.disabled = true;
-                    changed.insert(bucket.to_owned());
-                }
+        let mut changed = BTreeSet::new();
+        for entry in &self.backup.files {
+            let (bucket, _) = entry.name.split_once('/').unwrap_or_default();
+            if let Some(settings) = buckets.get_mut(bucket)
+                && disable_due_rules(settings, &self.planned(entry), now)
+            {
+                changed.insert(bucket.to_owned());
             }
         }
         changed
@@ -301,9 +332,11 @@ impl Manifest {
     fn check_checksum(&mut self) -> Result<(), String> {
         let (found, founding) = (self.additions.checksum.take(), self.additions.founding.take());
         let scope = std::mem::take(&mut self.additions.scope);
+        let revocations = std::mem::take(&mut self.additions.revocations);
         let is_right = found.as_ref().map(|found| *found == self.checksum());
         (self.additions.checksum, self.additions.founding) = (found, founding);
         self.additions.scope = scope;
+        self.additions.revocations = revocations;
         match (self.additions.minor_version, is_right) {
             (_, Some(true)) | (0, None) => Ok(()),
             (0..=MINOR_VERSION, _) => {

@@ -19,6 +19,7 @@ mod credentials;
 mod directory;
 pub(crate) mod folder;
 mod gather;
+pub(crate) mod later_state;
 mod left_out;
 mod machine;
 pub(crate) mod machine_file;

@@ -1,25 +1,31 @@
 //! A restore first makes one plan of all its effects: on files, on the settings of buckets, and on
 //! credentials. Planning only reads, so a restore that is refused has changed nothing, and a dry run
-//! is a plan that is not carried out.
+//! is a plan that is not carried out. A server judges the plan, because the token may not read the
+//! rules and the limits that apply to its files.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use easy_ext::ext;
 use jangada_engine::Consistency;
+use jangada_files::internal::prelude::*;
 use jangada_files::{Attributes, BucketSettings, FeatureLevel, Timestamp};
 
 use super::buckets::BucketPlan;
+use super::capacity::growth_by;
 use super::corrupted::{PresentFile, is_chosen};
 use super::credentials::CredentialPlan;
 use super::restore::{differences, with_name_and_advice};
 use super::source::Place;
 use super::{BackupEntry, BackupSource, FailedFile, RestoreReport, RestoredCredentials, one_piece};
-use crate::bucket_rules::RuleEffects;
+use crate::api::PlanRequest;
 use crate::call::Client;
 use crate::corruption::ClientCorruptionExt;
-use crate::error::Error;
+use crate::error::{Error, Refusal};
 use crate::files::Precondition;
+use crate::rules::effects::{FileSample, RuleEffects};
+use crate::rules::judge::bucket_of;
+use crate::rules::{ClientRulesExt, in_batches};
 use crate::{FileDetails, FileInfo, ReadOptions};
 
 /// What a restore may do.
@@ -31,8 +37,10 @@ pub struct RestoreOptions {
     pub credentials: bool,
     /// Whether the caller knows that this is the cluster that was saved.
     pub is_origin: bool,
-    /// The present time, and what to do with files that have expired by then. Without it, the rules
-    /// of buckets are not checked.
+    /// Whether it goes ahead although the cluster is going to refuse a part.
+    pub partial: bool,
+    /// The client's time, and what to do with files that have expired. Without it, expiry is not
+    /// checked. The time of the server counts, unless that is too old to tell it.
     pub expiry: Option<(Timestamp, Expired)>,
 }
 
@@ -58,8 +66,20 @@ pub struct RestorePlan<'a> {
     /// What the rules of buckets are going to do to the restored files, and to other files in buckets
     /// that get new settings.
     pub effects: RuleEffects,
-    /// Why the cluster is going to refuse some files or keys, and what to do about it.
+    /// Why the cluster is going to refuse some files, settings or credentials, and what to do.
     pub obstacles: Vec<String>,
+    partial: bool,
+    is_origin: bool,
+}
+
+/// The files of a backup that the cluster lacks.
+struct MissingFiles<'a> {
+    /// Each file with its step: the largest first, and equal contents together.
+    steps: Vec<(&'a BackupEntry, Step)>,
+    /// The sizes of the files that the cluster has under saved names.
+    present_sizes: BTreeMap<&'a str, u64>,
+    /// Whether the cluster has any of the very files that were saved, with their uuids.
+    has_originals: bool,
 }
 
 /// What a restore has to do for a file.
@@ -95,9 +115,40 @@ impl<'a> RestorePlan<'a> {
         Ok(())
     }
 
+    /// Fails if the restore is refused for its obstacles. A dry run and the restore both call this.
+    pub fn require_no_obstacle(&self) -> Result<(), Error> {
+        if self.partial || self.obstacles.is_empty() {
+            return Ok(());
+        }
+        let detail = format!(
+            "nothing was restored, because the restore would be incomplete: {}. To restore the rest \
+             anyway, add --partial",
+            self.obstacles.join("; ")
+        );
+        Err(Refusal::predicted(409, "incomplete_restore", detail))
+    }
+
     /// Returns the buckets whose settings are to change, with their present and their new ones.
     pub fn changed_buckets(&self) -> impl Iterator<Item = (&str, [BucketSettings; 2])> {
         self.buckets.changed().map(|name| (name, self.buckets.before_and_after(name)))
+    }
+
+    /// Returns those of the obstacles that concern keys, tokens and limits.
+    pub fn credential_obstacles(&self) -> Vec<String> {
+        self.credentials.iter().flat_map(CredentialPlan::obstacles).collect()
+    }
+
+    /// Returns the buckets that get public access back which a command has removed.
+    pub fn republished_buckets(&self) -> &[String] {
+        &self.buckets.republished
+    }
+
+    /// Returns whether credentials or public access come from another cluster, which may have revoked
+    /// them after the backup.
+    pub fn may_undo_revocations(&self) -> bool {
+        let publishes = self.changed_buckets().any(|(_, [old, new])| new.grants_more_than(&old));
+        let adds_credentials = self.credentials.as_ref().is_some_and(CredentialPlan::adds_any);
+        !self.is_origin && (publishes || adds_credentials)
     }
 
     /// Returns a sentence for each key, token or limit that is to change, or is to stay revoked.
@@ -118,51 +169,84 @@ pub impl Client {
         source: &'a BackupSource,
         options: RestoreOptions,
     ) -> Result<RestorePlan<'a>, Error> {
-        let (manifest, mut report) = (&source.manifest, RestoreReport::about(&source.manifest));
+        let manifest = &source.manifest;
+        let mut report = RestoreReport::about(manifest);
         let restorer = self.for_restore();
         let client = restorer.in_one_cluster();
-        let (files, has_originals) =
-            client.missing_files(source, options.replace, &mut report).await?;
-        let mut is_origin = has_originals
+        let missing = client.missing_files(source, options.replace, &mut report).await?;
+
+        // Find out whether this is the saved cluster, which knows what it has revoked since.
+        let mut is_origin = missing.has_originals
             || options.is_origin
             || manifest.founding().is_some_and(|it| Some(it) == client.founding());
         let mut credentials = None;
         if options.credentials {
             let mut plan = restorer.plan_credentials(manifest).await?;
             is_origin |= plan.is_origin;
-            if is_origin && !options.replace {
-                plan.keep_keys_revoked();
+            if !options.replace {
+                plan.keep_keys_revoked(is_origin);
             }
             credentials = Some(plan);
         }
-        let stored = Vec::from_iter(files.iter().map(|(entry, _)| *entry));
+
+        // Decide the settings of the buckets, by the server's clock and the token's rights.
+        let own_time = options.expiry.map_or(Timestamp::from_seconds(0), |(now, _)| now);
+        let rights = restorer.plan(&PlanRequest::default(), own_time).await?;
+        let now = Timestamp::from_seconds(rights.now);
+        let expiry = options.expiry.map(|(_, expired)| (now, expired));
+        let options = RestoreOptions { expiry, ..options };
         let mut buckets = restorer.plan_buckets(manifest, options, is_origin, &mut report).await?;
-        if !files.is_empty() {
-            restorer.check_may_prepare(&buckets).await?;
+        let mut obstacles = Vec::new();
+        if let Some(refusal) = rights.settings_refusal {
+            if !missing.steps.is_empty() {
+                buckets.require_no_loss_of_rules()?;
+            }
+            obstacles.extend(buckets.leave_unchanged(&refusal, &mut report));
         }
-        let effects = match options.expiry {
-            Some(expiry) => restorer.check_rules(&mut buckets, manifest, &stored, expiry).await?,
-            None => RuleEffects::default(),
+
+        let mut plan = RestorePlan {
+            source,
+            files: missing.steps,
+            buckets,
+            credentials,
+            report,
+            effects: RuleEffects::default(),
+            obstacles,
+            partial: options.partial,
+            is_origin,
         };
-        let new =
-            files.iter().filter(|(_, step)| matches!(step, Step::Store(Precondition::Absent)));
-        let new = Vec::from_iter(new.map(|(entry, _)| *entry));
-        let limits = credentials.as_ref().and_then(|it| it.limits).unwrap_or_default();
-        let mut obstacles = restorer.exceeded_limits(&new, limits, &buckets).await;
-        obstacles.extend(credentials.as_ref().and_then(CredentialPlan::obstacle));
-        Ok(RestorePlan { source, files, buckets, credentials, report, effects, obstacles })
+        restorer.judge_files(&mut plan, now).await?;
+        let stored = Vec::from_iter(plan.files.iter().map(|(entry, _)| *entry));
+        plan.obstacles.extend(plan.buckets.exposure_of(&stored));
+        if let Some(expiry) = expiry {
+            let effects = &mut plan.effects;
+            restorer.check_rules(&mut plan.buckets, manifest, &stored, expiry, effects).await?;
+        }
+
+        // Ask whether everything fits, with the limits and quotas that the restore sets first.
+        if !stored.is_empty() {
+            let mut growth = growth_by(&stored, &missing.present_sizes);
+            growth.limits = plan.credentials.as_ref().and_then(|it| it.limits).unwrap_or_default();
+            growth.quotas = plan.buckets.interim_quotas();
+            let request = PlanRequest { growth: Some(growth), ..PlanRequest::default() };
+            plan.obstacles.extend(restorer.plan(&request, now).await?.obstacles);
+        }
+        plan.obstacles.extend(plan.credential_obstacles());
+        Ok(plan)
     }
 
     /// Carries out a plan. `progress` is called before each file with the number of files done and
     /// their total.
     ///
     /// # Errors
-    /// If the cluster fails before the first file. The report has all later failures.
+    /// If the plan has [an obstacle](RestorePlan::require_no_obstacle), or the cluster fails before the
+    /// first file. The report has all later failures.
     async fn carry_out(
         &self,
         plan: RestorePlan<'_>,
         progress: impl Fn(usize, usize),
     ) -> Result<(RestoreReport, Option<RestoredCredentials>), Error> {
+        plan.require_no_obstacle()?;
         let RestorePlan { source, files, mut buckets, credentials, mut report, .. } = plan;
         let restorer = self.for_restore();
         // The limits come before the files, which may need them.
@@ -189,15 +273,44 @@ pub impl Client {
 }
 
 impl Client {
-    /// Returns the sound files of a backup that are to be stored, each with its step: the largest
-    /// first, and equal contents together. Adds those that the cluster has to the report. Also returns
-    /// whether it has any of the very files that were saved, with their uuids.
+    /// Asks a server about each file of a plan. The files that it would refuse become failed ones, so
+    /// that they cannot keep a partial restore from the others.
+    async fn judge_files(&self, plan: &mut RestorePlan<'_>, now: Timestamp) -> Result<(), Error> {
+        let manifest = &plan.source.manifest;
+        let mut refused = BTreeMap::new();
+        for request in in_batches(plan.files.iter().map(|(entry, _)| manifest.planned(entry))) {
+            let judged = self.plan(&request, now).await?;
+            for (file, verdict) in request.files.into_iter().zip(&judged.files) {
+                if let Some(refusal) = &verdict.refusal {
+                    refused.insert(file.name, refusal.clone());
+                } else if !bucket_of(&file.name).is_some_and(|it| plan.buckets.decides_rules_of(it))
+                {
+                    plan.effects.add_from(&judged, &file.name, verdict);
+                }
+            }
+        }
+        plan.files.retain(|(entry, _)| !refused.contains_key(&entry.name));
+
+        let mut by_reason = BTreeMap::<String, FileSample>::new();
+        for (name, refusal) in refused {
+            by_reason.entry(refusal.detail.clone()).or_default().add_if(true, &name);
+            let error = with_name_and_advice(&name, refusal.into());
+            plan.report.failed.push(FailedFile { name, error });
+        }
+        for (reason, files) in by_reason {
+            plan.obstacles.push(format!("the cluster refuses {files}, because {reason}"));
+        }
+        Ok(())
+    }
+
+    /// Compares the sound files of a backup with those of the cluster. Adds those that the cluster has
+    /// to the report.
     async fn missing_files<'a>(
         &self,
         BackupSource { manifest, place }: &'a BackupSource,
         replace: bool,
         report: &mut RestoreReport,
-    ) -> Result<(Vec<(&'a BackupEntry, Step)>, bool), Error> {
+    ) -> Result<MissingFiles<'a>, Error> {
         // The cluster's list is read page by page: it may be far longer than that of the backup.
         let mut missing = BTreeMap::new();
         for entry in manifest.sound_files() {
@@ -215,6 +328,7 @@ impl Client {
         let is_undo = !replace && matches!(place, Place::Remote(_));
         let keeps_all = is_undo && self.level().await?.level >= FeatureLevel::BUCKET_SETTINGS.get();
         let (mut has_originals, mut survivors) = (false, BTreeSet::new());
+        let mut present_sizes = BTreeMap::new();
         while let Some(page) = list.next_page().await? {
             let mut present = Vec::new();
             for listed in page.files {
@@ -226,6 +340,7 @@ impl Client {
                 }
                 let Some((entry, _)) = missing.remove(file.name.as_str()) else { continue };
                 has_originals |= file.uuid == entry.uuid;
+                present_sizes.insert(entry.name.as_str(), file.size);
                 if ttl_ms.is_some() {
                     let reason = "a lock has this name; restore again when it is released";
                     let error = Error::Conflict(reason.to_owned());
@@ -291,7 +406,7 @@ impl Client {
         steps.extend(missing.into_values().map(|(entry, over)| (entry, Step::Store(over))));
         // The sort is stable, so an unfinished file comes before its copies, and is their original.
         steps.sort_by_key(|(entry, _)| (Reverse(entry.size), &entry.hash));
-        Ok((steps, has_originals))
+        Ok(MissingFiles { steps, present_sizes, has_originals })
     }
 
     /// Whether a file has the content of an entry. One without a hash has to be read. If that

@@ -14,7 +14,7 @@ use super::manifest::Saved;
 use super::source::{Place, RemoteContents};
 use super::{BackupSource, LeftOut, Manifest};
 use crate::Content;
-use crate::api::{Credentials, FilePart};
+use crate::api::{Credentials, FilePart, Revocations};
 
 /// What a store has besides its files.
 pub struct StoreSettings {
@@ -22,6 +22,8 @@ pub struct StoreSettings {
     pub buckets: BTreeMap<String, BucketSettings>,
     /// Its keys and tokens.
     pub credentials: Credentials,
+    /// The access keys and the public access that it has revoked.
+    pub revocations: Revocations,
     /// Its limits.
     pub capacity: Capacity,
     /// The names of its locks.
@@ -60,8 +62,15 @@ pub fn remote_backup(
         lost.for_each(|(version, name, why)| manifest.add_lost(name, version, &why));
         BackupSource { manifest, place: Place::Remote(contents) }
     };
-    let Some(StoreSettings { buckets, credentials, capacity, locks, uploads, is_complete }) =
-        settings
+    let Some(StoreSettings {
+        buckets,
+        credentials,
+        revocations,
+        capacity,
+        locks,
+        uploads,
+        is_complete,
+    }) = settings
     else {
         let [locks, uploads, keys] = [(); 3].map(|()| Some(Vec::new()));
         let nothing = LeftOut { locks, uploads, keys, limits: Some(Default::default()) };
@@ -72,6 +81,7 @@ pub fn remote_backup(
     let left_out = LeftOut { locks: Some(locks), uploads: Some(uploads), keys, limits };
     let mut source = source(buckets, Some(credentials), left_out);
     source.manifest.lacks_settings = !is_complete;
+    source.manifest = source.manifest.with_revocations(revocations);
     source
 }
 

@@ -155,7 +155,7 @@ impl Client {
         replace: bool,
         progress: impl Fn(usize, usize),
     ) -> Result<RestoreReport, Error> {
-        let options = RestoreOptions { replace, ..RestoreOptions::default() };
+        let options = RestoreOptions { replace, partial: true, ..RestoreOptions::default() };
         let plan = self.plan_restore(source, options).await?;
         Ok(self.carry_out(plan, progress).await?.0)
     }
@@ -448,6 +448,13 @@ impl RestoreReport {
             is_altered: doubt.is_some(),
             ..Self::default()
         }
+    }
+
+    /// Counts what a restore has failed to bring back. A file or a bucket that somebody has changed
+    /// since does not count, because the cluster has its later state.
+    pub(crate) fn losses_of_data(&self) -> usize {
+        let failed = self.failed.iter().chain(&self.unconfigured_buckets);
+        failed.filter(|it| !matches!(it.error, Error::Conflict(_))).count() + self.not_tried
     }
 
     fn record(&mut self, name: &str, outcome: Result<Option<Vec<&'static str>>, Error>) {

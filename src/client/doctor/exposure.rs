@@ -7,10 +7,11 @@
 
 use std::time::Duration;
 
+use crate::api::{Incident, IncidentKind};
 use crate::call::Client;
-use crate::doctor::{Finding, secrets_exposed};
+use crate::doctor::{Finding, finding_of};
 use crate::members::ClientMembersExt;
-use crate::procedure::{PREFIX, Procedure};
+use crate::procedure::Procedure;
 
 /// Long enough for the election that follows the removal of a leader.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -26,7 +27,8 @@ pub async fn record_exposure(client: &Client, removed: u64) -> Option<Finding> {
             return None;
         }
     }
-    let name = format!("wipe-of-S{removed}-disk");
-    Procedure::with_timeout(client, &name, TIMEOUT).begin().await;
-    Some(secrets_exposed(removed, &format!("{PREFIX}{name}")))
+
+    let incident = Incident::new(IncidentKind::SecretsExposed, removed);
+    Procedure::new(client, &incident.name()).begin().await;
+    Some(finding_of(&incident, 0))
 }

@@ -1,11 +1,17 @@
 //! Collects a health report (a *checkup*) from every member of a cluster, and reports current and
-//! upcoming problems. The rules are in `rules.rs`.
+//! upcoming problems. The rules are in `rules.rs`, except those for [`incidents`] and for a cluster
+//! with [`no_leader`].
 
+pub(crate) mod dismissal;
 pub(crate) mod exposure;
+mod incidents;
 mod missing_data;
+mod no_leader;
 mod rules;
 #[cfg(test)]
 mod tests;
+
+use std::collections::BTreeSet;
 
 use jangada_engine::Consistency;
 use serde::Serialize;
@@ -16,8 +22,9 @@ use super::api::{CHECKUP, Checkup, LIMITS};
 use super::call::Client;
 use super::error::Error;
 use crate::call::request::Request;
+use crate::procedure::ClientProcedureExt;
+pub use incidents::finding_of;
 pub use rules::layout_warnings;
-pub(crate) use rules::secrets_exposed;
 
 /// Something that is wrong with a cluster, or soon will be.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
@@ -31,6 +38,9 @@ pub struct Finding {
     pub problem: String,
     /// How to fix it.
     pub remedy: String,
+    /// The name for `jangada doctor --dismiss`, if no server can tell when the problem is solved.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
 }
 
 /// The checkup of one server.
@@ -48,7 +58,16 @@ impl Finding {
         problem: impl Into<String>,
         remedy: impl Into<String>,
     ) -> Self {
-        Self { code, servers: servers.to_vec(), problem: problem.into(), remedy: remedy.into() }
+        let servers = servers.to_vec();
+        Self { code, servers, problem: problem.into(), remedy: remedy.into(), name: None }
+    }
+
+    /// Gives the finding a name, and tells the operator how to dismiss it.
+    fn dismissed_as(mut self, name: &str) -> Self {
+        let command = format!("jangada doctor --dismiss {}", name.escape_debug());
+        self.remedy += &format!(". If this finding remains, dismiss it with `{command}`");
+        self.name = Some(name.to_owned());
+        self
     }
 }
 
@@ -99,8 +118,10 @@ impl Client {
         let has_data = missing_data.is_none();
         findings.splice(..0, missing_data);
         findings.extend(missing_data::take_not_restored(&mut reports));
+        findings.extend(no_leader::finding(&roster, &reports));
         findings.extend(rules::of_cluster(&roster.status, &reports));
         findings.extend(rules::of_outsiders(&roster, &reports));
+        findings.extend(incidents::of_servers(&roster.status, &reports));
         let leader = roster.endpoints.iter().find(|(id, _)| Some(*id) == roster.status.leader);
         let leader = leader.filter(|_| has_data);
         // A leader that has not answered has its finding already.
@@ -112,6 +133,10 @@ impl Client {
                 Err(error) => findings.extend(rules::unknown_usage(&error)),
             }
         }
+
+        // Several servers may report one incident, and a procedure may stand for it, too.
+        let mut names = BTreeSet::new();
+        findings.retain(|it| it.name.clone().is_none_or(|name| names.insert(name)));
         Ok(findings)
     }
 
@@ -119,9 +144,9 @@ impl Client {
     async fn examine_usage(&self, leader: &Endpoint) -> Result<Vec<Finding>, Error> {
         let limits = self.call_once(leader, Request::get(LIMITS)).await?.json()?;
         let buckets = self.configured_buckets(Consistency::Linearizable).await?;
-        let markers = self.uploads(crate::procedure::PREFIX).await.unwrap_or_default();
+        let procedures = self.unfinished_procedures().await?;
         Ok(rules::of_limits(limits)
-            .chain(markers.iter().map(|it| rules::unfinished(&it.name)))
+            .chain(procedures.iter().map(incidents::of_procedure))
             .chain(buckets.into_iter().filter_map(rules::of_bucket))
             .collect())
     }

@@ -12,7 +12,6 @@ use crate::api::{
 };
 use crate::error::Error;
 use crate::members::{Roster, host_of};
-use crate::procedure::PREFIX;
 
 const MAX_CLOCK_OFFSET_MS: i64 = 2000;
 pub(super) const MIN_CERTIFICATE_DAYS: i64 = 30;
@@ -21,7 +20,6 @@ const MIN_HOURS_UNTIL_FULL: u64 = 4 * 24;
 const MAX_SYNC_MS: u64 = 100;
 pub(super) const MAX_LAG_ENTRIES: u64 = 100_000;
 pub(super) const MAX_ELECTIONS_PER_HOUR: u64 = 10;
-pub(super) const REPAIR_HOURS: u64 = 7 * 24;
 const MAX_S3_ERROR_PERCENT: u64 = 5;
 /// A server that has just been started may not have all of its connections yet.
 const SETTLING_SECONDS: u64 = 10;
@@ -135,15 +133,7 @@ pub(super) fn of_cluster(status: &Status, reports: &[Report]) -> Vec<Finding> {
         .filter(|it| matches!(it.membership, Membership::Voter | Membership::Joining));
     let hosts: Vec<_> = voters.map(|it| (it.id, it.peer.as_deref().map_or("", host_of))).collect();
     let mut findings = layout_warnings(&hosts);
-    if status.leader.is_none() {
-        let remedy = no_leader_remedy(status, reports);
-        findings.push(Finding::new(
-            "no_leader",
-            &[],
-            "there is no leader, so the cluster accepts no writes",
-            remedy,
-        ));
-    } else if status.changing {
+    if status.leader.is_some() && status.changing {
         let remedy =
             "wait for the new server to catch up, or revert the change with `jangada member set`";
         findings.push(Finding::new("changing", &[], "a membership change is not complete", remedy));
@@ -178,66 +168,6 @@ pub(super) fn of_cluster(status: &Status, reports: &[Report]) -> Vec<Finding> {
         ));
     }
     findings
-}
-
-/// Explains how the cluster can get a leader again. A voter that has lost its disk cannot vote
-/// until a leader has brought it up to date, so starting servers does not always help.
-fn no_leader_remedy(status: &Status, reports: &[Report]) -> String {
-    let voters: Vec<u64> = status
-        .members
-        .iter()
-        .filter(|it| matches!(it.membership, Membership::Voter | Membership::Leaving))
-        .map(|it| it.id)
-        .collect();
-    let running = || reports.iter().map(|it| &it.checkup.status);
-    let recovering: Vec<u64> =
-        running().filter(|it| it.recovering && voters.contains(&it.id)).map(|it| it.id).collect();
-    let empty = format!("{} started with an empty data directory", named(&recovering));
-    if !recovering.is_empty() && 2 * recovering.len() >= voters.len() {
-        let survivor = running()
-            .filter(|it| !it.recovering && it.last_log_index > 0)
-            .max_by_key(|it| (it.last_log_term, it.last_log_index));
-        return match survivor.map(|it| it.id) {
-            Some(id) => format!(
-                "{empty} and cannot vote, and the other voters are not a majority. If the original \
-                 disks still exist, restart with them, but never with older copies. Otherwise \
-                 create a new cluster with `jangada salvage`, which may lose recent \
-                 writes: of the servers that responded, S{id} has the latest data"
-            ),
-            None => format!(
-                "{empty}. If the cluster is new, start all of its initial members, and check that \
-                 they can reach each other. If the disks were lost, run `jangada salvage` on a \
-                 server that still has its data, or restore a backup into a new cluster"
-            ),
-        };
-    }
-    if let Some((id, member)) = unaware_of_member(reports) {
-        return format!(
-            "S{id} does not know that S{member} is a member. If this persists, start the other \
-             members, or delete the file `removed` in the data directory of S{id} and restart it"
-        );
-    }
-    let able = running().filter(|it| !it.recovering && voters.contains(&it.id)).count();
-    if 2 * able > voters.len() {
-        return "a majority of the voters is running, so an election may be in progress. If this \
-                persists, check that they can reach each other, and read their logs"
-            .to_owned();
-    }
-    let start =
-        "start the servers that are down; if a majority is permanently lost, see `jangada salvage`";
-    match recovering.is_empty() {
-        true => start.to_owned(),
-        false => format!("{empty} and cannot vote yet, so {start}"),
-    }
-}
-
-/// Finds a running member whose configuration lacks another one. It may know that one as removed.
-fn unaware_of_member(reports: &[Report]) -> Option<(u64, u64)> {
-    let all = || reports.iter().map(|it| &it.checkup.status);
-    all().filter(|it| !it.members.is_empty()).find_map(|one| {
-        let is_unknown = |id| id != one.id && one.members.iter().all(|it| it.id != id);
-        Some((one.id, all().find(|it| is_unknown(it.id))?.id))
-    })
 }
 
 /// Returns what is unwise about voters on these hosts. A cluster on the loopback addresses of one
@@ -433,21 +363,6 @@ fn of_incidents(checkups: &[&Checkup]) -> Vec<Finding> {
             format!("{errors} of {requests} S3 requests have failed in the last five minutes");
         findings.push(Finding::new("s3_errors", &[], problem, "read the logs of the servers"));
     }
-    for Checkup { status: Status { id, members, .. }, incidents, .. } in checkups {
-        if incidents.hours_since_repair.is_some_and(|hours| hours < REPAIR_HOURS) {
-            let problem = format!("the disk of S{id} has lost data, which was repaired");
-            let remedy = if members.len() == 1 {
-                "stop the server, copy its data directory to a new disk, and start it there"
-                    .to_owned()
-            } else {
-                format!(
-                    "replace the disk, or replace the host with `jangada cluster replace {id} \
-                     HOST --dir DIR`"
-                )
-            };
-            findings.push(Finding::new("disk_loses_data", &[*id], problem, remedy));
-        }
-    }
     findings
 }
 
@@ -595,38 +510,6 @@ pub(super) fn of_bucket(Bucket { name, bytes, settings, .. }: Bucket) -> Option<
         .then(|| Finding::new("bucket_fills", &[], problem, remedy))
 }
 
-/// Reports the marker of a command that runs, or was interrupted.
-pub(super) fn unfinished(marker: &str) -> Finding {
-    if let Some(removed) = server_of(marker) {
-        return secrets_exposed(removed, marker);
-    }
-    let name = marker.trim_start_matches(crate::procedure::PREFIX);
-    let (name, flag) = match name.split_once(crate::procedure::AT_POINT) {
-        Some((name, point)) => (name, format!(" with `--at {}`", point.escape_debug())),
-        None => (name, String::new()),
-    };
-    let what = name.replace('-', " ");
-    let remedy = format!(
-        "if the command was interrupted, run it again{flag}, or dismiss this finding with \
-         `jangada uploads --abort {}`",
-        marker.escape_debug()
-    );
-    Finding::new("unfinished", &[], format!("the {what} is not finished"), remedy)
-}
-
-/// Reports that a removed server has the cluster's secrets, until this marker is removed.
-pub(crate) fn secrets_exposed(removed: u64, marker: &str) -> Finding {
-    let problem = format!(
-        "the disk of the removed server S{removed} has the secrets that give access to the S3 \
-         port or the archive"
-    );
-    let remedy = format!(
-        "wipe that disk, or rotate the secrets (docs/security.md#removed-servers). Then run \
-         `jangada uploads --abort {marker}`"
-    );
-    Finding::new("secrets_exposed", &[removed], problem, remedy)
-}
-
 /// Reports that the leader has not said what the store and its buckets have used, unless the cluster
 /// has no such limits.
 pub(super) fn unknown_usage(error: &Error) -> Option<Finding> {
@@ -655,7 +538,7 @@ fn grouped<T: Ord>(values: impl Iterator<Item = (u64, T)>) -> BTreeMap<T, Vec<u6
     groups
 }
 
-fn named(servers: &[u64]) -> String {
+pub(super) fn named(servers: &[u64]) -> String {
     let names: Vec<_> = servers.iter().map(|id| format!("S{id}")).collect();
     match names.split_last() {
         Some((last, others @ [_, ..])) => format!("{} and {last}", others.join(", ")),
@@ -665,9 +548,4 @@ fn named(servers: &[u64]) -> String {
 
 fn reason(why: Option<&str>) -> String {
     why.map(|why| format!(": {why}")).unwrap_or_default()
-}
-
-/// Returns the removed server, if [`record_exposure`] has left this marker.
-pub(crate) fn server_of(marker: &str) -> Option<u64> {
-    marker.strip_prefix(PREFIX)?.strip_prefix("wipe-of-S")?.strip_suffix("-disk")?.parse().ok()
 }

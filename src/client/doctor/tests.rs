@@ -1,9 +1,11 @@
 //! Plants one problem at a time in the reports of a healthy cluster.
 
-use super::{Report, rules};
+use super::{Finding, Report, incidents, no_leader, rules};
 use crate::api::{
-    ArchiveStatus, Checkup, DiskHealth, Member, Membership, Progress, RecentIncidents, Status,
+    ArchivePoint, ArchiveStatus, Checkup, DiskHealth, Incident, IncidentKind, Member, Membership,
+    Progress, RecentIncidents, Status,
 };
+use crate::members::Roster;
 
 const DAY: i64 = 24 * 3600;
 
@@ -54,6 +56,34 @@ fn healthy(id: u64) -> Report {
     Report { checkup, clock: (2000 * id as i64, 2000 * id as i64) }
 }
 
+/// Applies all rules, with the status of the first report. These endpoints have not responded.
+fn findings(reports: &[Report], silent: &[&str]) -> Vec<Finding> {
+    let status = reports[0].checkup.status.clone();
+    let silent = silent.iter().map(|url| url.parse().unwrap()).collect();
+    let roster = Roster { status, endpoints: Vec::new(), outsiders: Vec::new(), silent };
+
+    let mut found = Vec::from_iter(no_leader::finding(&roster, reports));
+    found.extend(rules::of_cluster(&roster.status, reports));
+    found.extend(incidents::of_servers(&roster.status, reports));
+    found
+}
+
+fn add_incident(report: &mut Report, kind: IncidentKind, server: u64) {
+    report.checkup.open_incidents.push(Incident::new(kind, server));
+}
+
+/// Returns the reports of so many servers without a leader, of which the first have their data.
+fn leaderless(running: u64, with_data: u64) -> Vec<Report> {
+    let mut reports: Vec<Report> = (1..=running).map(healthy).collect();
+    for report in &mut reports {
+        let status = &mut report.checkup.status;
+        status.leader = None;
+        status.recovering = status.id > with_data;
+        status.last_log_index = if status.recovering { 0 } else { 7 };
+    }
+    reports
+}
+
 fn archive(reports: &mut [Report]) -> &mut ArchiveStatus {
     reports[0].checkup.archive.as_mut().unwrap()
 }
@@ -61,7 +91,7 @@ fn archive(reports: &mut [Report]) -> &mut ArchiveStatus {
 #[test]
 fn each_problem_is_named_alone() {
     type Plant = fn(&mut [Report; 3]);
-    let cases: [(&str, Plant); 29] = [
+    let cases: [(&str, Plant); 34] = [
         ("", |_| {}),
         ("", |it| it[2].clock = (0, 60_000)),
         ("two_voters [1, 2]", |it| {
@@ -94,6 +124,11 @@ fn each_problem_is_named_alone() {
         ("frequent_elections []", |it| it[1].checkup.incidents.elections += 1),
         ("s3_errors []", |it| it[1].checkup.incidents.s3_errors += 1),
         ("disk_loses_data [2]", |it| it[1].checkup.incidents.hours_since_repair = Some(167)),
+        ("disk_loses_data [2]", |it| add_incident(&mut it[1], IncidentKind::DiskLosesData, 2)),
+        ("disk_rolled_back [3]", |it| add_incident(&mut it[1], IncidentKind::RolledBack, 3)),
+        ("", |it| add_incident(&mut it[1], IncidentKind::RolledBack, 4)),
+        ("secrets_exposed [4]", |it| add_incident(&mut it[1], IncidentKind::SecretsExposed, 4)),
+        ("", |it| add_incident(&mut it[1], IncidentKind::SecretsExposed, 3)),
         ("rotation_unfinished []", |it| it[1].checkup.is_rotating = true),
         ("lags [3]", |it| {
             let status = &mut it[0].checkup.status;
@@ -106,7 +141,7 @@ fn each_problem_is_named_alone() {
     for (expected, plant) in cases {
         let mut reports = [1, 2, 3].map(healthy);
         plant(&mut reports);
-        let found = rules::of_cluster(&reports[0].checkup.status, &reports);
+        let found = findings(&reports, &[]);
         assert_eq!(
             String::from_iter(found.iter().map(|it| format!("{} {:?}", it.code, it.servers))),
             expected
@@ -125,16 +160,34 @@ fn remedy_for_no_leader_depends_on_which_servers_have_data() {
         (1, 1, "start the servers that are down", "empty data directory"),
         (3, 2, "a majority of the voters is running", "salvage"),
     ] {
-        let mut reports: Vec<Report> = (1..=running).map(healthy).collect();
-        for report in &mut reports {
-            let status = &mut report.checkup.status;
-            status.leader = None;
-            status.recovering = status.id > with_data;
-            status.last_log_index = if status.recovering { 0 } else { 7 };
-        }
-        let found = rules::of_cluster(&reports[0].checkup.status, &reports);
+        let found = findings(&leaderless(running, with_data), &[]);
         let remedy = &found.iter().find(|it| it.code == "no_leader").unwrap().remedy;
         assert!(remedy.contains(advice) && !remedy.contains(wrong_advice), "{remedy}");
+    }
+}
+
+#[test]
+fn advice_after_quorum_loss_names_the_servers_that_it_lacks() {
+    let remedy = findings(&leaderless(2, 0), &["http://10.0.0.4:3004"]).remove(0).remedy;
+    assert!(remedy.contains("of S3 and the server at http://10.0.0.4:3004, which did"), "{remedy}");
+    assert!(!findings(&leaderless(3, 1), &[]).remove(0).remedy.contains("did not respond"));
+}
+
+#[test]
+fn advice_after_quorum_loss_prefers_the_archive_only_if_that_is_newer() {
+    for (index, advice) in [
+        (Some(8), "run `jangada archive restore --credentials --at 5a0a1dbe.2`"),
+        (Some(7), "S1 has the latest data"),
+        (None, "the archive may have later writes"),
+    ] {
+        let mut reports = leaderless(3, 1);
+        let point = |index| ArchivePoint { id: "5a0a1dbe.2".into(), index, ..Default::default() };
+        reports[0].checkup.last_point = index.map(point);
+        reports[0].checkup.shared_settings.insert("archive".into(), "1a2b".into());
+
+        let remedy = findings(&reports, &[]).remove(0).remedy;
+        assert!(remedy.contains(advice), "{remedy}");
+        assert_eq!(remedy.contains("salvage"), index != Some(8), "{remedy}");
     }
 }
 
@@ -142,7 +195,12 @@ fn remedy_for_no_leader_depends_on_which_servers_have_data() {
 #[test]
 fn each_alert_has_a_finding_and_each_finding_is_in_the_manual() {
     let alerts = include_str!("../../../packaging/monitoring/alerts.yml");
-    let rules = concat!(include_str!("rules.rs"), include_str!("missing_data.rs"));
+    let rules = concat!(
+        include_str!("rules.rs"),
+        include_str!("missing_data.rs"),
+        include_str!("incidents.rs"),
+        include_str!("no_leader.rs")
+    );
     let manual = include_str!("../../../docs/monitoring.md");
     let table = manual.split("| code | finding |").nth(1).unwrap().split("\n\n").next().unwrap();
     let first_cells = table.lines().filter_map(|row| row.split('|').nth(1));
@@ -162,7 +220,7 @@ fn each_alert_has_a_finding_and_each_finding_is_in_the_manual() {
         ("lags", format!("> {}\n", rules::MAX_LAG_ENTRIES)),
         ("frequent_elections", format!("[1h])) > {}\n", rules::MAX_ELECTIONS_PER_HOUR)),
         ("disk_fills", format!("< {} * 1024 * 1024\n", rules::MIN_FREE_BYTES >> 20)),
-        ("disk_loses_data", format!("[{}d]", rules::REPAIR_HOURS / 24)),
+        ("disk_loses_data", format!("[{}d]", incidents::REPAIR_HOURS / 24)),
         ("certificate_ends", format!("< {} * 86400\n", rules::MIN_CERTIFICATE_DAYS)),
     ] {
         let mut of_code = alerts.iter().filter(|it| it.contains(&format!("# doctor: {code}")));

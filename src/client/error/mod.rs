@@ -227,6 +227,22 @@ pub(super) const NO_HTTP: &str = "it does not speak HTTP; should its address beg
 pub(crate) const NO_AUTHORITY: &str = "its certificate is signed by an unknown certificate authority (CA); \
                             pass the CA's certificate, such as the cluster's ca.pem, with --cacert";
 
+/// Returns whether a server, a proxy or the token lacks what a request needs.
+pub(crate) fn is_unavailable(error: &Error) -> bool {
+    matches!(
+        error.code(),
+        "forbidden" | "needs_upgrade" | "no_such_route" | "http_403" | "http_404" | "http_405"
+    )
+}
+
+/// Returns `None` in place of an error that says that a request [is unavailable](is_unavailable).
+pub(crate) fn if_available<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(error) if is_unavailable(&error) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -18,7 +18,7 @@ use crate::missing_data::{MissingData, Verdict};
 
 /// The operations of the file API that neither show nor change files, and that a restore may need. A
 /// new access key is not among them: it would be gone once the volumes are mounted.
-const ADMINISTRATION: [&str; 11] = [
+const ADMINISTRATION: [&str; 16] = [
     "limits",
     "set_limits",
     "upgrade",
@@ -29,6 +29,11 @@ const ADMINISTRATION: [&str; 11] = [
     "revoke_token",
     "credentials",
     "restore_credentials",
+    "revocations",
+    "restore_revocations",
+    "procedures",
+    "update_procedure",
+    "update_restore",
     "uploads",
 ];
 

@@ -31,10 +31,12 @@ use std::sync::Arc;
 use actix_web::dev::Payload;
 use actix_web::http::header::AUTHORIZATION;
 use actix_web::{HttpRequest, HttpResponse};
+use bytes::Bytes;
 use jangada_engine::Client;
 use jangada_files::FeatureLevel;
 use jangada_host::internal::{
-    AuthContext, Call, LocalFuture, Responder, Shared, Worker, is_verbatim,
+    AuthContext, Body, Call, LocalFuture, Problem, Reservation, Responder, Shared, Token, Worker,
+    is_verbatim,
 };
 use watch::feed::Feed;
 
@@ -67,6 +69,21 @@ impl FileApi {
 
     pub(crate) fn guarded_by(self, missing_data: Arc<MissingData>) -> Self {
         Self { missing_data: Some(missing_data), ..self }
+    }
+
+    /// Reads a body of up to so many bytes, and returns it with the memory that is reserved for it.
+    async fn large_body(
+        &self,
+        request: &HttpRequest,
+        payload: Payload,
+        token: Option<&Token>,
+        max_bytes: usize,
+    ) -> Result<(Bytes, Reservation), Problem> {
+        let mut body = Body::new(request, payload, &self.shared.config.limits, max_bytes as u64)?;
+        let bytes = body.length().map_or(max_bytes, |length| max_bytes.min(length as usize));
+        let memory = self.shared.reserve_for_request(token, bytes).await?;
+        // Asking for one byte more than the limit reads the whole body, or fails.
+        Ok((body.chunk(max_bytes + 1).await?, memory))
     }
 
     async fn answer(self: Rc<Self>, request: HttpRequest, payload: Payload) -> HttpResponse {
@@ -128,7 +145,6 @@ mod tests {
     use actix_web::http::StatusCode;
     use actix_web::http::header::CONTENT_LENGTH;
     use actix_web::test::TestRequest;
-    use bytes::Bytes;
 
     use super::*;
     use jangada_engine::{ClockKind, Order, Servers, run};

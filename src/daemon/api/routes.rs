@@ -704,4 +704,76 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
         },
         handler: |api, call, _| Box::pin(api.link(call.request, call.payload)),
     },
+    Route {
+        operation: Operation {
+            name: "plan", method: "POST", path: "/v1/plan",
+            role: Some(Role::Write),
+            allows_scope: true,
+            summary: "Tells what some writes would do, and changes nothing",
+            body: Some(Media::Json("PlanRequest")),
+            answers: &[("200", "The plan", Some(Media::Json("Plan")))],
+            codes: UNREACHABLE,
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, _| Box::pin(api.plan(call)),
+    },
+    Route {
+        operation: Operation {
+            name: "procedures", method: "GET", path: "/v1/procedures",
+            role: Some(Role::Read),
+            summary: "Lists the unfinished procedures, which `jangada doctor` reports",
+            answers: &[("200", "The procedures", Some(Media::Json("ProcedureList")))],
+            codes: UNREACHABLE,
+            ..Operation::DEFAULT
+        },
+        handler: |api, _, _| Box::pin(api.procedures()),
+    },
+    Route {
+        operation: Operation {
+            name: "update_procedure", method: "POST", path: "/v1/procedures",
+            role: Some(Role::Admin),
+            summary: "Records that a procedure is unfinished, or removes its record",
+            body: Some(Media::Json("ProcedureUpdate")),
+            answers: &[("204", "The record was changed", None)],
+            codes: KEY_CHANGES,
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, _| Box::pin(api.update_procedure(call)),
+    },
+    Route {
+        operation: Operation {
+            name: "update_restore", method: "POST", path: "/v1/restores",
+            role: Some(Role::Write),
+            allows_scope: true,
+            summary: "Records that a restore is unfinished, or removes its record",
+            body: Some(Media::Json("ProcedureUpdate")),
+            answers: &[("204", "The record was changed", None)],
+            codes: KEY_CHANGES,
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, _| Box::pin(api.update_restore(call)),
+    },
+    Route {
+        operation: Operation {
+            name: "revocations", method: "GET", path: "/v1/revocations",
+            role: Some(Role::Admin),
+            summary: "Returns the revoked access keys and public access, for a backup",
+            answers: &[("200", "The revocations", Some(Media::Json("Revocations")))],
+            codes: UNREACHABLE,
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, _| Box::pin(api.revocations(call.token())),
+    },
+    Route {
+        operation: Operation {
+            name: "restore_revocations", method: "POST", path: "/v1/revocations",
+            role: Some(Role::Admin),
+            summary: "Records the revocations of a backup, without removing any present access",
+            body: Some(Media::Json("Revocations")),
+            answers: &[("204", "The revocations were recorded", None)],
+            codes: KEY_CHANGES,
+            ..Operation::DEFAULT
+        },
+        handler: |api, call, _| Box::pin(api.restore_revocations(call)),
+    },
 ];

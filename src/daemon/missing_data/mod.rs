@@ -9,9 +9,12 @@
 //! file, an upload or restore points of its own is in use. So is an empty one of which another member
 //! knows that, as after a salvage. The server keeps a file in its data directory until it knows that,
 //! so a restart changes nothing, even one without the archive.
+//!
+//! A [salvaged] server may lack revocations, so it also waits for the archive, but only briefly.
 
 mod not_restored;
 mod revocations;
+pub(crate) mod salvaged;
 
 use std::io;
 use std::path::Path;
@@ -21,9 +24,11 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use jangada_archive::internal::{Archive, Predecessors};
-use jangada_client::internal::api::{DATA_MISSING, DATA_MISSING_REMEDY, RESTORE_MARKER};
+use jangada_client::internal::api::{
+    DATA_MISSING, DATA_MISSING_REMEDY, RESTORE_MARKER, RESTORE_PROCEDURE,
+};
 use jangada_engine::{Client, ClientError};
-use jangada_files::Selection;
+use jangada_files::{Procedure, Selection};
 use jangada_host::internal::{Admin, Environment};
 use jangada_host::{ServerError, Tokens};
 use jangada_net::internal::lock;
@@ -33,6 +38,8 @@ use prometheus_client::registry::Registry;
 use tokio::time::{sleep, timeout};
 
 use self::not_restored::NotRestored;
+use self::salvaged::SalvageRecord;
+use crate::queries::procedures;
 
 /// The data directory has this file until the server knows that its cluster lacks no data.
 const FILE: &str = "started-empty";
@@ -81,6 +88,10 @@ pub(crate) struct MissingData {
     may_serve: AtomicBool,
     gauge: Gauge,
     not_restored: NotRestored,
+    /// Where the salvaged data ends, until it has been compared with the archive.
+    salvage: Option<SalvageRecord>,
+    /// Whether requests wait for that comparison.
+    awaits_comparison: AtomicBool,
 }
 
 impl Verdict {
@@ -98,6 +109,8 @@ impl MissingData {
         let directory = environment.files.locate(data);
         let is_in_doubt = environment.files.status(directory.join(FILE).path()).is_some();
         Self {
+            salvage: SalvageRecord::read(&directory),
+            awaits_comparison: AtomicBool::new(false),
             environment: environment.clone(),
             directory,
             tokens,
@@ -124,6 +137,12 @@ impl MissingData {
         is_log_empty: bool,
     ) -> Result<(), ServerError> {
         let (archive, _) = self.archive.get_or_init(|| (archive, identity));
+        if self.salvage.is_some() {
+            self.awaits_comparison.store(true, Relaxed);
+            self.withhold_files();
+            return Ok(());
+        }
+
         let was_in_doubt = self.has_started_in_doubt.load(Relaxed);
         if !is_log_empty && !was_in_doubt {
             return Ok(());
@@ -132,7 +151,7 @@ impl MissingData {
         // The first cluster of an archive has no predecessor, and need not wait for anything.
         if let Ok(Ok(false)) = timeout(LISTING_TIMEOUT, archive.has_series()).await {
             if was_in_doubt {
-                self.remove_file().await;
+                self.remove_file(FILE).await;
                 self.set(Verdict::Serve);
             }
             return Ok(());
@@ -144,9 +163,36 @@ impl MissingData {
             self.directory.join(FILE).replace(FILE_TEXT).map_err(failed)?;
         }
         self.has_started_in_doubt.store(true, Relaxed);
+        self.withhold_files();
+        Ok(())
+    }
+
+    fn withhold_files(&self) {
         *lock(&self.verdict) = Verdict::Undecided;
         self.may_serve.store(false, Relaxed);
-        Ok(())
+    }
+
+    /// Repeats the revocations that the archive has beyond the salvaged data, if there is such data.
+    /// The cluster has just survived a disaster, so it serves meanwhile if the archive fails.
+    pub(crate) async fn catch_up_after_salvage(&self, admin: &dyn Admin, client: &Client) {
+        let Some((salvage, (archive, _))) = self.salvage.as_ref().zip(self.archive.get()) else {
+            return;
+        };
+        while !has_joined(admin).await {
+            sleep(INTERVAL).await;
+        }
+
+        let compare = || salvage.compare(archive, self.tokens.as_deref(), admin, client);
+        let mut is_done = matches!(timeout(LISTING_TIMEOUT, compare()).await, Ok(Ok(())));
+        self.awaits_comparison.store(false, Relaxed);
+        self.set(Verdict::Serve);
+
+        // The archiver reports an archive that cannot be read.
+        while !is_done {
+            sleep(RETRY_PAUSE).await;
+            is_done = compare().await.is_ok();
+        }
+        self.remove_file(salvaged::FILE).await;
     }
 
     pub(crate) fn may_serve(&self) -> bool {
@@ -208,7 +254,7 @@ impl MissingData {
                 return self.set(verdict_without_archive());
             };
             loop {
-                match self.examine_archive(archive, &identity(), client).await {
+                match self.examine_archive(archive, &identity(), admin, client).await {
                     Ok(verdict) => return self.set(verdict),
                     Err(why) => self.set(Verdict::Stuck(format!("{UNDECIDED}: {why}"))),
                 }
@@ -223,7 +269,7 @@ impl MissingData {
 
         let is_missing = !self.may_serve();
         if !is_missing {
-            self.remove_file().await;
+            self.remove_file(FILE).await;
         }
         is_missing
     }
@@ -232,9 +278,9 @@ impl MissingData {
     pub(crate) async fn wait_for_restore(&self, admin: &dyn Admin, client: &Client) {
         self.wait_for_use(admin, client).await;
         log::info!("a restore has begun, so this server serves files now");
-        self.remove_file().await;
+        self.remove_file(FILE).await;
 
-        while !matches!(has_upload(client, RESTORE_MARKER).await, Ok(false)) {
+        while !matches!(is_restoring(client).await, Ok(false)) {
             sleep(RETRY_PAUSE).await;
         }
     }
@@ -264,11 +310,16 @@ impl MissingData {
         Some(is_in_use)
     }
 
-    /// Returns whether the store has a file or an upload, if a leader responds. Lets the server
+    /// Returns whether the store has a file, an upload or a restore, if a leader responds. Lets the server
     /// serve if it has.
     async fn check_store(&self, client: &Client) -> Option<bool> {
+        if self.awaits_comparison.load(Relaxed) {
+            return None;
+        }
         let has_file = !client.browse(first_of("")).await.ok()?.files.is_empty();
-        let is_in_use = has_file || has_upload(client, "").await.ok()?;
+        let is_in_use = has_file
+            || has_upload(client, "").await.ok()?
+            || !restores(client).await.ok()?.is_empty();
         if is_in_use {
             self.set(Verdict::Serve);
         }
@@ -280,11 +331,12 @@ impl MissingData {
         &self,
         archive: &Archive,
         identity: &str,
+        admin: &dyn Admin,
         client: &Client,
     ) -> Result<Verdict, String> {
         let predecessors = archive.predecessors(identity).await.map_err(|it| unreadable(&it))?;
         if let Some(tokens) = &self.tokens {
-            revocations::inherit(&predecessors.last_points, tokens, client).await?;
+            revocations::inherit(&predecessors.last_points, tokens, admin, client).await?;
         }
         Ok(verdict_on(&predecessors))
     }
@@ -299,6 +351,7 @@ impl MissingData {
             return;
         }
         if let Verdict::Stuck(text) | Verdict::Missing(text) = &new {
+            // Finding: data_missing
             log::error!("{text}");
         }
         self.gauge.set(matches!(new, Verdict::Missing(_)).into());
@@ -306,14 +359,15 @@ impl MissingData {
         *verdict = new;
     }
 
-    async fn remove_file(&self) {
+    async fn remove_file(&self, name: &'static str) {
         let directory = self.directory.clone();
         let remove = move || {
-            let removed = directory.join(FILE).remove_file().and_then(|()| directory.sync_dir());
+            let removed = directory.join(name).remove_file().and_then(|()| directory.sync_dir());
             if let Err(error) = removed
                 && error.kind() != io::ErrorKind::NotFound
             {
-                log::warn!("`{FILE}` cannot be removed, so the next start checks again: {error}");
+                // No finding: the next start only repeats a check.
+                log::warn!("`{name}` cannot be removed, so the next start checks again: {error}");
             }
         };
         self.environment.threads.run_blocking(Box::new(remove)).await;
@@ -364,4 +418,16 @@ async fn has_upload(client: &Client, prefix: &str) -> Result<bool, ClientError> 
         Err(ClientError::Refused(_)) => Ok(false),
         listing => Ok(!listing?.uploads.is_empty()),
     }
+}
+
+/// Returns whether a restore runs, or was interrupted.
+async fn is_restoring(client: &Client) -> Result<bool, ClientError> {
+    let has_record = restores(client).await?.iter().any(|restore| restore.failures == 0);
+    Ok(has_record || has_upload(client, RESTORE_MARKER).await?)
+}
+
+async fn restores(client: &Client) -> Result<Vec<Procedure>, ClientError> {
+    let mut all = procedures(client).await?;
+    all.retain(|procedure| procedure.name.starts_with(RESTORE_PROCEDURE));
+    Ok(all)
 }

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use jangada_archive::internal::{Archive, is_most_of};
 use jangada_client::ArchivePoint;
-use jangada_client::internal::api::{NOT_RESTORED, RESTORE_MARKER};
+use jangada_client::internal::api::NOT_RESTORED;
 use jangada_engine::Client;
 use jangada_files::{Answer, Query};
 use jangada_net::internal::lock;
 use tokio::time::{sleep, timeout};
 
-use super::has_upload;
+use super::is_restoring;
 
 /// The time between two checks of the file store, while there is reason to warn.
 const STORE_INTERVAL: Duration = Duration::from_secs(1);
@@ -58,7 +58,7 @@ impl NotRestored {
                 }
 
                 // `doctor` has another finding for a restore that is not finished.
-                if let Ok(is_restoring) = has_upload(client, RESTORE_MARKER).await {
+                if let Ok(is_restoring) = is_restoring(client).await {
                     self.set((!is_restoring).then(|| warning_about(point)));
                 }
             }
@@ -69,6 +69,7 @@ impl NotRestored {
     fn set(&self, new: Option<String>) {
         let mut warning = lock(&self.warning);
         if let Some(text) = new.as_ref().filter(|_| *warning != new) {
+            // Finding: not_restored
             log::warn!("{text}");
         }
         *warning = new;

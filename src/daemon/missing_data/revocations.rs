@@ -8,38 +8,54 @@ use std::collections::BTreeSet;
 
 use jangada_archive::internal::Point;
 use jangada_client::Error;
+use jangada_client::internal::api::{Incident, IncidentKind};
 use jangada_engine::internal::prelude::*;
 use jangada_engine::{Client, ClientError};
 use jangada_files::internal::Author;
 use jangada_files::{Answer, BearerToken, Command, Query, Via};
 use jangada_host::Tokens;
+use jangada_host::internal::Admin;
 use jangada_host::internal::prelude::*;
 
 use super::unreadable;
 
 /// The author of these changes in the audit log.
-const AUTHOR: &str = "archive";
+pub(super) const AUTHOR: &str = "archive";
 
 /// Revokes the tokens of the token file that are revoked in any of these restore points, which begin
 /// with the newest. All servers may do this at once.
 pub(super) async fn inherit(
     points: &[Point],
     tokens: &Tokens,
+    admin: &dyn Admin,
     client: &Client,
 ) -> Result<(), String> {
     let mut saved = Vec::new();
     for point in points {
-        match point.tokens().await {
+        match point.settings().await {
             // Corruption must not prevent the restore of what is intact.
             Err(Error::Damaged(why)) => {
+                // Finding: access_may_be_back
                 log::warn!("tokens that were revoked earlier may be accepted again: {why}");
+                let detail = format!("the restore point {} is corrupted", point.summary.id);
+                let incident = Incident { kind: IncidentKind::AccessMayBeBack, server: 0, detail };
+                admin.open_incidents().inspect(|all| all.record(incident));
             }
-            found => saved.push(found.map_err(|it| unreadable(&it))?),
+            found => saved.push(found.map_err(|it| unreadable(&it))?.credentials.tokens),
         }
     }
 
-    let in_file = tokens.in_file();
-    let changes = Changes::new(&saved, &in_file);
+    repeat(&saved, &tokens.in_file(), tokens, client).await
+}
+
+/// Revokes those of the `accepted` tokens that are revoked in any of the `saved` tables.
+pub(super) async fn repeat(
+    saved: &[Vec<BearerToken>],
+    accepted: &[BearerToken],
+    tokens: &Tokens,
+    client: &Client,
+) -> Result<(), String> {
+    let changes = Changes::new(saved, accepted);
     if changes.revoked.is_empty() {
         return Ok(());
     }
@@ -88,6 +104,7 @@ impl Changes {
         let administrators = tokens.in_file().into_iter().filter(BearerToken::is_administrator);
         let administrators = Vec::from_iter(administrators.map(|token| token.hash));
         for token in self.revoked {
+            // No finding: this removes access that an administrator had removed.
             log::warn!("revoking the token `{}`, as the earlier cluster had done", token.name);
             let token = Box::new(token);
             let administrators = administrators.clone();

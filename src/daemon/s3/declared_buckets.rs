@@ -2,20 +2,20 @@
 //!
 //! A bucket that this module has made public has a mark in its settings, so the bucket becomes private
 //! again when `:public` is removed from the setting. Only `:private` also changes a bucket that was
-//! made public in another way.
+//! made public in another way. `:public` never undoes a command that has removed public access.
 
 use std::sync::Mutex;
 use std::time::Duration;
 
 use jangada_engine::{Client, ClientError};
 use jangada_files::internal::prelude::*;
-use jangada_files::{BucketChange, BucketSettings, Refusal};
+use jangada_files::{BucketSettings, Refusal};
 use jangada_host::internal::DeclaredBucket;
 use jangada_net::internal::lock;
 use tokio::time::sleep;
 
-/// The entry of `s3_wording` that marks a bucket. It is stored, and so must not change.
-const MARK: &str = "declaredPublic";
+use crate::queries::{revocations, unless_refused};
+
 /// The time until the next attempt after the store has refused a bucket.
 const RETRY: Duration = Duration::from_secs(5);
 /// How often a waiting task looks at the progress, which happens only during the start.
@@ -62,6 +62,7 @@ impl DeclaredBuckets {
                     format!("cannot set up `{}` of the setting `buckets`: {refusal}", bucket.name);
                 let progress = Progress::Refused(why.clone());
                 if std::mem::replace(&mut *lock(&self.progress), progress.clone()) != progress {
+                    // Finding: not_ready
                     log::error!("{why}");
                 }
                 sleep(RETRY).await;
@@ -96,31 +97,56 @@ impl DeclaredBuckets {
 
 async fn create(client: &Client, declared: &DeclaredBucket) -> Result<(), ClientError> {
     let DeclaredBucket { name, is_public } = declared;
-    match client.bucket(name).await {
-        Err(ClientError::Refused(Refusal::NoSuchBucket { .. })) => {
-            client.create_bucket(name).await?;
+
+    // Without its record, a bucket would end with its last file.
+    if unless_refused(client.details(&format!("{name}/")).await)?.is_none() {
+        let exists = unless_refused(client.bucket(name).await)?.is_some();
+        match client.create_bucket(name).await {
+            // A full store must not keep the server from serving the bucket.
+            Err(ClientError::Refused(_)) if exists => {}
+            created => _ = created?,
         }
-        found => _ = found?,
     }
+
     let settings = match client.bucket_details(name).await {
         // The leader is of a release without bucket settings.
         Err(ClientError::Refused(Refusal::Malformed { .. })) => BucketSettings::default(),
         found => found?.settings,
     };
-    let is_marked = settings.s3_wording.contains_key(MARK);
-    let Some(is_public) = is_public.or(is_marked.then_some(false)) else { return Ok(()) };
-    let mut change = BucketChange::default();
-    match is_public {
-        true if is_marked && settings.lets_everybody_read("") => return Ok(()),
-        false if !is_marked && !settings.is_public() => return Ok(()),
-        true => change.public_read = Some(vec![String::new()]),
-        false => {
-            (change.public_read, change.public_list) = (Some(Vec::new()), Some(Vec::new()));
-            change.public_acls = Some(false);
-        }
+
+    let is_marked = settings.was_declared_public();
+    if *is_public == Some(true) {
+        return make_public(client, name, &settings).await;
     }
-    change.s3_wording.insert(MARK.to_owned(), if is_public { "true" } else { "" }.to_owned());
-    client.configure_bucket(name, settings.with_private_mark(change)).await?;
-    log::info!("the bucket `{name}` is {} now", if is_public { "public" } else { "private" });
+    if is_marked || *is_public == Some(false) && settings.is_public() {
+        client.configure_bucket(name, settings.declare_private()).await?;
+        log::info!("the bucket `{name}` is private now");
+    }
+    Ok(())
+}
+
+async fn make_public(
+    client: &Client,
+    name: &str,
+    settings: &BucketSettings,
+) -> Result<(), ClientError> {
+    let is_marked = settings.was_declared_public();
+    if is_marked && settings.lets_everybody_read("") {
+        return Ok(());
+    }
+
+    let was_deleted_as_private = revocations(client).await?.buckets.iter().any(|it| it == name);
+    if is_marked || settings.was_made_private() || was_deleted_as_private {
+        // No finding: the files are less exposed than the setting says.
+        log::warn!(
+            "the setting `buckets` has `{name}:public`, but a command has removed public access \
+             to that bucket, so the setting is ignored. Remove `:public`, or run `jangada bucket \
+             set {name} --public '*'`"
+        );
+        return Ok(());
+    }
+
+    client.configure_bucket(name, settings.declare_public()).await?;
+    log::info!("the bucket `{name}` is public now");
     Ok(())
 }

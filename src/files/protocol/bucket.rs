@@ -4,7 +4,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use easy_ext::ext;
 use serde::{Deserialize, Serialize};
 
 use super::attributes::check_text;
@@ -17,8 +16,6 @@ use super::tags::{MAX_BUCKET_TAGS, check_tags};
 /// The wording of an S3 document that a new bucket has, and that was deleted. No other wording outlasts
 /// the last setting.
 pub const DELETED: &str = "deleted";
-/// The entry of `s3_wording` that is [`DELETED`] in a bucket that was made private.
-const PUBLIC_ACCESS: &str = "publicAccess";
 /// The most items of each list in the settings of a bucket.
 const MAX_RULES: usize = 100;
 /// The most bytes of the ID of a rule.
@@ -164,29 +161,6 @@ impl BucketSettings {
         check_rules("CORS", cors.iter().map(|rule| (&rule.id, rule.check())))?;
         check_rules("expiry", expiry.iter().map(|rule| (&rule.id, rule.check())))?;
         check_tags(tags, MAX_BUCKET_TAGS)
-    }
-}
-
-/// Marks a bucket that was made private. Without any setting, it would vanish with its last file, and
-/// a restore would take it for a deleted public bucket.
-#[ext(BucketSettingsExt)]
-pub impl BucketSettings {
-    /// Returns a change to these settings that also sets or removes the mark, if necessary. The
-    /// settings must come from a linearizable read: stale ones may lack the public access that the
-    /// change removes.
-    fn with_private_mark(&self, mut change: BucketChange) -> BucketChange {
-        let Ok(new) = self.clone().changed(change.clone()) else { return change };
-        let mark = match new.is_public() {
-            true => new.s3_wording.contains_key(PUBLIC_ACCESS).then_some(""),
-            false => self.is_public().then_some(DELETED),
-        };
-        change.s3_wording.extend(mark.map(|it| (PUBLIC_ACCESS.to_owned(), it.to_owned())));
-        change
-    }
-
-    /// Removes the mark, and returns whether it was there.
-    fn take_private_mark(&mut self) -> bool {
-        self.s3_wording.remove(PUBLIC_ACCESS).is_some()
     }
 }
 

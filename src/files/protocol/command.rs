@@ -22,6 +22,7 @@ use super::locks::LockToken;
 use super::multipart::{Completion, Multipart, PartLabel};
 use super::name::printable;
 use super::nested;
+use super::recovery::{Procedure, Revocation};
 use super::tags::Tags;
 use super::tokens::BearerToken;
 #[cfg(doc)]
@@ -364,6 +365,24 @@ pub enum Command {
         /// The hashes of the administrators in the server's token file.
         administrators: Vec<String>,
     },
+    /// Records that a procedure is unfinished, in place of the record with its name. Only a server
+    /// can send this. Answered with `Done`.
+    RecordProcedure {
+        /// The procedure.
+        procedure: Box<Procedure>,
+    },
+    /// Removes the record of a procedure, if there is one. Only a server can send this. Answered
+    /// with `Done`.
+    FinishProcedure {
+        /// The name of the procedure.
+        name: String,
+    },
+    /// Records a revocation that another cluster has made. It removes no access that this store
+    /// grants. Only a server can send this. Answered with `Done`.
+    RecordRevocation {
+        /// What was revoked.
+        revocation: Revocation,
+    },
 }
 
 /// A command of a batch.
@@ -492,6 +511,9 @@ impl Command {
             | Self::AddToken { .. }
             | Self::RevokeToken { .. }
             | Self::CopyObject { .. } => *level = FeatureLevel::BUCKET_SETTINGS.max(*level),
+            Self::RecordProcedure { .. }
+            | Self::FinishProcedure { .. }
+            | Self::RecordRevocation { .. } => *level = FeatureLevel::RECOVERY.max(*level),
         }
     }
 
@@ -556,10 +578,13 @@ impl Command {
                 | Self::AddToken { .. }
                 | Self::RevokeToken { .. }
                 | Self::ConfigureBucket { .. }
+                | Self::RecordProcedure { .. }
+                | Self::FinishProcedure { .. }
+                | Self::RecordRevocation { .. }
         )
     }
 
-    /// Returns whether this command changes limits, credentials or the settings of a bucket.
+    /// Returns whether this command changes limits, credentials, procedures or bucket settings.
     pub(crate) fn is_administrative(&self) -> bool {
         matches!(
             self.innermost(),
@@ -570,6 +595,9 @@ impl Command {
                 | Self::DeleteBucket { .. }
                 | Self::AddToken { .. }
                 | Self::RevokeToken { .. }
+                | Self::RecordProcedure { .. }
+                | Self::FinishProcedure { .. }
+                | Self::RecordRevocation { .. }
         )
     }
 
@@ -746,6 +774,13 @@ impl Command {
             }
             Self::RevokeToken { token, .. } => {
                 format!("revoke the token {}", printable(&token.name))
+            }
+            Self::RecordProcedure { procedure } => {
+                format!("record the procedure {}", printable(&procedure.name))
+            }
+            Self::FinishProcedure { name } => format!("finish the procedure {}", printable(name)),
+            Self::RecordRevocation { revocation } => {
+                format!("record the revocation of {}", revocation.describe())
             }
             Self::SetTags { file, .. } => format!("set the tags of {}", printable(file)),
             Self::SetAcl { file, .. } => format!("set the ACL of {}", printable(file)),

@@ -32,8 +32,10 @@ impl FeatureLevel {
     pub const BUCKET_SETTINGS: Self = Self(4);
     /// Adds tokens that reach only the files and locks with certain prefixes.
     pub const SCOPES: Self = Self(5);
+    /// Adds records of unfinished procedures, and of revoked access keys and public access.
+    pub const RECOVERY: Self = Self(6);
     /// The highest level that this version understands.
-    pub const NEWEST: Self = Self::SCOPES;
+    pub const NEWEST: Self = Self::RECOVERY;
 
     /// Returns the level with this number, which may be one of a later version.
     pub const fn new(number: u32) -> Self {
@@ -48,7 +50,8 @@ impl FeatureLevel {
     /// Returns the version of the format in which a store at this level writes its snapshots.
     pub(crate) fn snapshot_format(self) -> u32 {
         match self {
-            level if level >= Self::BUCKET_SETTINGS => 6,
+            level if level >= Self::RECOVERY => 7,
+            Self::BUCKET_SETTINGS | Self::SCOPES => 6,
             Self::ATTRIBUTES => 5,
             Self::LOCKS => 4,
             _ => 3,

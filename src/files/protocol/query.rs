@@ -292,6 +292,10 @@ pub enum Query {
         /// The first name to look at: the empty one, and then the last answer's `next`.
         from: String,
     },
+    /// The unfinished procedures; answered with `Procedures`.
+    Procedures,
+    /// The access keys and the public access that were revoked; answered with `Revocations`.
+    Revocations,
 }
 
 /// The first byte of an encoded [`Query::Turn`].

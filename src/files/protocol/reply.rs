@@ -23,6 +23,7 @@ use super::metadata::{FileInfo, VersionInfo};
 use super::multipart::{JoinedPart, Multipart, MultipartListing, PartInfo, PartListing};
 use super::name::FileName;
 use super::nested;
+use super::recovery::{Procedure, Revocation};
 use super::refusal::Refusal;
 use super::tokens::BearerToken;
 
@@ -271,6 +272,10 @@ pub enum Answer {
         /// The name at which to continue, unless all files were looked at.
         next: Option<String>,
     },
+    /// The unfinished procedures, by name.
+    Procedures(Vec<Procedure>),
+    /// The latest revocations.
+    Revocations(Vec<Revocation>),
 }
 
 /// The uploads of a session that were not used yet.

@@ -17,7 +17,8 @@ use super::order::FilesInOrder;
 use super::parts::Item;
 use super::record::{
     ContentSummary, LIST_LENGTH, MAGIC, MAX_CHUNK, PieceSummary, Record, TREE_VERSION, Totals,
-    counts_of, durable_block, ends_block, is_block_boundary, settings_count,
+    administrative_records, counts_of, durable_block, ends_block, is_block_boundary,
+    settings_count,
 };
 use super::tree::{ListFormat, Tree};
 use crate::content::chunk_cache::{ChunkCache, DurableBlock, DurableBlocks};
@@ -60,7 +61,8 @@ pub struct FrozenStore {
     access_keys: VecDeque<(u64, Rc<AccessKey>)>,
     /// The buckets with settings, each with its place among them.
     buckets: VecDeque<(u64, String, Rc<BucketSettings>)>,
-    tokens: VecDeque<Record<'static>>,
+    /// The tokens, the procedures and the revocations.
+    administrative: VecDeque<Record<'static>>,
     settings_count: Option<Record<'static>>,
     /// The version of the format.
     version: u32,
@@ -239,10 +241,7 @@ impl FrozenStore {
                 .zip(files.buckets.from(Bound::Unbounded))
                 .map(|(place, (name, settings))| (place, name.clone(), Rc::clone(settings)))
                 .collect(),
-            tokens: (0..)
-                .zip(files.tokens.iter())
-                .map(|(place, token)| Record::Token { place, token: Box::new(token.clone()) })
-                .collect(),
+            administrative: administrative_records(files),
             settings_count: (store.level >= FeatureLevel::BUCKET_SETTINGS)
                 .then(|| Record::SettingsCount(settings_count(store))),
             capacity: (store.level >= FeatureLevel::ATTRIBUTES).then(|| Record::Capacity {
@@ -334,8 +333,8 @@ impl FrozenStore {
             self.write_buckets(&mut block);
         }
         if block.bytes.is_empty() {
-            while self.tokens.front().is_some_and(|token| block.push([token])) {
-                self.tokens.pop_front();
+            while self.administrative.front().is_some_and(|record| block.push([record])) {
+                self.administrative.pop_front();
             }
         }
         if block.bytes.is_empty() {

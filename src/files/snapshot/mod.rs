@@ -12,7 +12,7 @@
 //! 5. blocks of clients that use idempotency keys, with the responses that are stored for them;
 //! 6. blocks of locks;
 //! 7. blocks of multipart uploads and their parts, each followed by the pieces of these;
-//! 8. blocks of access keys, and then of the settings of buckets;
+//! 8. blocks of access keys, of the settings of buckets, and of tokens, procedures and revocations;
 //! 9. a block with the feature level, the limits, the totals, the checksum of the state, and
 //!    that of the hashes of all pieces.
 //!
@@ -35,9 +35,10 @@
 //!
 //! A store at the first feature level writes version 3 of the format, which has neither locks nor a
 //! level. At the second, it writes version 4, which has no attributes, multipart uploads, access
-//! keys or limits. At the third, it writes version 5, which has no settings of buckets. In versions
-//! 1 and 2 of the format, files are ordered by uuid. In version 1, blocks do not describe the
-//! pieces, and all pieces are read.
+//! keys or limits. At the third, it writes version 5, which has no settings of buckets. At the
+//! fourth and fifth, it writes version 6, which has no procedures or revocations. In versions 1 and 2
+//! of the format, files are ordered by uuid. In version 1, blocks do not describe the pieces, and all
+//! pieces are read.
 
 mod damage;
 mod frozen;

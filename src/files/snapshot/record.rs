@@ -2,6 +2,7 @@
 //! which describes a file, a session, an upload or another item of the store. The rules for where a
 //! block ends are here, too.
 
+use std::collections::VecDeque;
 use std::rc::Rc;
 
 use serde::{Deserialize, Serialize, Serializer};
@@ -21,9 +22,11 @@ use crate::protocol::limits::MAX_DATA;
 use crate::protocol::metadata::ContentHash;
 use crate::protocol::multipart::PartInfo;
 use crate::protocol::name::FileName;
+use crate::protocol::recovery::{Procedure, Revocation};
 use crate::protocol::timestamp::Timestamp;
 use crate::protocol::tokens::BearerToken;
 use crate::store::FileStore;
+use crate::store::execute::Files;
 use crate::tables::file::File;
 use crate::tables::layout::{FILE_BYTES, PIECE_SUMMARY_BYTES};
 use crate::tables::locks::Lock;
@@ -33,7 +36,7 @@ use crate::tables::upload::Uploads;
 pub(super) const MAGIC: &str = "jangada files";
 
 /// The latest version of the format. Which one is written depends on the feature level.
-pub(super) const VERSION: u32 = 6;
+pub(super) const VERSION: u32 = 7;
 
 pub(super) const MAX_CHUNK: usize = MAX_DATA;
 
@@ -182,8 +185,8 @@ pub(super) enum Record<'a> {
         name: &'a str,
         settings: Rc<BucketSettings>,
     },
-    /// The number of the records of buckets and tokens. Comes after the limits, from the fourth
-    /// level on.
+    /// The number of the records of buckets, tokens, procedures and revocations. Comes after the
+    /// limits, from the fourth level on.
     SettingsCount(u64),
     /// Who has last changed the file before it, and when.
     Stamp {
@@ -200,11 +203,41 @@ pub(super) enum Record<'a> {
     /// The tail of the file right before it is in a corrupted block of an earlier snapshot. This
     /// record may occur in any version of the format, but releases up to 0.1.2 cannot read it.
     LostTail(LostTail),
+    /// An unfinished procedure. They come after the tokens.
+    Procedure {
+        /// How many come before it.
+        place: u64,
+        procedure: Box<Procedure>,
+    },
+    /// A revocation. They come after the procedures.
+    Revocation {
+        /// How many come before it.
+        place: u64,
+        revocation: Revocation,
+        index: u64,
+    },
+}
+
+/// Returns the records of the tokens, the procedures and the revocations, in their order.
+pub(super) fn administrative_records(files: &Files) -> VecDeque<Record<'static>> {
+    let mut records = VecDeque::new();
+    for (place, token) in (0..).zip(files.tokens.iter()) {
+        records.push_back(Record::Token { place, token: Box::new(token.clone()) });
+    }
+    for (place, procedure) in (0..).zip(files.procedures.iter()) {
+        records.push_back(Record::Procedure { place, procedure: Box::new(procedure.clone()) });
+    }
+    for (place, (revocation, index)) in (0..).zip(files.revocations.iter()) {
+        records.push_back(Record::Revocation { place, revocation: revocation.clone(), index });
+    }
+    records
 }
 
 /// Returns the number in [`Record::SettingsCount`].
 pub(super) fn settings_count(store: &FileStore) -> u64 {
-    (store.files.buckets.len() + store.files.tokens.iter().len()) as u64
+    let Files { buckets, tokens, procedures, revocations, .. } = &store.files;
+    (buckets.len() + tokens.iter().len() + procedures.iter().len() + revocations.iter().len())
+        as u64
 }
 
 /// Returns the counts of [`Record::Capacity`].
@@ -235,6 +268,7 @@ impl Record<'_> {
             | Self::SettingsCount(_)
             | Self::Stamp { .. }
             | Self::Token { .. } => 6,
+            Self::Procedure { .. } | Self::Revocation { .. } => 7,
             _ => 0,
         }
     }

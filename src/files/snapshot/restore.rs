@@ -92,6 +92,8 @@ enum Position {
     AccessKey(u64),
     Bucket(u64),
     Token(u64),
+    Procedure(u64),
+    Revocation(u64),
     Level,
     Capacity,
     SettingsCount,
@@ -209,6 +211,8 @@ impl Position {
             (Record::Capacity { .. }, _) => Self::Capacity,
             (Record::Bucket { place, .. }, _) => Self::Bucket(*place),
             (Record::Token { place, .. }, _) => Self::Token(*place),
+            (Record::Procedure { place, .. }, _) => Self::Procedure(*place),
+            (Record::Revocation { place, .. }, _) => Self::Revocation(*place),
             (Record::SettingsCount(_), _) => Self::SettingsCount,
             (Record::Lock(lock), _) => Self::Lock(lock.info.token.index()),
             (Record::Level { .. }, _) => Self::Level,
@@ -606,6 +610,10 @@ impl Restore {
                 self.store.files.buckets.set(name, Rc::unwrap_or_clone(settings));
             }
             Record::Token { token, .. } => self.store.files.tokens.insert(*token),
+            Record::Procedure { procedure, .. } => self.store.files.procedures.insert(*procedure),
+            Record::Revocation { revocation, index, .. } => {
+                self.store.files.revocations.insert(revocation, index);
+            }
             Record::Stamp { time, author } => {
                 let owner = self.pending.back_mut().map(|pending| &mut pending.owner);
                 let Some(ContentOwner::File(_, file, _)) = owner else { return Err(NO_FILE) };

@@ -37,7 +37,8 @@ pub impl FileStore {
                 (count - 1, bytes - lock.size(), sum.wrapping_sub(lock.checksum()));
         }
         let Capacity { file_bytes, store_bytes, files } = all.limits.capacity();
-        let tables = [all.access_keys.checksum(), all.buckets.checksum(), all.tokens.checksum()];
+        let keys = all.access_keys.checksum().wrapping_add(all.revocations.checksum());
+        let tables = [keys, all.buckets.checksum(), all.tokens.checksum()];
         let sum = checksum::with_words(sum, &tables);
         (count, bytes, checksum::with_words(sum, &[file_bytes, store_bytes, files]))
     }

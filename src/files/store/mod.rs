@@ -19,6 +19,7 @@ mod listing;
 mod locks;
 mod multipart;
 mod queries;
+mod recovery;
 mod scope;
 
 use std::cell::RefCell;
@@ -336,7 +337,10 @@ impl FileStore {
         let Capacity { file_bytes, store_bytes, files } = limits.capacity();
         let words = [multiparts.checksum(), access_keys.checksum(), file_bytes, store_bytes, files];
         // The checksum of no settings is 0, so the level before them has the hash that it always had.
-        let settings = self.files.buckets.checksum().wrapping_add(self.files.tokens.checksum());
+        let Files { buckets, tokens, procedures, revocations, .. } = &self.files;
+        let tables =
+            [buckets.checksum(), tokens.checksum(), procedures.checksum(), revocations.checksum()];
+        let settings = tables.into_iter().fold(0, u64::wrapping_add);
         checksum::with_words(hash, &words).wrapping_add(settings)
     }
 

@@ -187,6 +187,13 @@ impl FileStore {
                 let tokens = self.files.tokens.iter().take_while(|_| known != Some(checksum));
                 Ok(Answer::Tokens { tokens: tokens.cloned().collect(), checksum })
             }
+            Query::Procedures => {
+                Ok(Answer::Procedures(self.files.procedures.iter().cloned().collect()))
+            }
+            Query::Revocations => {
+                let all = self.files.revocations.iter();
+                Ok(Answer::Revocations(all.map(|(revocation, _)| revocation.clone()).collect()))
+            }
             Query::AccessKeys { id } => {
                 Ok(Answer::AccessKeys(self.files.access_keys.select(id.as_deref())))
             }

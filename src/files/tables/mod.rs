@@ -21,6 +21,8 @@ pub(crate) mod layout;
 pub(crate) mod locks;
 pub(crate) mod multiparts;
 mod name_sums;
+pub(crate) mod procedures;
+pub(crate) mod revocations;
 pub mod session;
 pub(crate) mod shards;
 pub(crate) mod stamp;

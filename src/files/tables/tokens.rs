@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::attributes::encode;
 use super::stamp::Stamp;
 use crate::content::checksum;
+use crate::protocol::level::FeatureLevel;
 use crate::protocol::limits::check_count;
 use crate::protocol::name::printable;
 use crate::protocol::refusal::Refusal;
@@ -85,9 +86,12 @@ impl Tokens {
         &mut self,
         token: BearerToken,
         in_files: &[String],
+        level: FeatureLevel,
     ) -> Result<(), Refusal> {
+        // An unknown token with a time was revoked in a backup. Its time lets it be forgotten.
+        let created = token.created.filter(|_| level >= FeatureLevel::RECOVERY);
         let known = self.tokens.get(&token.hash).cloned();
-        let token = known.unwrap_or(BearerToken { created: None, is_revoked: false, ..token });
+        let token = known.unwrap_or(BearerToken { created, is_revoked: false, ..token });
         if token.is_revoked {
             return Ok(());
         }

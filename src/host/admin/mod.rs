@@ -10,9 +10,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use jangada_archive::internal::Progress as ArchiveProgress;
+use jangada_archive::internal::{Archive, Progress as ArchiveProgress};
 use jangada_client::internal::api::{
-    ChangeMembers, Checkup, ClusterLevel, Member, Membership, Progress, Status,
+    ArchivePoint, ChangeMembers, Checkup, ClusterLevel, Incident, IncidentKind, Member, Membership,
+    Progress, Status,
 };
 use jangada_engine::internal::prelude::*;
 use jangada_engine::{
@@ -42,6 +43,8 @@ use crate::monitoring::audit::AuditLog;
 use crate::monitoring::health::HealthMonitor;
 use crate::monitoring::incidents::Incidents;
 use crate::monitoring::metrics::encode;
+use crate::monitoring::open_incidents::OpenIncidents;
+use crate::serve::archive::series_identity;
 
 /// Administers the server. Shared by all workers of the HTTP server.
 pub(crate) struct AdminService {
@@ -57,9 +60,12 @@ pub(crate) struct AdminService {
     pub(crate) links: Links,
     pub(crate) health: HealthMonitor,
     pub(crate) incidents: Incidents,
+    pub(crate) open_incidents: OpenIncidents,
     pub(crate) registry: Registry,
     pub(crate) audit_log: Option<AuditLog>,
     pub(crate) archive: Option<ArchiveProgress>,
+    /// Reads the restore points, which only a leader keeps track of.
+    pub(crate) archive_reader: Option<Archive>,
     pub(crate) services: Arc<dyn Services>,
     /// Returns a checkup with only what the settings, the credentials and the clock tell.
     pub(crate) examine_setup: Box<dyn Fn() -> Checkup + Send + Sync>,
@@ -89,8 +95,19 @@ pub(crate) struct Links {
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(10);
 /// A server with more committed entries to apply than this is not ready.
 const MAX_APPLY_LAG: u64 = 10_000;
+/// The longest that a checkup waits for the archive.
+const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl AdminService {
+    /// Returns the last restore point, which an operator needs to know after the loss of a quorum.
+    async fn last_point_without_leader(&self, status: &Status) -> Option<ArchivePoint> {
+        let archive = self.archive_reader.as_ref().filter(|_| status.leader.is_none())?;
+        // An empty server does not know the bootstrap ID.
+        let identity = (!status.recovering).then(|| series_identity(self.cluster, self.founding()));
+        let found = tokio::time::timeout(ARCHIVE_TIMEOUT, archive.last_point(identity.as_deref()));
+        Some(found.await.ok()?.ok()??.summary)
+    }
+
     fn http_of(&self, id: ServerId) -> Option<String> {
         match id == self.handle.id() {
             true => Some(self.links.http.clone()),
@@ -244,6 +261,8 @@ impl Admin for AdminService {
             );
             setup.warnings.extend(self.services.error());
             Ok(Checkup {
+                last_point: self.last_point_without_leader(&status).await,
+                open_incidents: self.open_incidents.all(),
                 status,
                 unready: self.ready().err().unwrap_or_default(),
                 disk: self.health.latest().map(|sample| sample.disk).unwrap_or_default(),
@@ -255,6 +274,22 @@ impl Admin for AdminService {
                 archive: self.archive.as_ref().and_then(ArchiveProgress::status),
                 connected: self.connected_servers().into_iter().map(|id| id.0).collect(),
                 ..setup
+            })
+        })
+    }
+
+    fn open_incidents(&self) -> Option<&OpenIncidents> {
+        Some(&self.open_incidents)
+    }
+
+    fn dismiss(&self, name: String) -> AdminFuture<'_, ()> {
+        Box::pin(async move {
+            if name == Incident::new(IncidentKind::DiskLosesData, self.handle.id().0).name() {
+                self.incidents.forget_repair();
+            }
+            self.open_incidents.dismiss(&name).await.map_err(|error| {
+                let detail = format!("the finding will return after a restart: {error}");
+                Problem::new(Code::Refused, detail)
             })
         })
     }
@@ -486,6 +521,7 @@ fn faults(line: &str) -> Result<Vec<Order>, Problem> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::environment::Environment;
     use jangada_engine::{ClockKind, ReplicaOptions, run};
     use jangada_net::{PeersConfig, Role, Security};
     use jangada_raft::{Configuration, PersistentState};
@@ -504,7 +540,12 @@ mod tests {
             let peers = Peers::start(config, |_| {}).await.unwrap();
             let admin = AdminService {
                 incidents: Incidents::default(),
+                open_incidents: OpenIncidents::open(
+                    &Environment::system(),
+                    "/nonexistent".as_ref(),
+                ),
                 archive: None,
+                archive_reader: None,
                 audit_log: None,
                 services: Arc::new(crate::hosted::NoServices),
                 examine_setup: Box::new(Checkup::default),

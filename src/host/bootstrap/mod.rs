@@ -140,6 +140,11 @@ pub(crate) fn of_directory(
     })
 }
 
+/// Returns the bootstrap ID in the charter of a server that has data, if the charter has one.
+pub fn bootstrap_id_in(server: ServerId, charter: Option<&str>) -> Option<Uuid> {
+    Founding::of_server(server, None, charter, Uuid::nil, |_| Ok(())).ok()?.id()
+}
+
 /// Returns the replicas that are not founders. They may be the only ones that still have the data.
 pub(crate) fn later_replicas(config: &Config, directory: &DataDir) -> Vec<ServerId> {
     let founders = directory.founders();
@@ -258,6 +263,7 @@ impl PreVoteGate {
                 let (id, this) = (server.id(), lock(&this));
                 let others = this.others.iter().chain(this.later.keys());
                 let others: Vec<_> = others.map(ToString::to_string).collect();
+                // Finding: no_leader
                 log::warn!(
                     server = id.0;
                     "{id} has an empty data directory, and is waiting for a leader. It bootstraps \

@@ -18,6 +18,7 @@ use uuid::Uuid;
 use super::problem::{Leader, Problem};
 use crate::members::goal::Missed;
 use crate::monitoring::audit::AuditLog;
+use crate::monitoring::open_incidents::OpenIncidents;
 
 /// The result of a method of [`Admin`], which may have to wait for the actors.
 pub(crate) type AdminFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Problem>> + Send + 'a>>;
@@ -50,6 +51,16 @@ pub trait Admin: Send + Sync + 'static {
 
     /// What the server knows of its own health. Contacts no other server.
     fn checkup(&self) -> AdminFuture<'_, Checkup>;
+
+    /// The incidents that no administrator has dismissed.
+    fn open_incidents(&self) -> Option<&OpenIncidents> {
+        None
+    }
+
+    /// Dismisses the incident with this name, if this server has it.
+    fn dismiss(&self, _name: String) -> AdminFuture<'_, ()> {
+        Box::pin(async { Ok(()) })
+    }
 
     /// The HTTP addresses of the members, as far as they are known.
     fn http_addresses(&self) -> Vec<String> {

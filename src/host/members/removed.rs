@@ -58,6 +58,7 @@ impl RemovedServers {
         match files.status(&path).map(|_| decode(&files.read_text(&path, MAX_FILE_BYTES)?)) {
             Some(Ok(stored)) => (state.own.removed, state.tickets) = stored,
             Some(Err(why)) => {
+                // No finding: the server learns the removals from the other members.
                 log::warn!("ignoring the list of removed servers in {}: {why}", path.display());
             }
             None => {}
@@ -101,6 +102,7 @@ impl RemovedServers {
         id: ServerId,
         peers: &Peers,
         latest_members: impl Fn() -> Option<(Index, Vec<ServerId>)>,
+        on_removal: impl Fn(ServerId),
     ) {
         let mut saved = lock(&self.state).stored();
         let mut logged = lock(&self.state).own.removed.clone();
@@ -108,6 +110,8 @@ impl RemovedServers {
             let (index, members) = latest_members().unwrap_or_default();
             let own = lock(&self.state).roster_at(index, members);
             for removed in own.removed.difference(&own.members).filter(|it| logged.insert(**it)) {
+                on_removal(*removed);
+                // Finding: secrets_exposed
                 log::warn!(
                     "{removed} was removed from the cluster: wipe its disk, which has a copy of the \
                      data and of any shared secrets (docs/security.md#removed-servers)"

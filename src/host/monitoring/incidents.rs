@@ -52,6 +52,11 @@ impl Incidents {
         lock(&self.0).repaired_at = Some(Instant::now());
     }
 
+    /// Forgets the last repair, which an administrator has dismissed.
+    pub(crate) fn forget_repair(&self) {
+        lock(&self.0).repaired_at = None;
+    }
+
     /// Records the totals of S3 requests, and of those that the server has failed.
     pub(crate) fn note_s3(&self, totals: [u64; 2]) {
         let History { s3, s3_now, .. } = &mut *lock(&self.0);

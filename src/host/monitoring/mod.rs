@@ -7,4 +7,5 @@ pub(crate) mod health;
 pub(crate) mod incidents;
 pub(crate) mod logging;
 pub(crate) mod metrics;
+pub(crate) mod open_incidents;
 pub(crate) mod output;

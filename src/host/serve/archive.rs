@@ -135,6 +135,7 @@ impl Archiving {
             let advice = if bootstrap::is_empty(directory) { ADVICE_IF_EMPTY } else { ADVICE };
             return Err(refusal(&error, advice));
         }
+        // Finding: archive_behind, setup
         log::warn!("the archive check failed, but this server starts anyway: {error}");
         write_record(&file, &pending);
         self.progress.report_check(Some(error.to_string()));
@@ -224,7 +225,12 @@ pub(super) fn identity(
     cluster: Uuid,
     founding: Arc<Founding>,
 ) -> Box<dyn Fn() -> String + Send + Sync> {
-    Box::new(move || format!("{cluster} {}", founding.id().unwrap_or_default()))
+    Box::new(move || series_identity(cluster, founding.id()))
+}
+
+/// Returns what tells the series of the cluster with this uuid and bootstrap ID from all others.
+pub fn series_identity(cluster: Uuid, bootstrap_id: Option<Uuid>) -> String {
+    format!("{cluster} {}", bootstrap_id.unwrap_or_default())
 }
 
 /// Refuses an archive inside the data directory. A server that has run with this URL and key before
@@ -251,6 +257,7 @@ fn check_location(
 
 fn write_record(file: &DataPath, record: &str) {
     if let Err(error) = file.replace(record) {
+        // No finding: the next start only repeats a check.
         log::warn!(
             "`{CHECKED}` cannot be written, so the next start checks the archive again: {error}"
         );

@@ -3,7 +3,7 @@
 //! them.
 
 mod addresses;
-mod archive;
+pub(crate) mod archive;
 pub(crate) mod check;
 pub(crate) mod clocks;
 pub(crate) mod credentials;
@@ -25,10 +25,12 @@ use addresses::to_listen_at;
 use archive::Archiving;
 use clocks::ClockFile;
 use credentials::Credentials;
+use jangada_client::internal::api::{Incident, IncidentKind};
 use jangada_engine::internal::prelude::*;
 use jangada_engine::{Recorder, Replica};
 use jangada_net::internal::prelude::*;
 use jangada_net::{BoxFuture, Peers};
+use jangada_raft::ServerId;
 use jangada_storage::DataDir;
 use jangada_storage::internal::prelude::*;
 use listeners::{advertised_http, listen_error, listen_for_http, peers_config, start_http};
@@ -61,6 +63,7 @@ use crate::monitoring::health::{HealthMonitor, STARTUP_INTERVAL};
 use crate::monitoring::incidents::Incidents;
 use crate::monitoring::logging;
 use crate::monitoring::metrics::{ArchiveCollector, StateCollector};
+use crate::monitoring::open_incidents::OpenIncidents;
 use crate::monitoring::output::QueuedOutput;
 
 /// A running server, with everything that belongs to it.
@@ -196,8 +199,11 @@ impl Process {
             .is_none()
             .then(|| ClockFile::open(&environment, directory.path(), &server, &mut registry));
         let incidents = Incidents::watch(server.events());
+        let open_incidents = OpenIncidents::open(&environment, directory.path());
+        open_incidents.watch(server.events());
         if !directory.corrected_bytes().is_empty() {
             incidents.note_repair();
+            open_incidents.record(Incident::new(IncidentKind::DiskLosesData, settings.id.0));
         }
         let removed = RemovedServers::open(environment.clone(), directory.path(), server.events());
         let failed = watch_failures(server.events(), &directory);
@@ -315,6 +321,7 @@ impl Process {
             registry,
             audit_log,
             archive,
+            archive_reader: archiving.as_ref().map(|it| it.archive.clone()),
             services: services.clone(),
             examine_setup: setup_report::examiner(
                 environment.clone(),
@@ -327,6 +334,7 @@ impl Process {
             links,
             health: health.clone(),
             incidents,
+            open_incidents,
             began,
             chaos: settings.chaos,
             is_standalone: standalone.is_some(),
@@ -408,6 +416,10 @@ impl Process {
         let data = files.locate(self.directory.path());
         let on_sample = || {
             self.admin.incidents.note_s3(self.services.s3_totals());
+            for duplicate in peers.take_duplicates() {
+                let incident = Incident::new(IncidentKind::DuplicateServer, duplicate.0);
+                self.admin.open_incidents.record(incident);
+            }
             on_sample();
         };
         let is_starting = || {
@@ -444,12 +456,24 @@ impl Process {
             () = run_jobs(&self.server, jobs) => None,
             () = self.services.run(&*self.admin, handle.clone()) => None,
             () = replicas::follow(files, replicas_file, handle.clone(), peers) => None,
-            () = self.removed.follow(handle.id(), peers, members) => None,
+            () = self.removed.follow(handle.id(), peers, members, |id| self.on_removal(id)) => None,
+            () = self.admin.open_incidents.keep_saving() => None,
             () = if_any(self.clocks.as_ref().map(ClockFile::keep_saving)) => None,
             () = if_any(self.clocks.as_ref().map(|it| it.keep_adopting(handle.clone()))) => None,
             () = stale_peers::prune_absent_peers(handle.clone(), peers.clone()) => None,
         };
         failure.unwrap_or_else(unexpected_end)
+    }
+
+    /// Records that the disk of a removed server has shared secrets. Only the leader does so, because
+    /// a server that learns of the removal later would revive a finding that was dismissed.
+    fn on_removal(&self, removed: ServerId) {
+        let has_secrets = self.config.s3.is_some() || self.admin.archive.is_some();
+        if has_secrets && self.admin.handle.cluster_view().leader == Some(self.settings.id) {
+            self.admin
+                .open_incidents
+                .record_late(Incident::new(IncidentKind::SecretsExposed, removed.0));
+        }
     }
 
     /// Reads the log filter, the certificates and the tokens again. Each that cannot be read stays
@@ -461,9 +485,11 @@ impl Process {
                 config.settings.log.clone_from(&self.settings.log);
                 config.standalone.clone_from(&self.config.standalone);
                 if config != self.config {
+                    // No finding: the server goes on with its old settings.
                     log::warn!("other settings have changed: restart the server to apply them");
                 }
             }
+            // No finding: the server goes on with its old settings.
             Err(error) => log::error!(
                 "cannot reload the settings, so the log filter was not changed: {error}"
             ),
@@ -479,6 +505,7 @@ impl Process {
         self.server.step_down(patience.saturating_sub(SHUTDOWN_RESERVE)).await;
         let rest = patience.saturating_sub(began.elapsed() + DISK_RESERVE);
         if tokio::time::timeout(rest, self.stop_http).await.is_err() {
+            // No finding: those requests were not acknowledged.
             log::warn!(
                 "some HTTP requests did not finish within `shutdown-timeout`, and were cut off"
             );
@@ -494,6 +521,7 @@ impl Process {
         }
         self.server.end(DISK_RESERVE).await;
         self.book.save().await;
+        _ = self.admin.open_incidents.save().await;
         if let Some(clocks) = &self.clocks {
             clocks.save().await;
         }

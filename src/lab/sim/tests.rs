@@ -180,7 +180,7 @@ fn every_twelfth_world_uses_all_commands_and_some_begin_without() {
     let text = |seed| world(seed, Profile::Calm).scenario.to_string();
     let with = |part| Vec::from_iter((0..240).filter(|seed| text(*seed).contains(part)));
     assert_eq!(with(" using all"), Vec::from_iter((9..240).step_by(12)));
-    let old = world(with(" level 5\n")[0], Profile::Calm);
+    let old = world(with(" level 6\n")[0], Profile::Calm);
     let machine = (old.scenario.sandbox().machine)();
     assert!(machine.file_store().unwrap().level() < FeatureLevel::BUCKET_SETTINGS);
     assert_eq!(run(&old).unwrap(), run(&old).unwrap());

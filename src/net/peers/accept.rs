@@ -450,6 +450,7 @@ async fn run_connection(
                 && began.elapsed() < KEEPALIVE_TIMEOUT
                 && lock(&peer.duplicate).note_superseded(Instant::now())
             {
+                lock(&shared.duplicates).insert(peer.id);
                 warn_of_duplicate_server(peer, address, successor);
             }
             ConnectionError::Superseded
@@ -492,6 +493,7 @@ fn handle_packet(
 }
 
 fn warn_of_duplicate_server(peer: &Peer, address: SocketAddr, other: SocketAddr) {
+    // Finding: duplicate_server
     log::warn!(
         peer:% = peer.id, address:%, other:%;
         "two processes run as the same server, and could vote twice: was its data directory \
@@ -505,6 +507,7 @@ fn log_rejection(shared: &Shared, address: Option<SocketAddr>, error: &str) {
     let line = format!("{:?}: {error}", address.map(|address| address.ip()));
     if let Some(left_out) = lock(&shared.rejection_log).allow_new(line) {
         let address = address.map_or_else(|| "-".to_owned(), |address| address.to_string());
+        // No finding: the connection was refused.
         log::warn!(address:%, error:%, left_out; "a connection was not accepted");
     }
 }

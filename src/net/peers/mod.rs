@@ -40,7 +40,7 @@ pub(crate) mod roster;
 mod stats;
 mod transport;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -209,6 +209,8 @@ struct Shared {
     /// The addresses that an operator has set, also of servers that were removed since. They
     /// override what servers say, as long as they work.
     operator_addresses: Mutex<BTreeMap<ServerId, String>>,
+    /// The servers that seem to have run as two processes, until the host has asked for them.
+    duplicates: Mutex<BTreeSet<ServerId>>,
     inbound: Box<dyn Fn(Delivery) + Send + Sync>,
     /// Limits what refused connections write to the log.
     rejection_log: Mutex<LogLimiter>,
@@ -440,6 +442,11 @@ impl Peers {
 /// The methods of [`Peers`] that are for the other crates, and not for programs.
 #[ext(PeersExt)]
 pub impl Peers {
+    /// Returns the servers that seem to have run as two processes since the last call.
+    fn take_duplicates(&self) -> BTreeSet<ServerId> {
+        std::mem::take(&mut lock(&self.shared.duplicates))
+    }
+
     /// [Starts](Peers::start) the connections of a server that keeps its feature level on a disk.
     async fn start_with_levels(
         config: PeersConfig,
@@ -479,6 +486,7 @@ pub impl Peers {
             local,
             peers: Mutex::default(),
             operator_addresses: Mutex::default(),
+            duplicates: Mutex::default(),
             inbound: Box::new(inbound),
             rejection_log: Mutex::default(),
             large_frames: Arc::new(Semaphore::new(MAX_LARGE_FRAMES)),
@@ -606,6 +614,7 @@ impl Shared {
     fn send(&self, to: ServerId, lane: Lane, packet: Packet) {
         let Some(peer) = self.peer(to) else { return };
         if peer.lane(lane).outbox.push_message(packet) {
+            // Finding: lags
             log::error!(
                 peer:% = to;
                 "a message is lost: it is larger than a frame ({} B)", super::frame::MAX_FRAME

@@ -152,7 +152,8 @@ impl DataDir {
         mend: impl FnOnce(&mut dyn Storage, &[ChunkId]) -> Result<(), StorageError>,
     ) -> Result<Salvage, DataDirError> {
         let mend = |storage: &mut dyn Storage, lost: &DiskLosses| mend(storage, &lost.chunks);
-        DataPath::real(old).salvage(&DataPath::real(path), cluster, Tolerance::Chunks, mend)
+        let new = DataPath::real(path);
+        Ok(DataPath::real(old).salvage(&new, cluster, Tolerance::Chunks, mend)?.0)
     }
 
     /// Opens a data directory and reads its log.

@@ -4,19 +4,28 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
+use jangada_raft::{PersistentState, ServerId};
 use uuid::Uuid;
 
 use super::creation::{create_directory, create_log};
 use super::disk::{InlineDisk, ReadOnlyDisk};
 use super::identity_file::{self, Founders, Levels};
 use super::reader::Reader;
-use super::{DataDirError, DataPath, ExpectedIdentity, LOG, NEW_LOG, lock_existing, node_files};
+use super::{DataDirError, DataPath, ExpectedIdentity, LOG, NEW_LOG, node_files};
 use crate::identity::Identity;
 use crate::salvage::{
     DiskLosses, Salvage, SalvageError, copy_to_new_cluster, flush_log, salvaged_state,
 };
 use crate::segments::{CorrectedDisk, LostEntries, Options, SegmentLog, Tolerance};
 use crate::{Storage, StorageError};
+
+/// What a salvaged directory has known of its cluster.
+pub struct FormerCluster {
+    /// The members in its last configuration.
+    pub members: Vec<ServerId>,
+    /// Its record of how the cluster was bootstrapped.
+    pub charter: Option<String>,
+}
 
 impl DataPath {
     /// Does the work of [`DataDir::salvage`](super::DataDir::salvage), from here to `new`.
@@ -26,8 +35,10 @@ impl DataPath {
         cluster: Uuid,
         tolerance: Tolerance,
         mend: impl FnOnce(&mut dyn Storage, &DiskLosses) -> Result<(), StorageError>,
-    ) -> Result<Salvage, DataDirError> {
-        let (_lock, old_identity) = lock_existing(self, ExpectedIdentity::default())?;
+    ) -> Result<(Salvage, FormerCluster), DataDirError> {
+        // A failing disk has often been remounted read-only.
+        let old_identity = self.identify(ExpectedIdentity::default())?;
+        let _lock = self.volume.lock_to_read(&self.path)?;
         let old = open_to_salvage(self, old_identity, tolerance)?;
         let lacks = |what: &str| {
             let error = format!("the new cluster needs a {what} of its own");
@@ -49,7 +60,9 @@ impl DataPath {
         let (servers, charter) = (vec![old_identity.server], Some(charter));
         let founders = Founders { servers, unanimous: false, charter };
         let levels = Levels { founding: None, ..identity_file::levels(self)? };
-        create_directory(new, &identity, &founders, levels, self.machine()?, || {
+        let charter = identity_file::founders(self)?.charter;
+        let former = FormerCluster { members: last_members(&old.log), charter };
+        let salvage = create_directory(new, &identity, &founders, levels, self.machine()?, || {
             create_log(new, &identity, &salvaged_state(&old.log))?;
             let folder = new.join(NEW_LOG);
             let copied = copy_log(&folder, &old, &old_identity, cluster, mend);
@@ -65,8 +78,15 @@ impl DataPath {
                 node_files::remove(new);
                 let _ = folder.remove_dir_all();
             })
-        })
+        })?;
+        Ok((salvage, former))
     }
+}
+
+fn last_members(log: &dyn Storage) -> Vec<ServerId> {
+    let PersistentState { log, snapshot, .. } = log.load().persistent;
+    let in_log = log.iter().rev().find_map(|entry| entry.configuration.as_deref());
+    in_log.unwrap_or(&snapshot.configuration).members()
 }
 
 /// The log of a directory that is to be salvaged. Nothing is written to it.

@@ -132,8 +132,16 @@ export async function stat(name, signal) {
  */
 export async function settingsOf(bucket, signal) {
   if (!bucket) return undefined;
-  const answer = get(`v1/buckets/${encode(bucket)}`, {}, signal);
-  return (await answer.catch(ignore("no_such_file", "needs_upgrade")))?.settings;
+  try {
+    const answer = get(`v1/buckets/${encode(bucket)}`, {}, signal);
+    return (await answer.catch(ignore("no_such_file", "needs_upgrade")))?.settings;
+  } catch (error) {
+    if (!hasCode(error, "forbidden")) throw error;
+  }
+
+  // A token for a part of the bucket may know only the rules that apply there.
+  const plan = call("POST", "v1/plan", { json: { stored: `${bucket}/` }, signal });
+  return (await plan.catch(ignore("forbidden", "no_such_route")))?.rules[bucket];
 }
 
 /** @param {Stat} file */

@@ -59,7 +59,8 @@ impl Drive {
         to: &Path,
         new_cluster: Uuid,
     ) -> Result<(Salvage, Damage), String> {
-        printed(salvage_damaged(&self.locate(from), &self.locate(to), new_cluster))
+        let made = printed(salvage_damaged(&self.locate(from), &self.locate(to), new_cluster))?;
+        Ok((made.salvage, made.damage))
     }
 }
 

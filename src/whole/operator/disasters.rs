@@ -1,7 +1,7 @@
 //! Simulates the loss of more disks than a cluster tolerates. The operator then creates a new
 //! cluster with one of the manual's disaster recovery procedures.
 
-use jangada_client::Error;
+use jangada_client::{AccessKey, Error, KeyRequest};
 use jangada_files::{Attributes, FeatureLevel};
 use tokio::time::sleep;
 
@@ -14,13 +14,18 @@ use crate::cluster::waiting::heal;
 use crate::network::{Effect, Hosts};
 use crate::random::{Rng, duration};
 use crate::setup::Setup;
-use crate::violation::{Check, Violation};
+use crate::violation::{Check, Violation, ensure};
 use crate::{tools, users};
+
+const STAYS: &str = "access_stays_revoked";
 
 /// Takes a backup, loses all machines, and restores the backup into a new cluster.
 pub(crate) async fn restore_anew(old: &Cluster, rng: &mut Rng) -> Check<Cluster> {
     start_without_volumes(old, rng).await?;
     let token = old.client(rng).create_token("application", &["read"], None).await.ok();
+    let mut wanted = KeyRequest::new("application");
+    wanted.read.push("*".to_owned());
+    let key = old.client(rng).create_key(&wanted).await.ok();
     let backup = tools::take_backup(old, rng).await?;
     switch_off(old).await;
     let mut setup = Setup::draw(rng);
@@ -38,8 +43,28 @@ pub(crate) async fn restore_anew(old: &Cluster, rng: &mut Rng) -> Check<Cluster>
         all_answer(&new, &token, 401).await?;
         tools::restore_credentials(&new, rng, &backup).await?;
         all_answer(&new, &token, 200).await?;
+
+        let key = key.filter(|_| has_level(&new.setup, FeatureLevel::RECOVERY));
+        revoke(&new, rng, key.as_ref())
+            .await
+            .map_err(|it| Violation::new(STAYS, it.to_string()))?;
+        tools::restore_credentials(&new, rng, &backup).await?;
+        all_answer(&new, &token, 401).await?;
+        let keys = new.client(rng).keys().await.unwrap_or_default();
+        let is_back = key.is_some_and(|key| keys.iter().any(|it| it.id == key.id));
+        ensure!(!is_back, STAYS, "a repeated restore has brought back a revoked access key");
     }
     Ok(new)
+}
+
+/// Revokes the application's token, and its key if it has one.
+async fn revoke(cluster: &Cluster, rng: &mut Rng, key: Option<&AccessKey>) -> Result<(), Error> {
+    let client = cluster.client(rng);
+    client.revoke_token("application").await?;
+    if let Some(key) = key {
+        client.revoke_key(&key.id).await?;
+    }
+    Ok(())
 }
 
 /// All founders lose their disks while the later servers are cut off, and start again with the same

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use jangada_client::internal::RestoreOptions;
 use jangada_client::internal::prelude::*;
 use jangada_client::{BackupSource, Error, FailedFile, RestoreReport};
 use jangada_engine::Consistency;
@@ -19,6 +20,7 @@ use crate::history::{File, State};
 use crate::random::Rng;
 use crate::violation::{Check, Violation, ensure};
 
+const PLAN_AGREES: &str = "dry_run_agrees";
 const BRINGS_ALL_BACK: &str = "restore_brings_all_back";
 
 /// A restore, which may take several runs.
@@ -86,19 +88,43 @@ pub(crate) async fn restore_into(cluster: &Cluster, rng: &mut Rng, saved: &Saved
     Ok(())
 }
 
-/// Restores keys, tokens and limits into a healthy cluster, after up to two interrupted runs.
+/// Restores keys, tokens and limits into a healthy cluster, after up to two interrupted runs. The
+/// cluster may refuse some only for its feature level, and only if the plan has said so.
 pub(crate) async fn restore_credentials(cluster: &Cluster, rng: &mut Rng, saved: &Saved) -> Check {
+    let is_partial = plan_credentials(cluster, rng, saved).await?;
     for runs_left in (0..=rng.below(3)).rev() {
         let run = Run::new(cluster, rng, "restore --credentials".to_owned(), runs_left > 0);
         let source = BackupSource::read(saved.folder.clone()).await;
         let source = source.map_err(|error| run.unexplained(error))?;
         if let Some(report) = run.wait_for(run.client.restore_credentials(&source)).await? {
             let report = report.map_err(|error| run.unexplained(error))?;
-            ensure!(report.refused.is_empty(), BRINGS_ALL_BACK, "{report:?}");
+            let is_for_level = report.refused.iter().all(|it| it.error.code() == "needs_upgrade");
+            ensure!(is_for_level, BRINGS_ALL_BACK, "{report:?}");
+            ensure!(report.refused.is_empty() != is_partial, PLAN_AGREES, "{report:?}");
         }
     }
     cluster.count("credentials restored");
     Ok(())
+}
+
+/// Returns whether the plan has an obstacle for credentials. A restore without `--partial` must then
+/// be refused, and change none.
+async fn plan_credentials(cluster: &Cluster, rng: &mut Rng, saved: &Saved) -> Check<bool> {
+    let run = Run::new(cluster, rng, "restore --credentials --dry-run".to_owned(), false);
+    let failed = |error| run.unexplained(error);
+    let source = BackupSource::read(saved.folder.clone()).await.map_err(failed)?;
+    let options = RestoreOptions { credentials: true, ..RestoreOptions::default() };
+    let plan = run.client.plan_restore(&source, options).await.map_err(failed)?;
+    if plan.credential_obstacles().is_empty() {
+        return Ok(false);
+    }
+
+    let before = run.client.tokens().await.map_err(failed)?;
+    let is_refused = run.client.carry_out(plan, |_, _| {}).await.is_err();
+    let after = run.client.tokens().await.map_err(failed)?;
+    ensure!(is_refused && before == after, PLAN_AGREES, "{before:?} have become {after:?}");
+    cluster.count("restores refused by their plan");
+    Ok(true)
 }
 
 impl Restore<'_> {

@@ -63,7 +63,7 @@ fn a_server_ends_when_its_newest_segment_is_replaced_by_a_copy() {
 fn every_removal_reports_the_exposed_secrets_until_the_operator_dismisses_them() {
     let Some(mut site) = Site::of_three() else { return };
     let exposed = |site: &Site| {
-        site.run("jangada doctor | grep -o 'removed server S[0-9]*' | cut -d' ' -f3 | xargs")
+        site.run("jangada doctor | grep -o 'removed server S[0-9]*' | cut -d' ' -f3 | sort | xargs")
     };
     let replace = "jangada cluster replace 3 10.0.0.4 --dir prod";
     site.bring_in(replace, 4);
@@ -150,9 +150,11 @@ fn a_plan_names_renamed_keys_and_exceeded_limits() {
     }
     site.run("jangada rm a; jangada rm b; jangada limits --files 1");
     site.expect_refusal("jangada restore saved -n", "run `jangada limits --files 2`");
-    // Only the second restore changes nothing.
+    site.expect_refusal("jangada restore saved", "nothing was restored");
+    assert_eq!(site.run("jangada ls"), "");
+    // Only the second partial restore changes nothing.
     assert_eq!(
-        site.run("for _ in 1 2; do jangada restore saved 2>errors || echo $?; done"),
+        site.run("for _ in 1 2; do jangada restore saved --partial 2>errors || echo $?; done"),
         "1\n4\n"
     );
 }

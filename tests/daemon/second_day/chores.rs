@@ -161,11 +161,11 @@ fn a_salvaged_cluster_grows_like_any_other() {
     site.expect(
         r#"echo 'data = "/srv/2"' >>old/2/2.toml; jangada cluster salvage 2 two --dir old
         grep /srv/2 two/2/2.toml"#,
-        "jangada salvage /srv/2.old /srv/2 ",
+        "jangada salvage /srv/2 --in-place --cluster ",
     );
     site.expect_refusal("jangada cluster salvage 3 old --dir old", "is never overwritten");
     site.run(
-        "jangada cluster salvage 3 prod --dir old >steps; cd disk; rm -r 1 2; mv 3 3.old
+        "jangada cluster salvage 3 prod --dir old >steps; cd disk; rm -r 1 2
         cp -r ../prod/3 .; $(grep '^  jangada salvage' ../steps)",
     );
     site.start(3, 3, "");
@@ -173,7 +173,7 @@ fn a_salvaged_cluster_grows_like_any_other() {
     site.bring_in("jangada cluster add 10.0.0.1 --id 1 --dir prod", 1);
     site.expect("grep ^founders prod/1/1.toml", "3");
     site.bring_in("jangada cluster add 10.0.0.4 --dir prod", 4);
-    site.expect_findings(&[]);
+    site.expect_findings(&["access_may_be_back"]);
     site.expect("jangada cert show disk/4/server4.pem", "10.0.0.4, all.example");
     site.servers.remove(&3);
     site.expect("jangada cat a", "kept");

@@ -5,6 +5,7 @@ mod authors;
 mod bad_day;
 mod chores;
 mod doctor;
+mod recovery;
 mod tokens;
 
 use std::collections::BTreeMap;

@@ -62,8 +62,10 @@ fn applications_keep_their_credentials_after_a_restore_into_a_new_cluster() {
     site.expect("jangada restore saved", "--credentials");
     assert_eq!(answers(&site, "app.token"), "401 401 401 ");
     site.expect_refusal("jangada restore plain --credentials", "has no keys and tokens");
+    site.expect_refusal("jangada restore saved --credentials", "the old `s3-secret`");
+    assert_eq!(answers(&site, "app.token"), "401 401 401 ");
     site.expect_refusal(
-        "jangada restore saved --credentials",
+        "jangada restore saved --credentials --partial",
         "is not the secret of the access key `web`",
     );
     (1..=3).for_each(|id| site.start(id, id, "--s3-secret ../old/1/s3-secret"));
@@ -142,8 +144,9 @@ fn a_server_that_has_missed_a_revocation_neither_writes_nor_reads_for_the_token(
     site.servers.clear();
     site.run("rm -r disk/*");
     (1..=3).for_each(|id| site.start(id, id, ""));
+    site.expect_refusal("jangada restore saved --credentials", "create another token");
     site.expect_refusal(
-        "jangada restore saved --credentials",
+        "jangada restore saved --credentials --partial",
         "afterwards, run `jangada token revoke admin`",
     );
     site.run("jangada cat a --token-file new.token");

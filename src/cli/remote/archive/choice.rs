@@ -19,6 +19,8 @@ use crate::cli::bootstrap::file;
 const FIRST_CONTACT: Duration = Duration::from_secs(5);
 /// Without `--timeout`, a store that has answered before may fail for this long.
 const LONGEST_OUTAGE: Duration = Duration::from_secs(15 * 60);
+/// For this long, a cluster counts as one that is being rebuilt from its predecessor.
+const REBUILD_MS: i64 = 24 * 3600 * 1000;
 /// The least time between two reports that the store fails.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -158,13 +160,36 @@ impl Choice {
                 point
             }
         };
+        Ok(self.announce(points, point, screen))
+    }
+
+    /// Returns whether a flag selects the point or its series.
+    pub(super) fn is_explicit(&self) -> bool {
+        self.at.is_some() || self.series.is_some()
+    }
+
+    /// Says which point was chosen, and returns it.
+    pub(super) fn announce(&self, points: &Points, point: &Point, screen: &Screen) -> Point {
         if !screen.is_json() {
             let others =
                 if points.series.len() > 1 { "; the archive has other series, too" } else { "" };
             screen.say(format_args!("point {}{others}", describe(point)));
         }
-        Ok(point.clone())
+        point.clone()
     }
+}
+
+/// Returns the point that a restore would have chosen before the series `own` began, if that was
+/// less than a day ago, and the choice was clear.
+pub(super) fn recent_predecessor<'a>(points: &'a Points, own: &str) -> Option<&'a Point> {
+    let began = points.iter().find(|point| point.series() == own)?.summary.time_ms;
+    let is_recent = jiff::Timestamp::now().as_millisecond() - began < REBUILD_MS;
+
+    let mut earlier = Points { series: points.series.clone(), faults: points.faults.clone() };
+    earlier.series.retain(|series| series[0].series() != own);
+    check_complete(&earlier).ok()?;
+    let point = by_time(&earlier, None, None).ok()?;
+    points.named(&point.summary.id).filter(|point| is_recent && point.summary.time_ms < began)
 }
 
 /// Fails if damage may hide points.

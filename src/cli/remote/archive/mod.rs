@@ -4,6 +4,7 @@
 pub(super) mod choice;
 mod moment;
 mod restore;
+mod revocations;
 
 use std::io::Write;
 use std::process::ExitCode;

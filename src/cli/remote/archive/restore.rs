@@ -7,17 +7,18 @@ use std::sync::Arc;
 use clap::Args;
 use jangada::client::{Client, Error, MachineBackup, MachineSource};
 use jangada::files::BucketSettings;
-use jangada_archive::internal::{Files, Point};
+use jangada_archive::internal::{Files, Point, Points};
 use jangada_client::internal::api::DATA_MISSING;
 use jangada_client::internal::prelude::*;
 use jangada_sync::internal::{Extracted, extract, local_error, plan_extraction};
 use jangada_text::internal::replace_durably;
 use serde_json::json;
 
-use super::super::backup::RestoreRules;
 use super::super::backup::report::dry_run;
+use super::super::backup::{Origin, RestoreRules};
 use super::super::failure::code_of;
-use super::choice::Own;
+use super::choice::{Own, recent_predecessor};
+use super::revocations::keep_later_revocations;
 use super::{
     Choice, ClientCommand, FAILED, Failure, Screen, fail_for, files, files_of,
     print_earlier_versions, print_error,
@@ -31,7 +32,7 @@ pub(crate) struct Restore {
     prefix: Option<String>,
     /// Restore into this local directory, keeping the files' full paths; needs no server
     #[arg(long, value_name = "DIR", value_parser = directory())]
-    #[arg(conflicts_with_all = ["credentials", "no_settings", "expired", "if_lock"])]
+    #[arg(conflicts_with_all = ["credentials", "no_settings", "expired", "partial", "if_lock"])]
     to: Option<PathBuf>,
     #[command(flatten)]
     rules: RestoreRules,
@@ -62,8 +63,14 @@ impl ClientCommand for Restore {
         } else {
             None
         };
-        let own = own.as_deref().map(|series| Own { series, wants_part: self.prefix.is_some() });
-        let point = self.choice.choose(&points, own, screen)?;
+        let point = match self.point_of_rebuild(&points, own.as_deref(), client).await? {
+            Some(point) => self.choice.announce(&points, point, screen),
+            None => {
+                let wants_part = self.prefix.is_some();
+                let own = own.as_deref().map(|series| Own { series, wants_part });
+                self.choice.choose(&points, own, screen)?
+            }
+        };
         self.chosen.get_or_init(|| point.summary.id.clone());
         if point.machine().is_some() && self.prefix.is_none() {
             return self.restore_machine(&point, client, screen).await;
@@ -91,19 +98,28 @@ impl ClientCommand for Restore {
                 let mut buckets = found.settings.iter().flat_map(|it| it.buckets.values());
                 let grants_access =
                     self.rules.credentials || buckets.any(BucketSettings::is_public);
-                let bar = screen.bytes("restore", total_bytes(&found));
-                let counted = bar.clone();
-                let backup = found.into_backup(Arc::new(move |bytes| counted.inc(bytes))).await?;
-                let source = self.rules.select(backup);
-                let is_origin = grants_access
+                let is_same_cluster = grants_access
                     && match series_of(client).await {
                         // This token can grant no access either.
                         Err(error) if error.code() == "forbidden" => false,
                         own => own?.is_some_and(|it| it == point.series()),
                     };
-                let source = (&source, "the restore point");
-                let id = Some(point.summary.id.as_str());
-                self.rules.restore_files((client, screen), source, Some(&bar), is_origin, id).await
+                if let Some(settings) = found.settings.as_mut().filter(|_| grants_access)
+                    && !is_same_cluster
+                {
+                    keep_later_revocations(settings, &points, &point, &self.rules).await;
+                }
+
+                let bar = screen.bytes("restore", total_bytes(&found));
+                let counted = bar.clone();
+                let backup = found.into_backup(Arc::new(move |bytes| counted.inc(bytes))).await?;
+                let source = (&self.rules.select(backup), "the restore point");
+                let origin = Origin {
+                    point: Some(&point.summary.id),
+                    is_same_cluster,
+                    has_lost_files: loss.is_some(),
+                };
+                self.rules.restore_files((client, screen), source, Some(&bar), origin).await
             }
         };
 
@@ -119,6 +135,28 @@ impl ClientCommand for Restore {
 }
 
 impl Restore {
+    /// Returns the point of an earlier run, if this command repeats the restore of a new cluster. That
+    /// cluster may have written points of its own series since, which have only a part of the files.
+    async fn point_of_rebuild<'a>(
+        &self,
+        points: &'a Points,
+        own: Option<&str>,
+        client: &Client,
+    ) -> Result<Option<&'a Point>, Error> {
+        let is_open = self.prefix.is_none() && !self.choice.is_explicit();
+        let Some(own) = own.filter(|_| is_open) else { return Ok(None) };
+
+        let unfinished = client.unfinished_procedures().await?;
+        let named = unfinished.iter().filter_map(|procedure| points.named(&procedure.point));
+        if let [point] = Vec::from_iter(named.filter(|point| point.series() != own))[..] {
+            return Ok(Some(point));
+        }
+
+        // The earlier run has ended. It does no harm to repeat it, unless it may replace files.
+        let is_harmless = self.rules.credentials && !self.rules.replace;
+        Ok(recent_predecessor(points, own).filter(|_| is_harmless))
+    }
+
     /// Adds how to resume the restore to the error of an outage.
     fn with_resumption(&self, error: Error) -> Error {
         match error {

@@ -18,7 +18,7 @@ use jangada::client::{
     self, BackupSource, Client, Content, Error, MachineBackup, MachineSource, Verification,
 };
 use jangada_client::internal::prelude::*;
-use jangada_client::internal::{AT_POINT, Expired, Procedure, RestoreOptions};
+use jangada_client::internal::{Expired, Procedure, RestoreOptions};
 use serde_json::{Value, json};
 
 use self::machine::Input;
@@ -81,9 +81,24 @@ pub(super) struct RestoreRules {
     /// What to do with files that their bucket's lifecycle rules would delete immediately
     #[arg(long, value_name = "ACTION")]
     expired: Option<ExpiredFlag>,
+    /// Restore as much as the cluster accepts, although it will refuse some files, settings or
+    /// credentials
+    #[arg(long)]
+    partial: bool,
     /// Only print what would be done
     #[arg(short = 'n', long)]
     pub(super) dry_run: bool,
+}
+
+/// What is known of a restore point besides its files and settings. A backup has the defaults.
+#[derive(Default)]
+pub(super) struct Origin<'a> {
+    /// Its ID.
+    pub(super) point: Option<&'a str>,
+    /// Whether it is known to come from the cluster that is to get it.
+    pub(super) is_same_cluster: bool,
+    /// Whether it has lost files together with their names.
+    pub(super) has_lost_files: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, clap::ValueEnum)]
@@ -120,15 +135,12 @@ impl RestoreRules {
 
     /// Restores a backup whose settings have been [selected](Self::select), and reports on that.
     /// `fetched` is the progress bar of a source that reports the bytes which it fetches.
-    /// `is_origin` says that the cluster is known to be the one that was saved. `point` is the ID of
-    /// the restore point, if the source is one.
     pub(super) async fn restore_files(
         &self,
         (client, screen): (&Client, &Screen),
         (source, what): (&BackupSource, &str),
         fetched: Option<&ProgressBar>,
-        is_origin: bool,
-        point: Option<&str>,
+        origin: Origin<'_>,
     ) -> Result<(), Failure> {
         let expired = match self.expired {
             None => Expired::Refuse,
@@ -139,7 +151,8 @@ impl RestoreRules {
         let options = RestoreOptions {
             replace,
             credentials,
-            is_origin,
+            is_origin: origin.is_same_cluster,
+            partial: self.partial,
             expiry: Some((buckets::now(), expired)),
         };
         let mut plan = match client.plan_restore(source, options).await {
@@ -150,12 +163,13 @@ impl RestoreRules {
             }
             plan => plan?,
         };
-        buckets::print_effects(screen, &plan.effects, true);
-        plan.obstacles.iter().for_each(|it| print_error(&format!("jangada: warning: {it}")));
+        report::warnings(screen, &plan);
         if self.dry_run {
             plan.probe_contents().await?;
             return report::plan(screen, &plan).and(report::require_complete(source.backup()));
         }
+        plan.require_no_obstacle()?;
+
         let bar = match fetched {
             Some(bytes) => {
                 bytes.reset();
@@ -164,19 +178,17 @@ impl RestoreRules {
             }
             None => screen.files("restore"),
         };
-        let name = format!("restore-of-{}-files", source.backup().files.len());
-        if plan.files().count() > 1 {
-            // Once the cluster has restore points of its own, a repetition has to name the point.
-            let at = point.map(|id| format!("{AT_POINT}{id}")).unwrap_or_default();
-            Procedure::new(client, &format!("{name}{at}")).begin().await;
+        let procedure = Procedure::of_restore(client, source.backup(), origin.point);
+        if plan.files().count() > 1 || self.credentials {
+            procedure.begin().await;
         }
         let done = client.carry_out(plan, progress_on(&bar)).await;
         fetched.unwrap_or(&bar).finish_and_clear();
         let (mut done, credentials) = done?;
-        if done.not_tried == 0 {
-            // This removes the marker whether or not it names a point.
-            Procedure::new(client, &name).finish().await;
-        }
+
+        let refused = credentials.as_ref().map_or(0, |it| it.refused.len());
+        let is_incomplete = source.backup().corruption().is_some() || origin.has_lost_files;
+        procedure.end_restore(&done, refused + usize::from(is_incomplete)).await;
         if credentials.is_some() {
             done.left_out.keys = Some(Vec::new());
         }
@@ -393,8 +405,7 @@ impl ClientCommand for Restore {
                 (client, screen),
                 (source, &jangada_text::name(&self.dir)),
                 None,
-                false,
-                None,
+                Origin::default(),
             )
             .await
     }

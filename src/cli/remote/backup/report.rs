@@ -12,7 +12,7 @@ use jangada_client::internal::RestorePlan;
 use jangada_client::internal::prelude::*;
 use serde_json::{Value, json};
 
-use super::super::buckets::describe_settings;
+use super::super::buckets::{describe_settings, print_effects};
 use super::super::failure::{FAILED, UNAVAILABLE, code_of};
 use super::super::{Failure, Screen, print_error};
 use crate::cli::remote::screen::files;
@@ -83,6 +83,28 @@ pub(super) fn credentials(done: &RestoredCredentials) -> Result<(), Failure> {
         .map_or(Ok(()), |first| Err(Failure::AlreadyReported(code_of(&first.error))))
 }
 
+/// Prints what the operator must know of a plan, whether or not it is carried out.
+pub(super) fn warnings(screen: &Screen, plan: &RestorePlan<'_>) {
+    // None of this happens if the plan is refused.
+    if plan.require_no_obstacle().is_err() {
+        return;
+    }
+
+    print_effects(screen, &plan.effects, true);
+    for bucket in plan.republished_buckets() {
+        warn(format!("warning: `{bucket}` was made private, and --replace makes it public again"));
+    }
+    if plan.may_undo_revocations() {
+        warn(
+            "warning: this brings back credentials or public access of another cluster: revoke again \
+             whatever that cluster has revoked after its last backup or restore point",
+        );
+    }
+    for obstacle in &plan.obstacles {
+        warn(format!("warning: {obstacle}"));
+    }
+}
+
 /// Prints the plan of a restore into a cluster, and fails as that restore is known to.
 pub(super) fn plan(screen: &Screen, plan: &RestorePlan<'_>) -> Result<(), Failure> {
     let RestoreReport { present, failed, unconfigured_buckets, doubts, .. } = &plan.report;
@@ -107,6 +129,7 @@ pub(super) fn plan(screen: &Screen, plan: &RestorePlan<'_>) -> Result<(), Failur
         "obstacles": plan.obstacles,
     });
     dry_run(screen, &written, *present, (lines, more))?;
+    plan.require_no_obstacle()?;
     outcome(&plan.report)?;
     let Some(obstacle) = plan.obstacles.first() else { return Ok(()) };
     screen.say(format!("the restore would be incomplete: {obstacle}"));
@@ -181,7 +204,12 @@ pub(super) fn restore(screen: &Screen, report: &RestoreReport) -> Result<(), Fai
         message += &format!(", {} failed", failed.len());
     }
     if *not_tried > 0 {
-        message += &format!(", {not_tried} not tried: repeat the command to continue");
+        let advice = if failed.iter().any(|file| file.error.is_outage()) {
+            "repeat the command to continue"
+        } else {
+            "correct the errors above first"
+        };
+        message += &format!(", {not_tried} not tried: {advice}");
     }
     screen.show(report, message)?;
     outcome(report)

@@ -21,7 +21,7 @@ use self::flags::{
 pub(super) use self::report::{
     Written, describe_settings, expiry_of, now, print_effects, public_buckets, warn_of_expiry,
 };
-use self::report::{describe, public, quota};
+use self::report::{describe, effects_of_change, public, quota};
 use super::limits::warn_if_tight;
 use super::{ClientCommand, Failure, Screen, WithOptions, print_result};
 
@@ -163,9 +163,8 @@ impl Set {
         (client, screen): (&Client, &Screen),
         change: impl Future<Output = Result<(), Error>>,
     ) -> Result<(), Failure> {
-        let files = Written { name: &format!("{}/", self.name), was_stored: false };
         let effects = match self.change.expiry.as_deref() {
-            Some([_, ..]) => files.effects(client, (*self.change).clone()).await,
+            Some([_, ..]) => effects_of_change(client, &self.name, (*self.change).clone()).await,
             _ => Ok(Default::default()),
         };
         change.await?;

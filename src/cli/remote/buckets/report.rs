@@ -9,7 +9,9 @@ use jangada::files::{
     Bucket, BucketChange, BucketSettings, ByteSize, ExpiryRule, Timestamp, escape_control,
 };
 use jangada_client::internal::api::attributes::format_time;
-use jangada_client::internal::{BucketEffects, FileFacts, RuleEffects};
+use jangada_client::internal::api::{Plan, PlanRequest};
+use jangada_client::internal::prelude::*;
+use jangada_client::internal::{BucketEffects, RuleEffects, apply_rules, planned};
 
 use super::Screen;
 use crate::cli::print_error;
@@ -39,12 +41,15 @@ pub(in crate::cli) struct Written<'a> {
 }
 
 impl Written<'_> {
-    /// Says what the rules of the bucket do to these files. A token that may not read gets no report.
+    /// Says what the rules of the bucket do to these files.
     pub(in crate::cli) async fn report(&self, client: &Client, screen: &Screen) {
-        match self.effects(client, BucketChange::default()).await {
-            Ok(effects) => print_effects(screen, &effects, self.was_stored),
+        if !self.name.contains('/') {
+            return;
+        }
+        match client.with_timeout(PATIENCE).effects_on(self.name, now()).await {
+            Ok(Some(effects)) => print_effects(screen, &effects, self.was_stored),
             // A rule may have deleted the file already.
-            Err(error) if error.code() == "no_such_file" => warn_of_expiry(client, self.name).await,
+            Ok(None) => warn_of_expiry(client, self.name).await,
             Err(Error::Refused(_)) => {}
             Err(error) => {
                 screen.say(format!(
@@ -54,40 +59,27 @@ impl Written<'_> {
             }
         }
     }
+}
 
-    /// Returns what the rules do to these files after a change of the settings.
-    pub(super) async fn effects(
-        &self,
-        client: &Client,
-        change: BucketChange,
-    ) -> Result<RuleEffects, Error> {
-        let (mut effects, client, now) =
-            (RuleEffects::default(), client.with_timeout(PATIENCE), now());
-        let Some((bucket, _)) = self.name.split_once('/') else { return Ok(effects) };
-        let Bucket { settings, .. } = client.bucket_details(bucket).await?;
-        let settings = settings.clone().changed(change).unwrap_or(settings);
-        if !settings.is_public() && settings.expiry.is_empty() {
-            return Ok(effects);
+/// Returns what the rules of a bucket do to its files after a change of its settings.
+pub(super) async fn effects_of_change(
+    client: &Client,
+    bucket: &str,
+    change: BucketChange,
+) -> Result<RuleEffects, Error> {
+    let client = client.with_timeout(PATIENCE);
+    let Bucket { settings, .. } = client.bucket_details(bucket).await?;
+    let settings = settings.clone().changed(change).unwrap_or(settings);
+    let now = Timestamp::from_seconds(client.plan(&PlanRequest::default(), now()).await?.now);
+
+    let mut effects = RuleEffects::default();
+    let mut list = client.list(&format!("{bucket}/"), Consistency::Linearizable);
+    while let Some(page) = list.next_page().await? {
+        for file in page.files.iter().filter_map(planned) {
+            effects.add(&settings, &file.name, &apply_rules(&settings, &file, now), now);
         }
-        let mut add = |FileDetails { file, attributes, ttl_ms, .. }: &FileDetails| {
-            if ttl_ms.is_none() {
-                effects.add(
-                    &settings,
-                    FileFacts { name: &file.name, size: file.size, attributes },
-                    now,
-                );
-            }
-        };
-        if self.name.ends_with('/') {
-            let mut list = client.list(self.name, Consistency::Linearizable);
-            while let Some(page) = list.next_page().await? {
-                page.files.iter().for_each(&mut add);
-            }
-        } else {
-            add(&client.details(self.name, None, Consistency::Linearizable).await?);
-        }
-        Ok(effects)
     }
+    Ok(effects)
 }
 
 /// Says which files the rules of buckets publish or delete. `--quiet` hides no immediate deletion, and
@@ -127,8 +119,9 @@ pub(in crate::cli) fn print_effects(
 /// Names the rules that delete old files below a prefix, if the files themselves cannot be examined.
 pub(in crate::cli) async fn warn_of_expiry(client: &Client, prefix: &str) {
     let Some((name, rest)) = prefix.split_once('/') else { return };
-    let bucket = client.with_timeout(PATIENCE).bucket_details(name).await.unwrap_or_default();
-    for rule in bucket.settings.expiry.iter().filter(|rule| rule.days.is_some() && !rule.disabled) {
+    let mut plan = plan_of(client, prefix).await.unwrap_or_default();
+    let rules = plan.rules.remove(name).unwrap_or_default();
+    for rule in rules.expiry.iter().filter(|rule| rule.days.is_some() && !rule.disabled) {
         if rest.starts_with(&rule.prefix) || rule.prefix.starts_with(rest) {
             print_error(&format!(
                 "jangada: the bucket {name} deletes {}, counted from their local modification \
@@ -141,11 +134,14 @@ pub(in crate::cli) async fn warn_of_expiry(client: &Client, prefix: &str) {
 
 /// Returns when the rules of its bucket delete a file, if they do and can be read.
 pub(in crate::cli) async fn expiry_of(client: &Client, details: &FileDetails) -> Option<Timestamp> {
-    let FileDetails { file, attributes, ttl_ms: None, .. } = details else { return None };
-    let bucket =
-        client.with_timeout(PATIENCE).bucket_details(file.name.split_once('/')?.0).await.ok()?;
-    let facts = FileFacts { name: &file.name, size: file.size, attributes };
-    bucket.settings.expiry.iter().filter_map(|rule| facts.expiry(rule)).min()
+    let name = Some(&details.file.name).filter(|name| name.contains('/'))?;
+    let expiry = plan_of(client, name).await.ok()?.stored?.expiry?;
+    Some(Timestamp::from_seconds(expiry.date))
+}
+
+async fn plan_of(client: &Client, stored: &str) -> Result<Plan, Error> {
+    let request = PlanRequest { stored: Some(stored.to_owned()), ..PlanRequest::default() };
+    client.with_timeout(PATIENCE).plan(&request, now()).await
 }
 
 /// Returns a line for the size of a bucket, and for each of its settings and rules.

@@ -5,7 +5,7 @@ use jangada_client::internal::api::{BucketPage, NewTags};
 use jangada_engine::{ClientError, Consistency};
 use jangada_files::internal::prelude::*;
 use jangada_files::{Answer, BucketSettings, Command, Condition, FeatureLevel, FileName, Query};
-use jangada_host::internal::{Body, Call, Code, Problem, Token, json, parse_json, query};
+use jangada_host::internal::{Call, Code, Problem, Token, json, parse_json, query};
 use serde::Deserialize;
 
 use super::sender::{Sender, unexpected};
@@ -57,10 +57,8 @@ impl FileApi {
         let (Call { request, payload, auth }, name) = (call, top_folder(name)?);
         let Parameters { create, fenced, .. } = query::from_request(request)?;
         let sender = Sender::of(request, auth, fence::of_change(request, fenced)?)?;
-        let _memory = self.shared.reserve_for_request(auth.token.as_deref(), MAX_BODY).await?;
-        let body = Body::new(request, payload, &self.shared.config.limits, MAX_BODY as u64)?
-            .chunk(MAX_BODY + 1)
-            .await?;
+        let (body, _memory) =
+            self.large_body(request, payload, auth.token.as_deref(), MAX_BODY).await?;
         let exists = Vec::from_iter((!create).then(|| Condition::Bucket { name: name.clone() }));
         let change = parse_json(&body)?;
         let reader = with_wait(self.reader(request, Consistency::Linearizable), request);

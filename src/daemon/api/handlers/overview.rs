@@ -34,6 +34,7 @@ impl FileApi {
             [Role::Read, Role::Write, Role::Admin].into_iter().filter(|role| auth.has_role(*role));
         let scope = auth.token.as_deref().and_then(Token::scope).map(Scope::new);
         let overview = Overview {
+            token: auth.token.is_some().then(|| auth.owner().to_owned()),
             roles: roles.map(|role| role.to_string()).collect(),
             prefixes: scope.into_iter().flat_map(Scope::prefixes).map(str::to_owned).collect(),
             free_bytes: self.shared.admin.free_bytes(),

@@ -68,6 +68,11 @@ impl FileApi {
         }
         Ok(if self.shared.admin.keeps_authors() { attributed(client, request) } else { client })
     }
+
+    /// Returns a client that has only the sender's name. The cluster must keep authors.
+    pub(super) fn unscoped_writer(&self, request: &HttpRequest) -> Result<Client, Problem> {
+        Ok(attributed(with_wait(self.store.writer()?, request), request))
+    }
 }
 
 fn scoped(client: Client, request: &HttpRequest) -> Client {

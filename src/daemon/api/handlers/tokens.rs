@@ -154,6 +154,11 @@ impl FileApi {
             (same, true) if same.map_or(saved.created.is_none(), |same| !same.is_revoked) => {
                 self.change_tokens(request, self.revocation(token)).await
             }
+            // An older backup must not bring it back.
+            (None, true) if self.remembers_revocations().await? => {
+                token.created = saved.created;
+                self.change_tokens(request, self.revocation(token)).await
+            }
             (None, false) => {
                 if present.iter().any(|other| has_name_of(other, &token)) {
                     token.name = restored_name(&token.name, &token.hash);
@@ -162,6 +167,10 @@ impl FileApi {
             }
             _ => Ok(()),
         }
+    }
+
+    async fn remembers_revocations(&self) -> Result<bool, Problem> {
+        Ok(self.shared.config.tokens.is_some() && self.has_level(FeatureLevel::RECOVERY).await?)
     }
 
     /// Returns the replicated tokens and those of the file, by name. From then on, this server

@@ -7,10 +7,10 @@ use actix_web::http::StatusCode;
 use jangada_client::internal::api::attributes::AttributeFields;
 use jangada_client::internal::api::{
     AccessKey, AccessKeys, Appended, Author, BucketPage, ChangeEvent, ChangeMembers, Checkup,
-    ClusterLevel, Credentials, Deleted, File, FilePart, Holder, HolderPage, KeyRequest, Link,
-    LinkRequest, MachineVersions, Names, NewLevel, NewLimits, NewTags, NewToken, NewVersion,
-    Overview, Page, Parts, PointProgress, PointRequest, Renamed, Restored, Status, StoreLimits,
-    TokenList, UploadPage,
+    ClusterLevel, Credentials, Deleted, Dismissal, File, FilePart, Holder, HolderPage, KeyRequest,
+    Link, LinkRequest, MachineVersions, Names, NewLevel, NewLimits, NewTags, NewToken, NewVersion,
+    Overview, Page, Parts, Plan, PlanRequest, PointProgress, PointRequest, ProcedureList,
+    ProcedureUpdate, Renamed, Restored, Revocations, Status, StoreLimits, TokenList, UploadPage,
 };
 use jangada_files::{BucketChange, FolderSize};
 use jangada_host::internal::{
@@ -124,6 +124,12 @@ pub(super) fn document() -> String {
     add::<PointProgress>(&mut schemas);
     add::<PointRequest>(&mut schemas);
     add::<Credentials>(&mut schemas);
+    add::<Revocations>(&mut schemas);
+    add::<ProcedureList>(&mut schemas);
+    add::<ProcedureUpdate>(&mut schemas);
+    add::<PlanRequest>(&mut schemas);
+    add::<Plan>(&mut schemas);
+    add::<Dismissal>(&mut schemas);
     add::<NewToken>(&mut schemas);
     add::<TokenList>(&mut schemas);
     add::<LinkRequest>(&mut schemas);

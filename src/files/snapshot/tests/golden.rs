@@ -12,7 +12,7 @@ use crate::testing::acquire;
 use crate::testing::objects::{at, complete, copy, label, rich};
 use crate::{
     Access, AccessKey, Attributes, BucketSettings, CorsRule, ExpiryRule, FeatureLevel,
-    IdempotencyKey, LockToken, Tags, renew,
+    IdempotencyKey, LockToken, Procedure, Revocation, Tags, renew,
 };
 
 /// The state hash and the digest of a store, and the chunks of its snapshot.
@@ -117,6 +117,18 @@ fn store(version: u32) -> Harness {
         });
         harness.run_as(crate::Via::Http, "admin", Command::AddToken { token }).unwrap();
         harness.run_as(crate::Via::S3, "KEY", crate::testing::append("empty")).unwrap();
+    }
+    if version >= 7 {
+        harness.apply(raise_level(FeatureLevel::RECOVERY)).unwrap();
+        let procedure =
+            Procedure { name: "restore".into(), point: "5a0a1dbe.2".into(), failures: 3 };
+        for command in [
+            Command::RecordProcedure { procedure: Box::new(procedure) },
+            Command::RecordRevocation { revocation: Revocation::PublicAccess("deleted".into()) },
+            Command::RevokeAccessKey { id: "KEY".into() },
+        ] {
+            harness.run_as(crate::Via::Http, "admin", command).unwrap();
+        }
     }
     harness
 }

@@ -14,6 +14,7 @@ use crate::protocol::bucket::{Bucket, BucketChange};
 use crate::protocol::limits::check_count;
 use crate::protocol::name::{FileName, printable, truncated_name};
 use crate::protocol::query::Query;
+use crate::protocol::recovery::Revocation;
 use crate::protocol::refusal::Refusal;
 use crate::protocol::reply::{Answer, Reply};
 use crate::protocol::scope::Scope;
@@ -45,6 +46,10 @@ impl Files {
         }
         if old.is_none() && settings != Default::default() {
             check_count("buckets with settings", self.buckets.len() + 1, MAX_BUCKETS)?;
+        }
+
+        if settings.is_public() {
+            self.revocations.remove(&Revocation::PublicAccess(name.to_owned()));
         }
         self.buckets.set(name, settings);
         Ok(Answer::Done)

@@ -9,6 +9,8 @@ use crate::protocol::bucket::BucketSettings;
 use crate::protocol::condition::{Condition, Deletion, Removal, Test};
 use crate::protocol::limits::{MAX_CONDITIONS, MAX_DELETIONS, check_count};
 use crate::protocol::name::truncated_name;
+use crate::protocol::public_access::BucketSettingsExt;
+use crate::protocol::recovery::Revocation;
 use crate::protocol::refusal::Refusal;
 use crate::protocol::reply::{Answer, Reply};
 use crate::protocol::timestamp::Timestamp;
@@ -87,6 +89,10 @@ impl Files {
         if let Some(record) = self.record_of_empty_bucket(name)? {
             self.remove(entry.index, record)?;
         }
+        if self.buckets.get(name).is_some_and(BucketSettings::was_made_private) {
+            self.remember(entry, Revocation::PublicAccess(name.to_owned()));
+        }
+
         // These would reappear in the next bucket of this name, which may be somebody else's.
         self.multiparts.remove_below(&format!("{name}/"));
         self.buckets.set(name, BucketSettings::default());

@@ -15,7 +15,6 @@ use uuid::Uuid;
 use super::multipart::joining::Joining;
 use crate::content::Content;
 use crate::content::chunk_cache::ChunkCache;
-use crate::protocol::author::Via;
 use crate::protocol::change::{Change, ChangeKind};
 use crate::protocol::command::Command;
 use crate::protocol::level::FeatureLevel;
@@ -36,7 +35,9 @@ use crate::tables::file::File;
 use crate::tables::history::{Before, ChangeRecord};
 use crate::tables::locks::Locks;
 use crate::tables::multiparts::Multiparts;
-use crate::tables::tokens::{Tokens, declined};
+use crate::tables::procedures::Procedures;
+use crate::tables::revocations::Revocations;
+use crate::tables::tokens::Tokens;
 use crate::tables::upload::{UploadKey, Uploads};
 use put::Target;
 
@@ -51,6 +52,8 @@ pub(crate) struct Files {
     pub(crate) access_keys: AccessKeys,
     pub(crate) buckets: Buckets,
     pub(crate) tokens: Tokens,
+    pub(crate) procedures: Procedures,
+    pub(crate) revocations: Revocations,
     pub(crate) cache: ChunkCache,
     pub(crate) duplicates: Duplicates,
     /// What the entry that is being applied has changed so far.
@@ -174,17 +177,18 @@ impl Files {
             Command::SetCapacity { file_bytes, store_bytes, files } => {
                 self.set_capacity(file_bytes, store_bytes, files)
             }
-            Command::PutAccessKey { key, replace } => {
-                self.access_keys.put(key, replace, entry.time).map(|()| Answer::Done)
-            }
-            Command::RevokeAccessKey { id } => self.access_keys.revoke(&id).map(|_| Answer::Done),
+            Command::PutAccessKey { key, replace } => self.put_access_key(entry, key, replace),
+            Command::RevokeAccessKey { id } => self.revoke_access_key(entry, id),
+            Command::RecordRevocation { revocation } => self.record_revocation(entry, revocation),
+            Command::RecordProcedure { procedure } => self.record_procedure(*procedure),
+            Command::FinishProcedure { name } => self.finish_procedure(&name),
             Command::ConfigureBucket { name, change } => self.configure_bucket(&name, *change),
             Command::AddToken { token } => {
                 self.managed_tokens(entry, &token)?.add(*token, entry.time).map(|()| Answer::Done)
             }
             Command::RevokeToken { token, administrators } => self
                 .managed_tokens(entry, &token)?
-                .revoke(*token, &administrators)
+                .revoke(*token, &administrators, entry.level)
                 .map(|()| Answer::Done),
             Command::SetTags { file, tags } => self.amend(entry, &file, |it| it.set_tags(&tags)),
             Command::SetAcl { file, is_public } => self.amend(entry, &file, |attributes| {
@@ -199,17 +203,15 @@ impl Files {
         }
     }
 
-    /// Returns the tokens, if this entry may change them and its `token` is valid. The native port
-    /// does not know the role `admin`.
+    /// Returns the tokens, if this entry may change them and its `token` is valid.
     fn managed_tokens(
         &mut self,
         entry: Entry<'_>,
         token: &BearerToken,
     ) -> Result<&mut Tokens, Refusal> {
-        match self.catalogue.stamp.as_ref().and_then(|stamp| Some(stamp.author()?.via)) {
-            Some(Via::Http) => token.check_fields(entry.level).map(|()| &mut self.tokens),
-            _ => Err(declined("forbidden", "tokens are managed through the HTTP API".to_owned())),
-        }
+        self.require_http("tokens")?;
+        token.check_fields(entry.level)?;
+        Ok(&mut self.tokens)
     }
 
     /// Finds the first upload that has to be [hashed](Self::hash_some) again before the command is

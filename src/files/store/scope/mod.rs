@@ -130,6 +130,9 @@ impl Files {
             | Command::SetCapacity { .. }
             | Command::PutAccessKey { .. }
             | Command::RevokeAccessKey { .. }
+            | Command::RecordProcedure { .. }
+            | Command::FinishProcedure { .. }
+            | Command::RecordRevocation { .. }
             | Command::AddToken { .. }
             | Command::RevokeToken { .. } => Err(scope.refuse(ADMINISTRATION)),
         }
@@ -234,6 +237,8 @@ impl FileStore {
             | Query::UnreadableTails { .. }
             | Query::AccessKeys { .. }
             | Query::Granted { .. }
+            | Query::Procedures
+            | Query::Revocations
             | Query::Tokens { .. } => Err(scope.refuse(ADMINISTRATION)),
         }
     }

@@ -11,7 +11,7 @@ use actix_web::http::header::{CONTENT_TYPE, RETRY_AFTER};
 use actix_web::{HttpMessage, HttpRequest, HttpResponse};
 use bytes::Bytes;
 use jangada_client::internal::HttpConnection;
-use jangada_client::internal::api::{NewLevel, PointRequest};
+use jangada_client::internal::api::{Dismissal, NewLevel, PointRequest};
 use jangada_raft::ServerId;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -100,6 +100,16 @@ impl Worker {
 
     pub(super) async fn checkup(&self) -> Result<HttpResponse, Problem> {
         Ok(json(HttpResponse::Ok(), &self.shared.admin.checkup().await?))
+    }
+
+    pub(super) async fn dismiss(
+        &self,
+        request: &HttpRequest,
+        payload: Payload,
+    ) -> Result<HttpResponse, Problem> {
+        let Dismissal { name } = parse_json(&self.small_body(request, payload).await?)?;
+        self.shared.admin.dismiss(name).await?;
+        Ok(HttpResponse::NoContent().finish())
     }
 
     pub(super) async fn level(&self) -> Result<HttpResponse, Problem> {

@@ -55,6 +55,12 @@ static ROUTES: &[Route<()>] = &[
     refused("GET", "/v1/locks", "holders", Read),
     refused("GET", "/v1/overview", "overview", Read),
     refused("POST", "/v1/links", "link", Admin),
+    refused("POST", "/v1/plan", "plan", Write),
+    refused("GET", "/v1/procedures", "procedures", Read),
+    refused("POST", "/v1/procedures", "update_procedure", Admin),
+    refused("POST", "/v1/restores", "update_restore", Write),
+    refused("GET", "/v1/revocations", "revocations", Admin),
+    refused("POST", "/v1/revocations", "restore_revocations", Admin),
 ];
 
 /// Returns a route that accepts all parameters, and takes no place among the requests in flight.

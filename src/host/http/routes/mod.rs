@@ -127,6 +127,17 @@ pub static CLUSTER_ROUTES: &[Route<Handler>] = &[
     },
     Route {
         operation: Operation {
+            name: "dismiss", method: "POST", path: "/v1/cluster/dismiss", role: Some(Role::Admin),
+            summary: "Removes an incident from this server's health report",
+            body: Some(Media::Json("Dismissal")),
+            answers: &[("204", "The server no longer has an incident with this name", None)],
+            codes: &[Code::Refused],
+            ..Operation::DEFAULT
+        },
+        handler: |worker, call| Box::pin(worker.dismiss(call.request, call.payload)),
+    },
+    Route {
+        operation: Operation {
             name: "machine",
             method: "GET",
             path: "/v1/machine",

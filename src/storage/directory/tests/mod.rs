@@ -278,8 +278,8 @@ fn open_checks_identity_and_format() {
     let text = fs::read_to_string(&label).unwrap();
     let cluster = identity().cluster;
     assert_eq!(text, format!("format 1\ncluster {cluster}\nserver 2\nfounders 1,2,3\n"));
-    fs::write(&label, text.replace("format 1", "format 6")).unwrap();
-    let format = DataDirError::Format { path: path.clone(), found: 6, reads: 5 };
+    fs::write(&label, text.replace("format 1", "format 7")).unwrap();
+    let format = DataDirError::Format { path: path.clone(), found: 7, reads: 6 };
     assert_eq!(open(&path).err(), Some(format));
     fs::write(&label, text.replace("server", "sever")).unwrap();
     let unreadable = DataDirError::Unreadable { path: label, what: "server" };

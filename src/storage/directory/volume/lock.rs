@@ -2,7 +2,7 @@
 //! servers write to the same log.
 
 use std::fs::{File, OpenOptions, TryLockError};
-use std::io::Read;
+use std::io::{ErrorKind, Read};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::time::Duration;
@@ -71,6 +71,26 @@ impl Lock {
         let written = file.write_all_at(id.as_bytes(), 0);
         written.and_then(|()| file.set_len(id.len() as u64)).map_err(failed)?;
         Ok(Self(file))
+    }
+
+    /// Shares the lock, which also works on a read-only or full disk. A server cannot start meanwhile.
+    /// Returns `None` if there is no lock file, because no server is running then.
+    pub(super) fn acquire_to_read(directory: &Path) -> Result<Option<Self>, DataDirError> {
+        let path = directory.join(LOCK);
+        let failed =
+            |error| DataDirError::within(&DataPath::real(directory), "lock", &path, &error);
+        let mut file = match File::open(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            opened => opened.map_err(failed)?,
+        };
+
+        match file.try_lock_shared() {
+            Ok(()) => Ok(Some(Self(file))),
+            Err(TryLockError::WouldBlock) => {
+                Err(DataDirError::InUse { path: directory.to_owned(), process: owner(&mut file) })
+            }
+            Err(TryLockError::Error(error)) => Err(failed(error)),
+        }
     }
 
     /// Returns whether a process holds a directory right now, and its ID, if that can be read.

@@ -42,6 +42,11 @@ pub trait Volume: Send + Sync {
     /// Locks a data directory against other processes.
     fn lock(&self, directory: &Path) -> Result<DirectoryLock, DataDirError>;
 
+    /// Keeps servers from starting in a data directory, without writing to it.
+    fn lock_to_read(&self, directory: &Path) -> Result<DirectoryLock, DataDirError> {
+        self.lock(directory)
+    }
+
     /// Returns whether a process has locked a directory, and its ID, if that can be read.
     fn holder(&self, directory: &Path) -> Option<Option<u32>>;
 

@@ -69,6 +69,10 @@ impl Volume for SystemVolume {
         Ok(Box::new(Lock::acquire(directory)?))
     }
 
+    fn lock_to_read(&self, directory: &Path) -> Result<DirectoryLock, DataDirError> {
+        Ok(Box::new(Lock::acquire_to_read(directory)?))
+    }
+
     fn holder(&self, directory: &Path) -> Option<Option<u32>> {
         Lock::holder(directory)
     }

@@ -121,7 +121,7 @@ function settingsNote(entries) {
   return (
     entries.some(({ name }) => name === `${bucketOf(name)}/`) &&
     sentence(
-      "A bucket's settings, such as public access and a quota, stay behind and apply to later files there. To end them, delete the bucket under Buckets.",
+      "A bucket's settings, such as public access and a quota, stay behind and apply to later files there. To end them, delete the bucket under Buckets. A bucket without settings ends with its folder, so S3 clients can no longer use it.",
     )
   );
 }

@@ -1,0 +1,60 @@
+//! Keeps `jangada archive restore` from giving a new cluster access that was revoked after the chosen
+//! restore point.
+
+use jangada_archive::internal::{Point, Points};
+use jangada_client::internal::{LaterState, StoreSettings};
+
+use super::super::backup::RestoreRules;
+use super::print_error;
+
+/// Takes out of the `settings` of a point what the last point of its series, or of a later one, shows
+/// to be revoked. As in the original cluster, `--replace` brings back everything but tokens.
+pub(super) async fn keep_later_revocations(
+    settings: &mut StoreSettings,
+    points: &Points,
+    chosen: &Point,
+    rules: &RestoreRules,
+) {
+    for last in points.series.iter().filter_map(|series| series.last()) {
+        let (whose, is_later) = if last.series() == chosen.series() {
+            (LaterState::SameCluster, last.summary.id != chosen.summary.id)
+        } else {
+            (LaterState::Successor, last.summary.time_ms > chosen.summary.time_ms)
+        };
+        if !is_later || last.machine().is_some() {
+            continue;
+        }
+
+        let id = &last.summary.id;
+        let later = match last.settings().await {
+            Ok(later) => later,
+            Err(error) => {
+                print_error(&format!(
+                    "jangada: warning: the revocations in {id} are unknown: {error}"
+                ));
+                continue;
+            }
+        };
+
+        let mut revoked = Vec::new();
+        if rules.credentials {
+            revoked.extend(settings.revoke_tokens_as_in(&later));
+        }
+        if rules.credentials && !rules.replace {
+            revoked.extend(settings.revoke_keys_as_in(&later, whose));
+        }
+        if !rules.replace {
+            revoked.extend(settings.limit_public_access_as_in(&later, whose));
+        }
+        for access in revoked {
+            print_error(&format!("jangada: {access} stays revoked, as in the later point {id}"));
+        }
+    }
+
+    if rules.credentials {
+        print_error(
+            &"jangada: the archive lacks the tokens of the old token file. If clients still use any, \
+              add their lines to the new token file",
+        );
+    }
+}

@@ -1,0 +1,135 @@
+//! `jangada salvage` creates the data directory of a new cluster from the data of one server.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use jangada::daemon::BootstrapError;
+use jangada::storage::ExpectedIdentity;
+use jangada_client::internal::finding_of;
+use jangada_daemon::internal::{Salvaged, damage_remedy, damage_report, salvage_damaged};
+use jangada_host::internal::STANDALONE_SECRET;
+use jangada_storage::internal::DataPath;
+use uuid::Uuid;
+
+use super::bootstrap::{directory, finish, machine_note};
+use super::{Failure, Outcome};
+
+#[derive(Args)]
+#[command(override_usage = "jangada salvage [OPTIONS] <OLD> <NEW>\n       \
+                            jangada salvage [OPTIONS] <OLD> --in-place")]
+pub(crate) struct Arguments {
+    /// The data directory of a surviving server, which must be stopped; its files are not modified
+    #[arg(value_parser = directory())]
+    old: PathBuf,
+    /// The data directory to create
+    #[arg(value_parser = directory(), required_unless_present = "in_place")]
+    new: Option<PathBuf>,
+    /// Put the new directory in the place of the old one, which becomes OLD.old
+    #[arg(long, conflicts_with = "new")]
+    in_place: bool,
+    /// The new cluster's UUID [default: generate and print a new one]
+    #[arg(long, value_name = "UUID")]
+    cluster: Option<Uuid>,
+}
+
+pub(crate) fn run(Arguments { old, new, cluster, .. }: &Arguments) -> Outcome {
+    match new {
+        Some(new) => finish("salvage", salvage(old, new, new, *cluster)),
+        None => replace(old, *cluster),
+    }
+}
+
+/// Salvages a directory beside itself, and then exchanges the two. A run that was interrupted at any
+/// step can be repeated.
+fn replace(data: &Path, cluster: Option<Uuid>) -> Outcome {
+    let data = &PathBuf::from_iter(data.components());
+    let draft = data.with_added_extension("salvage-in-progress");
+    let aside = data.with_added_extension("old");
+    let failed = |error: io::Error| Failure {
+        code: 3,
+        why: format!(
+            "jangada salvage: cannot replace {}: {error}. Name a new directory instead of --in-place",
+            data.display()
+        ),
+    };
+
+    if aside.exists() {
+        if !data.exists() && draft.exists() {
+            rename(&draft, data).map_err(failed)?;
+        } else if cluster.is_none() || cluster != cluster_of(data) {
+            let why = format!("{} exists, and is never overwritten", aside.display());
+            return Err(failed(io::Error::other(why)));
+        }
+        let message = format!(
+            "{} is salvaged already; `jangada doctor` tells what to check once the server runs",
+            data.display()
+        );
+        return finish("salvage", Ok(message));
+    }
+
+    // An interrupted run may have left a draft, which nothing has used.
+    if draft.exists() && cluster_of(data).is_some() {
+        fs::remove_dir_all(&draft).map_err(failed)?;
+    }
+    let mut report = salvage(data, &draft, data, cluster);
+    if let Ok(report) = &mut report {
+        rename(data, &aside).and_then(|()| rename(&draft, data)).map_err(failed)?;
+        *report += &format!("\nthe old directory is now {}", aside.display());
+    }
+    finish("salvage", report)
+}
+
+/// Salvages `old` into `new`, and returns the report, in which the new directory is called `name`.
+fn salvage(
+    old: &Path,
+    new: &Path,
+    name: &Path,
+    cluster: Option<Uuid>,
+) -> Result<String, BootstrapError> {
+    let cluster = cluster.unwrap_or_else(Uuid::new_v4);
+    let Salvaged { salvage, damage, incidents } =
+        salvage_damaged(&DataPath::real(old), &DataPath::real(new), cluster)?;
+
+    let machine = machine_note(new);
+    let mut lines =
+        vec![format!("the server with the data directory {}{machine} {salvage}", name.display())];
+    lines.push(take_over_secret(old, new));
+    for incident in &incidents {
+        let finding = finding_of(incident, 1);
+        lines.push(format!("warning: {}; {}", finding.problem, finding.remedy));
+    }
+    lines.extend(damage_remedy(&damage).map(|remedy| format!("next: {remedy}")));
+    lines.extend(damage_report(&damage));
+    Ok(lines.join("\n"))
+}
+
+/// Durably copies the generated secret of a standalone server, and says how the new server can start.
+fn take_over_secret(old: &Path, new: &Path) -> String {
+    let secret = old.join(STANDALONE_SECRET);
+    if !secret.exists() {
+        return "the new cluster needs its own certificates: see `jangada cluster salvage --help`"
+            .to_owned();
+    }
+
+    let copy = DataPath::real(&new.join(STANDALONE_SECRET));
+    match fs::read_to_string(&secret).and_then(|text| copy.replace(&text)) {
+        Ok(()) => "it has the same `s3-secret`, and can start with --standalone".to_owned(),
+        Err(error) => format!(
+            "cannot copy {}: {error}. Copy it to the new directory, or generated access keys stop \
+             working",
+            secret.display()
+        ),
+    }
+}
+
+fn cluster_of(data: &Path) -> Option<Uuid> {
+    Some(DataPath::real(data).identify(ExpectedIdentity::default()).ok()?.cluster)
+}
+
+/// Durably renames a directory within its parent.
+fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to)?;
+    File::open(to.join(".."))?.sync_all()
+}

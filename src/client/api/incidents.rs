@@ -1,0 +1,78 @@
+//! The JSON types of incidents. An incident is an event that has endangered data or access, and that
+//! has left no state from which a server could tell it later.
+
+use serde::{Deserialize, Serialize};
+
+/// The path at which an administrator dismisses an incident of one server.
+pub const DISMISS: &str = "/v1/cluster/dismiss";
+
+/// An incident, which a server reports until an administrator dismisses it.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct Incident {
+    /// What has happened.
+    pub kind: IncidentKind,
+    /// The server to which it has happened. That need not be the one that reports it.
+    pub server: u64,
+    /// A sentence with the particulars, or the empty text.
+    #[serde(default)]
+    pub detail: String,
+}
+
+/// The kinds of incidents. Their names are a stored format.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum IncidentKind {
+    /// The server's disk has lost data, which was repaired.
+    DiskLosesData,
+    /// The server no longer has log entries that it had acknowledged.
+    RolledBack,
+    /// Two processes have run as this server.
+    DuplicateServer,
+    /// The server has saved the only copy of a file's end.
+    Rescued,
+    /// The server was removed, and its disk has the cluster's secrets.
+    SecretsExposed,
+    /// A recovery may have lost revocations.
+    AccessMayBeBack,
+    /// The server's data was salvaged after the server had been removed from its cluster.
+    SalvagedAfterRemoval,
+    /// The archive has a later state than the data that was salvaged.
+    ArchiveIsNewer,
+    /// A kind that a later release has added.
+    #[serde(other)]
+    Unknown,
+}
+
+/// The incident that is to be dismissed.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct Dismissal {
+    /// Its name, which `jangada doctor` prints.
+    pub name: String,
+}
+
+impl Incident {
+    /// Returns an incident without particulars.
+    pub fn new(kind: IncidentKind, server: u64) -> Self {
+        Self { kind, server, detail: String::new() }
+    }
+
+    /// Returns the name by which it is dismissed. A repetition has the same name.
+    pub fn name(&self) -> String {
+        let id = self.server;
+        match self.kind {
+            IncidentKind::DiskLosesData => format!("data-loss-on-S{id}"),
+            IncidentKind::RolledBack => format!("rollback-of-S{id}"),
+            IncidentKind::DuplicateServer => format!("duplicate-of-S{id}"),
+            IncidentKind::Rescued => format!("rescue-on-S{id}"),
+            IncidentKind::SecretsExposed => format!("wipe-of-S{id}-disk"),
+            IncidentKind::AccessMayBeBack => "lost-revocations".to_owned(),
+            IncidentKind::SalvagedAfterRemoval => format!("salvage-of-removed-S{id}"),
+            IncidentKind::ArchiveIsNewer => "newer-restore-point".to_owned(),
+            IncidentKind::Unknown => format!("incident-on-S{id}"),
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! The JSON types of the records that a recovery depends on: unfinished procedures, and revocations.
+
+use jangada_files::{Procedure, Revocation};
+use serde::{Deserialize, Serialize};
+
+/// The path of all unfinished procedures.
+pub const PROCEDURES: &str = "/v1/procedures";
+/// The path at which a restore, which needs no administrator, records its procedure.
+pub const RESTORES: &str = "/v1/restores";
+/// The path of the revocations.
+pub const REVOCATIONS: &str = "/v1/revocations";
+
+/// The name of each restore's procedure begins with this.
+pub const RESTORE_PROCEDURE: &str = "restore";
+
+/// The unfinished procedures.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct ProcedureList {
+    /// Sorted by name.
+    pub procedures: Vec<Procedure>,
+}
+
+/// The new state of a procedure.
+#[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ProcedureUpdate {
+    /// The procedure.
+    pub procedure: Procedure,
+    /// Whether its record is to be removed.
+    #[serde(default)]
+    pub is_finished: bool,
+}
+
+/// The access that commands have removed, as far as nothing else shows it.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(default)]
+pub struct Revocations {
+    /// The IDs of the revoked access keys.
+    pub access_keys: Vec<String>,
+    /// The buckets that were made private, and then deleted.
+    pub buckets: Vec<String>,
+}
+
+impl Revocations {
+    /// Returns whether nothing was revoked.
+    pub fn is_empty(&self) -> bool {
+        self.access_keys.is_empty() && self.buckets.is_empty()
+    }
+
+    /// Returns the revocations in the form in which the store has them.
+    pub fn records(&self) -> impl Iterator<Item = Revocation> {
+        let keys = self.access_keys.iter().cloned().map(Revocation::AccessKey);
+        keys.chain(self.buckets.iter().cloned().map(Revocation::PublicAccess))
+    }
+}
+
+impl FromIterator<Revocation> for Revocations {
+    fn from_iter<T: IntoIterator<Item = Revocation>>(records: T) -> Self {
+        let mut all = Self::default();
+        for record in records {
+            #[deny(clippy::wildcard_enum_match_arm)]
+            match record {
+                Revocation::AccessKey(id) => all.access_keys.push(id),
+                Revocation::PublicAccess(bucket) => all.buckets.push(bucket),
+                _ => unreachable!("invariant: each kind of revocation has an arm"),
+            }
+        }
+        all
+    }
+}

@@ -1,0 +1,59 @@
+//! Dismisses a finding by its name. The cluster has the record of a procedure once, whereas any
+//! member may have an incident.
+
+use easy_ext::ext;
+
+use super::Finding;
+use crate::api::{DISMISS, Dismissal};
+use crate::call::Client;
+use crate::call::request::Request;
+use crate::error::{Error, Refusal};
+use crate::procedure::{ClientProcedureExt, Procedure};
+
+/// The methods of [`Client`] that are for the other crates, and not for programs.
+#[ext(ClientDismissalExt)]
+pub impl Client {
+    /// Dismisses the finding with this name, and returns it. This takes the role `admin`.
+    async fn dismiss(&self, name: &str) -> Result<Finding, Error> {
+        let findings = self.diagnose().await?;
+        let Some(finding) = findings.into_iter().find(|it| it.name.as_deref() == Some(name)) else {
+            let detail = format!(
+                "no finding has the name `{}`; `jangada doctor` prints the name of each finding \
+                 that can be dismissed",
+                name.escape_debug()
+            );
+            return Err(Refusal::predicted(404, "no_such_file", detail));
+        };
+
+        // The servers check the role here, before any record is removed.
+        let dismissal = &Dismissal { name: name.to_owned() };
+        let dismiss_at = |endpoint| async move {
+            let request = Request::idempotent(DISMISS).json(dismissal);
+            self.call_once(&endpoint, request).await?.without_content()
+        };
+        let roster = self.roster().await?;
+        for (_, outcome) in self.of_members(&roster).ask_all(dismiss_at).await {
+            match outcome {
+                Err(error) if error.code() != "no_such_route" && !error.is_outage() => {
+                    return Err(error);
+                }
+                _ => {}
+            }
+        }
+
+        let may_have_record = matches!(finding.code, "unfinished" | "secrets_exposed");
+        if may_have_record && self.has_procedure(name).await? {
+            Procedure::new(self, name).try_finish().await?;
+        }
+        Ok(finding)
+    }
+}
+
+impl Client {
+    async fn has_procedure(&self, name: &str) -> Result<bool, Error> {
+        match self.unfinished_procedures().await {
+            Err(error) if error.code() == "other_machine" => Ok(false),
+            found => Ok(found?.iter().any(|procedure| procedure.name == name)),
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! Advises the operator of a cluster that has no leader. A wrong salvage loses data, so the advice
+//! names every source that may have more than the one it recommends.
+
+use super::rules::named;
+use super::{Finding, Report};
+use crate::api::{ArchivePoint, Membership, Status};
+use crate::members::Roster;
+
+/// Returns the finding of a cluster without a leader.
+pub(super) fn finding(roster: &Roster, reports: &[Report]) -> Option<Finding> {
+    let problem = "there is no leader, so the cluster accepts no writes";
+    let has_none = roster.status.leader.is_none();
+    has_none.then(|| Finding::new("no_leader", &[], problem, remedy(roster, reports)))
+}
+
+/// Explains how the cluster can get a leader again. A voter that has lost its disk cannot vote
+/// until a leader has brought it up to date, so starting servers does not always help.
+fn remedy(roster: &Roster, reports: &[Report]) -> String {
+    let members = roster.status.members.iter();
+    let voters =
+        members.filter(|it| matches!(it.membership, Membership::Voter | Membership::Leaving));
+    let voters = Vec::from_iter(voters.map(|it| it.id));
+    let running = reports.iter().map(|it| &it.checkup.status).filter(|it| voters.contains(&it.id));
+    let recovering = Vec::from_iter(running.clone().filter(|it| it.recovering).map(|it| it.id));
+    let empty = format!("{} started with an empty data directory", named(&recovering));
+
+    if !recovering.is_empty() && 2 * recovering.len() >= voters.len() {
+        return empty + &after_quorum_loss(roster, reports);
+    }
+    if let Some((id, member)) = unaware_of_member(reports) {
+        return format!(
+            "S{id} does not know that S{member} is a member. If this persists, start the other \
+             members, or delete the file `removed` in the data directory of S{id} and restart it"
+        );
+    }
+    if 2 * running.filter(|it| !it.recovering).count() > voters.len() {
+        return "a majority of the voters is running, so an election may be in progress. If this \
+                persists, check that they can reach each other, and read their logs"
+            .to_owned();
+    }
+
+    let start =
+        "start the servers that are down; if a majority is permanently lost, see `jangada salvage`";
+    if recovering.is_empty() {
+        return start.to_owned();
+    }
+    format!("{empty} and cannot vote yet, so {start}")
+}
+
+/// Continues the sentence that names the empty servers, if the other voters are no majority.
+fn after_quorum_loss(roster: &Roster, reports: &[Report]) -> String {
+    let statuses = reports.iter().map(|it| &it.checkup.status);
+    let survivors = statuses.filter(|it| !it.recovering && it.last_log_index > 0);
+    let survivor = survivors.max_by_key(|it| (it.last_log_term, it.last_log_index));
+
+    let mut advice = match survivor {
+        Some(_) => {
+            " and cannot vote, and the other voters are not a majority. If the original disks \
+                    still exist, restart with them, but never with older copies. "
+                .to_owned()
+        }
+        None => {
+            ". If the cluster is new, start all of its initial members, and check that they can \
+                 reach each other. "
+                .to_owned()
+        }
+    };
+    if let Some(silent) = silent_servers(roster, reports) {
+        advice += &format!(
+            "This advice lacks the data of {silent}, which did not respond, and may have later \
+             writes: start what still has its disk, and run `jangada doctor` again. "
+        );
+    }
+    advice + &best_source(survivor, reports)
+}
+
+/// Names the members that have sent no checkup, and the other endpoints that have not responded. The
+/// empty servers know only the initial members, so a later one may be among those endpoints.
+fn silent_servers(roster: &Roster, reports: &[Report]) -> Option<String> {
+    let has_reported = |id: u64| reports.iter().any(|it| it.checkup.status.id == id);
+    let members = roster.status.members.iter().filter(|it| !has_reported(it.id));
+    let mut names = Vec::from_iter(members.map(|it| format!("S{}", it.id)));
+
+    for endpoint in &roster.silent {
+        if roster.endpoints.iter().all(|(_, of_member)| of_member != endpoint) {
+            names.push(format!("the server at {endpoint}"));
+        }
+    }
+    (!names.is_empty()).then(|| names.join(" and "))
+}
+
+/// Chooses between the survivor and the archive.
+fn best_source(survivor: Option<&Status>, reports: &[Report]) -> String {
+    let Some(Status { id, last_log_index, .. }) = survivor else {
+        let mut points = reports.iter().filter_map(|it| it.checkup.last_point.as_ref());
+        let restore = match points.next() {
+            Some(point) => restore_from(point),
+            None => "restore a backup into a new cluster".to_owned(),
+        };
+        return format!(
+            "If the disks were lost, run `jangada salvage` on a server that still has its data, or \
+             {restore}"
+        );
+    };
+
+    // Only a server with data knows which series of the archive belongs to its cluster.
+    let checkup = reports.iter().map(|it| &it.checkup).find(|it| it.status.id == *id);
+    let has_archive =
+        checkup.and_then(|it| it.shared_settings.get("archive")).is_some_and(|it| it != "off");
+    let salvage = format!(
+        "Otherwise create a new cluster with `jangada salvage`, which may lose recent writes: of \
+         the servers that responded, S{id} has the latest data"
+    );
+    match checkup.and_then(|it| it.last_point.as_ref()) {
+        Some(point) if point.index > *last_log_index => format!(
+            "Otherwise {}. The archive has later writes (index {}) than any server that responded \
+             (S{id}, index {last_log_index})",
+            restore_from(point),
+            point.index
+        ),
+        None if has_archive => format!(
+            "{salvage}. S{id} has found no restore point, so the archive may have later writes: \
+             compare the index {last_log_index} with those of `jangada archive list`"
+        ),
+        _ => salvage,
+    }
+}
+
+fn restore_from(point: &ArchivePoint) -> String {
+    format!(
+        "create a new cluster, and run `jangada archive restore --credentials --at {}`",
+        point.id
+    )
+}
+
+/// Finds a running member whose configuration lacks another one. It may know that one as removed.
+fn unaware_of_member(reports: &[Report]) -> Option<(u64, u64)> {
+    let all = || reports.iter().map(|it| &it.checkup.status);
+    all().filter(|it| !it.members.is_empty()).find_map(|one| {
+        let is_unknown = |id| id != one.id && one.members.iter().all(|it| it.id != id);
+        Some((one.id, all().find(|it| is_unknown(it.id))?.id))
+    })
+}

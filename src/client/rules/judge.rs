@@ -1,0 +1,205 @@
+//! Judges planned writes by the facts of a cluster and of the token that is to make them.
+
+use jangada_files::{Bucket, BucketSettings, ByteSize, FeatureLevel, FileName, Timestamp};
+
+use crate::api::{
+    Expiry, Growth, Plan, PlanRequest, PlannedFile, PlannedRefusal, StoreLimits, Verdict,
+};
+
+/// Everything that decides what a write does.
+pub struct Facts {
+    /// The present time.
+    pub now: Timestamp,
+    /// The feature level of the cluster.
+    pub level: FeatureLevel,
+    /// Whether the token has the role `write`.
+    pub may_write: bool,
+    /// Whether the token has the role `admin`.
+    pub is_administrator: bool,
+    /// The prefixes of the token, or none if it may use all names.
+    pub scope: Vec<String>,
+    /// The buckets that have settings.
+    pub buckets: Vec<Bucket>,
+    /// The limits of the store, and its usage.
+    pub limits: Option<StoreLimits>,
+    /// The stored file that the request names.
+    pub stored: Option<PlannedFile>,
+}
+
+impl Facts {
+    /// Returns the facts of a cluster without rules and limits, and of a token that may do anything.
+    pub fn new(now: Timestamp) -> Self {
+        Self {
+            now,
+            level: FeatureLevel::NEWEST,
+            may_write: true,
+            is_administrator: true,
+            scope: Vec::new(),
+            buckets: Vec::new(),
+            limits: None,
+            stored: None,
+        }
+    }
+
+    /// Judges a request. The plan tells nothing about names outside the token's scope.
+    pub fn judge(&self, request: &PlanRequest) -> Plan {
+        let mut plan = Plan { now: self.now.seconds(), ..Plan::default() };
+
+        let names = request.files.iter().map(|file| &file.name).chain(&request.stored);
+        for bucket in names.filter_map(|name| bucket_of(name)) {
+            if !plan.rules.contains_key(bucket)
+                && let Some(rules) = self.rules_in_scope(bucket)
+            {
+                plan.rules.insert(bucket.to_owned(), rules);
+            }
+        }
+
+        let verdict_on = |file: &PlannedFile| {
+            let rules = bucket_of(&file.name).and_then(|bucket| plan.rules.get(bucket));
+            let rules = rules.filter(|_| self.covers(&file.name));
+            let verdict = rules.map(|it| apply_rules(it, file, self.now)).unwrap_or_default();
+            Verdict { refusal: self.refusal_of(&file.name), ..verdict }
+        };
+        plan.files = request.files.iter().map(verdict_on).collect();
+        plan.stored = self.stored.as_ref().map(verdict_on);
+
+        plan.settings_refusal = self.settings_refusal();
+        if let Some(growth) = &request.growth {
+            plan.obstacles = self.exceeded_limits(growth);
+            plan.obstacles.extend(self.exceeded_quotas(growth));
+        }
+        plan
+    }
+
+    fn covers(&self, name: &str) -> bool {
+        self.scope.is_empty() || self.scope.iter().any(|prefix| name.starts_with(prefix))
+    }
+
+    /// Returns whether some name with this prefix is in the scope.
+    fn overlaps(&self, prefix: &str) -> bool {
+        self.covers(prefix) || self.scope.iter().any(|own| own.starts_with(prefix))
+    }
+
+    /// Returns the rules of a bucket that can publish or delete a file in the scope, if it has any.
+    fn rules_in_scope(&self, bucket: &str) -> Option<BucketSettings> {
+        let all = &self.buckets.iter().find(|it| it.name == bucket)?.settings;
+        let applies = |prefix: &str| self.overlaps(&format!("{bucket}/{prefix}"));
+
+        let mut rules = BucketSettings::default();
+        rules.public_read = all.public_read.iter().filter(|it| applies(it)).cloned().collect();
+        rules.public_list = all.public_list.iter().filter(|it| applies(it)).cloned().collect();
+        rules.public_acls = all.public_acls && applies("");
+        rules.has_public_acl = all.has_public_acl && rules.public_acls;
+        rules.expiry = all.expiry.iter().filter(|rule| applies(&rule.prefix)).cloned().collect();
+        (rules != BucketSettings::default()).then_some(rules)
+    }
+
+    fn refusal_of(&self, name: &str) -> Option<PlannedRefusal> {
+        let is_marker = name.ends_with('/');
+        if !self.may_write {
+            Some(forbidden("the token lacks the role `write`"))
+        } else if !self.covers(name) {
+            Some(forbidden("the name is outside the scope of the token"))
+        } else if self.level < FeatureLevel::ATTRIBUTES
+            && !is_marker
+            && FileName::new(name).is_err()
+        {
+            Some(needs_level("the name", FeatureLevel::ATTRIBUTES))
+        } else {
+            None
+        }
+    }
+
+    fn settings_refusal(&self) -> Option<PlannedRefusal> {
+        if !self.is_administrator {
+            Some(forbidden("the token lacks the role `admin`"))
+        } else if self.level < FeatureLevel::BUCKET_SETTINGS {
+            Some(needs_level("a bucket with settings", FeatureLevel::BUCKET_SETTINGS))
+        } else {
+            None
+        }
+    }
+
+    fn exceeded_limits(&self, growth: &Growth) -> Vec<String> {
+        let Some(now) = self.limits else { return Vec::new() };
+        let added = growth.bytes.values().copied().fold(0, u64::saturating_add);
+        let new = growth.limits;
+
+        let mut exceeded = Vec::new();
+        for (name, used, added, limit) in [
+            ("file-size", 0, growth.largest, new.file_bytes.unwrap_or(now.file_bytes)),
+            ("store-size", now.used_bytes, added, new.store_bytes.unwrap_or(now.store_bytes)),
+            ("files", now.used_files, growth.files, new.files.unwrap_or(now.files)),
+        ] {
+            let needed = used.saturating_add(added);
+            if added == 0 || needed <= limit {
+                continue;
+            }
+
+            // The usage includes files outside the scope.
+            let remedy = if self.scope.is_empty() {
+                format!("run `jangada limits --{name} {needed}`, or set a higher limit")
+            } else {
+                format!("ask an administrator to raise the limit `{name}`")
+            };
+            exceeded.push(format!("not all files fit in the file store: {remedy}"));
+        }
+        exceeded
+    }
+
+    fn exceeded_quotas(&self, growth: &Growth) -> Vec<String> {
+        let mut exceeded = Vec::new();
+        for Bucket { name, bytes, settings, .. } in &self.buckets {
+            let folder = format!("{name}/");
+            let added = growth.bytes.get(name).copied().unwrap_or(0);
+            let quota = growth.quotas.get(name).copied().unwrap_or(settings.quota);
+            let needed = bytes.saturating_add(added);
+            if added == 0 || quota == 0 || needed <= quota || !self.overlaps(&folder) {
+                continue;
+            }
+
+            let remedy = if self.covers(&folder) {
+                format!("raise the quota of `{name}` above {}", ByteSize(needed))
+            } else {
+                format!("ask an administrator to raise the quota of `{name}`")
+            };
+            exceeded.push(format!("not all files fit: {remedy}"));
+        }
+        exceeded
+    }
+}
+
+/// Returns what the rules of its bucket do to a file that is written at the time `now`.
+pub fn apply_rules(rules: &BucketSettings, file: &PlannedFile, now: Timestamp) -> Verdict {
+    let (_, key) = file.name.split_once('/').unwrap_or_default();
+    let is_public = rules.lets_everybody_read(key) || rules.public_acls && file.has_public_acl;
+    // The marker of a folder has no content to publish.
+    let is_marker = file.name.ends_with('/');
+
+    let modified = file.modified_ns.map_or(now, Timestamp::from_nanos);
+    let expiries = rules.expiry.iter().enumerate().filter_map(|(place, rule)| {
+        let date = rule.expiry_of(&file.name, file.size, Some(modified), &file.tags)?;
+        Some(Expiry { date: date.seconds(), rule: place })
+    });
+
+    Verdict {
+        refusal: None,
+        is_public: is_public && !is_marker,
+        is_listed: rules.lets_everybody_list(key) && !is_marker,
+        expiry: expiries.min(),
+    }
+}
+
+/// Returns the bucket of a file, unless the file is in none.
+pub(crate) fn bucket_of(name: &str) -> Option<&str> {
+    Some(name.split_once('/')?.0)
+}
+
+fn forbidden(detail: &str) -> PlannedRefusal {
+    PlannedRefusal { status: 403, code: "forbidden".to_owned(), detail: detail.to_owned() }
+}
+
+pub(crate) fn needs_level(what: &str, level: FeatureLevel) -> PlannedRefusal {
+    let detail = format!("{what} needs feature level {level}; see `jangada upgrade`");
+    PlannedRefusal { status: 409, code: "needs_upgrade".to_owned(), detail }
+}

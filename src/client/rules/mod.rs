@@ -1,0 +1,126 @@
+//! Works out what writes would do: which are refused, which files become public, and which expire.
+//!
+//! A server [judges](judge) with everything that it knows. A client asks the server, and uses the same
+//! code on what it may read only if the server is too old. [`effects`] sums up the verdicts.
+
+pub(crate) mod effects;
+pub(crate) mod judge;
+
+use easy_ext::ext;
+use jangada_engine::Consistency;
+use jangada_files::{FeatureLevel, Timestamp};
+
+use self::effects::RuleEffects;
+use self::judge::Facts;
+use crate::FileDetails;
+use crate::api::{MAX_PLAN_BYTES, Overview, PLAN, Plan, PlanRequest, PlannedFile, PlannedRefusal};
+use crate::call::Client;
+use crate::call::request::Request;
+use crate::error::{Error, Refusal, if_available, is_unavailable};
+use crate::tokens::ClientScopeExt;
+
+/// The methods of [`Client`] that are for the other crates, and not for programs.
+#[ext(ClientRulesExt)]
+pub impl Client {
+    /// Asks what some writes would do. `now` counts only if the server cannot judge.
+    async fn plan(&self, request: &PlanRequest, now: Timestamp) -> Result<Plan, Error> {
+        match self.call_recent_route(Request::idempotent(PLAN).json(request)).await {
+            // A server of an earlier release lacks the route, and a token without `write` the role.
+            Err(error) if is_unavailable(&error) => {
+                Ok(self.readable_facts(request, now).await?.judge(request))
+            }
+            answer => answer?.json(),
+        }
+    }
+
+    /// Returns what the rules do to a stored file, or to the files in a folder. Returns `None` if the
+    /// file does not exist, or if this client may not list the folder.
+    async fn effects_on(&self, name: &str, now: Timestamp) -> Result<Option<RuleEffects>, Error> {
+        let request = PlanRequest { stored: Some(name.to_owned()), ..PlanRequest::default() };
+        let plan = self.plan(&request, now).await?;
+        let mut effects = RuleEffects::default();
+        if plan.rules.is_empty() {
+            return Ok(Some(effects));
+        }
+        if !name.ends_with('/') {
+            let Some(verdict) = &plan.stored else { return Ok(None) };
+            effects.add_from(&plan, name, verdict);
+            return Ok(Some(effects));
+        }
+
+        let mut list = self.list(name, Consistency::Linearizable);
+        loop {
+            let page = match list.next_page().await {
+                Ok(Some(page)) => page,
+                Ok(None) => return Ok(Some(effects)),
+                Err(error) if error.code() == "forbidden" => return Ok(None),
+                Err(error) => return Err(error),
+            };
+            for request in in_batches(page.files.iter().filter_map(planned)) {
+                let plan = self.plan(&request, now).await?;
+                for (file, verdict) in request.files.iter().zip(&plan.files) {
+                    effects.add_from(&plan, &file.name, verdict);
+                }
+            }
+        }
+    }
+}
+
+impl Client {
+    /// Collects the facts that this client may read. It assumes the best of all others.
+    async fn readable_facts(&self, request: &PlanRequest, now: Timestamp) -> Result<Facts, Error> {
+        let mut facts = Facts::new(now);
+        if let Some(Overview { roles, prefixes, .. }) = self.overview().await? {
+            facts.may_write = roles.iter().any(|role| role == "write");
+            facts.is_administrator = roles.iter().any(|role| role == "admin");
+            facts.scope = prefixes;
+        }
+        if let Some(found) = if_available(self.level().await)? {
+            facts.level = FeatureLevel::new(found.level);
+        }
+        let buckets = self.configured_buckets(Consistency::Linearizable).await;
+        facts.buckets = if_available(buckets)?.unwrap_or_default();
+
+        if request.growth.is_some() && facts.scope.is_empty() {
+            facts.limits = if_available(self.limits().await)?;
+        }
+        if let Some(name) = request.stored.as_ref().filter(|name| !name.ends_with('/')) {
+            facts.stored = match self.details(name, None, Consistency::Linearizable).await {
+                Err(Error::Refused(_)) => None,
+                found => planned(&found?),
+            };
+        }
+        Ok(facts)
+    }
+}
+
+impl From<PlannedRefusal> for Error {
+    fn from(refusal: PlannedRefusal) -> Self {
+        Refusal::predicted(refusal.status, &refusal.code, refusal.detail)
+    }
+}
+
+/// Describes a stored file, unless it is a lock. No rule deletes a lock.
+pub fn planned(details: &FileDetails) -> Option<PlannedFile> {
+    let FileDetails { file, attributes, ttl_ms, .. } = details;
+    ttl_ms.is_none().then(|| PlannedFile::new(&file.name, file.size, attributes))
+}
+
+/// Puts files into as few requests as their size limit allows.
+pub(crate) fn in_batches(
+    files: impl Iterator<Item = PlannedFile>,
+) -> impl Iterator<Item = PlanRequest> {
+    let mut files = files.fuse();
+    std::iter::from_fn(move || {
+        let mut request = PlanRequest::default();
+        let mut bytes = 0;
+        // One more file fits into the remaining three quarters, whatever its name and its tags are.
+        while bytes < MAX_PLAN_BYTES / 4
+            && let Some(file) = files.next()
+        {
+            bytes += serde_json::to_vec(&file).expect("invariant: a file serializes").len();
+            request.files.push(file);
+        }
+        (bytes > 0).then_some(request)
+    })
+}

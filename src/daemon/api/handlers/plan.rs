@@ -1,0 +1,55 @@
+//! This handler tells a client what some writes would do. It reads the rules of buckets and the usage
+//! of the store without the sender's scope, and responds only with what concerns names in that scope.
+
+use actix_web::HttpResponse;
+use jangada_client::internal::Facts;
+use jangada_client::internal::api::{MAX_PLAN_BYTES, PlanRequest, PlannedFile};
+use jangada_engine::Consistency;
+use jangada_files::internal::Scope;
+use jangada_files::{ByteSize, FeatureLevel, Timestamp};
+use jangada_host::internal::{Call, Problem, Role, Token, parse_json};
+
+use crate::api::FileApi;
+use crate::api::headers::prefer::with_wait;
+use crate::queries::{configured_buckets, unless_refused};
+
+impl FileApi {
+    pub(crate) async fn plan(&self, call: Call<'_>) -> Result<HttpResponse, Problem> {
+        let Call { request, payload, auth } = call;
+        let token = auth.token.as_deref();
+        let wanted: PlanRequest = {
+            let (body, _memory) = self.large_body(request, payload, token, MAX_PLAN_BYTES).await?;
+            parse_json(&body)?
+        };
+
+        let now = self.shared.config.environment.now().as_secs();
+        let mut facts = Facts::new(Timestamp::from_seconds(now.cast_signed()));
+        facts.is_administrator = auth.has_role(Role::Admin);
+        if let Some(scope) = token.and_then(Token::scope) {
+            facts.scope = Scope::new(scope).prefixes().map(str::to_owned).collect();
+        }
+
+        let store = with_wait(self.store.reader(Consistency::Linearizable), request);
+        if self.has_level(FeatureLevel::BUCKET_SETTINGS).await? {
+            facts.buckets = configured_buckets(&store).await?;
+        }
+        facts.level = self.level.get();
+        if wanted.growth.is_some() {
+            facts.limits = unless_refused(store.capacity().await)?.map(Into::into);
+        }
+        if let Some(name) = wanted.stored.as_ref().filter(|_| !facts.buckets.is_empty()) {
+            let own = with_wait(self.reader(request, Consistency::Linearizable), request);
+            let file = unless_refused(own.details(name).await)?.filter(|it| it.lock.is_none());
+            facts.stored = file.map(|it| PlannedFile::new(name, it.info.size, &it.attributes));
+        }
+
+        let mut plan = facts.judge(&wanted);
+        if let Some(growth) = wanted.growth.filter(|it| it.disk_bytes > 0)
+            && let Some(disks) = self.shared.admin.lack_of_room(growth.disk_bytes, true).await?
+        {
+            let size = ByteSize(growth.disk_bytes);
+            plan.obstacles.push(format!("{size} do not fit ({disks}): enlarge the disks"));
+        }
+        self.large_json(token, &plan)
+    }
+}

@@ -1,0 +1,155 @@
+//! A salvaged server may have missed the last revocations of its old cluster. If the archive has a
+//! later restore point of that cluster, the server repeats them, and tells the operator of the point.
+
+use std::io;
+
+use jangada_archive::internal::{Archive, Point};
+use jangada_client::internal::StoreSettings;
+use jangada_client::internal::api::{Incident, IncidentKind};
+use jangada_engine::internal::prelude::*;
+use jangada_engine::{Client, ClientError};
+use jangada_files::internal::Author;
+use jangada_files::internal::prelude::*;
+use jangada_files::{Answer, Command, Query, Timestamp, Via};
+use jangada_host::Tokens;
+use jangada_host::internal::prelude::*;
+use jangada_host::internal::{Admin, series_identity};
+use jangada_storage::internal::DataPath;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::revocations::{self, AUTHOR};
+use super::unreadable;
+use crate::queries::{configured_buckets, unless_refused};
+
+/// A salvaged data directory has this file until its server has compared it with an archive.
+pub(super) const FILE: &str = "salvaged";
+const FORMAT: u32 = 1;
+
+/// The file, as JSON.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SalvageRecord {
+    format: u32,
+    /// The uuid and the bootstrap ID of the old cluster.
+    cluster: Uuid,
+    bootstrap_id: Option<Uuid>,
+    /// The salvaged data has all log entries up to this index.
+    index: u64,
+}
+
+impl SalvageRecord {
+    pub(crate) fn new(cluster: Uuid, bootstrap_id: Option<Uuid>, index: u64) -> Self {
+        Self { format: FORMAT, cluster, bootstrap_id, index }
+    }
+
+    pub(crate) fn write(&self, directory: &DataPath) -> io::Result<()> {
+        directory.join(FILE).replace(&self.encode())
+    }
+
+    /// Reads the record. Without one, the incident of the salvage still warns the operator.
+    pub(super) fn read(directory: &DataPath) -> Option<Self> {
+        Self::decode(&directory.join(FILE).read_to_string().ok()?)
+    }
+
+    fn encode(&self) -> String {
+        serde_json::to_string(self).expect("invariant: the record serializes") + "\n"
+    }
+
+    fn decode(text: &str) -> Option<Self> {
+        serde_json::from_str::<Self>(text).ok().filter(|record| record.format == FORMAT)
+    }
+
+    /// Takes over the revocations of a later restore point, if there is one. This can be repeated.
+    pub(super) async fn compare(
+        &self,
+        archive: &Archive,
+        tokens: Option<&Tokens>,
+        admin: &dyn Admin,
+        client: &Client,
+    ) -> Result<(), String> {
+        let identity = series_identity(self.cluster, self.bootstrap_id);
+        let point = archive.last_point(Some(&identity)).await.map_err(|it| unreadable(&it))?;
+        let Some(point) = point.filter(|point| point.summary.index > self.index) else {
+            return Ok(());
+        };
+
+        let later = point.settings().await.map_err(|it| unreadable(&it))?;
+        if let Some(tokens) = tokens {
+            revoke_tokens(&later, tokens, client).await?;
+        }
+        // What a corrupted point lacks need not have been revoked.
+        if later.is_complete {
+            let writer = client.clone().by(Author::new(Via::Http, AUTHOR, None));
+            let writer = if admin.keeps_authors() { &writer } else { client };
+            revoke_keys(&later, &point, writer).await.map_err(|it| it.to_string())?;
+            limit_public_access(&later, writer).await.map_err(|it| it.to_string())?;
+        }
+
+        if let Some(incidents) = admin.open_incidents() {
+            let detail = point.summary.id;
+            incidents.record(Incident { kind: IncidentKind::ArchiveIsNewer, server: 0, detail });
+            incidents.save().await.map_err(|it| it.to_string())?;
+        }
+        Ok(())
+    }
+}
+
+async fn revoke_tokens(
+    later: &StoreSettings,
+    tokens: &Tokens,
+    client: &Client,
+) -> Result<(), String> {
+    let found = client.query(Query::Tokens { known: None }).await.map_err(|it| it.to_string())?;
+    let Answer::Tokens { tokens: replicated, .. } = found.answer else { return Ok(()) };
+
+    let mut accepted = tokens.in_file();
+    accepted.retain(|token| replicated.iter().all(|other| other.hash != token.hash));
+    accepted.extend(replicated.into_iter().filter(|token| !token.is_revoked));
+    let saved = std::slice::from_ref(&later.credentials.tokens);
+    revocations::repeat(saved, &accepted, tokens, client).await
+}
+
+async fn revoke_keys(
+    later: &StoreSettings,
+    point: &Point,
+    client: &Client,
+) -> Result<(), ClientError> {
+    let point_time = Timestamp::from_nanos(point.summary.time_ms.saturating_mul(1_000_000));
+    for key in unless_refused(client.access_keys().await)?.unwrap_or_default() {
+        // The new cluster may have been in use while the archive could not be read.
+        let is_older = key.created.is_none_or(|created| created <= point_time);
+        let is_absent = later.credentials.keys.iter().all(|it| it.id != key.id);
+        if is_absent && is_older || later.revocations.access_keys.contains(&key.id) {
+            // Finding: archive_is_newer
+            log::warn!("revoking the access key `{}`, as the earlier cluster had done", key.label);
+            unless_refused(client.propose(Command::RevokeAccessKey { id: key.id }).await)?;
+        }
+    }
+    Ok(())
+}
+
+async fn limit_public_access(later: &StoreSettings, client: &Client) -> Result<(), ClientError> {
+    for bucket in configured_buckets(client).await? {
+        let limit = later.buckets.get(&bucket.name).cloned().unwrap_or_default();
+        if bucket.settings.grants_more_than(&limit) {
+            let name = &bucket.name;
+            // Finding: archive_is_newer
+            log::warn!("removing public access to `{name}`, as the earlier cluster had done");
+            let change = bucket.settings.limit_access_to(&limit);
+            unless_refused(client.configure_bucket(name, change).await)?;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn format_1_is_written_and_read_as_in_its_golden_file() {
+        let golden = include_str!("../../../tests/golden/salvaged-1.json");
+        assert_eq!(SalvageRecord::decode(golden).unwrap().encode(), golden);
+        assert!(SalvageRecord::decode(&golden.replacen('1', "2", 1)).is_none());
+    }
+}

@@ -1,0 +1,48 @@
+//! The queries of the file store that both the handlers and the background tasks send. A leader of an
+//! earlier release refuses those that it does not know, and has nothing that they would return.
+
+use jangada_client::internal::api::Revocations;
+use jangada_engine::{Client, ClientError};
+use jangada_files::{Answer, Bucket, Procedure, Query};
+
+/// Returns all buckets that have settings.
+pub(crate) async fn configured_buckets(store: &Client) -> Result<Vec<Bucket>, ClientError> {
+    let mut all: Vec<Bucket> = Vec::new();
+    loop {
+        let after = all.last().map(|bucket| bucket.name.clone());
+        let Some(Answer::Buckets { buckets, more }) = ask(store, Query::Buckets { after }).await?
+        else {
+            return Ok(all);
+        };
+        all.extend(buckets);
+        if !more {
+            return Ok(all);
+        }
+    }
+}
+
+pub(crate) async fn procedures(store: &Client) -> Result<Vec<Procedure>, ClientError> {
+    match ask(store, Query::Procedures).await? {
+        Some(Answer::Procedures(all)) => Ok(all),
+        _ => Ok(Vec::new()),
+    }
+}
+
+pub(crate) async fn revocations(store: &Client) -> Result<Revocations, ClientError> {
+    match ask(store, Query::Revocations).await? {
+        Some(Answer::Revocations(all)) => Ok(all.into_iter().collect()),
+        _ => Ok(Revocations::default()),
+    }
+}
+
+/// Returns `None` in place of a refusal.
+pub(crate) fn unless_refused<T>(result: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+    match result {
+        Err(ClientError::Refused(_)) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+async fn ask(store: &Client, query: Query) -> Result<Option<Answer>, ClientError> {
+    Ok(unless_refused(store.query(query).await)?.map(|response| response.answer))
+}

@@ -1,0 +1,62 @@
+//! The store remembers two things that no file shows, and that a recovery depends on: which
+//! procedures are unfinished, and which access an administrator has removed.
+
+use serde::{Deserialize, Serialize};
+
+use super::attributes::check_text;
+use super::name::printable;
+use super::refusal::Refusal;
+
+/// The most bytes of each text in these records.
+const MAX_TEXT: usize = 255;
+
+/// An operator's command with many steps that has begun, and has not succeeded yet.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Procedure {
+    /// Its name, of at most 255 bytes. All runs of one command have the same name.
+    pub name: String,
+    /// The ID of the restore point that it restores, or else the empty text.
+    pub point: String,
+    /// How many things its last run has failed to do. This is 0 if it runs, or was interrupted.
+    pub failures: u64,
+}
+
+/// Access that was removed, and that a restore or a setting must not bring back by itself. A revoked
+/// token stays in the table of tokens instead.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Revocation {
+    /// The access key with this ID was revoked.
+    AccessKey(String),
+    /// The bucket with this name was made private, and then deleted with its settings.
+    PublicAccess(String),
+}
+
+impl Procedure {
+    /// Returns the record of a procedure that begins.
+    pub fn new(name: impl Into<String>) -> Self {
+        Self { name: name.into(), ..Self::default() }
+    }
+
+    pub(crate) fn check_fields(&self) -> Result<(), Refusal> {
+        check_text("the name", &self.name, MAX_TEXT)?;
+        check_text("the restore point", &self.point, MAX_TEXT)
+    }
+}
+
+impl Revocation {
+    pub(crate) fn check_fields(&self) -> Result<(), Refusal> {
+        let (Self::AccessKey(name) | Self::PublicAccess(name)) = self;
+        check_text("the name", name, MAX_TEXT)
+    }
+
+    pub(crate) fn describe(&self) -> String {
+        match self {
+            Self::AccessKey(id) => format!("the access key {}", printable(id)),
+            Self::PublicAccess(bucket) => format!("public access to {}", printable(bucket)),
+        }
+    }
+}

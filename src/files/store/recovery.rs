@@ -1,0 +1,173 @@
+//! Executes the commands that change access keys, and those that keep the records for a recovery.
+
+use super::execute::{Entry, Files};
+use crate::protocol::access_keys::AccessKey;
+use crate::protocol::author::Via;
+use crate::protocol::bucket::BucketSettings;
+use crate::protocol::level::FeatureLevel;
+use crate::protocol::recovery::{Procedure, Revocation};
+use crate::protocol::refusal::Refusal;
+use crate::protocol::reply::{Answer, Reply};
+use crate::tables::tokens::declined;
+
+impl Files {
+    pub(super) fn put_access_key(
+        &mut self,
+        entry: Entry<'_>,
+        key: AccessKey,
+        replace: bool,
+    ) -> Reply {
+        let revocation = Revocation::AccessKey(key.id.clone());
+        self.access_keys.put(key, replace, entry.time)?;
+        self.revocations.remove(&revocation);
+        Ok(Answer::Done)
+    }
+
+    pub(super) fn revoke_access_key(&mut self, entry: Entry<'_>, id: String) -> Reply {
+        self.access_keys.revoke(&id)?;
+        self.remember(entry, Revocation::AccessKey(id));
+        Ok(Answer::Done)
+    }
+
+    /// Records a revocation, if the feature level has such records.
+    pub(super) fn remember(&mut self, entry: Entry<'_>, revocation: Revocation) {
+        if entry.level >= FeatureLevel::RECOVERY {
+            self.revocations.insert(revocation, entry.index);
+        }
+    }
+
+    pub(super) fn record_revocation(&mut self, entry: Entry<'_>, revocation: Revocation) -> Reply {
+        self.require_http("revocations")?;
+        revocation.check_fields()?;
+
+        let is_granted = match &revocation {
+            Revocation::AccessKey(id) => self.access_keys.label_of(id).is_some(),
+            Revocation::PublicAccess(name) => {
+                self.buckets.get(name).is_some_and(BucketSettings::is_public)
+            }
+        };
+        if !is_granted {
+            self.remember(entry, revocation);
+        }
+        Ok(Answer::Done)
+    }
+
+    pub(super) fn record_procedure(&mut self, procedure: Procedure) -> Reply {
+        self.require_http("procedures")?;
+        self.procedures.record(procedure)?;
+        Ok(Answer::Done)
+    }
+
+    pub(super) fn finish_procedure(&mut self, name: &str) -> Reply {
+        self.require_http("procedures")?;
+        self.procedures.remove(name);
+        Ok(Answer::Done)
+    }
+
+    /// Fails unless the entry has come through the HTTP API. The native port does not know the role
+    /// `admin`.
+    pub(super) fn require_http(&self, subject: &str) -> Result<(), Refusal> {
+        match self.catalogue.stamp.as_ref().and_then(|stamp| Some(stamp.author()?.via)) {
+            Some(Via::Http) => Ok(()),
+            _ => Err(declined("forbidden", format!("{subject} are managed through the HTTP API"))),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::internal::prelude::*;
+    use crate::protocol::operation::raise_level;
+    use crate::testing::Harness;
+    use crate::{BucketChange, Command, Query};
+
+    fn at_level(level: FeatureLevel) -> Harness {
+        let mut harness = Harness::new();
+        harness.apply(raise_level(level)).unwrap();
+        harness
+    }
+
+    fn add_key(harness: &mut Harness, id: &str) {
+        let key = AccessKey::new(id, [0; 32]);
+        harness.run_timed(Command::PutAccessKey { key, replace: false }, b"").unwrap();
+    }
+
+    fn add_and_revoke_key(harness: &mut Harness, id: &str) {
+        add_key(harness, id);
+        harness.run_timed(Command::RevokeAccessKey { id: id.to_owned() }, b"").unwrap();
+    }
+
+    fn revocations(harness: &mut Harness) -> Vec<Revocation> {
+        harness.restart_from_snapshot();
+        let Ok(Answer::Revocations(all)) = harness.query(&Query::Revocations) else { panic!() };
+        all
+    }
+
+    fn public() -> BucketSettings {
+        BucketSettings { public_acls: true, ..BucketSettings::default() }
+    }
+
+    #[test]
+    fn a_revoked_key_is_remembered_until_it_is_added_again() {
+        let mut harness = at_level(FeatureLevel::RECOVERY);
+        add_and_revoke_key(&mut harness, "KEY");
+        assert_eq!(revocations(&mut harness), [Revocation::AccessKey("KEY".into())]);
+
+        add_key(&mut harness, "KEY");
+        let revocation = Revocation::AccessKey("KEY".into());
+        harness.run_as(Via::Http, "admin", Command::RecordRevocation { revocation }).unwrap();
+        assert_eq!(revocations(&mut harness), []);
+    }
+
+    /// The servers of release 0.1.2 must have the same state.
+    #[test]
+    fn nothing_is_remembered_at_an_earlier_level() {
+        let mut harness = at_level(FeatureLevel::SCOPES);
+        add_and_revoke_key(&mut harness, "KEY");
+        assert_eq!(revocations(&mut harness), []);
+    }
+
+    #[test]
+    fn the_oldest_revocation_makes_room() {
+        let mut harness = at_level(FeatureLevel::RECOVERY);
+        for number in (0..=1000).rev() {
+            add_and_revoke_key(&mut harness, &number.to_string());
+        }
+
+        let all = revocations(&mut harness);
+        assert_eq!(all.len(), 1000);
+        assert!(!all.contains(&Revocation::AccessKey("1000".into())));
+    }
+
+    #[test]
+    fn a_deleted_bucket_is_remembered_only_if_it_was_made_private() {
+        let mut harness = at_level(FeatureLevel::RECOVERY);
+        let private = public().with_private_mark(BucketChange::from(BucketSettings::default()));
+        harness.configure("public", public().into()).unwrap();
+        harness.configure("private", private).unwrap();
+        for name in ["public", "private"] {
+            harness.run_timed(Command::DeleteBucket { name: name.to_owned() }, b"").unwrap();
+        }
+        assert_eq!(revocations(&mut harness), [Revocation::PublicAccess("private".into())]);
+
+        harness.configure("private", public().into()).unwrap();
+        assert_eq!(revocations(&mut harness), []);
+    }
+
+    #[test]
+    fn a_procedure_stays_until_a_server_finishes_it() {
+        let mut harness = at_level(FeatureLevel::RECOVERY);
+        let procedure = Procedure { name: "restore".into(), point: "a.1".into(), failures: 2 };
+        let record = Command::RecordProcedure { procedure: Box::new(procedure.clone()) };
+        let finish = Command::FinishProcedure { name: "restore".into() };
+        harness.run_as(Via::Http, "admin", record).unwrap();
+        harness.run_timed(finish.clone(), b"").unwrap_err();
+
+        harness.restart_from_snapshot();
+        assert_eq!(harness.query(&Query::Procedures), Ok(Answer::Procedures(vec![procedure])));
+
+        harness.run_as(Via::Http, "admin", finish).unwrap();
+        assert_eq!(harness.query(&Query::Procedures), Ok(Answer::Procedures(Vec::new())));
+    }
+}

@@ -1,0 +1,52 @@
+//! The table of unfinished procedures. A record stays until it is removed; it does not expire.
+
+use std::collections::BTreeMap;
+
+use super::attributes::encode;
+use crate::content::checksum;
+use crate::protocol::limits::check_count;
+use crate::protocol::recovery::Procedure;
+use crate::protocol::refusal::Refusal;
+
+/// Each of up to 1,000 tokens with a scope can have one record, and cannot crowd out the others.
+const MAX_PROCEDURES: usize = 2000;
+
+/// The procedures, by name.
+#[derive(Debug, Default)]
+pub(crate) struct Procedures {
+    procedures: BTreeMap<String, Procedure>,
+    /// The sum of their checksums.
+    checksum: u64,
+}
+
+impl Procedures {
+    pub(crate) fn checksum(&self) -> u64 {
+        self.checksum
+    }
+
+    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = &Procedure> {
+        self.procedures.values()
+    }
+
+    /// Adds a record, or replaces the one with its name.
+    pub(crate) fn record(&mut self, procedure: Procedure) -> Result<(), Refusal> {
+        procedure.check_fields()?;
+        if !self.procedures.contains_key(&procedure.name) {
+            check_count("unfinished procedures", self.procedures.len() + 1, MAX_PROCEDURES)?;
+        }
+        self.insert(procedure);
+        Ok(())
+    }
+
+    pub(crate) fn insert(&mut self, procedure: Procedure) {
+        self.remove(&procedure.name);
+        self.checksum = self.checksum.wrapping_add(checksum::of(&encode(&procedure)));
+        self.procedures.insert(procedure.name.clone(), procedure);
+    }
+
+    pub(crate) fn remove(&mut self, name: &str) {
+        if let Some(procedure) = self.procedures.remove(name) {
+            self.checksum = self.checksum.wrapping_sub(checksum::of(&encode(&procedure)));
+        }
+    }
+}

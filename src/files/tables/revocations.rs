@@ -1,0 +1,55 @@
+//! The table of revocations. Without it, a revoked access key would look like one that the cluster has
+//! never had, and a repeated restore would bring it back.
+
+use std::collections::BTreeMap;
+
+use super::attributes::encode;
+use crate::content::checksum;
+use crate::protocol::recovery::Revocation;
+
+/// Beyond this number, the oldest revocation is forgotten. To revoke must always be possible.
+const MAX_REVOCATIONS: usize = 1000;
+
+/// The revocations, each with the index of its log entry.
+#[derive(Debug, Default)]
+pub(crate) struct Revocations {
+    indexes: BTreeMap<Revocation, u64>,
+    /// The sum of their checksums.
+    checksum: u64,
+}
+
+impl Revocations {
+    pub(crate) fn checksum(&self) -> u64 {
+        self.checksum
+    }
+
+    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = (&Revocation, u64)> {
+        self.indexes.iter().map(|(revocation, index)| (revocation, *index))
+    }
+
+    /// Adds a revocation. Adding it again changes nothing.
+    pub(crate) fn insert(&mut self, revocation: Revocation, index: u64) {
+        if self.indexes.contains_key(&revocation) {
+            return;
+        }
+        if self.indexes.len() == MAX_REVOCATIONS
+            && let Some((oldest, _)) = self.iter().min_by_key(|(_, index)| *index)
+        {
+            self.remove(&oldest.clone());
+        }
+
+        self.checksum = self.checksum.wrapping_add(checksum_of(&revocation, index));
+        self.indexes.insert(revocation, index);
+    }
+
+    /// Forgets a revocation, because a command has granted the access again.
+    pub(crate) fn remove(&mut self, revocation: &Revocation) {
+        if let Some(index) = self.indexes.remove(revocation) {
+            self.checksum = self.checksum.wrapping_sub(checksum_of(revocation, index));
+        }
+    }
+}
+
+fn checksum_of(revocation: &Revocation, index: u64) -> u64 {
+    checksum::of(&encode(&(revocation, index)))
+}

@@ -1,0 +1,186 @@
+//! Keeps a server's incidents in its data directory until an administrator dismisses them, so that a
+//! restart does not make `jangada doctor` forget them. They need no leader and no feature level, and
+//! those of a disk go away with that disk.
+
+use std::io;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use jangada_client::internal::api::{Incident, IncidentKind};
+use jangada_engine::{EventKind, Recorder};
+use jangada_net::internal::lock;
+use jangada_storage::internal::DataPath;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Notify, oneshot};
+use tokio::time::Instant;
+
+use crate::environment::Environment;
+
+const FILE: &str = "incidents";
+const FORMAT: u32 = 1;
+const MAX_FILE_BYTES: u64 = 1 << 20;
+/// Beyond this number, the oldest incident is forgotten. A repetition does not count.
+const MAX_INCIDENTS: usize = 100;
+/// The longest that a server may take to notice what a client has done.
+const MAX_DELAY: Duration = Duration::from_secs(10);
+/// The pause after the file could not be written.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+/// The open incidents of one server. Clones share their state.
+#[derive(Clone)]
+pub struct OpenIncidents(Arc<Shared>);
+
+struct Shared {
+    environment: Environment,
+    directory: DataPath,
+    incidents: Mutex<Vec<Incident>>,
+    /// What the file has. It is locked during a write, so that no earlier state overwrites a later one.
+    saved: Mutex<Vec<Incident>>,
+    changed: Notify,
+    /// The name of the last dismissal, and its time.
+    dismissed: Mutex<Option<(String, Instant)>>,
+}
+
+/// The file, as JSON.
+#[derive(Serialize, Deserialize)]
+struct Saved {
+    format: u32,
+    incidents: Vec<Incident>,
+}
+
+impl OpenIncidents {
+    /// Reads the incidents in a data directory.
+    pub fn open(environment: &Environment, data: &Path) -> Self {
+        let files = &environment.files;
+        let path = data.join(FILE);
+        let mut incidents = Vec::new();
+        if files.status(&path).is_some() {
+            match files.read_text(&path, MAX_FILE_BYTES).and_then(|text| decode(&text)) {
+                Ok(saved) => incidents = saved,
+                // No finding: the log still has the incidents, and they are raised again if they recur.
+                Err(why) => log::warn!("ignoring the incidents in {}: {why}", path.display()),
+            }
+        }
+
+        Self(Arc::new(Shared {
+            environment: environment.clone(),
+            directory: files.locate(data),
+            saved: Mutex::new(incidents.clone()),
+            incidents: Mutex::new(incidents),
+            changed: Notify::new(),
+            dismissed: Mutex::default(),
+        }))
+    }
+
+    /// Gives a new data directory its first incidents.
+    pub fn write(directory: &DataPath, incidents: &[Incident]) -> io::Result<()> {
+        directory.join(FILE).replace(&encode(incidents))
+    }
+
+    /// Records the incidents that the events of a server show from now on.
+    pub(crate) fn watch(&self, events: &Recorder) {
+        let this = self.clone();
+        events.watch(move |event| match event.kind {
+            EventKind::Repaired { server, .. } | EventKind::Replaced { server, .. } => {
+                this.record(Incident::new(IncidentKind::DiskLosesData, server.0));
+            }
+            EventKind::RolledBack { peer, .. } => {
+                this.record(Incident::new(IncidentKind::RolledBack, peer.0));
+            }
+            _ => {}
+        });
+    }
+
+    /// Returns the incidents, beginning with the oldest.
+    pub fn all(&self) -> Vec<Incident> {
+        lock(&self.0.incidents).clone()
+    }
+
+    /// Adds an incident, in place of the one with its name.
+    pub fn record(&self, incident: Incident) {
+        let name = incident.name();
+        let mut incidents = lock(&self.0.incidents);
+        match incidents.iter_mut().find(|open| open.name() == name) {
+            Some(open) => *open = incident,
+            None => incidents.push(incident),
+        }
+        if incidents.len() > MAX_INCIDENTS {
+            incidents.remove(0);
+        }
+        self.0.changed.notify_one();
+    }
+
+    /// Adds an incident that a client may have noticed first, unless it has just been dismissed.
+    pub(crate) fn record_late(&self, incident: Incident) {
+        let dismissed = lock(&self.0.dismissed).clone();
+        if dismissed.is_none_or(|(name, at)| name != incident.name() || at.elapsed() > MAX_DELAY) {
+            self.record(incident);
+        }
+    }
+
+    /// Durably removes the incident with this name, if there is one.
+    pub(crate) async fn dismiss(&self, name: &str) -> io::Result<()> {
+        *lock(&self.0.dismissed) = Some((name.to_owned(), Instant::now()));
+        lock(&self.0.incidents).retain(|incident| incident.name() != name);
+        self.save().await
+    }
+
+    /// Saves each change. Runs until it is dropped.
+    pub(crate) async fn keep_saving(&self) {
+        loop {
+            self.0.changed.notified().await;
+            // The server reports a full or failing disk elsewhere.
+            while self.save().await.is_err() {
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        }
+    }
+
+    /// Returns when the file has all incidents so far.
+    pub async fn save(&self) -> io::Result<()> {
+        if self.0.saved.try_lock().is_ok_and(|saved| *saved == self.all()) {
+            return Ok(());
+        }
+
+        let this = self.clone();
+        let (sender, written) = oneshot::channel();
+        let write = move || {
+            let mut saved = lock(&this.0.saved);
+            let incidents = this.all();
+            let result = Self::write(&this.0.directory, &incidents);
+            _ = sender.send(result.map(|()| *saved = incidents));
+        };
+        self.0.environment.threads.run_blocking(Box::new(write)).await;
+        written.await.map_err(io::Error::other)?
+    }
+}
+
+fn encode(incidents: &[Incident]) -> String {
+    let saved = Saved { format: FORMAT, incidents: incidents.to_vec() };
+    serde_json::to_string(&saved).expect("invariant: incidents serialize") + "\n"
+}
+
+fn decode(text: &str) -> Result<Vec<Incident>, String> {
+    match serde_json::from_str(text).map_err(|error| error.to_string())? {
+        Saved { format: FORMAT, incidents } => Ok(incidents),
+        Saved { format, .. } => Err(format!(
+            "the file has format {format}, but this binary reads format {FORMAT}: upgrade jangada"
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn format_1_is_written_and_read_as_in_its_golden_file() {
+        let golden = include_str!("../../../tests/golden/incidents-1.json");
+        assert_eq!(encode(&decode(golden).unwrap()), golden);
+        assert!(decode(&golden.replacen('1', "2", 1)).is_err());
+
+        let later = decode(&golden.replace("rolled_back", "of_a_later_release")).unwrap();
+        assert_eq!(later[1].kind, IncidentKind::Unknown);
+    }
+}

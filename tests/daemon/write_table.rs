@@ -1,0 +1,286 @@
+//! Crosses every way to write a file with every kind of credential and every kind of bucket rule, and
+//! compares each cell with a model. A new route or setting fails a test here until it has a place in
+//! the table.
+
+use std::collections::BTreeSet;
+use std::fmt::Write;
+
+use jangada::files::BucketSettings;
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::process::{output_of, shell};
+use crate::standalone::{SECRET, Server, credentials};
+
+/// A way to write the file `$BUCKET/in/$CELL/file`, with 200 bytes. The cluster has its content as
+/// `$BUCKET/in/source`, and as `$BUCKET/in/$CELL.old`, which may be moved.
+struct Way {
+    name: &'static str,
+    script: &'static str,
+    /// The routes of the HTTP API that it stands for.
+    routes: &'static [&'static str],
+    needs_read: bool,
+    /// Whether it adds bytes to the bucket.
+    grows: bool,
+}
+
+const fn way(name: &'static str, script: &'static str, routes: &'static [&'static str]) -> Way {
+    Way { name, script, routes, needs_read: false, grows: true }
+}
+
+const COMMANDS: [Way; 7] = [
+    way("put", "jangada put local/file $NAME", &["PUT /v1/files/{name}"]),
+    way(
+        "append",
+        "JANGADA_TOKEN_FILE=admin jangada put -q /dev/null $NAME; jangada append local/file $NAME",
+        &["POST /v1/files/{name}/append"],
+    ),
+    way("cp", "jangada cp $BUCKET/in/source $NAME", &["POST /v1/copy/{name}"]),
+    Way {
+        grows: false,
+        ..way("mv", "jangada mv $BUCKET/in/$CELL.old $NAME", &["POST /v1/files/{name}/rename"])
+    },
+    Way { needs_read: true, ..way("sync", "jangada sync local $BUCKET/in/$CELL", &[]) },
+    Way { needs_read: true, ..way("restore", "jangada restore saved/$BUCKET/$CELL", &[]) },
+    Way {
+        needs_read: true,
+        ..way("dry-run", "jangada restore saved/$BUCKET/$CELL -n", &["POST /v1/plan"])
+    },
+];
+
+/// The routes with the role `write` that give no file new content or a new name, and those of
+/// multipart uploads, for which `put` reports as for any file.
+const OTHER_ROUTES: [&str; 12] = [
+    "DELETE /v1/files/{name}",
+    "DELETE /v1/upload/{id}/{name}",
+    "POST /v1/delete",
+    "POST /v1/lock/release",
+    "POST /v1/lock/renew",
+    "POST /v1/restores",
+    "POST /v1/upload/{id}/{name}",
+    "POST /v1/uploads/{name}",
+    "PUT /v1/attributes/{name}",
+    "PUT /v1/locks/{name}",
+    "PUT /v1/tags/{name}",
+    "PUT /v1/upload/{id}/{name}",
+];
+
+/// A kind of token, with its arguments for `token create`. Each bucket has its own.
+struct Credential {
+    name: &'static str,
+    arguments: &'static str,
+    may_read: bool,
+    may_write: bool,
+}
+
+const TOKENS: [Credential; 6] = [
+    Credential { name: "writer", arguments: "read,write", may_read: true, may_write: true },
+    Credential { name: "blind", arguments: "write", may_read: false, may_write: true },
+    Credential { name: "reader", arguments: "read", may_read: true, may_write: false },
+    Credential {
+        name: "bucket",
+        arguments: "read,write --prefix $BUCKET/",
+        may_read: true,
+        may_write: true,
+    },
+    Credential {
+        name: "folder",
+        arguments: "read,write --prefix $BUCKET/in/",
+        may_read: true,
+        may_write: true,
+    },
+    Credential {
+        name: "stranger",
+        arguments: "read,write --prefix $BUCKET/out/",
+        may_read: false,
+        may_write: false,
+    },
+];
+
+/// A bucket with one kind of rule, and what that does to a file below `in/`.
+struct Rule {
+    bucket: &'static str,
+    flags: &'static str,
+    /// The fields of the bucket's settings that it stands for.
+    settings: &'static [&'static str],
+    effect: Effect,
+}
+
+#[derive(Clone, Copy, PartialEq, Debug)]
+enum Effect {
+    None,
+    Readable,
+    Listed,
+    Expires,
+    Full,
+}
+
+const RULES: [Rule; 6] = [
+    Rule {
+        bucket: "elsewhere",
+        flags: "--public secret/ --expire secret/=1 --public-acls --cors https://example.org",
+        settings: &["public_acls", "cors", "tags", "s3_wording"],
+        effect: Effect::None,
+    },
+    Rule { bucket: "all", flags: "--public '*'", settings: &[], effect: Effect::Readable },
+    Rule {
+        bucket: "part",
+        flags: "--public in/",
+        settings: &["public_read"],
+        effect: Effect::Readable,
+    },
+    Rule {
+        bucket: "listed",
+        flags: "--public-list in/",
+        settings: &["public_list", "has_public_acl"],
+        effect: Effect::Listed,
+    },
+    Rule {
+        bucket: "expiry",
+        flags: "--expire in/=30",
+        settings: &["expiry"],
+        effect: Effect::Expires,
+    },
+    Rule { bucket: "quota", flags: "--quota 1KiB", settings: &["quota"], effect: Effect::Full },
+];
+
+/// What a write has done, and what its user was told.
+#[derive(PartialEq, Debug)]
+struct Outcome {
+    succeeds: bool,
+    is_written: bool,
+    is_public: bool,
+    tells_of_access: bool,
+    tells_of_expiry: bool,
+}
+
+fn model(way: &Way, token: &Credential, rule: &Rule) -> Outcome {
+    let is_allowed = token.may_write && (token.may_read || !way.needs_read);
+    let succeeds = is_allowed && !(rule.effect == Effect::Full && way.grows);
+    let is_written = succeeds && way.name != "dry-run";
+    Outcome {
+        succeeds,
+        is_written,
+        is_public: is_written && rule.effect == Effect::Readable,
+        tells_of_access: succeeds && matches!(rule.effect, Effect::Readable | Effect::Listed),
+        tells_of_expiry: succeeds && rule.effect == Effect::Expires,
+    }
+}
+
+fn cells() -> impl Iterator<Item = (&'static Way, &'static Credential, String)> {
+    let pairs = COMMANDS.iter().flat_map(|way| TOKENS.iter().map(move |token| (way, token)));
+    pairs.map(|(way, token)| (way, token, format!("{}-{}", way.name, token.name)))
+}
+
+/// Gives a bucket its tokens, the files and backups that the cells need, and then its rule.
+fn prepare(server: &Server, folder: &TempDir, rule: &Rule) {
+    let mut script = format!(
+        "export JANGADA_TOKEN_FILE=admin; BUCKET={}; mkdir -p saved/$BUCKET
+        jangada put local/file $BUCKET/in/source\n",
+        rule.bucket
+    );
+    for Credential { name, arguments, .. } in &TOKENS {
+        writeln!(script, "jangada token create $BUCKET-{name} {arguments} >$BUCKET-{name}")
+            .unwrap();
+    }
+    for (way, _, cell) in cells() {
+        let step = if way.script.contains("$CELL.old") {
+            "jangada put local/file $BUCKET/in/$CELL.old"
+        } else if way.script.contains("saved/") {
+            "NAME=$BUCKET/in/$CELL/file; jangada put local/file $NAME
+            jangada token create $BUCKET-$CELL read --prefix $NAME >saver
+            jangada backup saved/$BUCKET/$CELL --token-file saver; jangada rm $NAME"
+        } else {
+            continue;
+        };
+        writeln!(script, "CELL={cell}; {step}").unwrap();
+    }
+    server.run(folder, &format!("{script}jangada bucket set $BUCKET {}", rule.flags));
+}
+
+#[test]
+fn every_command_does_and_says_what_the_model_expects() {
+    let folder = tempfile::tempdir().unwrap();
+    let setup = "mkdir local; head -c 200 /dev/zero >local/file
+        jangada token admin read,write,admin --file tokens >admin";
+    output_of(shell(setup, folder.path()));
+    let server = Server::start(&folder, &credentials(SECRET), "--tokens tokens");
+
+    let mut faults = Vec::new();
+    for rule in &RULES {
+        prepare(&server, &folder, rule);
+        for (way, token, cell) in cells() {
+            let bucket = rule.bucket;
+            let name = format!("{bucket}/in/{cell}/file");
+            let (preparation, command) = way.script.split_once("; ").unwrap_or((":", way.script));
+            let said = server.run(
+                &folder,
+                &format!(
+                    "BUCKET={bucket} CELL={cell} NAME={name}; {preparation} &>/dev/null
+                    JANGADA_TOKEN_FILE={bucket}-{} {command} && echo SUCCEEDS
+                    jangada cat $NAME --token-file admin 2>/dev/null | cmp -s - local/file && echo WRITTEN
+                    true",
+                    token.name
+                ),
+            );
+
+            let succeeds = said.contains("SUCCEEDS");
+            let is_written = said.contains("WRITTEN");
+            let found = Outcome {
+                succeeds,
+                is_written,
+                is_public: is_written && server.anonymous(&format!("/{name}")) == 200,
+                tells_of_access: succeeds && said.contains("gives public access"),
+                tells_of_expiry: succeeds && said.contains(" deletes the files in/"),
+            };
+            if found != model(way, token, rule) || said.contains("secret/") {
+                faults.push(format!("{name}: {found:?}\n{said}"));
+            }
+        }
+    }
+    assert!(faults.is_empty(), "{}", faults.join("\n"));
+}
+
+#[test]
+fn the_table_has_every_route_that_writes_and_every_setting() {
+    let document: Value = serde_json::from_str(include_str!("../../docs/openapi.json")).unwrap();
+    let mut routes = BTreeSet::new();
+    for (path, methods) in document["paths"].as_object().unwrap() {
+        for (method, operation) in methods.as_object().unwrap() {
+            if operation["description"].as_str().is_some_and(|it| it.contains("role `write`")) {
+                routes.insert(format!("{} {path}", method.to_uppercase()));
+            }
+        }
+    }
+    let known = COMMANDS.iter().flat_map(|way| way.routes).chain(&OTHER_ROUTES);
+    assert_eq!(routes, known.map(ToString::to_string).collect());
+
+    let settings = serde_json::to_value(BucketSettings::default()).unwrap();
+    let fields = BTreeSet::from_iter(settings.as_object().unwrap().keys().map(String::as_str));
+    assert_eq!(fields, RULES.iter().flat_map(|rule| rule.settings).copied().collect());
+}
+
+#[test]
+fn a_tenant_restores_its_part_of_a_backup_only_on_request() {
+    let folder = tempfile::tempdir().unwrap();
+    output_of(shell("jangada token admin read,write,admin --file tokens >admin", folder.path()));
+    let server = Server::start(&folder, &credentials(SECRET), "--tokens tokens");
+    server.run(
+        &folder,
+        "export JANGADA_TOKEN_FILE=admin; mkdir other; for n in $(seq 40); do seq $n 999 >other/$n; done
+        jangada put -r other; echo old >old; touch -d 2020-01-01 old; jangada put -p old shared/app/old
+        jangada backup saved; jangada rm shared/app/old; jangada bucket create shared --expire app/=30
+        jangada token create app read,write --prefix shared/app/ >app",
+    );
+    let restore = |flags: &str| {
+        server.run(&folder, &format!("! jangada restore saved --token-file app {flags}"))
+    };
+
+    assert!(restore("--partial").contains("would delete `shared/app/old` at once"));
+    server.run(&folder, "jangada bucket set shared --expire none --token-file admin");
+    for flags in ["--dry-run", ""] {
+        assert!(restore(flags).contains("outside the scope of the token. To restore the rest"));
+    }
+    server.run(&folder, "! jangada stat shared/app/old --token-file app");
+    assert!(restore("--partial").contains("1 file restored"));
+}
