@@ -52,6 +52,7 @@ impl ReplicatedTokens {
         let (path, files) = (Self::path_in(data), &environment.files);
         let read = files.status(&path).map(|_| decode(&files.read_text(&path, MAX_FILE_BYTES)?));
         let saved = read.transpose().inspect_err(|why| {
+            // No finding: the server gets the tokens from a leader or a peer.
             log::warn!("ignoring the saved tokens in {}: {why}", path.display());
         });
         let saved = saved.ok().flatten().unwrap_or_default();
@@ -140,6 +141,7 @@ impl ReplicatedTokens {
                 && let Err(error) = file.replace(&text)
             {
                 if !was_logged {
+                    // Finding: setup
                     log::warn!(
                         "cannot write {} yet, and will retry: {error}",
                         file.path().display()

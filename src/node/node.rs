@@ -361,6 +361,7 @@ impl<M: AnyMachine> Node<M> {
 
     fn warn_if_grown(&self) {
         if self.founds_alone && self.control.handle().cluster_view().members.len() > 1 {
+            // No finding: a server cannot tell how the program will start it next time.
             log::warn!(
                 "{} bootstrapped the cluster alone, so it could bootstrap a second cluster if it \
                  lost its disk: from now on start it with `.join(..)` and the addresses of the \
@@ -381,6 +382,7 @@ fn check_types<M: AnyMachine>(may_bootstrap: bool) -> Result<(), NodeError> {
              `.join(..)`"
         )));
     }
+    // No finding: this is a fault of the program, which the operator cannot correct.
     log::warn!("{why}");
     Ok(())
 }

@@ -175,6 +175,7 @@ async fn raise_edition(
     let Some(active) = versions.outdated_edition() else { return Ok(()) };
     let edition = versions.common_edition();
     if edition <= active {
+        // No finding: the database works at its present edition.
         log::warn!(
             "`{machine}` stays at edition {active}, because a member does not serve or was built \
              with an earlier jangada: raise the version again once all have the new binary"

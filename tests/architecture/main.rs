@@ -5,6 +5,7 @@ mod crates;
 mod cycles;
 mod dependencies;
 mod file_store;
+mod findings;
 mod internal;
 mod links;
 mod map;

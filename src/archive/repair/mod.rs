@@ -48,6 +48,7 @@ impl Archive {
                 let warning = format!(
                     "cannot look for corrupted data in the archive, and will retry: {error}"
                 );
+                // Finding: archive_warning
                 log::warn!("{warning}");
                 progress.report_repair(Some(warning));
                 sleep(pause).await;

@@ -126,10 +126,12 @@ impl<'a> TailRepair<'a> {
         let name = &file.name;
         match self.server.client().repair_tail(file.uuid, tail).await {
             Ok(response) => {
+                // Finding: disk_loses_data
                 log::warn!("`{name}` was corrupted on the disk, and was repaired from the archive");
                 // The reads that wait for the block are refused as soon as the search ends.
                 _ = timeout(APPLY_TIMEOUT, self.until_applied(response.index)).await;
             }
+            // Finding: corrupted_files
             Err(error) => log::warn!("cannot repair `{name}` from the archive yet: {error}"),
         }
     }

@@ -230,6 +230,7 @@ impl Archiver {
             retry = if error.is_some() { retry.saturating_mul(2) } else { FIRST_RETRY };
             match (&error, &state.borrow().status.error) {
                 (Some(new), old) if Some(new) != old.as_ref() => {
+                    // Finding: archive_behind
                     log::warn!("the archive is behind: {new}");
                 }
                 (None, Some(_)) => log::info!("the archive has caught up"),

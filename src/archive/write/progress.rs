@@ -85,6 +85,7 @@ impl Progress {
 
     /// Logs a warning about the place of the archive, and adds it to the status for good.
     pub fn warn_of_location(&self, warning: String) {
+        // Finding: archive_warning
         log::warn!("{warning}");
         self.0.send_modify(|state| state.location_warning = Some(warning));
     }
@@ -96,6 +97,7 @@ impl Progress {
     pub(super) fn report_read_back(&self, warning: Option<String>) {
         self.0.send_modify(|state| {
             if let Some(new) = warning.as_ref().filter(|_| state.read_back_warning.is_none()) {
+                // Finding: archive_warning
                 log::warn!("{new}");
             }
             state.read_back_warning = warning;

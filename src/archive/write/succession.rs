@@ -83,6 +83,7 @@ pub(super) async fn find(
     if !own.is_empty() {
         // If this server still leads, a later catalogue is not its successor's.
         archiver.confirm(term).await?;
+        // No finding: the new series is complete, and the old one stays as it is.
         log::warn!(
             "starting a new series of restore points in the archive, with a full upload, because \
              {reason}"

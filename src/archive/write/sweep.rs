@@ -148,6 +148,7 @@ impl Series<'_> {
         // In a steady state, a round retires at most one point for each part of the rule.
         let level = if retired > rule.parts() { log::Level::Info } else { log::Level::Debug };
         if retired > 0 {
+            // No finding: the operator has asked for this with `archive-keep`.
             log::log!(
                 level,
                 "pruning {retired} of {before} restore points from the archive, according to \
@@ -200,6 +201,7 @@ impl Series<'_> {
             }));
         self.archiver.progress.report(|status| {
             if let Some(new) = warning.as_ref().filter(|_| status.warning.is_none()) {
+                // Finding: archive_warning
                 log::warn!("{new}");
             }
             status.warning = warning;

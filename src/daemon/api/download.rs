@@ -65,6 +65,7 @@ impl MessageBody for PagedBody {
     ) -> Poll<Option<io::Result<Bytes>>> {
         let page = ready!(self.get_mut().pages.poll_next(context));
         if let Some(Err(error)) = &page {
+            // No finding: the client gets an error, and a corrupted file has its own finding.
             log::warn!("a download was interrupted: {error}");
         }
         Poll::Ready(page)

@@ -350,6 +350,7 @@ impl MessageBody for Outgoing {
         let piece = ready!(this.pieces.as_mut().poll_next(context));
         match &piece {
             Some(Ok(bytes)) => _ = this.sent.inc_by(bytes.len() as u64),
+            // No finding: the client gets an error, and a corrupted file has its own finding.
             Some(Err(error)) => log::warn!("an S3 download was interrupted: {error}"),
             None => {}
         }

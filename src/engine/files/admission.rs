@@ -65,6 +65,7 @@ impl FileAdmission {
         let latest = agreed.for_change(own, true);
         if !self.is_clock_behind.replace(latest != own) && latest != own {
             let seconds = latest.seconds() - own.seconds();
+            // Finding: clock_apart
             log::warn!(seconds; "other servers' clocks are ahead of this server's, so new files \
                 may get their timestamps from those clocks: synchronize the clocks of all hosts, \
                 for example with NTP");

@@ -94,6 +94,7 @@ fn report(history: &ClockHistory, postponed: Postponed) {
         let count = postponed.count;
         let jump_days = postponed.jump_seconds / DAY;
         let wait_hours = postponed.wait_seconds.div_ceil(HOUR.unsigned_abs());
+        // Finding: expiry_waits
         log::warn!(count, jump_days, wait_hours; "lifecycle rules wait, because the clock has \
             jumped forward or the server was off: check the clock \
             (docs/buckets.md#wrong-clocks-and-downtime)");

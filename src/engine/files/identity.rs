@@ -159,6 +159,7 @@ pub fn claim_disk(storage: &dyn Storage, runs: MachineName) -> Result<(), Machin
     match Evidence::of(storage, None) {
         Evidence::Empty => {}
         Evidence::Of(MachineName::FILES) if runs == MachineName::FILES => {}
+        // No finding: the contents of the directory fit this state machine.
         Evidence::Of(found) if found == runs => log::warn!(
             "the data directory {} does not record its state machine; assuming that it belongs to \
              {}, because it does not contain a file store",
@@ -166,6 +167,7 @@ pub fn claim_disk(storage: &dyn Storage, runs: MachineName) -> Result<(), Machin
             runs.described()
         ),
         Evidence::Unclear if runs.is_reserved() => {
+            // No finding: the directory is of release 0.1.0, and no server can learn more.
             log::warn!(
                 "the data directory {path} does not record its state machine, and its contents \
                  are inconclusive; assuming that it belongs to {}. If that is correct, stop the \
@@ -182,6 +184,7 @@ pub fn claim_disk(storage: &dyn Storage, runs: MachineName) -> Result<(), Machin
     match label.record(runs) {
         // A server with a full disk must start, so that files can be deleted.
         Err(why) if runs.is_reserved() => {
+            // Finding: disk_fills
             log::warn!("{}", MachineMismatch::Unrecorded(why));
             label.assume(runs);
             Ok(())
@@ -197,6 +200,7 @@ pub(crate) fn check_disk_is_unnamed(storage: &dyn Storage) -> Result<(), Machine
     if let Some(found) = label.machine().filter(|found| !found.is_reserved()) {
         return MachineMismatch::compare(label.path(), found, MachineName::UNNAMED);
     }
+    // No finding: the program has chosen to run without this check.
     log::warn!(
         "cannot verify that {} belongs to this state machine, or prevent other state machines \
          from opening it: give the state machine a `name`",

@@ -390,6 +390,7 @@ impl Record {
         if let Some(trace) = &mut self.trace
             && let Err(error) = writeln!(trace, "{event}")
         {
+            // No finding: a trace has no data of users.
             log::error!("cannot write the trace, so it will be incomplete: {error}");
             self.trace = None;
         }

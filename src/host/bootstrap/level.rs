@@ -48,6 +48,7 @@ pub(crate) fn track(server: &Replica, directory: &DataDir, has_files: bool) -> A
                 && !founders.iter().copied().any(is_behind)
                 && let Err(error) = levels.raise(level)
             {
+                // Finding: level_low
                 log::warn!(
                     "cannot record feature level {level}, so the new cluster may start at a lower \
                      level: {error}"

@@ -79,6 +79,7 @@ impl Standalone {
     pub(crate) fn discard_secret(environment: &Environment, directory: &DataDir) {
         let path = directory.path().join(STANDALONE_SECRET);
         if let Err(error) = environment.files.locate(&path).remove_file() {
+            // No finding: the start fails, and no server is running.
             log::warn!("cannot delete {}, which may be wrong: {error}", path.display());
         }
     }
@@ -91,6 +92,7 @@ impl Standalone {
             && let Err(error) = record.replace(&self.settings)
         {
             let id = directory.identity().server;
+            // No finding: only `cluster create --from` reads the file, and asks for it.
             log::warn!(server = id.0; "cannot write {}: {error}", record.path().display());
         }
     }
@@ -115,6 +117,7 @@ fn provide_secret(
     if files.status(&path).is_some() {
         let own = read_text(files, &path, MAX_SECRET_BYTES).unwrap_or_default();
         if !is_saved && derived.is_some_and(|derived| derived != own.trim()) {
+            // No finding: no server can tell whether the operator has a copy.
             log::warn!(
                 "keys from `jangada key create` can be restored from the archive only with {}: \
                  keep a copy of that file next to `archive-key`. If you are rebuilding this \

@@ -50,6 +50,7 @@ impl AddressBook {
         let (path, files) = (data.join(FILE), &environment.files);
         let read = files.status(&path).map(|_| decode(&files.read_text(&path, MAX_FILE_BYTES)?));
         let stored = read.unwrap_or(Ok(Addresses::new())).unwrap_or_else(|why| {
+            // Finding: no_link
             log::warn!("ignoring the saved peer addresses in {}: {why}", path.display());
             Addresses::new()
         });
@@ -90,6 +91,7 @@ impl AddressBook {
         let known = self.known();
         if known != *written {
             if let Err(error) = self.environment.files.locate(&self.path).replace(&encode(&known)) {
+                // No finding: the server still has the addresses, and a lost one shows as `no_link`.
                 log::warn!("cannot save the peer addresses in {}: {error}", self.path.display());
             }
             *written = known;

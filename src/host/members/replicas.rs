@@ -37,6 +37,7 @@ pub(crate) async fn follow(
         }
         let problem = change_voters(files, file, &handle, peers).await.err();
         if let Some(why) = problem.as_ref().filter(|_| problem != last_problem) {
+            // No finding: the voters stay as they are.
             log::warn!("cannot adjust the voters to the replicas (`replicas-file`) yet: {why}");
         }
         last_problem = problem;

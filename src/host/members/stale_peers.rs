@@ -32,6 +32,7 @@ pub(crate) async fn prune_absent_peers(handle: ReplicaHandle, peers: Peers) {
         if members.is_empty() {
             // This server does not know the members yet.
             if peers.known().is_empty() && warned.insert(handle.id()) {
+                // Finding: down
                 log::warn!(
                     "this server is joining a cluster, but knows no other server: add some to \
                      `peers`. If the cluster had no other servers, its data is lost: create a new \
@@ -51,6 +52,7 @@ pub(crate) async fn prune_absent_peers(handle: ReplicaHandle, peers: Peers) {
         let lost = |id: &&ServerId| **id != handle.id() && peers.address(**id).is_none();
         for id in expired(&mut unknown, WARN_AFTER, members.iter().filter(lost).copied(), now) {
             if warned.insert(id) {
+                // Finding: no_link
                 log::warn!(
                     peer:% = id;
                     "the address of a member is not known: add it to `peers`, or check that the \

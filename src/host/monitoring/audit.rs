@@ -180,6 +180,7 @@ impl AuditLog {
                 &mut lock(&self.queue),
             );
             if queue.error.replace(error.clone()).is_none() {
+                // Finding: setup
                 log::error!("{error}");
             }
             queue.is_dirty = true;

@@ -131,6 +131,7 @@ impl Notice {
 fn log_disk_full(full: bool, data: &Path) {
     let data = data.display();
     match full {
+        // Finding: disk_fills
         true => log::warn!(
             "the disk of {data} is full: writes wait for space. Reads and deletions still work. \
              While this server is the leader, it refuses other writes, and it transfers the \
@@ -151,6 +152,7 @@ fn log_no_leader(lacking: bool, raft: &Status, peers: &Peers) {
     let server = raft.id;
     let is_connected = |id: ServerId| id == server || peers.is_connected(id);
     match lacking {
+        // Finding: no_leader
         true => log::warn!(
             server = server.0;
             "no leader for {} s: {}",

@@ -55,6 +55,7 @@ pub fn print_after_log(message: &str) {
 /// The queue before standard error, unless the system has refused its thread.
 static STDERR: LazyLock<Option<QueuedOutput>> = LazyLock::new(|| {
     QueuedOutput::start(io::stderr(), |dropped| {
+        // No finding: only lines of the log are lost.
         log::warn!(dropped; "{dropped} log lines were dropped, because standard error was not read");
     })
 });
@@ -197,10 +198,13 @@ fn repeats_pre_vote(kind: &EventKind, last_pre_vote: &mut Option<Term>) -> bool 
 fn log_event(Event { kind, .. }: &Event) {
     match kind {
         EventKind::Failed { server, .. } | EventKind::Diverged { server, .. } => {
+            // Finding: down
             log::error!(server = server.0; "{kind}");
         }
+        // Finding: down
         EventKind::Violated(_) => log::error!("{kind}"),
         EventKind::Repaired { server, chunk, from } if from == server => {
+            // Finding: disk_loses_data
             log::warn!(server = server.0; "{server} repaired chunk {chunk}: its disk had lost it");
         }
         EventKind::Torn { server, .. }
@@ -208,6 +212,7 @@ fn log_event(Event { kind, .. }: &Event) {
         | EventKind::Repaired { server, .. }
         | EventKind::Replaced { server, .. }
         | EventKind::RolledBack { server, .. } => {
+            // Finding: disk_loses_data, disk_rolled_back
             log::warn!(server = server.0; "{kind}");
         }
         EventKind::Became { server, role, term, leader, .. } => {

@@ -72,6 +72,7 @@ async fn run_server(
         biased;
         result = process.stop() => result,
         again = signals.wait_for_stop(|| {}) => {
+            // Finding: down
             log::warn!(signal = again; "exiting immediately: received a second signal");
             exit(128 + again);
         }

@@ -48,6 +48,7 @@ pub(super) fn exit_on_signal() -> oneshot::Sender<()> {
                 biased;
                 _ = waits => {}
                 signal = signals.wait_for_stop(|| {}) => {
+                    // Finding: down
                     log::warn!(signal; "exiting immediately: received a signal during startup");
                     exit(128 + signal);
                 }
@@ -64,6 +65,7 @@ pub(super) fn exit_if_disk_hangs(patience: Duration, why: String, code: u8) -> S
     let (done, waits) = channel();
     std::thread::spawn(move || {
         if waits.recv_timeout(patience) == Err(RecvTimeoutError::Timeout) {
+            // Finding: down
             log::error!("exiting although the disk has not finished its writes: {why}");
             exit(code);
         }
@@ -79,6 +81,7 @@ pub fn raise_file_limit() {
     // this many.
     let current = maximum.or(Some(10_240));
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current, maximum }) {
+        // No finding: the server accepts fewer connections instead.
         log::warn!("cannot raise the limit of open files: {error}");
     }
 }
@@ -95,6 +98,7 @@ pub(super) fn notify(state: &str) {
         UnixDatagram::unbound()?.send_to_addr(format!("{state}\n").as_bytes(), &address)
     };
     if let Err(error) = send() {
+        // No finding: only the service manager is affected.
         log::warn!("cannot notify systemd: {error}");
     }
 }

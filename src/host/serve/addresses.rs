@@ -69,6 +69,7 @@ async fn wait_for_name<T>(
             Err(_) if said => {}
             Err(error) => {
                 let (name, seconds) = (host(address), NAME_PATIENCE.as_secs());
+                // Finding: down
                 log::warn!("waiting up to {seconds} s for {name} to resolve to this host: {error}");
                 said = true;
             }

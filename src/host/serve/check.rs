@@ -37,6 +37,7 @@ impl Config {
             // This is only a warning, because settings are often checked before the directory
             // exists.
             Err(error @ DataDirError::NotFound { .. }) => {
+                // No finding: no server is running, and the command prints this.
                 log::warn!("the server cannot start yet: {error}");
                 settings.cluster
             }

@@ -51,6 +51,7 @@ impl ClockFile {
     ) -> Self {
         let path = data.join(FILE);
         let history = read(environment, &path).unwrap_or_else(|why| {
+            // No finding: the server adopts the history of its peers, or goes by the times in its log.
             log::warn!("ignoring the history of the clock in {}: {why}", path.display());
             ClockHistory::default()
         });

@@ -81,6 +81,7 @@ pub(super) fn start_http(
 fn limit_connections(connections: usize, files: Option<u64>) -> usize {
     let most = files.map_or(usize::MAX, |files| files as usize / 2).max(1);
     if most < connections {
+        // No finding: further clients wait, and no data is at risk.
         log::warn!(
             "limiting HTTP to {most} connections (half the limit of open files) instead of \
              {connections}. Raise the limit with `ulimit -n`, or with LimitNOFILE= under systemd"
@@ -132,6 +133,7 @@ pub(super) fn listen_for_http(
         // Several standalone servers can share a host if only their S3 ports differ.
         Err(taken) if standalone.as_ref().is_some_and(|it| it.may_move_http) => {
             let moved: Vec<_> = listen(vec![SocketAddr::new(wanted.api[0].ip(), 0)], listen_error)?;
+            // No finding: the server works at the other address.
             log::warn!("{taken}. Using {0} instead: pass `--endpoints {0}` to `jangada`", moved[0]);
             moved
         }
@@ -167,6 +169,7 @@ pub(crate) fn check_listeners(
     let advertised = advertised_http(settings, credentials, addresses[0]);
     let mut warnings = credentials.warnings(network, settings, &advertised, services);
     warnings.extend(s3.as_ref().and_then(|s3| unusable_for_s3(network, settings, &s3.address)));
+    // Finding: setup
     warnings.iter().for_each(|it| log::warn!("{it}"));
     Ok(())
 }

@@ -37,6 +37,7 @@ pub(super) fn guard(
                     token = tokens.as_ref().and_then(|tokens| tokens.find_native(secret));
                     let Some(token) = &token else {
                         if let Some(left_out) = lock(&log_limiter).allow_new(ip.to_string()) {
+                            // No finding: the client was refused.
                             log::warn!(address:% = ip, left_out; "refused a revoked token on the native port");
                         }
                         return caller.expel();
@@ -48,6 +49,7 @@ pub(super) fn guard(
             let scope = token.as_ref().and_then(|token| token.native_scope());
             if scope.is_some() && !(has_files && levels.current() >= FeatureLevel::SCOPES.get()) {
                 if let Some(left_out) = lock(&log_limiter).allow_new(format!("{ip} scope")) {
+                    // No finding: the client was refused.
                     log::warn!(
                         address:% = ip, left_out;
                         "refused a token with a scope on the native port: scopes need a file \

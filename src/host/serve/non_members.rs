@@ -106,6 +106,7 @@ impl MemberGate {
                 && self.removed.contains(from)
                 && lock(log_limiter).allow_new(from.to_string()).is_some()
             {
+                // Finding: not_member
                 log::warn!(
                     "ignored a message from {from}, which was removed from the cluster. If it has \
                      been added again, start another member, or delete the file `removed` in the \
@@ -116,6 +117,7 @@ impl MemberGate {
         };
         let address = caller.origin().address;
         if let Some(left_out) = lock(log_limiter).allow_new(format!("{from} {address}")) {
+            // Finding: not_member
             log::warn!(address:%, left_out; "refused a call from {from}, which is not a member");
         }
         let why = format!("{from} is not a member: make this call on a member");

@@ -146,6 +146,7 @@ impl Watched {
         let is_news = asked || error.is_none() || error != self.error;
         match &error {
             None => log::info!(file:% = first.display(); "{} reloaded", self.what),
+            // Finding: setup
             Some(error) if is_news => log::error!("the {} were not reloaded: {error}", self.what),
             Some(_) => {}
         }
@@ -181,6 +182,7 @@ impl Reloader {
                 let warnings = credentials.warnings(&*network, &settings, &advertised, &*services);
                 // A warning of an expiry names the days that are left, and so is logged daily.
                 for warning in warnings.iter().filter(|it| asked || !logged.contains(*it)) {
+                    // Finding: setup
                     log::warn!("{warning}");
                 }
                 let mut current = lock(&current);

@@ -44,9 +44,11 @@ pub(super) fn open_directory(
     let cluster = directory.identity().cluster;
     log::info!(server = id.0, cluster:% = cluster, data, seed; "{id} starts");
     if let Some(tail) = directory.torn() {
+        // No finding: a crash leaves such a tail, which was never acknowledged.
         log::warn!(server = id.0; "{id} truncated {tail}");
     }
     for (file, at) in directory.corrected_bytes() {
+        // Finding: disk_loses_data
         log::warn!(server = id.0; "{id} corrected the corrupted byte {at} of {file}: check its disk");
     }
     warn_if_shared(files, &settings.data);
@@ -62,6 +64,7 @@ const MEMBER_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) fn warn_if_shared(files: &dyn FileSystem, data: &Path) {
     let mode = files.status(data).map_or(0, |it| it.mode);
     if mode & 0o077 != 0 {
+        // No finding: a platform may set these permissions on purpose.
         log::warn!(
             "users other than its owner have access to {data} (mode {mode:03o}). Unless a \
              platform such as Kubernetes manages this mode, run `chmod 700 {data}`",
@@ -128,6 +131,7 @@ fn start_recording(
         settings.black_box?.min(largest_recording(files, &settings.data).unwrap_or(u64::MAX));
     let opened = files.open_black_box(&folder, cluster, seed, limit);
     let failed = |error| {
+        // No finding: the black box has no data that a recovery needs.
         log::warn!(
             "cannot record the black box in {}, so the server runs without it: {error}",
             folder.display()

@@ -235,6 +235,7 @@ impl Ring {
         self.start(start)?;
         if self.lost > 0 {
             let (folder, lost) = (self.path.display(), self.lost);
+            // No finding: the black box has no data that a recovery needs.
             log::warn!(
                 "the black box recording in {folder} continues; {lost} records were left out"
             );
@@ -247,6 +248,7 @@ impl Ring {
     fn pause(&mut self, error: &io::Error) {
         self.current = None;
         if !std::mem::replace(&mut self.pauses, true) {
+            // No finding: the black box has no data that a recovery needs.
             log::warn!("the black box recording in {} is paused: {error}", self.path.display());
         }
     }

@@ -118,6 +118,7 @@ impl Directory {
         let kept = if first.try_exists()? { latest } else { first };
         removed(fs::remove_dir_all(&kept))?;
         fs::rename(state, &kept)?;
+        // No finding: the log has everything, and the old database is kept.
         log::warn!(
             "the state machine's database is replaced by one that is rebuilt from the log. The \
              old one is kept in {}; remove it when you no longer need it",

@@ -225,6 +225,7 @@ impl<D: DiskMachine> Replaceable for Open<D> {
             let scan = || scan_stored(&directory.state(), cluster, &recipe);
             match or_panic(catch_panics(true, scan).0) {
                 Ok(scanned) => original = Some(scanned),
+                // No finding: the other nodes still verify this one.
                 Err(error) => log::warn!(
                     "{}; only its replies will be verified",
                     failed::<D, _>("read the previous binary's state", path)(error)
@@ -326,6 +327,7 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
 
     fn mark_diverged(&mut self) {
         if let Err(error) = self.directory.mark_diverged() {
+            // No finding: the next start only verifies more.
             log::warn!("{}", failed::<D, _>("mark its state", self.directory.path())(error));
         }
     }

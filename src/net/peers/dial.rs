@@ -103,6 +103,7 @@ pub(super) async fn keep_connected(shared: Arc<Shared>, peer: Arc<Peer>, lane: L
                     run_connection(&shared, &peer, lane, &address, claim, connection).await;
                 closed_by_peer = matches!(broken, ConnectionError::Closed | ConnectionError::Io(_));
                 if let Some(left_out) = limiter.allow() {
+                    // Finding: down, no_link
                     log::warn!(
                         peer:% = peer.id, address:%, lane:%, error:% = broken, left_out;
                         "lost the connection to a server"
@@ -123,6 +124,7 @@ pub(super) async fn keep_connected(shared: Arc<Shared>, peer: Arc<Peer>, lane: L
                 if error != last_error
                     && let Some(left_out) = limiter.allow()
                 {
+                    // Finding: down, no_link
                     log::warn!(
                         peer:% = peer.id, address:%, lane:%, error:%, left_out;
                         "no connection to a server"

@@ -99,6 +99,7 @@ impl Machines {
         if !is_other {
             suspects.remove(&id);
         } else if suspects.insert(id) {
+            // Finding: no_link
             log::error!(peer:% = id; "{id} is refused: {}", self.suspicion());
         }
     }
@@ -144,6 +145,7 @@ impl Machines {
             && self.remember(id, other)
             && let (Ok(()), Some(own), None) = (admitted, own.name(), other)
         {
+            // Finding: old_version
             log::warn!(
                 peer:% = id;
                 "{id} names no state machine, as in release 0.1.0 (2026-12-25), and is assumed to \

@@ -210,6 +210,7 @@ impl Tls {
     }
 
     fn warn(&self) {
+        // Finding: certificate_ends
         self.warnings().iter().for_each(|warning| log::warn!("{warning}"));
     }
 

@@ -148,6 +148,7 @@ fn compare(
         others.into_iter().filter_map(|(id, it)| Some((id, it.hash?))).collect();
     let warn = |warning: String| {
         if lock(&audit.warning).replace(warning.clone()).as_ref() != Some(&warning) {
+            // Finding: not_ready
             log::error!(server = handle.id().0; "{warning}");
         }
     };

@@ -82,6 +82,7 @@ impl<M: AnyMachine> Checked<M> {
             _ => self.inner.checkpoint().index,
         };
         if let Some(last) = self.records.expected.keys().last().filter(|it| **it > committed.0) {
+            // No finding: the other nodes still verify this one.
             log::warn!(
                 "the previous binary was not stopped cleanly, so this one applies entries {} to \
                  {last} again. It can verify only their replies, until it compares its records \
@@ -173,6 +174,7 @@ impl<M: AnyMachine> Checked<M> {
             records.proof.is_unsynced.store(true, SeqCst);
             if let Err(error) = journal.write(mark) {
                 records.journal = None;
+                // No finding: the other nodes still verify this one.
                 log::warn!(
                     "cannot write to {}: {error}; this node records no more state hashes until it \
                      restarts, so only the other nodes can verify the entries that it applies. \

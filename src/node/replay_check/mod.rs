@@ -157,6 +157,7 @@ impl Proof {
         let last = program.as_ref().map_or(0, |it| it.proven_up_to);
         let written = program.map_or(Ok(()), |program| program.write(&folder));
         if let Err(error) = written.and_then(|()| Journal::truncate(&folder, last)) {
+            // No finding: the journal only takes more space.
             log::warn!(
                 "cannot truncate the journal of state hashes in {}: {error}",
                 folder.path().display()
@@ -182,6 +183,7 @@ impl Proof {
              on each",
             self.folder().path().display()
         );
+        // Finding: disk_fills
         log::error!("cannot take a snapshot: {reason}");
         let failed = &mut *lock(&self.failed_snapshots);
         *failed = (failed.0 + 1, reason.clone());

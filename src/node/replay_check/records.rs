@@ -58,6 +58,7 @@ impl<M: AnyMachine> Records<M> {
         controls.skips.add(&skip_file::read(&*proof.environment.files, &skip_file)?);
         controls.skips.set_file(skip_file);
         if !M::CHECKS_TYPES {
+            // No finding: the program has chosen to run without this check.
             log::warn!(
                 "incompatible changes to the types of `{}` will not be detected: set its \
                  `CHECKS_TYPES` to true (the default is false in a binary built with `panic = \
@@ -238,6 +239,7 @@ impl<M: AnyMachine> Records<M> {
         if self.program.as_ref() != Some(&program)
             && let Err(error) = program.write(&proof.folder())
         {
+            // No finding: the next start only verifies more.
             log::warn!("cannot write to {}: {error}", proof.folder().path().display());
         }
         (self.program, self.types) = (Some(program), Some(types));

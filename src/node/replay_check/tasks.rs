@@ -96,6 +96,7 @@ async fn prove(proof: &Arc<Proof>, handle: &ReplicaHandle) {
         lock(&proof.inquiry).consider(&view);
         handle.request_state_check();
         if raft.leader.is_some() && warning.take_if(|due| *due <= now).is_some() {
+            // Finding: not_ready
             log::warn!(server = id.0; "{id} does not serve yet: {}", proof.reason());
         }
         sleep(LOOK_EVERY).await;
@@ -144,6 +145,7 @@ async fn detect_stalls(proof: Arc<Proof>, handle: ReplicaHandle) {
 
         proof.is_stalled.store(true, SeqCst);
         if let Some(warning) = proof.warning() {
+            // Finding: not_ready
             log::warn!(server = id.0; "{warning}");
         }
         // The server may give up on a query. Only an answer shows that the thread serves again.

@@ -131,6 +131,7 @@ impl<'a> Series<'a> {
         while let Some((pack, index)) = indexes.next().await {
             match index {
                 Err(Error::Damaged(fault)) => {
+                    // Finding: archive_warning
                     log::warn!("{fault}");
                     self.note_lost(pack);
                 }
@@ -278,6 +279,7 @@ impl<'a> Series<'a> {
     }
 
     fn abandon(&mut self, why: &str) -> Result {
+        // No finding: the leader opens the archive again, and reports it if that fails.
         log::warn!("reopening the archive, because {why}");
         self.is_abandoned = true;
         Err(unavailable(why))
@@ -303,6 +305,7 @@ impl<'a> Series<'a> {
     /// references.
     pub(super) fn note_lost(&mut self, pack: PackId) {
         let name = pack.name_in(&self.name);
+        // Finding: archive_warning
         log::warn!(
             "{name} is missing, corrupted or unreadable; uploading again the chunks that the \
              cluster still has"

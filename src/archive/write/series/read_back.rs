@@ -61,6 +61,7 @@ impl Series<'_> {
             return Err(error);
         }
 
+        // No finding: the point is written again, and the archive fails if that one is unreadable.
         log::warn!("{error}");
         self.add_point().await?;
         self.publish().await?;

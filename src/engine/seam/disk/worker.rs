@@ -183,6 +183,7 @@ impl Worker {
     /// Closes the machine after a last commit, so that the next start has nothing to apply again.
     pub(super) fn close(mut self) {
         if let Err(reason) = self.commit() {
+            // No finding: the server is stopping, and applies the entries again when it starts.
             log::warn!("the last commit of the state machine has failed: {reason}");
         }
         self.machine.close();

@@ -172,6 +172,7 @@ impl Server {
 
         corrupted.insert(chunk, self.clock.now());
         self.schedule_log_cleanup(self.clock.now());
+        // Finding: corrupted_files
         log::warn!(
             "{}: {error}. No intact copy was found, so the files that need this chunk cannot be \
              read. While the server runs, `jangada doctor` lists them",

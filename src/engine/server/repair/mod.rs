@@ -286,6 +286,7 @@ impl Server {
         } else {
             "No other server has this chunk"
         };
+        // Finding: disk_loses_data
         log::warn!(
             "{id}: {error}. {why}, so {id} is fetching a replacement snapshot from another server"
         );

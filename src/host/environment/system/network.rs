@@ -104,6 +104,7 @@ impl Acceptor for TcpAcceptor {
         let handle = server.handle();
         actix_web::rt::spawn(async move {
             if let Err(error) = server.await {
+                // Finding: unreachable
                 log::error!("the HTTP server stopped: {error}");
             }
         });

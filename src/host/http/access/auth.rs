@@ -134,6 +134,7 @@ impl AuthContext {
         let address = request.peer_addr().map(|it| it.ip().to_string()).unwrap_or_default();
         if let Some(left_out) = lock(&shared.logged_refusals).allow_new(format!("{address} {what}"))
         {
+            // No finding: the request was refused.
             log::warn!(address, method:% = request.method(), left_out; "refused {what}");
         }
     }

@@ -246,11 +246,13 @@ impl Founding {
 impl State {
     fn observe(&mut self, id: ServerId, status: Option<Arc<FoundingStatus>>) {
         if let Err(why) = self.agreement.observe(id, status) {
+            // Finding: no_leader
             log::error!("this server cannot take part in bootstrapping the cluster: {why}");
         }
         let awaited = self.agreement.awaited();
         if awaited.iter().any(|id| !self.awaited.contains(id)) {
             let names = awaited.iter().map(ServerId::to_string).collect::<Vec<_>>().join(", ");
+            // Finding: no_leader
             log::warn!(
                 "this server has voted in the first election of the cluster, and waits for \
                  {names} to learn its outcome. There may be no leader until then. Start {names} \
