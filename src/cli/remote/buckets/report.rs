@@ -8,8 +8,8 @@ use jangada::client::{Client, Error, FileDetails};
 use jangada::files::{
     Bucket, BucketChange, BucketSettings, ByteSize, ExpiryRule, Timestamp, escape_control,
 };
+use jangada_client::internal::api::PlanRequest;
 use jangada_client::internal::api::attributes::format_time;
-use jangada_client::internal::api::{Plan, PlanRequest};
 use jangada_client::internal::prelude::*;
 use jangada_client::internal::{BucketEffects, RuleEffects, apply_rules, planned};
 
@@ -70,7 +70,7 @@ pub(super) async fn effects_of_change(
     let client = client.with_timeout(PATIENCE);
     let Bucket { settings, .. } = client.bucket_details(bucket).await?;
     let settings = settings.clone().changed(change).unwrap_or(settings);
-    let now = Timestamp::from_seconds(client.plan(&PlanRequest::default(), now()).await?.now);
+    let now = now();
 
     let mut effects = RuleEffects::default();
     let mut list = client.list(&format!("{bucket}/"), Consistency::Linearizable);
@@ -119,9 +119,8 @@ pub(in crate::cli) fn print_effects(
 /// Names the rules that delete old files below a prefix, if the files themselves cannot be examined.
 pub(in crate::cli) async fn warn_of_expiry(client: &Client, prefix: &str) {
     let Some((name, rest)) = prefix.split_once('/') else { return };
-    let mut plan = plan_of(client, prefix).await.unwrap_or_default();
-    let rules = plan.rules.remove(name).unwrap_or_default();
-    for rule in rules.expiry.iter().filter(|rule| rule.days.is_some() && !rule.disabled) {
+    let rules = expiry_rules(client, prefix).await;
+    for rule in rules.iter().filter(|rule| rule.days.is_some() && !rule.disabled) {
         if rest.starts_with(&rule.prefix) || rule.prefix.starts_with(rest) {
             print_error(&format!(
                 "jangada: the bucket {name} deletes {}, counted from their local modification \
@@ -134,14 +133,26 @@ pub(in crate::cli) async fn warn_of_expiry(client: &Client, prefix: &str) {
 
 /// Returns when the rules of its bucket delete a file, if they do and can be read.
 pub(in crate::cli) async fn expiry_of(client: &Client, details: &FileDetails) -> Option<Timestamp> {
-    let name = Some(&details.file.name).filter(|name| name.contains('/'))?;
-    let expiry = plan_of(client, name).await.ok()?.stored?.expiry?;
-    Some(Timestamp::from_seconds(expiry.date))
+    let FileDetails { file, attributes, ttl_ms: None, .. } = details else { return None };
+    let tags = attributes.tags();
+    let rules = expiry_rules(client, &file.name).await;
+    let expiry =
+        |rule: &ExpiryRule| rule.expiry_of(&file.name, file.size, attributes.modified, &tags);
+    rules.iter().filter_map(expiry).min()
 }
 
-async fn plan_of(client: &Client, stored: &str) -> Result<Plan, Error> {
-    let request = PlanRequest { stored: Some(stored.to_owned()), ..PlanRequest::default() };
-    client.with_timeout(PATIENCE).plan(&request, now()).await
+/// Returns the lifecycle rules in the bucket of a file or a folder, as far as the token may know them.
+async fn expiry_rules(client: &Client, name: &str) -> Vec<ExpiryRule> {
+    let Some((bucket, _)) = name.split_once('/') else { return Vec::new() };
+    let client = client.with_timeout(PATIENCE);
+    match client.bucket_details(bucket).await {
+        Err(error) if error.code() == "forbidden" => {}
+        found => return found.unwrap_or_default().settings.expiry,
+    }
+
+    let request = PlanRequest { stored: Some(name.to_owned()), ..PlanRequest::default() };
+    let mut plan = client.plan(&request, now()).await.unwrap_or_default();
+    plan.rules.remove(bucket).unwrap_or_default().expiry
 }
 
 /// Returns a line for the size of a bucket, and for each of its settings and rules.
