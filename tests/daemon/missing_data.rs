@@ -382,12 +382,15 @@ fn scheduled_commands_fail_while_the_data_is_missing() {
 #[ignore = "needs the released program: scripts/check upgrade"]
 fn a_released_client_restores_the_missing_data_but_makes_no_empty_backup() {
     let it = Standalone::new();
+    let released = Release::Fourth.program();
+    let released = released.display();
+
+    // The release can read the archive only while the cluster stays at its feature level.
+    drop(it.host.spawn(&it.serve.replacen("jangada", &released.to_string(), 1), "]}"));
     let key = it.unmount_after_use();
     let _empty = it.start();
     it.host.expect_missing_data();
 
-    let released = Release::Fourth.program();
-    let released = released.display();
     it.host.expect_refusal(&format!("{released} backup empty"), "different bootstrap ID");
     it.host.run(&format!("{released} archive restore --credentials; {released} backup full"));
     it.expect_files(&key);

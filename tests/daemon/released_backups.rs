@@ -60,7 +60,10 @@ fn a_release_without_scopes_never_takes_a_scoped_token_for_an_unlimited_one() {
     let said =
         run(&target, r#""$OLD" restore saved --credentials; ! "$OLD" rm other --token-file app"#);
     assert!(said.contains("outside the token's scope"), "{said}");
-    let said = run(&old, "! jangada restore saved --credentials; ! jangada ls --token-file app");
+    let said = run(&old, "! jangada restore saved --credentials");
+    assert!(said.contains("a token with a scope needs feature level 5"), "{said}");
+    let said =
+        run(&old, "! jangada restore saved --credentials --partial; ! jangada ls --token-file app");
     assert!(
         said.contains("`prefix=app/` is not a role") && said.contains("does not know"),
         "{said}"
