@@ -6,6 +6,7 @@ pub use crate::bootstrap::bootstrap_id_in;
 pub use crate::bootstrap::data_directory::{
     bootstrap_at, bootstrap_if_missing, join_at, rejoin_at,
 };
+pub use crate::bootstrap::series_identity;
 pub use crate::config::Config;
 pub use crate::config::archive::OpenArchive;
 pub use crate::config::file::{is_stream, read_text};
@@ -56,7 +57,6 @@ pub use crate::monitoring::open_incidents::OpenIncidents;
 pub use crate::run::embedded::{run_server, spawn};
 pub use crate::run::foreground::run_in_foreground;
 pub use crate::run::system::{print_panics_after_log, raise_file_limit};
-pub use crate::serve::archive::series_identity;
 pub use crate::serve::clocks::FILE as CLOCKS_FILE;
 
 /// The extension traits, which give public types their internal methods.

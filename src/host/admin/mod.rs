@@ -34,6 +34,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::bootstrap::level;
+use crate::bootstrap::series_identity;
 use crate::hosted::Services;
 use crate::http::admin::{Admin, AdminFuture, HealthResult, MachineAdmin};
 use crate::http::problem::{Code, Leader, Problem, unanswered};

@@ -277,6 +277,11 @@ impl PreVoteGate {
     }
 }
 
+/// Returns what tells the archive's series of the cluster with this uuid and bootstrap ID from all others.
+pub fn series_identity(cluster: Uuid, bootstrap_id: Option<Uuid>) -> String {
+    format!("{cluster} {}", bootstrap_id.unwrap_or_default())
+}
+
 #[cfg(test)]
 mod tests {
     use jangada_raft::{RequestVoteReply, Term};

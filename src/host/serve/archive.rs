@@ -22,7 +22,7 @@ use uuid::Uuid;
 use super::credentials::Credentials;
 use super::sole_member::is_called;
 use crate::admin::AdminService;
-use crate::bootstrap;
+use crate::bootstrap::{self, series_identity};
 use crate::config::archive::{ArchiveSettingsExt, OpenArchive};
 use crate::config::{Config, ConfigError};
 use crate::environment::Environment;
@@ -226,11 +226,6 @@ pub(super) fn identity(
     founding: Arc<Founding>,
 ) -> Box<dyn Fn() -> String + Send + Sync> {
     Box::new(move || series_identity(cluster, founding.id()))
-}
-
-/// Returns what tells the series of the cluster with this uuid and bootstrap ID from all others.
-pub fn series_identity(cluster: Uuid, bootstrap_id: Option<Uuid>) -> String {
-    format!("{cluster} {}", bootstrap_id.unwrap_or_default())
 }
 
 /// Refuses an archive inside the data directory. A server that has run with this URL and key before
