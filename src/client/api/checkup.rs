@@ -63,6 +63,9 @@ pub struct Checkup {
     /// The cluster's last restore point, if this server knows no leader, and can read the archive.
     #[serde(default)]
     pub last_point: Option<ArchivePoint>,
+    /// Why the last snapshot of its custom state machine has failed, if it has.
+    #[serde(default)]
+    pub snapshot_error: Option<String>,
 }
 
 /// The files that are corrupted on a server's disk, and of which it has found no intact copy.

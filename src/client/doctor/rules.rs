@@ -246,6 +246,11 @@ fn of_server(checkup: &Checkup, is_led: bool) -> Vec<Finding> {
         ));
     }
     findings.extend(of_postponed_expiry(checkup));
+    if let Some(error) = &checkup.snapshot_error {
+        let problem = format!("S{id} cannot take a snapshot: {error}");
+        let remedy = "fix the cause, and run `jangada snapshot`";
+        findings.push(Finding::new("snapshot_fails", &[id], problem, remedy));
+    }
     // The finding above stands for the server's own warnings of an expiry.
     for warning in checkup.warnings.iter().filter(|it| !it.ends_with(": renew it")) {
         let remedy = "fix this on the server's host; `jangada serve --check` tests the settings";

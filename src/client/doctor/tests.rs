@@ -91,7 +91,7 @@ fn archive(reports: &mut [Report]) -> &mut ArchiveStatus {
 #[test]
 fn each_problem_is_named_alone() {
     type Plant = fn(&mut [Report; 3]);
-    let cases: [(&str, Plant); 34] = [
+    let cases: [(&str, Plant); 35] = [
         ("", |_| {}),
         ("", |it| it[2].clock = (0, 60_000)),
         ("two_voters [1, 2]", |it| {
@@ -103,6 +103,7 @@ fn each_problem_is_named_alone() {
         ("no_leader []", |it| it[0].checkup.status.leader = None),
         ("changing []", |it| it[0].checkup.status.changing = true),
         ("not_ready [2]", |it| it[1].checkup.unready.push("it lags".into())),
+        ("snapshot_fails [2]", |it| it[1].checkup.snapshot_error = Some("a row is bad".into())),
         ("clock_apart [3]", |it| it[2].clock = (6001, 6001)),
         ("clock_apart [1]", |it| it[0].clock = (0, 1999)),
         ("", |it| it[0].checkup.postponed_expiry.jump_seconds = 86_399),

@@ -533,6 +533,11 @@ pub impl ReplicaHandle {
         self.closed_because().or_else(|| self.0.gate.as_ref()?.warning())
     }
 
+    /// Returns why the last snapshot of its machine has failed, if it has.
+    fn snapshot_error(&self) -> Option<String> {
+        self.0.gate.as_ref()?.snapshot_error()
+    }
+
     /// Returns why the gate of its machine is closed, if it is.
     fn closed_because(&self) -> Option<String> {
         self.0.gate.as_ref().filter(|gate| !gate.is_open()).map(|gate| gate.reason())

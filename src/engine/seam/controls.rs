@@ -39,6 +39,9 @@ pub trait Gate: Send + Sync {
     /// Returns why the server should get no traffic although the gate is open, if there is a reason.
     fn warning(&self) -> Option<String>;
 
+    /// Returns why the machine's last snapshot has failed, if it has. The server keeps serving.
+    fn snapshot_error(&self) -> Option<String>;
+
     /// Returns the last command that may be applied while it is closed. As long as that is none, no
     /// snapshot is restored, either.
     fn applies_up_to(&self) -> Index;

@@ -45,7 +45,6 @@ use crate::monitoring::health::HealthMonitor;
 use crate::monitoring::incidents::Incidents;
 use crate::monitoring::metrics::encode;
 use crate::monitoring::open_incidents::OpenIncidents;
-use crate::serve::archive::series_identity;
 
 /// Administers the server. Shared by all workers of the HTTP server.
 pub(crate) struct AdminService {
@@ -264,6 +263,7 @@ impl Admin for AdminService {
             Ok(Checkup {
                 last_point: self.last_point_without_leader(&status).await,
                 open_incidents: self.open_incidents.all(),
+                snapshot_error: self.handle.snapshot_error(),
                 status,
                 unready: self.ready().err().unwrap_or_default(),
                 disk: self.health.latest().map(|sample| sample.disk).unwrap_or_default(),

@@ -328,7 +328,13 @@ impl<M: AnyMachine> OpenMachine for Checked<M> {
     fn export(&self) -> Result<ExportedChunks, String> {
         let proof = self.records.proof.clone();
         let mut chunks = exporting(&proof, || self.inner.export())?;
-        let next = move || exporting(&proof, || chunks.next().transpose()).transpose();
+        let next = move || {
+            let chunk = exporting(&proof, || chunks.next().transpose()).transpose();
+            if chunk.is_none() {
+                proof.is_export_failing.store(false, SeqCst);
+            }
+            chunk
+        };
         Ok(Box::new(std::iter::from_fn(next)))
     }
 

@@ -99,6 +99,8 @@ pub(crate) struct Proof {
     is_stalled: AtomicBool,
     /// How many snapshots have failed, and why the last one has.
     failed_snapshots: Mutex<(u64, String)>,
+    /// Whether no export has succeeded since that failure.
+    is_export_failing: AtomicBool,
     /// Set when the directory has been read: to why the program is refused, if it is.
     loaded: watch::Sender<Option<Result<(), String>>>,
 }
@@ -122,6 +124,7 @@ impl Proof {
             applying: AtomicU64::default(),
             is_stalled: AtomicBool::default(),
             failed_snapshots: Mutex::default(),
+            is_export_failing: AtomicBool::new(false),
             loaded: watch::Sender::default(),
         });
         let (mut recipe, files) = (Recipe::<M>::new(arguments), environment.files.clone());
@@ -183,10 +186,11 @@ impl Proof {
              on each",
             self.folder().path().display()
         );
-        // Finding: disk_fills
+        // Finding: snapshot_fails
         log::error!("cannot take a snapshot: {reason}");
         let failed = &mut *lock(&self.failed_snapshots);
         *failed = (failed.0 + 1, reason.clone());
+        self.is_export_failing.store(true, SeqCst);
         reason
     }
 }
@@ -198,6 +202,10 @@ impl Gate for Proof {
 
     fn reason(&self) -> String {
         lock(&self.inquiry).reason(&self.data.join(FOLDER))
+    }
+
+    fn snapshot_error(&self) -> Option<String> {
+        self.is_export_failing.load(SeqCst).then(|| self.failed_snapshots().1)
     }
 
     fn warning(&self) -> Option<String> {

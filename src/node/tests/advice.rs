@@ -4,7 +4,9 @@
 use std::path::Path;
 
 use super::table::*;
-use super::upgrades::{Jobs, Trio, assert_has, catch_up, failure, patient, unready, until};
+use super::upgrades::{
+    Jobs, Trio, admin_page, assert_has, catch_up, failure, patient, unready, until,
+};
 use super::*;
 
 /// Adds the line that an error names to the file `skip` of a node.
@@ -122,8 +124,11 @@ fn an_export_that_fails_stops_nothing_and_a_command_can_fix_the_data() {
         &wait(node.snapshot()).unwrap_err().to_string(),
         &["invalid UTF-8", "keeps serving"],
     );
+    assert_has(&admin_page(&node, "/v1/cluster/checkup"), &["snapshot_error", "invalid UTF-8"]);
+
     patient(&node).propose(Edit::Clear).unwrap();
     wait(node.snapshot()).unwrap();
+    assert_has(&admin_page(&node, "/v1/cluster/checkup"), &[r#""snapshot_error":null"#]);
     assert_serves(&node, &[]);
 }
 

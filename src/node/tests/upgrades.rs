@@ -60,12 +60,18 @@ pub(super) fn patient<M: AnyMachine>(node: &Node<M>) -> BlockingClient<M> {
 
 /// Returns the body of `/readyz`, unless the node is ready.
 pub(super) fn unready<M: AnyMachine>(node: &Node<M>) -> Option<String> {
+    Some(admin_page(node, "/readyz")).filter(|answer| !answer.contains(" 200 "))
+}
+
+/// Returns the whole response to a request for a path of the admin port.
+pub(super) fn admin_page<M: AnyMachine>(node: &Node<M>, path: &str) -> String {
     use std::io::{Read, Write};
-    let (mut socket, mut answer) =
-        (TcpStream::connect(node.admin_address()).unwrap(), String::new());
-    socket.write_all(b"GET /readyz HTTP/1.0\r\nHost: 127.0.0.1\r\n\r\n").unwrap();
+    let mut socket = TcpStream::connect(node.admin_address()).unwrap();
+    write!(socket, "GET {path} HTTP/1.0\r\nHost: 127.0.0.1\r\n\r\n").unwrap();
+
+    let mut answer = String::new();
     socket.read_to_string(&mut answer).unwrap();
-    (!answer.contains(" 200 ")).then_some(answer)
+    answer
 }
 
 pub(super) fn until(mut holds: impl FnMut() -> bool + Send) {
