@@ -15,6 +15,7 @@ pub use crate::forward::Forwarded;
 pub use crate::members::host_of;
 pub use crate::procedure::{MARKER_PREFIX, Procedure};
 pub use crate::rules::effects::{BucketEffects, RuleEffects};
+pub use crate::rules::in_batches;
 pub use crate::rules::judge::{Facts, apply_rules};
 pub use crate::rules::planned;
 pub use crate::transport::connection::{Connection as HttpConnection, ResponseBody};

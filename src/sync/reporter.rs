@@ -2,6 +2,7 @@
 //! root folder.
 
 use jangada_client::Error;
+use jangada_client::internal::RuleEffects;
 use serde::Serialize;
 
 use crate::side::Reason;
@@ -39,6 +40,9 @@ pub trait Reporter {
 
     /// Records a warning.
     fn warn(&self, warning: String);
+
+    /// Takes note of what the rules of a bucket are going to do to the files of an upload.
+    fn foresee(&self, _effects: &RuleEffects) {}
 
     /// Whether a failure has been recorded.
     fn has_failures(&self) -> bool;

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use jangada_client::internal::prelude::*;
 use jangada_client::{Client, Error, PutOptions};
 use jangada_engine::Consistency;
+use jangada_files::Timestamp;
 
 use crate::error::nothing_below;
 use crate::exclude::Rules;
@@ -40,6 +41,8 @@ pub struct Synchronization {
     pub checksum: bool,
     /// Whether folders are only made for the files in them.
     pub files_only: bool,
+    /// The client's time, by which expiry is judged if the server is too old to do that.
+    pub now: Option<Timestamp>,
 }
 
 impl Synchronization {
@@ -100,6 +103,7 @@ impl Synchronization {
             delete: self.delete,
             max_delete: self.max_delete,
             dry_run: self.dry_run,
+            forecast_at: Some(self.now.unwrap_or(Timestamp::from_seconds(0))),
             ..Settings::default()
         }
     }

@@ -129,7 +129,7 @@ fn below_level_3_old_commands_work_and_new_ones_say_what_to_do() {
         test $(jangada stat d/a.html | wc -l) = 6; jangada get -rp d got; jangada sync --down d got
         jangada backup saved; grep -q jangada-backup-1 saved/manifest.json
         jangada rm d/a.html d/b; jangada restore saved; jangada ls -d
-        for new in 'put -p d/b' 'put d/b --type a/b' 'cp d/b c' 'sync d e' 'limits --files 9'; do
+        for new in 'put -p d/b' 'put d/b --type a/b' 'cp d/b c' 'sync d e' 'sync -n d e' 'limits --files 9'; do
             fails 1 jangada $new 2>error; grep 'jangada upgrade' error
         done
         jangada rm -r d; test -z $(jangada ls --names); jangada restore saved

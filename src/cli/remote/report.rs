@@ -7,10 +7,12 @@ use std::fmt::Write;
 use indicatif::ProgressBar;
 use jangada::client::Error;
 use jangada::files::escape_control;
+use jangada_client::internal::RuleEffects;
 use jangada_sync::internal::{Action, Reason, Reporter, affects_all_files};
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::buckets::print_effects;
 use super::failure::{FAILED, USAGE, code_of};
 use super::screen::files;
 use super::{Failure, Screen, print_error, print_result};
@@ -199,6 +201,13 @@ impl Reporter for Report<'_> {
     fn warn(&self, warning: String) {
         self.bar.suspend(|| print_error(&format!("jangada: warning: {warning}")));
         self.warnings.borrow_mut().push(warning);
+    }
+
+    /// Prints the effects of a dry run. A real run examines the stored files afterwards.
+    fn foresee(&self, effects: &RuleEffects) {
+        if matches!(self.style, Style::Changes { dry_run: true }) {
+            self.bar.suspend(|| print_effects(self.screen, effects, false));
+        }
     }
 
     fn has_failures(&self) -> bool {

@@ -20,6 +20,9 @@ pub const MAX_PLAN_BYTES: usize = 1 << 20;
 pub struct PlanRequest {
     /// The files that are to be written.
     pub files: Vec<PlannedFile>,
+    /// Whether these files are refused if they exceed the present limit of a file's size, or if the
+    /// feature level cannot store their times. A restore sets limits first, and can leave times out.
+    pub is_upload: bool,
     /// A file that was written, or a folder with its `/`. The plan has the rules of its bucket.
     pub stored: Option<String>,
     /// How much all writes together add to the store.

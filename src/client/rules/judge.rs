@@ -1,6 +1,6 @@
 //! Judges planned writes by the facts of a cluster and of the token that is to make them.
 
-use jangada_files::{Bucket, BucketSettings, ByteSize, FeatureLevel, FileName, Timestamp};
+use jangada_files::{Bucket, BucketSettings, ByteSize, FeatureLevel, FileName, Refusal, Timestamp};
 
 use crate::api::{
     Expiry, Growth, Plan, PlanRequest, PlannedFile, PlannedRefusal, StoreLimits, Verdict,
@@ -58,7 +58,11 @@ impl Facts {
             let rules = bucket_of(&file.name).and_then(|bucket| plan.rules.get(bucket));
             let rules = rules.filter(|_| self.covers(&file.name));
             let verdict = rules.map(|it| apply_rules(it, file, self.now)).unwrap_or_default();
-            Verdict { refusal: self.refusal_of(&file.name), ..verdict }
+            let mut refusal = self.refusal_of(&file.name);
+            if refusal.is_none() && request.is_upload {
+                refusal = self.refusal_of_upload(file);
+            }
+            Verdict { refusal, ..verdict }
         };
         plan.files = request.files.iter().map(verdict_on).collect();
         plan.stored = self.stored.as_ref().map(verdict_on);
@@ -108,6 +112,20 @@ impl Facts {
         } else {
             None
         }
+    }
+
+    fn refusal_of_upload(&self, file: &PlannedFile) -> Option<PlannedRefusal> {
+        if file.modified_ns.is_some() && self.level < FeatureLevel::ATTRIBUTES {
+            return Some(needs_level("a modification time", FeatureLevel::ATTRIBUTES));
+        }
+
+        let limit = self.limits?.file_bytes;
+        if file.size <= limit {
+            return None;
+        }
+        let refusal = Refusal::FileTooLarge { file: file.name.clone(), size: file.size, limit };
+        let detail = format!("{refusal} (see `jangada limits`)");
+        Some(PlannedRefusal { status: 413, code: "too_large".to_owned(), detail })
     }
 
     fn settings_refusal(&self) -> Option<PlannedRefusal> {

@@ -81,7 +81,7 @@ impl Client {
         let buckets = self.configured_buckets(Consistency::Linearizable).await;
         facts.buckets = if_available(buckets)?.unwrap_or_default();
 
-        if request.growth.is_some() && facts.scope.is_empty() {
+        if (request.is_upload || request.growth.is_some()) && facts.scope.is_empty() {
             facts.limits = if_available(self.limits().await)?;
         }
         if let Some(name) = request.stored.as_ref().filter(|name| !name.ends_with('/')) {
@@ -107,9 +107,7 @@ pub fn planned(details: &FileDetails) -> Option<PlannedFile> {
 }
 
 /// Puts files into as few requests as their size limit allows.
-pub(crate) fn in_batches(
-    files: impl Iterator<Item = PlannedFile>,
-) -> impl Iterator<Item = PlanRequest> {
+pub fn in_batches(files: impl Iterator<Item = PlannedFile>) -> impl Iterator<Item = PlanRequest> {
     let mut files = files.fuse();
     std::iter::from_fn(move || {
         let mut request = PlanRequest::default();

@@ -5,6 +5,7 @@
 //! The times and modes of local directories are set last, because any change inside a directory
 //! updates its modification time.
 
+mod forecast;
 mod local_folders;
 mod steps;
 
@@ -13,8 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 
 use jangada_client::{Error, PutOptions, for_each};
-use jangada_files::Attributes;
+use jangada_files::{Attributes, Timestamp};
 
+use self::forecast::{Changes, Refusals};
 use crate::delete::delete_listed;
 use crate::file_system::Kind;
 use crate::local::LocalFolder;
@@ -56,6 +58,8 @@ pub struct Settings {
     pub max_delete: Option<usize>,
     /// Whether changes are only reported.
     pub dry_run: bool,
+    /// The client's time, if an upload first asks the cluster what it will refuse.
+    pub forecast_at: Option<Timestamp>,
 }
 
 struct Run<'a> {
@@ -68,6 +72,7 @@ struct Run<'a> {
     respelled: BTreeMap<String, String>,
     /// The local folders that nothing may be written to.
     unusable: RefCell<BTreeSet<&'a str>>,
+    refusals: Refusals,
 }
 
 /// An entry of the source that the destination may not have as it is.
@@ -90,7 +95,10 @@ impl Route<'_> {
             Route::Up(..) | Route::Within(..) => BTreeMap::new(),
         };
         let unusable = RefCell::default();
-        Run { route: self, source, dest, settings, report, respelled, unusable }.run().await;
+        let refusals = Refusals::new();
+        let run =
+            Run { route: self, source, dest, settings, report, respelled, unusable, refusals };
+        run.run().await;
     }
 }
 
@@ -102,6 +110,15 @@ impl<'a> Run<'a> {
             .iter()
             .map(String::as_str)
             .partition(|path| plan::is_in_the_way(path, self.source, &surplus));
+
+        if let (Route::Up(_, folder, _), Some(now)) = (self.route, self.settings.forecast_at) {
+            let changes = Changes { steps: &steps, in_the_way: &in_the_way, surplus: &others };
+            match self.forecast(folder, &changes, now).await {
+                Ok(refusals) => self.refusals = refusals,
+                Err((path, error)) => return self.give_up(&steps, &path, &error),
+            }
+        }
+
         self.prepare_local_folders(&steps, &surplus);
         if self.delete(&in_the_way).await {
             for path in &in_the_way {
@@ -124,6 +141,14 @@ impl<'a> Run<'a> {
         }
         self.delete(&others).await;
         self.finish_local_folders();
+    }
+
+    /// Reports that the error of one path keeps all steps from being tried.
+    fn give_up(&self, steps: &[Step<'_>], failed: &str, error: &Error) {
+        self.report.fail(failed, error);
+        for (path, _) in steps.iter().filter(|(path, _)| !path.is_empty() && *path != failed) {
+            self.report.skip(path.as_bytes(), &Reason::NotTried);
+        }
     }
 
     /// Reports what is not copied from the source, and what `--delete` spares.

@@ -83,6 +83,10 @@ impl Run<'_> {
             (Some(there), _) if entry.time_and_mode.holds_for(there.time_and_mode) => {
                 Ok(Outcome::Nothing)
             }
+            // A file that is too large for the present limit can still get another time.
+            _ if self.refusals.get(path).is_some_and(|it| equal.is_none() || it.status != 413) => {
+                Err(self.refusals[path].clone().into())
+            }
             (Some(_), _) if self.settings.dry_run => Ok(Outcome::Done(Action::Update)),
             (Some(there), _) => self.update(path, entry, there).await,
             (None, Some(name)) if !self.settings.delete && entry.kind != Kind::Folder => {

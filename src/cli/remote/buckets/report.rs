@@ -117,7 +117,7 @@ pub(in crate::cli) fn print_effects(
 }
 
 /// Names the rules that delete old files below a prefix, if the files themselves cannot be examined.
-pub(in crate::cli) async fn warn_of_expiry(client: &Client, prefix: &str) {
+async fn warn_of_expiry(client: &Client, prefix: &str) {
     let Some((name, rest)) = prefix.split_once('/') else { return };
     let rules = expiry_rules(client, prefix).await;
     for rule in rules.iter().filter(|rule| rule.days.is_some() && !rule.disabled) {

@@ -97,6 +97,7 @@ impl ClientCommand for Synchronize {
             dry_run: self.dry_run,
             checksum: self.checksum,
             files_only: self.files_only,
+            now: Some(super::buckets::now()),
         };
         self.local = self.job.list_local(&RealFileSystem)?;
         Ok(())
@@ -104,9 +105,6 @@ impl ClientCommand for Synchronize {
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let stored = self.job.list_stored(client).await?;
-        if !self.down && self.dry_run && !screen.is_quiet() {
-            super::buckets::warn_of_expiry(client, &self.job.prefix).await;
-        }
         let report = Report::of_changes(screen, self.dry_run);
         self.job.run((&RealFileSystem, &self.local), (client, stored), &report).await;
         report.finish()

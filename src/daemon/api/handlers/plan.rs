@@ -34,7 +34,7 @@ impl FileApi {
             facts.buckets = configured_buckets(&store).await?;
         }
         facts.level = self.level.get();
-        if wanted.growth.is_some() {
+        if wanted.is_upload || wanted.growth.is_some() {
             facts.limits = unless_refused(store.capacity().await)?.map(Into::into);
         }
         if let Some(name) = wanted.stored.as_ref().filter(|_| !facts.buckets.is_empty()) {

@@ -1,0 +1,162 @@
+//! Asks the cluster what it will do with the files of an upload, before the first of them is sent. A
+//! dry run and a real run act on the same answer, so they agree.
+
+use std::collections::BTreeMap;
+
+use jangada_client::internal::api::{Growth, PlanRequest, PlannedFile, PlannedRefusal};
+use jangada_client::internal::prelude::*;
+use jangada_client::internal::{RuleEffects, in_batches};
+use jangada_client::{Error, Refusal};
+use jangada_files::Timestamp;
+
+use super::{Run, Step};
+use crate::error::affects_all_files;
+use crate::plan::{self, Difference, Obstacle};
+use crate::side::Entry;
+use crate::stored::StoredFolder;
+
+/// The refusals that the cluster is going to give, by path.
+pub(super) type Refusals = BTreeMap<String, PlannedRefusal>;
+
+/// What an upload is going to change, as far as the listings tell.
+pub(super) struct Changes<'a> {
+    pub(super) steps: &'a [Step<'a>],
+    /// The paths that are deleted before the steps.
+    pub(super) in_the_way: &'a [&'a str],
+    /// The paths that are deleted after the steps.
+    pub(super) surplus: &'a [&'a str],
+}
+
+impl Run<'_> {
+    /// Returns the refusals of single files. `now` counts only if the server is too old to judge.
+    ///
+    /// # Errors
+    /// If the transfer would stop before its end. The path is that of the file that would stop it.
+    pub(super) async fn forecast(
+        &self,
+        folder: &StoredFolder<'_>,
+        changes: &Changes<'_>,
+        now: Timestamp,
+    ) -> Result<Refusals, (String, Error)> {
+        let of_all = |error| (String::new(), error);
+        let mut steps = changes.steps.to_vec();
+        steps.retain(|(path, _)| self.is_free(path));
+        let deleted = [changes.in_the_way, changes.surplus].concat();
+        if steps.is_empty() && deleted.is_empty() {
+            return Ok(Refusals::new());
+        }
+
+        let refusals = self.judge(folder, &steps, &deleted, now).await.map_err(of_all)?;
+
+        // A step that has only to compare hashes may need no write.
+        let written = steps.iter().filter(|step| self.is_sure_to_write(step)).map(|step| step.0);
+        for path in written.chain(deleted) {
+            let refusal = refusals.get(path).cloned().map(Error::from);
+            if let Some(error) = refusal.filter(affects_all_files) {
+                return Err((path.to_owned(), error));
+            }
+        }
+
+        steps.retain(|(path, _)| !refusals.contains_key(*path));
+        self.require_space(folder, &steps, changes.in_the_way, now).await.map_err(of_all)?;
+        Ok(refusals)
+    }
+
+    /// Returns whether nothing is in the way of a path, once `--delete` has done its work.
+    fn is_free(&self, path: &str) -> bool {
+        match plan::obstacle(path, self.source, &self.dest) {
+            None => true,
+            Some(Obstacle::OtherKind(_)) => self.settings.delete,
+            Some(Obstacle::LeftOut(..)) => false,
+        }
+    }
+
+    fn is_sure_to_write(&self, (path, difference): &Step<'_>) -> bool {
+        let wanted = self.source.entries[*path].time_and_mode;
+        let has_time_and_mode = |there: &Entry| wanted.holds_for(there.time_and_mode);
+        *difference == Difference::Content
+            || !self.dest.entries.get(*path).is_some_and(has_time_and_mode)
+    }
+
+    /// Gets a verdict on each path, and reports what the bucket's rules do to the accepted files.
+    async fn judge(
+        &self,
+        folder: &StoredFolder<'_>,
+        steps: &[Step<'_>],
+        deleted: &[&str],
+        now: Timestamp,
+    ) -> Result<Refusals, Error> {
+        let written = steps.iter().map(|(path, _)| {
+            let entry = &self.source.entries[*path];
+            PlannedFile {
+                name: folder.name(path),
+                size: entry.size,
+                modified_ns: entry.time_and_mode.modified.map(Timestamp::nanos),
+                ..PlannedFile::default()
+            }
+        });
+        let deleted = deleted.iter().filter(|path| !self.dest.entries[**path].is_implied());
+        let deleted =
+            deleted.map(|path| PlannedFile { name: folder.name(path), ..PlannedFile::default() });
+
+        let mut refusals = Refusals::new();
+        let mut effects = RuleEffects::default();
+        for mut request in in_batches(written.chain(deleted)) {
+            request.is_upload = true;
+            let plan = folder.client.plan(&request, now).await?;
+            for (file, verdict) in request.files.iter().zip(&plan.files) {
+                let path = &file.name[folder.prefix.len()..];
+                if let Some(refusal) = &verdict.refusal {
+                    refusals.insert(path.to_owned(), refusal.clone());
+                } else if self.source.entries.contains_key(path) {
+                    effects.add_from(&plan, &file.name, verdict);
+                }
+            }
+        }
+        self.report.foresee(&effects);
+        Ok(refusals)
+    }
+
+    /// Fails if the files exceed a limit or a quota, and warns if they may not fit on the disks.
+    async fn require_space(
+        &self,
+        folder: &StoredFolder<'_>,
+        steps: &[Step<'_>],
+        in_the_way: &[&str],
+        now: Timestamp,
+    ) -> Result<(), Error> {
+        let paths = steps.iter().map(|step| step.0);
+        let added = Vec::from_iter(paths.clone().map(|path| &self.source.entries[path]));
+        let gone = paths.chain(in_the_way.iter().copied());
+        let gone = gone.filter_map(|path| self.dest.entries.get(path));
+        let gone = Vec::from_iter(gone.filter(|entry| !entry.is_implied()));
+
+        let size =
+            |entries: &[&Entry]| entries.iter().map(|it| it.size).fold(0, u64::saturating_add);
+        let bytes = size(&added).saturating_sub(size(&gone));
+        let files = added.len().saturating_sub(gone.len()) as u64;
+        if bytes == 0 && files == 0 {
+            return Ok(());
+        }
+        let obstacles_to = async |growth| {
+            let request = PlanRequest { growth: Some(growth), ..PlanRequest::default() };
+            folder.client.plan(&request, now).await.map(|plan| plan.obstacles)
+        };
+
+        let (bucket, _) = folder.prefix.split_once('/').unwrap_or_default();
+        let growth =
+            Growth { files, bytes: [(bucket.to_owned(), bytes)].into(), ..Growth::default() };
+        let obstacles = obstacles_to(growth).await?;
+        if !obstacles.is_empty() {
+            let detail = format!("nothing was changed, because {}", obstacles.join(", and "));
+            let code = "store_full".to_owned();
+            return Err(Error::Refused(Refusal { status: 507, code, detail, retry_after: None }));
+        }
+
+        // Equal contents are stored once, so a disk may need much less than this.
+        for obstacle in obstacles_to(Growth { disk_bytes: bytes, ..Growth::default() }).await? {
+            self.report.warn(format!("unless the cluster has these contents already, {obstacle}"));
+        }
+        Ok(())
+    }
+}
