@@ -220,7 +220,11 @@ impl Client {
         first: &Content,
         mark: Mark,
     ) -> Result<Option<(Upload, Vec<Part>)>, Error> {
-        let mut uploads = self.uploads(name).await?;
+        let mut uploads = match self.uploads(name).await {
+            // A token that may only write cannot resume an upload, but it can begin one.
+            Err(error) if error.code() == "forbidden" => return Ok(None),
+            uploads => uploads?,
+        };
         uploads.retain(|upload| upload.name == name && upload.attributes == *attributes);
         // The one with the most bytes is tried first.
         uploads.sort_by_key(|upload| upload.bytes);

@@ -1,6 +1,6 @@
 //! Crosses every way to write a file with every kind of credential and every kind of bucket rule, and
 //! compares each cell with a model. A new route or setting fails a test here until it has a place in
-//! the table.
+//! the table. `src/s3/tests/` and `tests/page/browse/` have the tables of S3 and of the page.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -12,24 +12,31 @@ use tempfile::TempDir;
 use crate::process::{output_of, shell};
 use crate::standalone::{SECRET, Server, credentials};
 
-/// A way to write the file `$BUCKET/in/$CELL/file`, with 200 bytes. The cluster has its content as
+/// A way to write the file `$BUCKET/in/$CELL/file`. The cluster has its content as
 /// `$BUCKET/in/source`, and as `$BUCKET/in/$CELL.old`, which may be moved.
 struct Way {
     name: &'static str,
     script: &'static str,
     /// The routes of the HTTP API that it stands for.
     routes: &'static [&'static str],
+    /// The local file with that content.
+    content: &'static str,
     needs_read: bool,
     /// Whether it adds bytes to the bucket.
     grows: bool,
 }
 
 const fn way(name: &'static str, script: &'static str, routes: &'static [&'static str]) -> Way {
-    Way { name, script, routes, needs_read: false, grows: true }
+    Way { name, script, routes, content: "local/file", needs_read: false, grows: true }
 }
 
-const COMMANDS: [Way; 7] = [
+/// The routes of an upload in parts.
+const PARTS: [&str; 3] =
+    ["POST /v1/uploads/{name}", "PUT /v1/upload/{id}/{name}", "POST /v1/upload/{id}/{name}"];
+
+const COMMANDS: [Way; 9] = [
     way("put", "jangada put local/file $NAME", &["PUT /v1/files/{name}"]),
+    Way { content: "large", ..way("parts", "jangada put large $NAME --part-size 1MiB", &PARTS) },
     way(
         "append",
         "JANGADA_TOKEN_FILE=admin jangada put -q /dev/null $NAME; jangada append local/file $NAME",
@@ -41,6 +48,7 @@ const COMMANDS: [Way; 7] = [
         ..way("mv", "jangada mv $BUCKET/in/$CELL.old $NAME", &["POST /v1/files/{name}/rename"])
     },
     Way { needs_read: true, ..way("sync", "jangada sync local $BUCKET/in/$CELL", &[]) },
+    Way { needs_read: true, ..way("sync-dry-run", "jangada sync local $BUCKET/in/$CELL -n", &[]) },
     Way { needs_read: true, ..way("restore", "jangada restore saved/$BUCKET/$CELL", &[]) },
     Way {
         needs_read: true,
@@ -48,21 +56,17 @@ const COMMANDS: [Way; 7] = [
     },
 ];
 
-/// The routes with the role `write` that give no file new content or a new name, and those of
-/// multipart uploads, for which `put` reports as for any file.
-const OTHER_ROUTES: [&str; 12] = [
+/// The routes with the role `write` that give no file new content or a new name.
+const OTHER_ROUTES: [&str; 9] = [
     "DELETE /v1/files/{name}",
     "DELETE /v1/upload/{id}/{name}",
     "POST /v1/delete",
     "POST /v1/lock/release",
     "POST /v1/lock/renew",
     "POST /v1/restores",
-    "POST /v1/upload/{id}/{name}",
-    "POST /v1/uploads/{name}",
     "PUT /v1/attributes/{name}",
     "PUT /v1/locks/{name}",
     "PUT /v1/tags/{name}",
-    "PUT /v1/upload/{id}/{name}",
 ];
 
 /// A kind of token, with its arguments for `token create`. Each bucket has its own.
@@ -157,7 +161,7 @@ struct Outcome {
 fn model(way: &Way, token: &Credential, rule: &Rule) -> Outcome {
     let is_allowed = token.may_write && (token.may_read || !way.needs_read);
     let succeeds = is_allowed && !(rule.effect == Effect::Full && way.grows);
-    let is_written = succeeds && way.name != "dry-run";
+    let is_written = succeeds && !way.name.ends_with("dry-run");
     Outcome {
         succeeds,
         is_written,
@@ -201,7 +205,7 @@ fn prepare(server: &Server, folder: &TempDir, rule: &Rule) {
 #[test]
 fn every_command_does_and_says_what_the_model_expects() {
     let folder = tempfile::tempdir().unwrap();
-    let setup = "mkdir local; head -c 200 /dev/zero >local/file
+    let setup = "mkdir local; head -c 200 /dev/zero >local/file; head -c 1100000 /dev/zero >large
         jangada token admin read,write,admin --file tokens >admin";
     output_of(shell(setup, folder.path()));
     let server = Server::start(&folder, &credentials(SECRET), "--tokens tokens");
@@ -218,9 +222,9 @@ fn every_command_does_and_says_what_the_model_expects() {
                 &format!(
                     "BUCKET={bucket} CELL={cell} NAME={name}; {preparation} &>/dev/null
                     JANGADA_TOKEN_FILE={bucket}-{} {command} && echo SUCCEEDS
-                    jangada cat $NAME --token-file admin 2>/dev/null | cmp -s - local/file && echo WRITTEN
+                    jangada cat $NAME --token-file admin 2>/dev/null | cmp -s - {} && echo WRITTEN
                     true",
-                    token.name
+                    token.name, way.content
                 ),
             );
 
@@ -283,4 +287,51 @@ fn a_tenant_restores_its_part_of_a_backup_only_on_request() {
     }
     server.run(&folder, "! jangada stat shared/app/old --token-file app");
     assert!(restore("--partial").contains("1 file restored"));
+}
+
+#[test]
+fn a_sync_and_its_dry_run_are_refused_alike_before_the_first_change() {
+    let folder = tempfile::tempdir().unwrap();
+    output_of(shell("jangada token admin read,write,admin --file tokens >admin", folder.path()));
+    let server = Server::start(&folder, &credentials(SECRET), "--tokens tokens");
+    server.run(
+        &folder,
+        "export JANGADA_TOKEN_FILE=admin; mkdir -p local/{a,z}; seq 100 >local/a/1; seq 200 >local/z/2
+        jangada token create tenant read,write --prefix box/a/ >tenant; jangada bucket create box",
+    );
+    let sync = |flags: &str| {
+        let script = format!(
+            "export JANGADA_TOKEN_FILE=admin
+            jangada sync local box --files-only {flags} && echo SUCCEEDS || echo \"fails with $?\""
+        );
+        server.run(&folder, &script)
+    };
+    let admin =
+        |command: &str| server.run(&folder, &format!("jangada {command} --token-file admin"));
+
+    for (obstacle, flags, reason, remedy) in [
+        ("ls", "--token-file tenant", "outside the scope", "ls"),
+        ("bucket set box --quota 900", "", "raise the quota", "bucket set box --quota 984"),
+        ("limits --files 2", "", "--files 3", "limits --files 3"),
+        ("limits --store-size 900", "", "--store-size 984", "limits --store-size 984"),
+    ] {
+        admin(obstacle);
+        let said = sync(flags);
+        assert!(said.contains(reason) && said.contains("fails with"), "{said}");
+        let predicted = sync(&format!("{flags} --dry-run"));
+        assert_eq!(predicted.replace("dry run, nothing was changed: ", ""), said);
+        assert_eq!(admin("ls --names"), "box/\n");
+        admin(remedy);
+    }
+
+    // A file that is too large does not hold up the others.
+    admin("limits --file-size 500");
+    for flags in ["--dry-run", ""] {
+        let said = sync(flags);
+        assert!(said.contains("1 copied") && said.contains("the limit of a file is 500"), "{said}");
+    }
+
+    // The files fit exactly.
+    admin("limits --file-size 692");
+    assert!(sync("").contains("SUCCEEDS"));
 }
