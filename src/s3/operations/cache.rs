@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use jangada_engine::Client;
-use jangada_files::{Answer, ExpiryRule, FeatureLevel, FileInfo, Query, Tags, Timestamp};
+use jangada_files::{Answer, ExpiryRule, FeatureLevel, FileInfo, Query, Tags, Timestamp, Written};
 
 use super::{Call, seconds};
 use crate::codes::{S3Result, s3_error};
@@ -66,17 +66,34 @@ impl Call<'_> {
         modified: Option<Timestamp>,
         tags: &Tags,
     ) {
-        let known = self.remembered.rules.borrow().get(&self.head.bucket).cloned();
-        let rules = match known {
-            Some((read_at, rules)) if self.now.abs_diff(read_at) < LIFETIME => rules,
-            _ => Box::pin(self.read_rules()).await,
-        };
+        let rules = self.rules().await;
         let expiries = rules.iter().filter_map(|rule| {
             Some((rule.expiry_of(file.name.as_str(), file.size, modified, tags)?, &rule.id))
         });
         if let Some((date, id)) = expiries.min() {
             let (date, id) = (http_date(seconds(Some(date))), url_encode(id));
             response.set("x-amz-expiration", &format!(r#"expiry-date="{date}", rule-id="{id}""#));
+        }
+    }
+
+    /// Tells the client when an object will expire whose tags were not in the request.
+    pub(super) async fn set_expiration_of(&self, response: &mut Response, written: &Written) {
+        let mut tags = Tags::new();
+        if self.rules().await.iter().any(|rule| !rule.tags.is_empty()) {
+            let reader = self.host.reader().with_timeout(PATIENCE);
+            match reader.details(written.file.name.as_str()).await {
+                Ok(file) if file.info.uuid == written.file.uuid => tags = file.attributes.tags(),
+                _ => return,
+            }
+        }
+        self.set_expiration(response, &written.file, written.modified, &tags).await;
+    }
+
+    async fn rules(&self) -> Rules {
+        let known = self.remembered.rules.borrow().get(&self.head.bucket).cloned();
+        match known {
+            Some((read_at, rules)) if self.now.abs_diff(read_at) < LIFETIME => rules,
+            _ => Box::pin(self.read_rules()).await,
         }
     }
 

@@ -63,11 +63,13 @@ impl Call<'_> {
             _ if algorithm.is_some() => self.checksum_as(&written).await,
             _ => None,
         };
-        Ok(document("CopyObjectResult", |xml| {
+        let mut response = document("CopyObjectResult", |xml| {
             xml.text("LastModified", xml_date(seconds(written.modified)));
             xml.text("ETag", quoted(&written.etag));
             checksum.inspect(|checksum| checksum.write_with_kind(xml));
-        }))
+        });
+        self.set_expiration_of(&mut response, &written).await;
+        Ok(response)
     }
 
     /// With an `algorithm`, the original is hashed, and its MD5 and its checksum are returned, too.

@@ -120,13 +120,15 @@ impl Call<'_> {
             Some(checksum) => checksum,
             None => self.checksum_as(&written).await,
         };
-        Ok(document("CompleteMultipartUploadResult", |xml| {
+        let mut response = document("CompleteMultipartUploadResult", |xml| {
             xml.text("Location", head.url());
             xml.text("Bucket", &head.bucket);
             xml.text("Key", &head.key);
             xml.text("ETag", quoted(&written.etag));
             checksum.inspect(|checksum| checksum.write_with_kind(xml));
-        }))
+        });
+        self.set_expiration_of(&mut response, &written).await;
+        Ok(response)
     }
 
     /// If the upload is still open, what is to be the checksum of its object is returned, too.

@@ -21,6 +21,7 @@ mod settings;
 mod signer;
 mod spellings;
 mod tags;
+mod write_table;
 
 use std::cell::Cell;
 use std::future::poll_fn;
