@@ -4,6 +4,7 @@ import "./browse/files.js";
 import "./browse/uploads.js";
 import "./browse/buckets.js";
 import "./browse/access.js";
+import "./browse/write_table.js";
 import "./browse/archive.js";
 import "./browse/guards.js";
 import "./browse/health.js";

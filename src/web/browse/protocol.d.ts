@@ -81,6 +81,12 @@ export interface Settings {
   tags: Tags;
 }
 
+export interface Verdict {
+  is_public: boolean;
+  is_listed: boolean;
+  expiry: { date: number } | null;
+}
+
 export interface Bucket {
   name: string;
   files: number;

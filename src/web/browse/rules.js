@@ -22,15 +22,6 @@ export function isPublic({ name, s3_headers }, settings) {
   return !!settings?.public_read.some((prefix) => keyOf(name).startsWith(prefix));
 }
 
-/**
- * Returns whether everybody may see the name of a file.
- * @param {Stat} file
- * @param {Settings} [settings]
- */
-export function isListed({ name }, settings) {
-  return !!settings && listed(settings).some((prefix) => keyOf(name).startsWith(prefix));
-}
-
 /** @param {Settings} settings */
 function listed({ public_list, public_acls, has_public_acl }) {
   return public_acls && has_public_acl ? [""] : public_list;

@@ -1,11 +1,11 @@
 // These dialogs create, rename, tag and delete files and folders.
 
-/** @import { Listing, Stat, Tags, Upload } from "../protocol.js" */
+/** @import { Listing, Stat, Tags, Upload, Verdict } from "../protocol.js" */
 /** @import { Entry } from "../views/listing.js" */
 import { h } from "../../page/dom.js";
-import { call, encode, get, hasCode, settingsOf, stat } from "../api.js";
+import { call, encode, get, hasCode, stat } from "../api.js";
 import { amend, here } from "../place.js";
-import { bucketOf, expiryOf, isListed, isPublic, tagsOf } from "../rules.js";
+import { bucketOf, tagsOf } from "../rules.js";
 import { sizeOf } from "../sizes.js";
 import { redraw } from "../state.js";
 import { count, size, when } from "../text.js";
@@ -15,6 +15,8 @@ import { field, tagEditor } from "./fields.js";
 
 /** The largest page of a listing. */
 const MAX_PAGE = 500;
+/** So many files fit into one plan, whatever their names and tags are. */
+const MAX_PLANNED = 100;
 /** The servers refuse to rename a folder with more files. */
 const MAX_RENAMED = 1000;
 
@@ -88,23 +90,26 @@ export function rename(entry) {
  * @param {AbortSignal} signal
  */
 async function confirmRename({ name, file }, to, signal) {
-  const [source, target] = await Promise.all(
-    [name, to].map((it) => settingsOf(bucketOf(it), signal)),
-  );
   const files = file ? [file] : [];
   for await (const page of file ? [] : pagesOf(name, signal)) {
     if (files.push(...page) > MAX_RENAMED) break;
   }
-  const moved = (/** @type {Stat} */ it) => ({ ...it, name: to + it.name.slice(name.length) });
-  const becomes = (/** @type {typeof isPublic} */ is) =>
-    files.some((it) => is(moved(it), target) && !is(it, source));
-  const expiry = Math.min(...files.map((it) => expiryOf(moved(it), target)));
+  const before = await judge(files, signal);
+  const after = await judge(
+    files.map((it) => ({ ...it, name: to + it.name.slice(name.length) })),
+    signal,
+  );
+  const becomes = (/** @type {"is_public" | "is_listed"} */ what) =>
+    after.some((it, place) => it[what] && !before[place]?.[what]);
+  // No rule deletes a lock.
+  const expiring = after.filter((_, place) => !files[place]?.ttl_ms);
+  const expiry = Math.min(...expiring.map((it) => it.expiry?.date ?? Infinity));
   const time = expiry * 1000 <= Date.now() ? "at once" : `from ${when(expiry)} on`;
   const what = file ? "this file" : "files of this folder";
   const risks = [
     expiry < Infinity && `An expiry rule will delete ${what} ${time}. That cannot be undone.`,
-    becomes(isPublic) && `Everybody will be able to read ${what}.`,
-    becomes(isListed) && `Everybody will be able to list ${what}.`,
+    becomes("is_public") && `Everybody will be able to read ${what}.`,
+    becomes("is_listed") && `Everybody will be able to list ${what}.`,
     files.some((it) => it.ttl_ms) && "The holder of a lock that is renamed loses it.",
   ].flatMap((risk) => (risk ? h("b", {}, risk) : []));
   if (risks.length === 0) return true;
@@ -114,6 +119,28 @@ async function confirmRename({ name, file }, to, signal) {
     action: "Rename anyway",
     isDangerous: true,
   });
+}
+
+/**
+ * Asks the server what the rules of buckets do to each of these files.
+ * @param {Stat[]} files
+ * @param {AbortSignal} signal
+ */
+async function judge(files, signal) {
+  /** @type {Verdict[]} */
+  const verdicts = [];
+  for (let first = 0; first < files.length; first += MAX_PLANNED) {
+    const planned = files.slice(first, first + MAX_PLANNED).map((file) => ({
+      name: file.name,
+      size: file.size,
+      modified_ns: file.modified ? Date.parse(file.modified) * 1e6 : null,
+      tags: tagsOf(file),
+      has_public_acl: file.s3_headers?.["x-amz-acl"] === "public-read",
+    }));
+    const plan = await call("POST", "v1/plan", { json: { files: planned }, signal });
+    verdicts.push(...plan.files);
+  }
+  return verdicts;
 }
 
 /** @param {Entry[]} entries */

@@ -35,9 +35,9 @@ use super::{PAGE, guard, refuse, respond_with_file, serve};
 const BROWSE: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/browse.rs"));
 
 /// The routes that are passed on. The page has no way to change the members or to inject a fault.
-const ROUTES: [&str; 11] = [
-    "buckets", "delete", "files", "keys", "links", "locks", "overview", "size", "tags", "upload",
-    "uploads",
+const ROUTES: [&str; 12] = [
+    "buckets", "delete", "files", "keys", "links", "locks", "overview", "plan", "size", "tags",
+    "upload", "uploads",
 ];
 
 /// The largest body, in bytes: the largest file has 10,000 such parts. And how many are in memory.
