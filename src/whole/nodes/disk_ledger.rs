@@ -17,7 +17,7 @@ pub(super) struct DiskLedger {
 }
 
 /// A value, and the number of its entry. No query returns that, so only an audit can see it change.
-type Row = (u64, u64);
+pub(super) type Row = (u64, u64);
 
 #[derive(Default, Serialize, Deserialize)]
 struct Stored {
@@ -26,13 +26,20 @@ struct Stored {
 }
 
 impl DiskLedger {
-    /// Changes the first row in the folder of a stopped node.
-    pub(super) fn corrupt(folder: &Path) -> DiskResult {
+    /// Changes the first row in the folder of a stopped node, and returns that row.
+    pub(super) fn corrupt(folder: &Path) -> DiskResult<Row> {
         // A node that has stopped during a rebuild starts from its previous database again.
         let name = if folder.join("previous").try_exists()? { "previous" } else { "state" };
         let Self { file, mut committed, .. } = Self::open(&folder.join(name))?;
         committed.rows.first_mut().ok_or("the database is empty")?.1 += 1;
-        Ok(fs::write(file, serde_json::to_vec(&committed)?)?)
+        fs::write(file, serde_json::to_vec(&committed)?)?;
+        Ok(committed.rows[0])
+    }
+
+    /// Returns whether the database in the folder of a node has a first row, and another than this.
+    pub(super) fn has_replaced(folder: &Path, corrupted: Row) -> bool {
+        let ledger = Self::open(&folder.join("state"));
+        ledger.is_ok_and(|ledger| ledger.rows.first().is_some_and(|row| *row != corrupted))
     }
 }
 

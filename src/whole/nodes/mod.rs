@@ -72,11 +72,18 @@ impl Service<'_, OnDisk<DiskLedger>> {
         self.read_everywhere().await?;
         let program = rng.pick(self.founders());
         program.stop(Signal::Terminate).await?;
-        let corrupted = DiskLedger::corrupt(program.database.path());
-        corrupted.map_err(|it| Violation::new("acknowledged_change_is_made", it.to_string()))?;
+        let corrupted = DiskLedger::corrupt(program.database.path())
+            .map_err(|it| Violation::new("acknowledged_change_is_made", it.to_string()))?;
         program.start(self.cluster, &self.network, rng).await?;
+
         let node = program.node().expect("invariant: it was just started");
         let failure = timeout(DETECTION_TIME, node.failed()).await.map(|it| it.to_string());
+        // A database that is behind the node's snapshot is replaced by that, and has nothing to detect.
+        if failure.is_err() && DiskLedger::has_replaced(program.database.path(), corrupted) {
+            self.cluster.count("corrupted databases replaced");
+            return self.read_everywhere().await.map(drop);
+        }
+
         let is_detected = failure.as_ref().is_ok_and(|it| it.contains("the records of `ledger`"));
         ensure!(is_detected, "divergence_is_detected", "node {} ends with {failure:?}", program.id);
         self.cluster.count("corrupted databases");
