@@ -1,6 +1,8 @@
 //! Discovers all members of a cluster from any one of them, and drives the addition of a new member
 //! to completion.
 
+use std::collections::BTreeSet;
+
 use easy_ext::ext;
 
 use super::api::{CHECKUP, ChangeMembers, Checkup, Member, Membership, Status};
@@ -45,6 +47,8 @@ impl Client {
             std::cmp::Reverse((is_informed, it.term, is_led, leads, it.configuration_index))
         });
         let (source, status) = &answers[0];
+        let status = &with_presumed_members(status, &answers);
+
         let way_to = |member: &Member| match answers
             .iter()
             .find(|(_, it)| it.id == member.id && it.cluster == status.cluster)
@@ -82,6 +86,33 @@ impl Client {
             roster.endpoints.iter().map(|(_, endpoint)| endpoint.clone()),
         ))
     }
+}
+
+/// Completes the most recent status if even that knows no member, because all servers that responded
+/// have lost their disks and have run `jangada join`. Those servers then count as the voters.
+fn with_presumed_members(status: &Status, answers: &[(Endpoint, Status)]) -> Status {
+    let mut status = status.clone();
+    let of_cluster = answers.iter().filter(|(_, other)| other.cluster == status.cluster);
+    let ids = BTreeSet::from_iter(of_cluster.map(|(_, other)| other.id));
+    // A single such server is more likely a new one that waits to be added.
+    if !status.members.is_empty() || status.leader.is_some() || ids.len() < 2 {
+        return status;
+    }
+
+    for id in ids {
+        status.members.push(Member {
+            id,
+            membership: Membership::Voter,
+            priority: 1,
+            http: None,
+            peer: None,
+            connected: true,
+            refusal: None,
+            round_trip_micros: None,
+            progress: None,
+        });
+    }
+    status
 }
 
 /// The methods of [`Client`] that are for the other crates, and not for programs.

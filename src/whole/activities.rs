@@ -5,7 +5,9 @@
 use jangada_host::internal::LocalFuture;
 
 use crate::cluster::Cluster;
-use crate::operator::{certificates, chores, clock_jumps, disasters, members, oversight, salvage};
+use crate::operator::{
+    certificates, chores, clock_jumps, disasters, members, oversight, quorum_loss, salvage,
+};
 use crate::random::Rng;
 use crate::violation::Check;
 use crate::{archive, corruption, faults, nodes, tools, users};
@@ -53,6 +55,7 @@ pub(crate) const EXTRA_USES: &[Activity] = table! {
     "corrupt-all-copies", 12, corruption::any_case;
     "slow-uploads", 4, users::s3::crowd::slow_uploads;
     "clock-jumps", 10, clock_jumps::jump_clocks;
+    "lose-quorum", 8, quorum_loss::lose_quorum;
 };
 
 /// The faults, and the chores of the operator. The cluster has to heal when these have ended.

@@ -17,7 +17,7 @@ use crate::setup::Setup;
 use crate::violation::{Check, Violation, ensure};
 use crate::{tools, users};
 
-const STAYS: &str = "access_stays_revoked";
+pub(super) const STAYS: &str = "access_stays_revoked";
 
 /// Takes a backup, loses all machines, and restores the backup into a new cluster.
 pub(crate) async fn restore_anew(old: &Cluster, rng: &mut Rng) -> Check<Cluster> {

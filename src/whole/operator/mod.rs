@@ -8,6 +8,7 @@ pub(crate) mod disasters;
 mod empty_volumes;
 pub(crate) mod members;
 pub(crate) mod oversight;
+pub(crate) mod quorum_loss;
 pub(crate) mod salvage;
 
 use crate::cluster::Cluster;

@@ -99,6 +99,48 @@ fn a_salvage_keeps_the_revocations_that_only_the_archive_has() {
     site.expect_findings(&[]);
 }
 
+/// Returns the first command within the manual's text that begins like this.
+fn inline_command(start: &str) -> &'static str {
+    let (_, section) = RECOVERY.split_once("## Recover from the loss of all servers").unwrap();
+    section.split('`').find(|code| code.starts_with(start)).unwrap()
+}
+
+#[test]
+fn each_step_after_the_loss_of_all_servers_can_be_interrupted() {
+    let Some(mut site) = Site::with_archive() else { return };
+    site.run(&format!("{GRANT}; mkdir many; for n in $(seq 300); do echo $n >many/$n; done"));
+    site.run("jangada put -qr many; jangada archive now");
+    site.servers.clear();
+    site.run("rm -r disk/*; mv prod/archive saved; rm -r prod");
+
+    // Step 2 is killed at its first write, and changes nothing if it is repeated after its end.
+    let create = inline_command("jangada cluster create");
+    let create = create.replace("HOSTS", HOSTS).replace("URL", "file://$PWD/offsite") + " --s3";
+    site.run(&format!("! (ulimit -f 0; {create} >/dev/null 2>&1); {create}"));
+    site.expect_refusal(&create, "is never overwritten");
+    site.run("mv prod2 prod");
+
+    // Step 3 is interrupted before the last server has started, and after that.
+    for servers in [2, 3, 3] {
+        site.servers.clear();
+        (1..=servers).for_each(|id| site.start(id, id, ""));
+    }
+    site.expect_findings(&["data_missing"]);
+
+    // Step 4 is killed once it has stored a file, and then all servers are.
+    let restore = inline_command("jangada archive restore");
+    let running = site.spawn(&format!("exec {restore}"));
+    let list = "jangada ls many/ --names 2>/dev/null || true";
+    until("a file is restored", || site.run(list).find("many/"));
+    drop(running);
+    (1..=3).for_each(|id| site.start(id, id, ""));
+
+    site.run(restore);
+    site.run("jangada sync --down many restored; diff -r many restored; jangada archive now");
+    assert_eq!(site.access(), [true; 3]);
+    site.expect_findings(&[]);
+}
+
 #[test]
 fn a_restore_is_reported_until_it_is_complete_and_can_be_repeated() {
     let Some(mut site) = Site::with_archive() else { return };
