@@ -263,3 +263,15 @@ fn check_reads_the_tokens() {
     let (code, _, error) = check();
     assert_eq!((code, error.contains("every HTTP client is refused")), (0, true), "{error}");
 }
+
+#[test]
+fn a_variable_that_replaces_the_archive_of_the_file_is_named() {
+    let folder = tempfile::tempdir().unwrap();
+    let script = r#"jangada cluster create 127.0.0.1 --dir own --archive file://$PWD/offsite
+        JANGADA_ARCHIVE=file://$PWD/$NAME jangada serve --config own/1/1.toml --check 2>&1 || true"#;
+    for (name, warns) in [("offsite", false), ("foreign", true)] {
+        let script = format!("rm -rf own; NAME={name}; {script}");
+        let said = crate::process::output_of(crate::process::shell(&script, folder.path()));
+        assert_eq!(said.contains("for another cluster"), warns, "{said}");
+    }
+}

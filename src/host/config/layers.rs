@@ -29,6 +29,9 @@ use crate::environment::{Environment, FileSystem};
 #[derive(Clone, PartialEq, Eq)]
 pub struct Layers(pub(super) BTreeMap<&'static str, (String, String)>);
 
+/// Follows the origin of an archive that a variable has put in the place of the file's.
+pub(super) const OVERRIDES_FILE: &str = ", instead of the file's value";
+
 impl Layers {
     /// Merges the layers: flags, environment variables (`variables` returns their values), the
     /// file, and the defaults. An empty variable counts as not set. `RUST_LOG` also sets `log`,
@@ -71,6 +74,13 @@ impl Layers {
             // `jangada cluster env` sets this variable for readers of the archive. It must not make
             // a copy of a server write there.
             let off = file.clone().filter(|(it, _)| key.name == "archive" && is_word(it, "off"));
+            let by_variable = || {
+                let (value, mut origin) = by_variable()?;
+                if key.name == "archive" && file.as_ref().is_some_and(|(own, _)| *own != value) {
+                    origin += OVERRIDES_FILE;
+                }
+                Some((value, origin))
+            };
             let said = flag.or(off).or_else(by_variable).or_else(by_rust_log).or(file);
             let found = said.or_else(by_default)?;
             Some((key.name, found))

@@ -8,7 +8,7 @@ use jangada_text::{list, trim};
 
 use super::archive::months_warnings;
 use super::keys::KEYS;
-use super::layers::Layers;
+use super::layers::{Layers, OVERRIDES_FILE};
 
 /// A size without a unit that is below this was probably meant in a larger unit.
 const PLAUSIBLE_BYTES: u64 = 1024;
@@ -23,6 +23,11 @@ impl Layers {
                 ("http-hosts" | "http-origins", _) => list(text).find_map(never_matches),
                 ("advertise" | "advertise-http", _) => is_unspecified(text).then(|| {
                     "other hosts cannot connect to this address: use this host's name or IP address"
+                        .to_owned()
+                }),
+                ("archive", _) => origin.ends_with(OVERRIDES_FILE).then(|| {
+                    "`jangada cluster env` may have set this variable for another cluster: unset it and \
+                     JANGADA_ARCHIVE_KEY"
                         .to_owned()
                 }),
                 ("s3-cert", _) if self.is_off("s3-cert") => None,
