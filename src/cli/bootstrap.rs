@@ -164,10 +164,12 @@ fn moved_log_note(data: &Path, aside: &Path) -> String {
 }
 
 pub(super) fn finish(command: &str, made: Result<String, BootstrapError>) -> Outcome {
-    let message = made.map_err(|error| {
-        let code = if matches!(error, BootstrapError::Directory(_)) { 3 } else { 2 };
-        Failure { code, why: format!("jangada {command}: {error}") }
-    })?;
+    let message = made.map_err(|error| failure_of(command, &error))?;
     print(format_args!("{message}\n"));
     Ok(ExitCode::SUCCESS)
+}
+
+pub(super) fn failure_of(command: &str, error: &BootstrapError) -> Failure {
+    let code = if matches!(error, BootstrapError::Directory(_)) { 3 } else { 2 };
+    Failure { code, why: format!("jangada {command}: {error}") }
 }

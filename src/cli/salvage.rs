@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use jangada::daemon::BootstrapError;
+use jangada::raft::Index;
 use jangada::storage::ExpectedIdentity;
 use jangada_client::internal::finding_of;
 use jangada_daemon::internal::{Salvaged, damage_remedy, damage_report, salvage_damaged};
@@ -13,7 +13,7 @@ use jangada_host::internal::STANDALONE_SECRET;
 use jangada_storage::internal::DataPath;
 use uuid::Uuid;
 
-use super::bootstrap::{directory, finish, machine_note};
+use super::bootstrap::{directory, failure_of, finish, machine_note};
 use super::{Failure, Outcome};
 
 #[derive(Args)]
@@ -36,7 +36,7 @@ pub(crate) struct Arguments {
 
 pub(crate) fn run(Arguments { old, new, cluster, .. }: &Arguments) -> Outcome {
     match new {
-        Some(new) => finish("salvage", salvage(old, new, new, *cluster)),
+        Some(new) => finish("salvage", Ok(salvage(old, new, new, *cluster)?)),
         None => replace(old, *cluster),
     }
 }
@@ -59,8 +59,17 @@ fn replace(data: &Path, cluster: Option<Uuid>) -> Outcome {
         if !data.exists() && draft.exists() {
             rename(&draft, data).map_err(failed)?;
         } else if cluster.is_none() || cluster != cluster_of(data) {
-            let why = format!("{} exists, and is never overwritten", aside.display());
-            return Err(failed(io::Error::other(why)));
+            let mut why = format!(
+                "jangada salvage: {} exists, and is never overwritten: move it away",
+                aside.display()
+            );
+            if let Some(present) = cluster_of(data) {
+                why += &format!(
+                    ". If you have just salvaged it without --cluster, pass `--cluster {present}` to \
+                     `jangada cluster salvage` instead, with a new directory"
+                );
+            }
+            return Err(Failure { code: 3, why });
         }
         let message = format!(
             "{} is salvaged already; `jangada doctor` tells what to check once the server runs",
@@ -73,24 +82,31 @@ fn replace(data: &Path, cluster: Option<Uuid>) -> Outcome {
     if draft.exists() && cluster_of(data).is_some() {
         fs::remove_dir_all(&draft).map_err(failed)?;
     }
-    let mut report = salvage(data, &draft, data, cluster);
-    if let Ok(report) = &mut report {
-        rename(data, &aside).and_then(|()| rename(&draft, data)).map_err(failed)?;
-        *report += &format!("\nthe old directory is now {}", aside.display());
-    }
-    finish("salvage", report)
+    let report = salvage(data, &draft, data, cluster)?;
+    rename(data, &aside).and_then(|()| rename(&draft, data)).map_err(failed)?;
+    finish("salvage", Ok(format!("{report}\nthe old directory is now {}", aside.display())))
 }
 
 /// Salvages `old` into `new`, and returns the report, in which the new directory is called `name`.
-fn salvage(
-    old: &Path,
-    new: &Path,
-    name: &Path,
-    cluster: Option<Uuid>,
-) -> Result<String, BootstrapError> {
+fn salvage(old: &Path, new: &Path, name: &Path, cluster: Option<Uuid>) -> Result<String, Failure> {
     let cluster = cluster.unwrap_or_else(Uuid::new_v4);
+    let is_own = !new.exists();
     let Salvaged { salvage, damage, incidents } =
-        salvage_damaged(&DataPath::real(old), &DataPath::real(new), cluster)?;
+        salvage_damaged(&DataPath::real(old), &DataPath::real(new), cluster)
+            .map_err(|error| failure_of("salvage", &error))?;
+
+    if salvage.last.index == Index(0) && damage.lost_entries == 0 {
+        let mut why = format!(
+            "jangada salvage: {} has no data, like the directory of a server that has lost its disk: \
+             run this command on the host of a server that still has its data",
+            old.display()
+        );
+        // A directory that was there before may have other files.
+        if !is_own || fs::remove_dir_all(new).is_err() {
+            why += &format!(". Do not start a server in {}", new.display());
+        }
+        return Err(Failure { code: 3, why });
+    }
 
     let machine = machine_note(new);
     let mut lines =
