@@ -71,6 +71,8 @@ check_whole() {
     as_test "a database is corrupted during a rebuild" "${sim[@]}" --seeds 94403864 --steps 13 || failed=1
     as_test "the archive has only the block of another server" "${sim[@]}" --seeds 94503381 --steps 19 || failed=1
     as_test "a server joins a salvaged cluster without files" "${sim[@]}" --seeds 177 --steps 7,13 || failed=1
+    as_test "only servers that have run join are left" "${sim[@]}" --seeds 17 --steps 19 || failed=1
+    as_test "a new cluster has inherited a revoked token" "${sim[@]}" --seeds 194 --steps 20 || failed=1
     as_test "seeds of $day" "${sim[@]}" --seeds "${day}0000..${day}0040" || failed=1
     return "$failed"
 }

@@ -204,6 +204,7 @@ impl Services for FileServices {
                 biased;
                 () = catch_up => {}
                 () = create_buckets => {}
+                () = crate::incident_records::keep_recording(admin, server.client()) => {}
                 () = self.corruption.run(admin, server.clone()) => {}
                 () = idle_uploads::drop_abandoned(server.clone()) => {}
                 () = foreign_keys::report(self.s3.as_deref(), server.clone()) => {}

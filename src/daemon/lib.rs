@@ -19,6 +19,7 @@ mod corrupted_files;
 mod durable;
 mod hosting;
 mod idle_uploads;
+mod incident_records;
 #[doc(hidden)]
 pub mod internal;
 mod missing_data;

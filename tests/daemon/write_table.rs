@@ -335,3 +335,68 @@ fn a_sync_and_its_dry_run_are_refused_alike_before_the_first_change() {
     admin("limits --file-size 692");
     assert!(sync("").contains("SUCCEEDS"));
 }
+
+#[test]
+fn an_interrupted_upload_counts_once_towards_a_quota() {
+    let folder = tempfile::tempdir().unwrap();
+    let server = Server::start(&folder, &credentials(SECRET), "");
+    server.run(
+        &folder,
+        r#"mkdir local; seq 1000 >local/a; jangada sync local box; jangada backup saved; jangada rm box/a
+        jangada bucket set box --quota 5000; api=$JANGADA_ENDPOINTS/v1
+        id=$(curl -fsS -X POST $api/uploads/box/a | grep -oP '"id":"\K[^"]+')
+        head -c 3000 local/a | curl -fsS -X PUT --data-binary @- "$api/upload/$id/box/a?part=1"
+        jangada sync local box --dry-run; jangada restore saved --no-settings --dry-run
+        mv local/a local/b; ! jangada sync local box --dry-run"#,
+    );
+}
+
+#[test]
+fn a_bucket_does_not_end_silently() {
+    let folder = tempfile::tempdir().unwrap();
+    let server = Server::start(&folder, &credentials(SECRET), "");
+    server.run(&folder, "for it in one/a one/b two/a; do jangada put /dev/null $it; done");
+    for (command, ends) in [("rm one/a", false), ("rm one/b", true), ("mv two/ three/", true)] {
+        let said = server.run(&folder, &format!("jangada {command}"));
+        assert_eq!(said.contains("has ended with its last file"), ends, "{said}");
+    }
+}
+
+#[test]
+fn a_dry_run_of_a_download_knows_that_the_destination_is_unusable() {
+    let folder = tempfile::tempdir().unwrap();
+    let server = Server::start(&folder, &credentials(SECRET), "");
+    server.run(
+        &folder,
+        "jangada put /dev/null box/a; touch file; jangada sync --down box new/dir -n",
+    );
+    for flags in ["--dry-run", ""] {
+        server.run(&folder, &format!("! jangada sync --down box file/dir {flags}"));
+    }
+}
+
+#[test]
+fn a_setting_does_not_publish_what_a_command_had_withdrawn() {
+    let folder = tempfile::tempdir().unwrap();
+    let archive = "export JANGADA_ARCHIVE=file://$PWD/offsite JANGADA_ARCHIVE_KEY=key";
+    let start = |before: &str| {
+        let before = format!("{}; rm -rf data; {before}", credentials(SECRET));
+        Server::start(&folder, &before, "--buckets part:public,none:public")
+    };
+    start(&format!("{archive}; head -c 32 /dev/urandom | base64 >key")).run(
+        &folder,
+        "for it in part/open/a part/secret none/a; do echo x | jangada put - $it; done
+        jangada bucket set part --public open/; jangada bucket set none --private
+        jangada backup saved; jangada archive now",
+    );
+
+    let said = start("").run(&folder, "jangada bucket set none --private; ! jangada restore saved");
+    assert!(said.contains("the bucket `part` had been made private"), "{said}");
+
+    // A restore of a folder brings back no settings. The restart lets the setting take effect.
+    start(archive).run(&folder, &format!("{archive}; jangada archive restore part/"));
+    let before = format!("{}; {archive}", credentials(SECRET));
+    let server = Server::start(&folder, &before, "--buckets part:public,none:public");
+    server.run(&folder, "jangada ready; jangada stat part/secret; jangada put /dev/null none/a");
+    assert_eq!(["/part/secret", "/none/a"].map(|it| server.anonymous(it)), [403, 403]);
+}

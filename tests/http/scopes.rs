@@ -182,10 +182,27 @@ fn a_plan_and_the_record_of_a_restore_stay_within_the_scope() {
     assert!(!plan.to_string().contains("secret") && plan["stored"].is_null(), "{plan}");
     assert!(plan["files"][0]["is_public"] == false && plan["files"][0]["expiry"].is_null());
 
-    for name in ["restore-a", "restore-b"] {
-        post(&it.token, "/v1/restores", &format!(r#"{{"procedure":{{"name":"{name}"}}}}"#));
+    // A limit of its own choice would tell a token how much the others have stored.
+    let growth =
+        r#"{"growth":{"bytes":{"shared":1},"quotas":{"shared":1},"limits":{"store_bytes":1}}}"#;
+    assert_eq!(post(&it.token, "/v1/plan", growth).json()["obstacles"].to_string(), "[]");
+
+    // It finishes only its own restore, and only that with the same name.
+    let unfinished = || it.run("admin", "(jangada doctor || true) | grep -c 'is not finished'");
+    let update = |name: &str, is_finished: bool| {
+        let body = format!(r#"{{"procedure":{{"name":"{name}"}},"is_finished":{is_finished}}}"#);
+        it.send(&it.token, "POST", "/v1/restores", &[], &body).status
+    };
+    for number in 0..=20 {
+        assert_eq!(
+            update(&format!("restore-{number}"), false),
+            if number < 20 { 204 } else { 507 }
+        );
     }
-    assert_eq!(it.run("admin", "(jangada doctor || true) | grep -c 'is not finished'"), "1\n");
+    assert_eq!(unfinished(), "20\n");
+    update("restore-0", true);
+    update("restore-other", true);
+    assert_eq!(unfinished(), "19\n");
 }
 
 #[test]

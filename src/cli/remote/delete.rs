@@ -15,6 +15,7 @@ use jangada_sync::internal::{
 };
 use serde_json::json;
 
+use super::buckets::report_ended_buckets;
 use super::failure::{Failure, NOT_FOUND, code_of};
 use super::options::PreconditionArguments;
 use super::report::Report;
@@ -128,9 +129,11 @@ impl ClientCommand for Rm {
             return self.delete_folders(client, screen).await;
         }
         let (mut failed, mut shown) = (None, Ok(()));
+        let mut deleted = Vec::new();
         for (name, outcome) in self.delete_files(client).await {
             match outcome {
                 Ok(index) => {
+                    deleted.push(name.as_str());
                     let summary = json!({ "name": name, "index": index });
                     shown = shown.and(screen.show(&summary, format!("deleted {name}")));
                 }
@@ -142,6 +145,7 @@ impl ClientCommand for Rm {
                 }
             }
         }
+        report_ended_buckets(client, screen, &deleted).await;
         match failed {
             Some(code) => Err(Failure::AlreadyReported(code)),
             None => shown.map_err(Failure::from),

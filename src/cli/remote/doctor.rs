@@ -11,20 +11,23 @@ use super::{ClientCommand, Failure, Screen, print_result};
 
 #[derive(Args)]
 pub(crate) struct Doctor {
-    /// Dismiss the finding with this name, after you have dealt with it; requires the role `admin`
-    #[arg(long, value_name = "NAME")]
-    dismiss: Option<String>,
+    /// Dismiss the findings with these names, after you have dealt with them; requires the role `admin`
+    #[arg(long, value_name = "NAME", num_args = 1..)]
+    dismiss: Vec<String>,
 }
 
 impl ClientCommand for Doctor {
     fn only_prints(&self) -> bool {
-        self.dismiss.is_none()
+        self.dismiss.is_empty()
     }
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
-        if let Some(name) = &self.dismiss {
-            let finding = client.dismiss(name).await?;
-            return Ok(screen.show(&finding, format!("dismissed: {}", finding.problem))?);
+        if !self.dismiss.is_empty() {
+            for name in &self.dismiss {
+                let finding = client.dismiss(name).await?;
+                screen.show(&finding, format!("dismissed: {}", finding.problem))?;
+            }
+            return Ok(());
         }
 
         let findings = client.diagnose().await?;

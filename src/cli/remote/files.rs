@@ -15,6 +15,7 @@ use jangada::files::{MAX_FOLDER, Timestamp, escape_control};
 use jangada_client::internal::api::attributes::{format_mode, format_time};
 use serde_json::json;
 
+use super::buckets::report_ended_buckets;
 use super::failure::Failure;
 use super::options::{ConsistencyArguments, PreconditionArguments};
 use super::{
@@ -239,6 +240,7 @@ impl ClientCommand for Mv {
             let index = rename_folder(client, old, new).await?;
             let summary = json!({ "from": self.old, "name": self.new, "index": index });
             screen.show(&summary, format!("{} is now {}", self.old, self.new))?;
+            report_ended_buckets(client, screen, &[&self.old]).await;
             return Ok(());
         }
         let condition = self.condition.precondition();
@@ -264,6 +266,7 @@ impl ClientCommand for Mv {
         };
         let revision = done.revision;
         screen.show(&done, format!("{} is now {}, revision {revision}", self.old, self.new))?;
+        report_ended_buckets(client, screen, &[&self.old]).await;
         Ok(())
     }
 }

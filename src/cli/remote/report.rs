@@ -86,6 +86,10 @@ impl<'a> Report<'a> {
         self.failures.borrow_mut().push(Failed { path: shown(path), error, exit_code });
     }
 
+    pub(super) fn has_changes(&self) -> bool {
+        !self.changes.borrow().is_empty()
+    }
+
     /// Prints the result. The exit code is that of the first failure.
     pub(super) fn finish(self) -> Result<(), Failure> {
         self.bar.finish_and_clear();

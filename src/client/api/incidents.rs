@@ -1,6 +1,7 @@
 //! The JSON types of incidents. An incident is an event that has endangered data or access, and that
 //! has left no state from which a server could tell it later.
 
+use jangada_files::Procedure;
 use serde::{Deserialize, Serialize};
 
 /// The path at which an administrator dismisses an incident of one server.
@@ -54,7 +55,34 @@ pub struct Dismissal {
     pub name: String,
 }
 
+/// The kinds of incidents that must outlast the disk of the server that has noticed them.
+const OF_THE_CLUSTER: [IncidentKind; 6] = [
+    IncidentKind::RolledBack,
+    IncidentKind::DuplicateServer,
+    IncidentKind::SecretsExposed,
+    IncidentKind::AccessMayBeBack,
+    IncidentKind::SalvagedAfterRemoval,
+    IncidentKind::ArchiveIsNewer,
+];
+
 impl Incident {
+    /// Returns the record of what the operator has yet to do, if the whole cluster is to keep one.
+    pub fn record(&self) -> Option<Procedure> {
+        let mut procedure = Procedure::new(self.name());
+        if self.kind == IncidentKind::ArchiveIsNewer {
+            procedure.point.clone_from(&self.detail);
+        }
+        OF_THE_CLUSTER.contains(&self.kind).then_some(procedure)
+    }
+
+    /// Returns the incident that a [`record`](Self::record) stands for, if the procedure is one.
+    pub fn of_record(procedure: &Procedure) -> Option<Self> {
+        let digits = String::from_iter(procedure.name.chars().filter(char::is_ascii_digit));
+        let server = digits.parse().unwrap_or(0);
+        let incident = |kind| Self { kind, server, detail: procedure.point.clone() };
+        OF_THE_CLUSTER.into_iter().map(incident).find(|it| it.name() == procedure.name)
+    }
+
     /// Returns an incident without particulars.
     pub fn new(kind: IncidentKind, server: u64) -> Self {
         Self { kind, server, detail: String::new() }

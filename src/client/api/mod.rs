@@ -54,7 +54,7 @@ pub use plan::{
     Expiry, Growth, MAX_PLAN_BYTES, PLAN, Plan, PlanRequest, PlannedFile, PlannedRefusal, Verdict,
 };
 pub use recovery::{
-    PROCEDURES, ProcedureList, ProcedureUpdate, RESTORE_PROCEDURE, RESTORES, REVOCATIONS,
+    OWNER, PROCEDURES, ProcedureList, ProcedureUpdate, RESTORE_PROCEDURE, RESTORES, REVOCATIONS,
     Revocations,
 };
 pub use tokens::{

@@ -60,7 +60,7 @@ pub struct Growth {
     pub bytes: BTreeMap<String, u64>,
     /// The bytes that each disk must take. Equal contents count once.
     pub disk_bytes: u64,
-    /// The limits that are set before the writes.
+    /// The limits that are set before the writes. These and the quotas count only for an administrator.
     pub limits: NewLimits,
     /// The quotas that are set before the writes, by bucket; 0 for none.
     pub quotas: BTreeMap<String, u64>,

@@ -12,6 +12,8 @@ pub const REVOCATIONS: &str = "/v1/revocations";
 
 /// The name of each restore's procedure begins with this.
 pub const RESTORE_PROCEDURE: &str = "restore";
+/// If a restore does not run as an administrator, this and its token's name follow its own name.
+pub const OWNER: &str = ".by-";
 
 /// The unfinished procedures.
 #[derive(Debug, Serialize, Deserialize)]
@@ -40,20 +42,25 @@ pub struct ProcedureUpdate {
 pub struct Revocations {
     /// The IDs of the revoked access keys.
     pub access_keys: Vec<String>,
-    /// The buckets that were made private, and then deleted.
+    /// The buckets that were made private, and were then deleted, or belonged to an earlier cluster.
     pub buckets: Vec<String>,
+    /// The buckets in which an earlier cluster has limited what `:public` in the setting `buckets` grants.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub limited_buckets: Vec<String>,
 }
 
 impl Revocations {
     /// Returns whether nothing was revoked.
     pub fn is_empty(&self) -> bool {
-        self.access_keys.is_empty() && self.buckets.is_empty()
+        self.records().next().is_none()
     }
 
     /// Returns the revocations in the form in which the store has them.
     pub fn records(&self) -> impl Iterator<Item = Revocation> {
         let keys = self.access_keys.iter().cloned().map(Revocation::AccessKey);
-        keys.chain(self.buckets.iter().cloned().map(Revocation::PublicAccess))
+        let buckets = self.buckets.iter().cloned().map(Revocation::PublicAccess);
+        let settings = self.limited_buckets.iter().cloned().map(Revocation::PublicSetting);
+        keys.chain(buckets).chain(settings)
     }
 }
 
@@ -65,6 +72,7 @@ impl FromIterator<Revocation> for Revocations {
             match record {
                 Revocation::AccessKey(id) => all.access_keys.push(id),
                 Revocation::PublicAccess(bucket) => all.buckets.push(bucket),
+                Revocation::PublicSetting(bucket) => all.limited_buckets.push(bucket),
                 _ => unreachable!("invariant: each kind of revocation has an arm"),
             }
         }

@@ -35,7 +35,7 @@ pub(super) struct BucketPlan {
     present: BTreeMap<String, BucketSettings>,
     /// The settings that buckets are to have in the end, including those that have them already.
     wanted: BTreeMap<String, BucketSettings>,
-    /// The buckets that were private in the backup, but that the setting `buckets` has made public.
+    /// The buckets whose public access a command had limited, but that the setting `buckets` has made public.
     declared_public: BTreeSet<String>,
     /// The buckets in which `replace` undoes a command that has made them private.
     pub(super) republished: Vec<String>,
@@ -129,8 +129,9 @@ impl BucketPlan {
         let mut buckets = stored.iter().filter_map(|entry| bucket_of(&entry.name));
         let name = buckets.find(|name| self.declared_public.contains(*name))?;
         Some(format!(
-            "the bucket `{name}` had been made private, but the servers' setting `buckets` has made it \
-             public here: run `jangada bucket set {name} --private` first"
+            "the bucket `{name}` had been made private, in whole or in part, but the servers' setting \
+             `buckets` has made it public here: run `jangada bucket set {name} --private` first, or \
+             add --replace"
         ))
     }
 
@@ -168,8 +169,11 @@ impl Client {
         plan.present = configured.into_iter().map(|it| (it.name, it.settings)).collect();
         plan.replace = replace;
         for (name, present) in &plan.present {
-            let was_private = saved.get(name).is_some_and(BucketSettings::was_made_private);
-            if was_private && present.was_declared_public() && present.is_public() && !replace {
+            let was_limited = saved.get(name).is_some_and(|saved| {
+                (saved.was_made_private() || saved.was_declared_public())
+                    && present.grants_more_than(saved)
+            });
+            if was_limited && present.was_declared_public() && !replace {
                 plan.declared_public.insert(name.clone());
             }
         }

@@ -263,10 +263,11 @@ impl Client {
                 );
             }
         }
-        // A restored key or token gets a new time of creation.
+        // A restored key or token gets a new time of creation, unless it is revoked.
+        let mut valid = saved.tokens.iter().filter(|token| !token.is_revoked);
         let is_origin =
             saved.keys.iter().any(|it| it.created.is_some() && before.keys.contains(it))
-                || saved.tokens.iter().any(|it| it.created.is_some() && before.tokens.contains(it));
+                || valid.any(|it| it.created.is_some() && before.tokens.contains(it));
 
         let mut plan = CredentialPlan {
             cluster: self.capabilities(&before).await?,

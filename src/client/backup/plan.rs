@@ -37,6 +37,8 @@ pub struct RestoreOptions {
     pub credentials: bool,
     /// Whether the caller knows that this is the cluster that was saved.
     pub is_origin: bool,
+    /// Whether the cluster was salvaged from older data. Then it need not have revoked what it lacks.
+    pub is_after_salvage: bool,
     /// Whether it goes ahead although the cluster is going to refuse a part.
     pub partial: bool,
     /// The client's time, and what to do with files that have expired. Without it, expiry is not
@@ -181,12 +183,12 @@ pub impl Client {
             || manifest.founding().is_some_and(|it| Some(it) == client.founding());
         let mut credentials = None;
         if options.credentials {
-            let mut plan = restorer.plan_credentials(manifest).await?;
+            let plan = credentials.insert(restorer.plan_credentials(manifest).await?);
             is_origin |= plan.is_origin;
-            if !options.replace {
-                plan.keep_keys_revoked(is_origin);
-            }
-            credentials = Some(plan);
+        }
+        is_origin &= !options.is_after_salvage;
+        if let Some(plan) = credentials.as_mut().filter(|_| !options.replace) {
+            plan.keep_keys_revoked(is_origin);
         }
 
         // Decide the settings of the buckets, by the server's clock and the token's rights.
@@ -228,8 +230,9 @@ pub impl Client {
             let mut growth = growth_by(&stored, &missing.present_sizes);
             growth.limits = plan.credentials.as_ref().and_then(|it| it.limits).unwrap_or_default();
             growth.quotas = plan.buckets.interim_quotas();
-            let request = PlanRequest { growth: Some(growth), ..PlanRequest::default() };
-            plan.obstacles.extend(restorer.plan(&request, now).await?.obstacles);
+            let names = BTreeSet::from_iter(stored.iter().map(|entry| entry.name.as_str()));
+            let is_planned = |name: &str| names.contains(name);
+            plan.obstacles.extend(restorer.obstacles_to(growth, &is_planned, now).await?);
         }
         plan.obstacles.extend(plan.credential_obstacles());
         Ok(plan)

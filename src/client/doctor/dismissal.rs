@@ -2,9 +2,10 @@
 //! member may have an incident.
 
 use easy_ext::ext;
+use jangada_files::Procedure as Record;
 
 use super::Finding;
-use crate::api::{DISMISS, Dismissal};
+use crate::api::{DISMISS, Dismissal, Incident};
 use crate::call::Client;
 use crate::call::request::Request;
 use crate::error::{Error, Refusal};
@@ -41,7 +42,8 @@ pub impl Client {
             }
         }
 
-        let may_have_record = matches!(finding.code, "unfinished" | "secrets_exposed");
+        let may_have_record =
+            finding.code == "unfinished" || Incident::of_record(&Record::new(name)).is_some();
         if may_have_record && self.has_procedure(name).await? {
             Procedure::new(self, name).try_finish().await?;
         }

@@ -22,6 +22,17 @@ pub(super) fn of_servers(status: &Status, reports: &[Report]) -> Vec<Finding> {
         }
     }
 
+    still_open(status, incidents)
+}
+
+/// Returns the findings for the records of the cluster.
+pub(super) fn of_procedures(status: &Status, procedures: &[Procedure]) -> Vec<Finding> {
+    let commands = procedures.iter().filter(|it| Incident::of_record(it).is_none());
+    let incidents = procedures.iter().filter_map(Incident::of_record).collect();
+    commands.map(of_command).chain(still_open(status, incidents)).collect()
+}
+
+fn still_open(status: &Status, mut incidents: Vec<Incident>) -> Vec<Finding> {
     // Some incidents end when a server leaves the cluster, or returns to it.
     let is_member = |id| status.members.iter().any(|member| member.id == id);
     incidents.retain(|incident| match incident.kind {
@@ -82,7 +93,10 @@ pub fn finding_of(incident: &Incident, members: usize) -> Finding {
         IncidentKind::AccessMayBeBack => Finding::new(
             "access_may_be_back",
             &[],
-            format!("revoked tokens, access keys or public access may be back, because {detail}"),
+            format!(
+                "revoked tokens, access keys or public access may be back, because {}",
+                if detail.is_empty() { "a recovery may have lost the last writes" } else { detail }
+            ),
             "review `jangada token list`, `jangada key list` and `jangada bucket list`, and revoke \
              again what you have revoked lately",
         ),
@@ -90,15 +104,19 @@ pub fn finding_of(incident: &Incident, members: usize) -> Finding {
             "salvaged_after_removal",
             &[*id],
             format!("S{id} had been removed from its cluster, so its data lacks all later writes"),
-            format!("salvage one of the later members ({detail}) instead, or restore the archive"),
+            format!(
+                "salvage one of the later members{} instead, or restore the archive",
+                if detail.is_empty() { String::new() } else { format!(" ({detail})") }
+            ),
         ),
         IncidentKind::ArchiveIsNewer => Finding::new(
             "archive_is_newer",
             &[],
             format!("the restore point {detail} has later writes than the data that was salvaged"),
             format!(
-                "run `jangada archive restore --credentials --at {detail}`. It names the files that \
-                 differ, and `--replace` overwrites those"
+                "run `jangada archive restore --credentials --at {detail}`. It adds the files that \
+                 are missing, even those deleted since the salvage, and deletes none. It names the \
+                 files that differ, and `--replace` overwrites those"
             ),
         ),
         IncidentKind::Unknown => Finding::new(
@@ -112,12 +130,7 @@ pub fn finding_of(incident: &Incident, members: usize) -> Finding {
 }
 
 /// Reports a command that runs, was interrupted, or has failed.
-pub(super) fn of_procedure(procedure: &Procedure) -> Finding {
-    let removed = procedure.name.strip_prefix("wipe-of-S").and_then(|it| it.strip_suffix("-disk"));
-    if let Some(Ok(removed)) = removed.map(str::parse) {
-        return finding_of(&Incident::new(IncidentKind::SecretsExposed, removed), 0);
-    }
-
+fn of_command(procedure: &Procedure) -> Finding {
     let what = subject_of(procedure).replace('-', " ");
     let mut again = "run it again".to_owned();
     if !procedure.point.is_empty() {

@@ -18,7 +18,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use super::Endpoint;
-use super::api::{CHECKUP, Checkup, LIMITS};
+use super::api::{CHECKUP, Checkup, LIMITS, Status};
 use super::call::Client;
 use super::error::Error;
 use crate::call::request::Request;
@@ -128,7 +128,7 @@ impl Client {
         if let Some((_, leader)) =
             leader.filter(|(id, _)| reports.iter().any(|it| it.checkup.status.id == *id))
         {
-            match self.examine_usage(leader).await {
+            match self.examine_usage(leader, &roster.status).await {
                 Ok(more) => findings.extend(more),
                 Err(error) => findings.extend(rules::unknown_usage(&error)),
             }
@@ -141,12 +141,16 @@ impl Client {
     }
 
     /// Finds the limits and quotas that are about to make writes fail, and unfinished commands.
-    async fn examine_usage(&self, leader: &Endpoint) -> Result<Vec<Finding>, Error> {
+    async fn examine_usage(
+        &self,
+        leader: &Endpoint,
+        status: &Status,
+    ) -> Result<Vec<Finding>, Error> {
         let limits = self.call_once(leader, Request::get(LIMITS)).await?.json()?;
         let buckets = self.configured_buckets(Consistency::Linearizable).await?;
         let procedures = self.unfinished_procedures().await?;
         Ok(rules::of_limits(limits)
-            .chain(procedures.iter().map(incidents::of_procedure))
+            .chain(incidents::of_procedures(status, &procedures))
             .chain(buckets.into_iter().filter_map(rules::of_bucket))
             .collect())
     }

@@ -3,7 +3,7 @@
 use jangada_files::{Bucket, BucketSettings, ByteSize, FeatureLevel, FileName, Refusal, Timestamp};
 
 use crate::api::{
-    Expiry, Growth, Plan, PlanRequest, PlannedFile, PlannedRefusal, StoreLimits, Verdict,
+    Expiry, Growth, NewLimits, Plan, PlanRequest, PlannedFile, PlannedRefusal, StoreLimits, Verdict,
 };
 
 /// Everything that decides what a write does.
@@ -141,7 +141,8 @@ impl Facts {
     fn exceeded_limits(&self, growth: &Growth) -> Vec<String> {
         let Some(now) = self.limits else { return Vec::new() };
         let added = growth.bytes.values().copied().fold(0, u64::saturating_add);
-        let new = growth.limits;
+        // Any other token could find the usage outside its scope by trying limits.
+        let new = if self.is_administrator { growth.limits } else { NewLimits::default() };
 
         let mut exceeded = Vec::new();
         for (name, used, added, limit) in [
@@ -170,7 +171,8 @@ impl Facts {
         for Bucket { name, bytes, settings, .. } in &self.buckets {
             let folder = format!("{name}/");
             let added = growth.bytes.get(name).copied().unwrap_or(0);
-            let quota = growth.quotas.get(name).copied().unwrap_or(settings.quota);
+            let new_quota = growth.quotas.get(name).filter(|_| self.is_administrator);
+            let quota = new_quota.copied().unwrap_or(settings.quota);
             let needed = bytes.saturating_add(added);
             if added == 0 || quota == 0 || needed <= quota || !self.overlaps(&folder) {
                 continue;

@@ -11,9 +11,11 @@ use jangada_engine::Consistency;
 use jangada_files::{FeatureLevel, Timestamp};
 
 use self::effects::RuleEffects;
-use self::judge::Facts;
+use self::judge::{Facts, bucket_of};
 use crate::FileDetails;
-use crate::api::{MAX_PLAN_BYTES, Overview, PLAN, Plan, PlanRequest, PlannedFile, PlannedRefusal};
+use crate::api::{
+    Growth, MAX_PLAN_BYTES, Overview, PLAN, Plan, PlanRequest, PlannedFile, PlannedRefusal,
+};
 use crate::call::Client;
 use crate::call::request::Request;
 use crate::error::{Error, Refusal, if_available, is_unavailable};
@@ -31,6 +33,33 @@ pub impl Client {
             }
             answer => answer?.json(),
         }
+    }
+
+    /// Returns why some files do not fit, if they do not. The store counts their interrupted uploads
+    /// already, so those do not add to the growth.
+    async fn obstacles_to(
+        &self,
+        growth: Growth,
+        is_planned: &(dyn Fn(&str) -> bool + Sync),
+        now: Timestamp,
+    ) -> Result<Vec<String>, Error> {
+        let mut request = PlanRequest { growth: Some(growth.clone()), ..PlanRequest::default() };
+        if self.plan(&request, now).await?.obstacles.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let rest = request.growth.insert(growth);
+        for upload in if_available(self.uploads("").await)?.unwrap_or_default() {
+            if !is_planned(&upload.name) {
+                continue;
+            }
+            rest.files = rest.files.saturating_sub(1);
+            rest.disk_bytes = rest.disk_bytes.saturating_sub(upload.bytes);
+            if let Some(bytes) = rest.bytes.get_mut(bucket_of(&upload.name).unwrap_or_default()) {
+                *bytes = bytes.saturating_sub(upload.bytes);
+            }
+        }
+        Ok(self.plan(&request, now).await?.obstacles)
     }
 
     /// Returns what the rules do to a stored file, or to the files in a folder. Returns `None` if the

@@ -25,11 +25,11 @@ use std::time::Duration;
 
 use jangada_archive::internal::{Archive, Predecessors};
 use jangada_client::internal::api::{
-    DATA_MISSING, DATA_MISSING_REMEDY, RESTORE_MARKER, RESTORE_PROCEDURE,
+    DATA_MISSING, DATA_MISSING_REMEDY, IncidentKind, RESTORE_MARKER, RESTORE_PROCEDURE,
 };
 use jangada_engine::{Client, ClientError};
 use jangada_files::{Procedure, Selection};
-use jangada_host::internal::{Admin, Environment};
+use jangada_host::internal::{Admin, Environment, OpenIncidents};
 use jangada_host::{ServerError, Tokens};
 use jangada_net::internal::lock;
 use jangada_storage::internal::DataPath;
@@ -50,6 +50,8 @@ const LISTING_TIMEOUT: Duration = Duration::from_secs(3);
 const INTERVAL: Duration = Duration::from_millis(100);
 /// The pause after the archive could not be read.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The pause after the archive had no restore point of a salvaged cluster.
+const ABSENT_ARCHIVE_PAUSE: Duration = Duration::from_secs(60);
 /// The longest that a request waits for a decision.
 const DECISION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest that a checkup waits for the next checks of the file store.
@@ -182,15 +184,30 @@ impl MissingData {
             sleep(INTERVAL).await;
         }
 
-        let compare = || salvage.compare(archive, self.tokens.as_deref(), admin, client);
-        let mut is_done = matches!(timeout(LISTING_TIMEOUT, compare()).await, Ok(Ok(())));
+        let tokens = self.tokens.as_deref();
+        let mut salvage = salvage.clone();
+        let first = timeout(LISTING_TIMEOUT, salvage.compare(archive, tokens, admin, client)).await;
+        let mut outcome = first.unwrap_or_else(|elapsed| Err(elapsed.to_string()));
+        if outcome != Ok(true) && salvage.note_public_buckets(client).await.is_ok() {
+            let record = salvage.clone();
+            let directory = self.directory.clone();
+            // If this fails, a later comparison can only remove more access.
+            let write = move || _ = record.write(&directory);
+            self.environment.threads.run_blocking(Box::new(write)).await;
+        }
         self.awaits_comparison.store(false, Relaxed);
         self.set(Verdict::Serve);
 
-        // The archiver reports an archive that cannot be read.
-        while !is_done {
-            sleep(RETRY_PAUSE).await;
-            is_done = compare().await.is_ok();
+        // An archive without the old cluster may be a volume that is not mounted. The server looks
+        // again until an administrator has reviewed the access.
+        loop {
+            match outcome {
+                Ok(false) if may_lack_revocations(admin) => sleep(ABSENT_ARCHIVE_PAUSE).await,
+                Ok(_) => break,
+                // The archiver reports an archive that cannot be read.
+                Err(_) => sleep(RETRY_PAUSE).await,
+            }
+            outcome = salvage.compare(archive, tokens, admin, client).await;
         }
         self.remove_file(salvaged::FILE).await;
     }
@@ -335,9 +352,8 @@ impl MissingData {
         client: &Client,
     ) -> Result<Verdict, String> {
         let predecessors = archive.predecessors(identity).await.map_err(|it| unreadable(&it))?;
-        if let Some(tokens) = &self.tokens {
-            revocations::inherit(&predecessors.last_points, tokens, admin, client).await?;
-        }
+        let tokens = self.tokens.as_deref();
+        revocations::inherit(&predecessors.last_points, tokens, admin, client).await?;
         Ok(verdict_on(&predecessors))
     }
 
@@ -400,6 +416,11 @@ fn verdict_without_archive() -> Verdict {
 
 fn unreadable(error: &jangada_client::Error) -> String {
     format!("the archive cannot be read: {error}")
+}
+
+fn may_lack_revocations(admin: &dyn Admin) -> bool {
+    let incidents = admin.open_incidents().map(OpenIncidents::all).unwrap_or_default();
+    incidents.iter().any(|incident| incident.kind == IncidentKind::AccessMayBeBack)
 }
 
 async fn has_joined(admin: &dyn Admin) -> bool {

@@ -1,5 +1,5 @@
-//! A token file outlives the data directory, but the revocations of its tokens do not. So an empty
-//! cluster repeats the revocations that it finds in its predecessors' restore points.
+//! The token file, the settings and old backups outlive the data directory, but revocations do not. So
+//! an empty cluster repeats the revocations that it finds in its predecessors' restore points.
 //!
 //! If the file's administrator was revoked, nobody could run the restore. The cluster then also
 //! accepts the administrators that the predecessor had.
@@ -8,25 +8,28 @@ use std::collections::BTreeSet;
 
 use jangada_archive::internal::Point;
 use jangada_client::Error;
+use jangada_client::internal::StoreSettings;
 use jangada_client::internal::api::{Incident, IncidentKind};
 use jangada_engine::internal::prelude::*;
 use jangada_engine::{Client, ClientError};
 use jangada_files::internal::Author;
-use jangada_files::{Answer, BearerToken, Command, Query, Via};
+use jangada_files::internal::prelude::*;
+use jangada_files::{Answer, BearerToken, Command, FeatureLevel, Query, Revocation, Via};
 use jangada_host::Tokens;
 use jangada_host::internal::Admin;
 use jangada_host::internal::prelude::*;
 
 use super::unreadable;
+use crate::queries::{self, unless_refused};
 
 /// The author of these changes in the audit log.
 pub(super) const AUTHOR: &str = "archive";
 
-/// Revokes the tokens of the token file that are revoked in any of these restore points, which begin
-/// with the newest. All servers may do this at once.
+/// Takes over the revocations of these restore points, which begin with the newest. All servers may do
+/// this at once.
 pub(super) async fn inherit(
     points: &[Point],
-    tokens: &Tokens,
+    tokens: Option<&Tokens>,
     admin: &dyn Admin,
     client: &Client,
 ) -> Result<(), String> {
@@ -41,11 +44,64 @@ pub(super) async fn inherit(
                 let incident = Incident { kind: IncidentKind::AccessMayBeBack, server: 0, detail };
                 admin.open_incidents().inspect(|all| all.record(incident));
             }
-            found => saved.push(found.map_err(|it| unreadable(&it))?.credentials.tokens),
+            found => saved.push(found.map_err(|it| unreadable(&it))?),
         }
     }
 
-    repeat(&saved, &tokens.in_file(), tokens, client).await
+    if let Some(tokens) = tokens {
+        let tables = Vec::from_iter(saved.iter().map(|it| it.credentials.tokens.clone()));
+        repeat(&tables, &tokens.in_file(), tokens, client).await?;
+    }
+
+    // The newest cluster may have granted again what an older one had revoked.
+    let level = admin.level().await.map_err(|_| "the feature level is not known yet".to_owned())?;
+    let has_records = FeatureLevel::new(level.level) >= FeatureLevel::RECOVERY;
+    if let Some(newest) = saved.first().filter(|_| has_records) {
+        let recorded = remember(newest, tokens, client).await;
+        recorded
+            .map_err(|it| format!("the earlier cluster's revocations cannot be stored: {it}"))?;
+    }
+    Ok(())
+}
+
+/// Records what a cluster has revoked, so that neither an older backup nor a setting brings it back.
+async fn remember(
+    saved: &StoreSettings,
+    tokens: Option<&Tokens>,
+    client: &Client,
+) -> Result<(), ClientError> {
+    let writer = client.clone().by(Author::new(Via::Http, AUTHOR, None));
+
+    let mut wanted = Vec::from_iter(saved.revocations.records());
+    for (name, settings) in &saved.buckets {
+        if settings.was_made_private() {
+            wanted.push(Revocation::PublicAccess(name.clone()));
+        } else if settings.was_declared_public() && !settings.lets_everybody_read("") {
+            wanted.push(Revocation::PublicSetting(name.clone()));
+        }
+    }
+    let present = BTreeSet::from_iter(queries::revocations(client).await?.records());
+    for revocation in wanted.into_iter().filter(|it| !present.contains(it)) {
+        unless_refused(writer.propose(Command::RecordRevocation { revocation }).await)?;
+    }
+
+    let Some(tokens) = tokens else { return Ok(()) };
+    let found = client.query(Query::Tokens { known: None }).await?;
+    let Answer::Tokens { tokens: present, .. } = found.answer else { return Ok(()) };
+    for token in saved.credentials.tokens.iter().filter(|it| it.is_revoked && it.created.is_some())
+    {
+        if present.iter().all(|it| it.hash != token.hash) {
+            let token = Box::new(token.clone());
+            let administrators = administrators_in_file(tokens);
+            unless_refused(writer.propose(Command::RevokeToken { token, administrators }).await)?;
+        }
+    }
+    Ok(())
+}
+
+fn administrators_in_file(tokens: &Tokens) -> Vec<String> {
+    let administrators = tokens.in_file().into_iter().filter(BearerToken::is_administrator);
+    administrators.map(|token| token.hash).collect()
 }
 
 /// Revokes those of the `accepted` tokens that are revoked in any of the `saved` tables.
@@ -101,13 +157,11 @@ impl Changes {
                 Err(error) => return Err(error),
             }
         }
-        let administrators = tokens.in_file().into_iter().filter(BearerToken::is_administrator);
-        let administrators = Vec::from_iter(administrators.map(|token| token.hash));
         for token in self.revoked {
             // No finding: this removes access that an administrator had removed.
             log::warn!("revoking the token `{}`, as the earlier cluster had done", token.name);
             let token = Box::new(token);
-            let administrators = administrators.clone();
+            let administrators = administrators_in_file(tokens);
             writer.propose(Command::RevokeToken { token, administrators }).await?;
         }
 

@@ -1,6 +1,7 @@
 //! A salvaged server may have missed the last revocations of its old cluster. If the archive has a
 //! later restore point of that cluster, the server repeats them, and tells the operator of the point.
 
+use std::collections::BTreeMap;
 use std::io;
 
 use jangada_archive::internal::{Archive, Point};
@@ -10,7 +11,7 @@ use jangada_engine::internal::prelude::*;
 use jangada_engine::{Client, ClientError};
 use jangada_files::internal::Author;
 use jangada_files::internal::prelude::*;
-use jangada_files::{Answer, Command, Query, Timestamp, Via};
+use jangada_files::{Answer, BucketSettings, Command, Query, Timestamp, Via};
 use jangada_host::Tokens;
 use jangada_host::internal::prelude::*;
 use jangada_host::internal::{Admin, series_identity};
@@ -27,7 +28,7 @@ pub(super) const FILE: &str = "salvaged";
 const FORMAT: u32 = 1;
 
 /// The file, as JSON.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct SalvageRecord {
     format: u32,
     /// The uuid and the bootstrap ID of the old cluster.
@@ -35,11 +36,14 @@ pub(crate) struct SalvageRecord {
     bootstrap_id: Option<Uuid>,
     /// The salvaged data has all log entries up to this index.
     index: u64,
+    /// The public buckets, with their settings, when the server began to serve without a comparison.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    public_buckets: Option<BTreeMap<String, BucketSettings>>,
 }
 
 impl SalvageRecord {
     pub(crate) fn new(cluster: Uuid, bootstrap_id: Option<Uuid>, index: u64) -> Self {
-        Self { format: FORMAT, cluster, bootstrap_id, index }
+        Self { format: FORMAT, cluster, bootstrap_id, index, public_buckets: None }
     }
 
     pub(crate) fn write(&self, directory: &DataPath) -> io::Result<()> {
@@ -59,19 +63,32 @@ impl SalvageRecord {
         serde_json::from_str::<Self>(text).ok().filter(|record| record.format == FORMAT)
     }
 
-    /// Takes over the revocations of a later restore point, if there is one. This can be repeated.
+    /// Notes which buckets are public, unless an earlier start has. A later comparison must not remove
+    /// the access that an administrator grants from now on.
+    pub(super) async fn note_public_buckets(&mut self, client: &Client) -> Result<(), ClientError> {
+        if self.public_buckets.is_none() {
+            let buckets = configured_buckets(client).await?.into_iter();
+            let public = buckets.filter(|bucket| bucket.settings.is_public());
+            self.public_buckets = Some(public.map(|it| (it.name, it.settings)).collect());
+        }
+        Ok(())
+    }
+
+    /// Takes over the revocations of a later restore point, if there is one. Returns whether the archive
+    /// has any point of the old cluster. This can be repeated.
     pub(super) async fn compare(
         &self,
         archive: &Archive,
         tokens: Option<&Tokens>,
         admin: &dyn Admin,
         client: &Client,
-    ) -> Result<(), String> {
+    ) -> Result<bool, String> {
         let identity = series_identity(self.cluster, self.bootstrap_id);
         let point = archive.last_point(Some(&identity)).await.map_err(|it| unreadable(&it))?;
-        let Some(point) = point.filter(|point| point.summary.index > self.index) else {
-            return Ok(());
-        };
+        let Some(point) = point else { return Ok(false) };
+        if point.summary.index <= self.index {
+            return Ok(true);
+        }
 
         let later = point.settings().await.map_err(|it| unreadable(&it))?;
         if let Some(tokens) = tokens {
@@ -82,13 +99,34 @@ impl SalvageRecord {
             let writer = client.clone().by(Author::new(Via::Http, AUTHOR, None));
             let writer = if admin.keeps_authors() { &writer } else { client };
             revoke_keys(&later, &point, writer).await.map_err(|it| it.to_string())?;
-            limit_public_access(&later, writer).await.map_err(|it| it.to_string())?;
+            self.limit_public_access(&later, writer).await.map_err(|it| it.to_string())?;
         }
 
         if let Some(incidents) = admin.open_incidents() {
             let detail = point.summary.id;
             incidents.record(Incident { kind: IncidentKind::ArchiveIsNewer, server: 0, detail });
             incidents.save().await.map_err(|it| it.to_string())?;
+        }
+        Ok(true)
+    }
+
+    async fn limit_public_access(
+        &self,
+        later: &StoreSettings,
+        client: &Client,
+    ) -> Result<(), ClientError> {
+        for bucket in configured_buckets(client).await? {
+            let name = &bucket.name;
+            let is_granted_since = self.public_buckets.as_ref().is_some_and(|salvaged| {
+                salvaged.get(name).is_none_or(|salvaged| bucket.settings.grants_more_than(salvaged))
+            });
+            let limit = later.buckets.get(name).cloned().unwrap_or_default();
+            if bucket.settings.grants_more_than(&limit) && !is_granted_since {
+                // Finding: archive_is_newer
+                log::warn!("removing public access to `{name}`, as the earlier cluster had done");
+                let change = bucket.settings.limit_access_to(&limit);
+                unless_refused(client.configure_bucket(name, change).await)?;
+            }
         }
         Ok(())
     }
@@ -123,20 +161,6 @@ async fn revoke_keys(
             // Finding: archive_is_newer
             log::warn!("revoking the access key `{}`, as the earlier cluster had done", key.label);
             unless_refused(client.propose(Command::RevokeAccessKey { id: key.id }).await)?;
-        }
-    }
-    Ok(())
-}
-
-async fn limit_public_access(later: &StoreSettings, client: &Client) -> Result<(), ClientError> {
-    for bucket in configured_buckets(client).await? {
-        let limit = later.buckets.get(&bucket.name).cloned().unwrap_or_default();
-        if bucket.settings.grants_more_than(&limit) {
-            let name = &bucket.name;
-            // Finding: archive_is_newer
-            log::warn!("removing public access to `{name}`, as the earlier cluster had done");
-            let change = bucket.settings.limit_access_to(&limit);
-            unless_refused(client.configure_bucket(name, change).await)?;
         }
     }
     Ok(())

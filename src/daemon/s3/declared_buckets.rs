@@ -135,8 +135,10 @@ async fn make_public(
         return Ok(());
     }
 
-    let was_deleted_as_private = revocations(client).await?.buckets.iter().any(|it| it == name);
-    if is_marked || settings.was_made_private() || was_deleted_as_private {
+    let revocations = revocations(client).await?;
+    let is_revoked =
+        revocations.buckets.iter().chain(&revocations.limited_buckets).any(|it| it == name);
+    if is_marked || settings.was_made_private() || is_revoked {
         // No finding: the files are less exposed than the setting says.
         log::warn!(
             "the setting `buckets` has `{name}:public`, but a command has removed public access \

@@ -31,8 +31,12 @@ pub struct Procedure {
 pub enum Revocation {
     /// The access key with this ID was revoked.
     AccessKey(String),
-    /// The bucket with this name was made private, and then deleted with its settings.
+    /// The bucket with this name was made private, and has no settings that show this: it was deleted,
+    /// or belonged to an earlier cluster.
     PublicAccess(String),
+    /// An earlier cluster has limited the access that `NAME:public` in the setting `buckets` had given to
+    /// the bucket with this name.
+    PublicSetting(String),
 }
 
 impl Procedure {
@@ -49,7 +53,7 @@ impl Procedure {
 
 impl Revocation {
     pub(crate) fn check_fields(&self) -> Result<(), Refusal> {
-        let (Self::AccessKey(name) | Self::PublicAccess(name)) = self;
+        let (Self::AccessKey(name) | Self::PublicAccess(name) | Self::PublicSetting(name)) = self;
         check_text("the name", name, MAX_TEXT)
     }
 
@@ -57,6 +61,7 @@ impl Revocation {
         match self {
             Self::AccessKey(id) => format!("the access key {}", printable(id)),
             Self::PublicAccess(bucket) => format!("public access to {}", printable(bucket)),
+            Self::PublicSetting(bucket) => format!("the setting {}:public", printable(bucket)),
         }
     }
 }

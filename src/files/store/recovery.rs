@@ -45,6 +45,9 @@ impl Files {
             Revocation::PublicAccess(name) => {
                 self.buckets.get(name).is_some_and(BucketSettings::is_public)
             }
+            Revocation::PublicSetting(name) => {
+                self.buckets.get(name).is_some_and(|settings| settings.lets_everybody_read(""))
+            }
         };
         if !is_granted {
             self.remember(entry, revocation);

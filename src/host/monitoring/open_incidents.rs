@@ -38,6 +38,8 @@ struct Shared {
     /// What the file has. It is locked during a write, so that no earlier state overwrites a later one.
     saved: Mutex<Vec<Incident>>,
     changed: Notify,
+    /// Wakes the task that gives the cluster a record of each new incident.
+    recorded: Notify,
     /// The name of the last dismissal, and its time.
     dismissed: Mutex<Option<(String, Instant)>>,
 }
@@ -58,7 +60,7 @@ impl OpenIncidents {
         if files.status(&path).is_some() {
             match files.read_text(&path, MAX_FILE_BYTES).and_then(|text| decode(&text)) {
                 Ok(saved) => incidents = saved,
-                // No finding: the log still has the incidents, and they are raised again if they recur.
+                // No finding: the cluster has its own records of those that concern more than this disk.
                 Err(why) => log::warn!("ignoring the incidents in {}: {why}", path.display()),
             }
         }
@@ -69,6 +71,7 @@ impl OpenIncidents {
             saved: Mutex::new(incidents.clone()),
             incidents: Mutex::new(incidents),
             changed: Notify::new(),
+            recorded: Notify::new(),
             dismissed: Mutex::default(),
         }))
     }
@@ -109,6 +112,12 @@ impl OpenIncidents {
             incidents.remove(0);
         }
         self.0.changed.notify_one();
+        self.0.recorded.notify_one();
+    }
+
+    /// Returns when an incident has been added since the last call. Only one task may call this.
+    pub async fn wait_for_another(&self) {
+        self.0.recorded.notified().await;
     }
 
     /// Adds an incident that a client may have noticed first, unless it has just been dismissed.

@@ -1,9 +1,9 @@
 //! Asks the cluster what it will do with the files of an upload, before the first of them is sent. A
 //! dry run and a real run act on the same answer, so they agree.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use jangada_client::internal::api::{Growth, PlanRequest, PlannedFile, PlannedRefusal};
+use jangada_client::internal::api::{Growth, PlannedFile, PlannedRefusal};
 use jangada_client::internal::prelude::*;
 use jangada_client::internal::{RuleEffects, in_batches};
 use jangada_client::{Error, Refusal};
@@ -138,10 +138,10 @@ impl Run<'_> {
         if bytes == 0 && files == 0 {
             return Ok(());
         }
-        let obstacles_to = async |growth| {
-            let request = PlanRequest { growth: Some(growth), ..PlanRequest::default() };
-            folder.client.plan(&request, now).await.map(|plan| plan.obstacles)
-        };
+
+        let planned = BTreeSet::from_iter(steps.iter().map(|step| folder.name(step.0)));
+        let is_planned = |name: &str| planned.contains(name);
+        let obstacles_to = |growth| folder.client.obstacles_to(growth, &is_planned, now);
 
         let (bucket, _) = folder.prefix.split_once('/').unwrap_or_default();
         let growth =

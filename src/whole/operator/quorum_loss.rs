@@ -5,6 +5,7 @@
 //! The activity has a cluster of its own. Its servers stop one by one between a few changes, and its
 //! archive is written only on request, so each source ends at another change.
 
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -31,6 +32,7 @@ use crate::violation::{Check, Violation, ensure};
 const PROPERTY: &str = "advice_saves_the_newest_data";
 /// The name of the application's token, of its access key, and of its public bucket.
 const APPLICATION: &str = "application";
+const LATER_KEY: &str = "later";
 const SALVAGED: &str = "/var/lib/salvaged";
 
 /// An object store without faults.
@@ -41,6 +43,8 @@ struct ObjectStore(Arc<MemoryBucket>);
 #[derive(Clone, Copy, PartialEq, Debug)]
 enum Event {
     Write(u64),
+    /// An administrator creates a second access key.
+    CreateKey,
     RevokeToken,
     RevokeKey,
     MakePrivate,
@@ -111,9 +115,7 @@ impl Trial {
         heal(&old, rng).await?;
 
         let client = old.client(rng);
-        let mut key = KeyRequest::new(APPLICATION);
-        key.read.push("*".to_owned());
-        client.create_key(&key).await.map_err(failed)?;
+        client.create_key(&reader(APPLICATION)).await.map_err(failed)?;
         client.create_token(APPLICATION, &["read"], None).await.map_err(failed)?;
         client.create_bucket_with(APPLICATION, &public_prefixes(&[""])).await.map_err(failed)?;
 
@@ -126,7 +128,8 @@ impl Trial {
 
     /// Makes the changes, and notes which of them reach something that survives.
     async fn work(&mut self, rng: &mut Rng) -> Check {
-        let mut events = vec![Event::RevokeToken, Event::RevokeKey, Event::MakePrivate];
+        let mut events =
+            vec![Event::CreateKey, Event::RevokeToken, Event::RevokeKey, Event::MakePrivate];
         events.extend((0..4).map(Event::Write));
         events.extend(self.survivors.iter().map(|_| Event::StopSurvivor));
         if self.old.setup.has_archive {
@@ -154,10 +157,12 @@ impl Trial {
                 let content = Bytes::from(name.clone());
                 client.put_bytes(&name, content, Attributes::default()).await.map(drop)
             }
+            Event::CreateKey => client.create_key(&reader(LATER_KEY)).await.map(drop),
             Event::RevokeToken => client.revoke_token(APPLICATION).await.map(drop),
             Event::RevokeKey => {
                 let keys = client.keys().await.map_err(failed)?;
-                client.revoke_key(&keys[0].id).await
+                let key = keys.iter().find(|key| key.name == APPLICATION);
+                client.revoke_key(&key.ok_or_else(|| failed("the key is gone"))?.id).await
             }
             Event::MakePrivate => client.configure_bucket(APPLICATION, &public_prefixes(&[])).await,
             Event::Archive => client.archive_now(|_, _| {}).await.map(drop),
@@ -275,6 +280,10 @@ impl Trial {
                 ensure!(is_there, PROPERTY, "`{name}` has survived, but is {content:?}");
             }
         }
+
+        let keys = client.keys().await.map_err(failed)?;
+        let is_lost = keys.iter().all(|key| key.name != LATER_KEY);
+        ensure!(!is_lost || !self.survived.contains(&Event::CreateKey), PROPERTY, "a key is lost");
         self.check_access(&client).await
     }
 
@@ -282,7 +291,7 @@ impl Trial {
     async fn check_access(&self, client: &Client) -> Check {
         let tokens = client.tokens().await.map_err(failed)?;
         let has_token = tokens.iter().any(|it| it.name == APPLICATION);
-        let has_key = !client.keys().await.map_err(failed)?.is_empty();
+        let has_key = client.keys().await.map_err(failed)?.iter().any(|it| it.name == APPLICATION);
         let buckets = client.configured_buckets(Consistency::Linearizable).await.map_err(failed)?;
         let is_public = buckets.iter().any(|bucket| bucket.settings.is_public());
 
@@ -353,11 +362,19 @@ async fn restore(cluster: &Cluster, client: &Client, point: &str) -> Check {
     let files = point.files("", &|_| {}).await.map_err(failed)?;
     let source = files.into_backup(Arc::new(|_| {})).await.map_err(failed)?;
 
-    let options = RestoreOptions { credentials: true, ..RestoreOptions::default() };
+    let is_after_salvage = cluster.machines().iter().any(|it| it.data == Path::new(SALVAGED));
+    let options =
+        RestoreOptions { credentials: true, is_after_salvage, ..RestoreOptions::default() };
     let plan = client.plan_restore(&source, options).await.map_err(failed)?;
     let (report, _) = client.carry_out(plan, |_, _| {}).await.map_err(failed)?;
     ensure!(report.failed.is_empty(), PROPERTY, "the restore has failed: {report:?}");
     Ok(())
+}
+
+fn reader(name: &str) -> KeyRequest {
+    let mut key = KeyRequest::new(name);
+    key.read.push("*".to_owned());
+    key
 }
 
 fn public_prefixes(prefixes: &[&str]) -> BucketChange {

@@ -52,7 +52,8 @@ fn a_salvage_keeps_the_revocations_that_only_the_archive_has() {
     site.run(GRANT);
     site.wait_until_all_have_applied();
     site.servers.remove(&3);
-    site.run(&format!("{REVOKE}; echo later | jangada put - docs/b; jangada archive now"));
+    site.run(&format!("{REVOKE}; jangada key create newer --read docs"));
+    site.run("echo later | jangada put - docs/b; jangada archive now");
     site.servers.clear();
     site.run("rm -r disk/[12]/data");
     (1..=3).for_each(|id| site.start(id, id, ""));
@@ -87,14 +88,15 @@ fn a_salvage_keeps_the_revocations_that_only_the_archive_has() {
     site.run("mv prod old; mv prod2 prod");
 
     assert_eq!(site.access(), [false; 3]);
+    site.servers.remove(&3);
+    site.expect_findings(&["access_may_be_back", "archive_is_newer", "down"]);
     site.start(3, 3, "");
     site.expect_findings(&["access_may_be_back", "archive_is_newer"]);
     site.run("$(jangada doctor | grep -o 'jangada archive restore [^`]*')");
     assert_eq!(site.run("jangada cat docs/b"), "later\n");
+    site.expect("jangada key list", "newer");
     assert_eq!(site.access(), [false; 3]);
-    site.run(
-        "for it in lost-revocations newer-restore-point; do jangada doctor --dismiss $it; done",
-    );
+    site.run("jangada doctor --dismiss lost-revocations newer-restore-point");
     site.start(3, 3, "");
     site.expect_findings(&[]);
 }
@@ -154,6 +156,7 @@ fn a_restore_is_reported_until_it_is_complete_and_can_be_repeated() {
     (1..=3).for_each(|id| site.start(id, id, ""));
     site.expect_findings(&["not_restored", "unfinished"]);
     assert_eq!(site.access(), [true; 3]);
+    site.expect_refusal("jangada archive restore --replace", "several clusters");
 
     site.run(REVOKE);
     site.expect_refusal(restore, "`leaked` stays revoked");
@@ -170,9 +173,11 @@ fn an_earlier_point_brings_back_nothing_that_a_later_one_has_revoked() {
     let point = site.run("jangada archive list | tail -n 1 | cut -d ' ' -f 1");
     site.run(&format!("{REVOKE}; jangada archive now"));
     site.rebuild();
+    site.expect_refusal("jangada restore older --credentials", "public access has been removed");
+    assert_eq!(site.access(), [false; 3]);
 
     let said = site.run(&format!("jangada archive restore --credentials --at {point}"));
-    assert_eq!(said.matches("stays revoked, as in the later point").count(), 3, "{said}");
+    assert_eq!(said.matches("is not restored, because the later point").count(), 3, "{said}");
     assert!(said.contains("the old token file"), "{said}");
     assert_eq!(site.access(), [false; 3]);
     site.expect_refusal("jangada restore older --credentials", "public access has been removed");
@@ -214,6 +219,33 @@ fn a_disk_that_was_rolled_back_is_reported_until_that_is_dismissed() {
 }
 
 #[test]
+fn a_salvaged_server_catches_up_with_an_archive_that_is_mounted_late() {
+    let Some(mut site) = Site::with_archive() else { return };
+    site.run(GRANT);
+    site.wait_until_all_have_applied();
+    site.servers.remove(&3);
+    site.run(&format!("{REVOKE}; jangada archive now"));
+    site.servers.clear();
+
+    site.run(
+        r#"mv offsite unmounted; uuid=$(cat /proc/sys/kernel/random/uuid)
+        jangada salvage disk/3/data --in-place --cluster $uuid
+        jangada cluster salvage 3 prod2 --dir prod --cluster $uuid; cp -r prod2/3 disk
+        mv prod old; mv prod2 prod"#,
+    );
+    site.start(3, 3, "");
+    site.run("jangada bucket create fresh --public '*'");
+    assert_eq!(site.access(), [true; 3]);
+
+    site.servers.clear();
+    site.run("rm -rf offsite; mv unmounted offsite");
+    site.start(3, 3, "");
+    site.run("jangada ls");
+    assert_eq!(site.access(), [false; 3]);
+    site.expect("jangada bucket show fresh", "public  all files");
+}
+
+#[test]
 fn nobody_recommends_a_removed_server_without_a_warning() {
     let Some(mut site) = Site::of_three() else { return };
     site.bring_in("jangada cluster replace 3 10.0.0.4 --dir prod", 4);
@@ -222,6 +254,8 @@ fn nobody_recommends_a_removed_server_without_a_warning() {
     site.run("rm -r disk/[12]/data");
     (1..=2).for_each(|id| site.start(id, id, ""));
     site.expect_refusal("jangada doctor", "the server at https://10.0.0.4:3004, which did not");
+    site.servers.clear();
+    site.expect_refusal("jangada salvage disk/1/data --in-place", "has no data");
 
     let read_only = "mount --bind disk/3/data disk/3/data; mount -o remount,ro,bind disk/3/data";
     site.expect(

@@ -8,7 +8,9 @@ use clap::Args;
 use jangada::client::{Client, Error, MachineBackup, MachineSource};
 use jangada::files::BucketSettings;
 use jangada_archive::internal::{Files, Point, Points};
-use jangada_client::internal::api::DATA_MISSING;
+use jangada_client::internal::api::{
+    DATA_MISSING, Incident, IncidentKind, OWNER, RESTORE_PROCEDURE,
+};
 use jangada_client::internal::prelude::*;
 use jangada_sync::internal::{Extracted, extract, local_error, plan_extraction};
 use jangada_text::internal::replace_durably;
@@ -99,11 +101,8 @@ impl ClientCommand for Restore {
                 let grants_access =
                     self.rules.credentials || buckets.any(BucketSettings::is_public);
                 let is_same_cluster = grants_access
-                    && match series_of(client).await {
-                        // This token can grant no access either.
-                        Err(error) if error.code() == "forbidden" => false,
-                        own => own?.is_some_and(|it| it == point.series()),
-                    };
+                    && series_of(client).await?.is_some_and(|it| it == point.series());
+                let is_after_salvage = grants_access && follows_salvage(client, &point).await?;
                 if let Some(settings) = found.settings.as_mut().filter(|_| grants_access)
                     && !is_same_cluster
                 {
@@ -117,6 +116,7 @@ impl ClientCommand for Restore {
                 let origin = Origin {
                     point: Some(&point.summary.id),
                     is_same_cluster,
+                    is_after_salvage,
                     has_lost_files: loss.is_some(),
                 };
                 self.rules.restore_files((client, screen), source, Some(&bar), origin).await
@@ -143,18 +143,19 @@ impl Restore {
         own: Option<&str>,
         client: &Client,
     ) -> Result<Option<&'a Point>, Error> {
-        let is_open = self.prefix.is_none() && !self.choice.is_explicit();
+        // A guess must never replace a file.
+        let is_open = self.prefix.is_none() && !self.choice.is_explicit() && !self.rules.replace;
         let Some(own) = own.filter(|_| is_open) else { return Ok(None) };
 
-        let unfinished = client.unfinished_procedures().await?;
+        let mut unfinished = client.unfinished_procedures().await?;
+        unfinished.retain(|it| it.name.starts_with(RESTORE_PROCEDURE) && !it.name.contains(OWNER));
         let named = unfinished.iter().filter_map(|procedure| points.named(&procedure.point));
         if let [point] = Vec::from_iter(named.filter(|point| point.series() != own))[..] {
             return Ok(Some(point));
         }
 
-        // The earlier run has ended. It does no harm to repeat it, unless it may replace files.
-        let is_harmless = self.rules.credentials && !self.rules.replace;
-        Ok(recent_predecessor(points, own).filter(|_| is_harmless))
+        // The earlier run has ended.
+        Ok(recent_predecessor(points, own).filter(|_| self.rules.credentials))
     }
 
     /// Adds how to resume the restore to the error of an outage.
@@ -246,10 +247,21 @@ fn total_bytes(found: &Files) -> u64 {
     found.files.iter().map(|it| it.details.info.size).sum()
 }
 
-/// Returns the series in which a cluster has points, if its leader tells.
+/// Returns the series in which a cluster has points, if its leader tells that to this token.
 async fn series_of(client: &Client) -> Result<Option<String>, Error> {
-    let last = client.checkup_of_leader().await?.and_then(|it| it.archive?.last_point);
+    let checkup = match client.checkup_of_leader().await {
+        Err(error) if error.code() == "forbidden" => None,
+        checkup => checkup?,
+    };
+    let last = checkup.and_then(|it| it.archive?.last_point);
     Ok(last.and_then(|point| Some(point.id.split_once('.')?.0.to_owned())))
+}
+
+/// Returns whether the cluster was salvaged from data that is older than this point.
+async fn follows_salvage(client: &Client, point: &Point) -> Result<bool, Error> {
+    let procedures = client.unfinished_procedures().await?;
+    let mut incidents = procedures.iter().filter_map(Incident::of_record);
+    Ok(incidents.any(|it| it.kind == IncidentKind::ArchiveIsNewer && it.detail == point.summary.id))
 }
 
 /// Whether a cluster has started empty, and serves no files until a restore begins.

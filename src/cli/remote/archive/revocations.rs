@@ -47,7 +47,9 @@ pub(super) async fn keep_later_revocations(
             revoked.extend(settings.limit_public_access_as_in(&later, whose));
         }
         for access in revoked {
-            print_error(&format!("jangada: {access} stays revoked, as in the later point {id}"));
+            print_error(&format!(
+                "jangada: {access} is not restored, because the later point {id} has revoked it"
+            ));
         }
     }
 

@@ -97,6 +97,8 @@ pub(super) struct Origin<'a> {
     pub(super) point: Option<&'a str>,
     /// Whether it is known to come from the cluster that is to get it.
     pub(super) is_same_cluster: bool,
+    /// Whether it is later than the data from which that cluster was salvaged.
+    pub(super) is_after_salvage: bool,
     /// Whether it has lost files together with their names.
     pub(super) has_lost_files: bool,
 }
@@ -152,6 +154,7 @@ impl RestoreRules {
             replace,
             credentials,
             is_origin: origin.is_same_cluster,
+            is_after_salvage: origin.is_after_salvage,
             partial: self.partial,
             expiry: Some((buckets::now(), expired)),
         };
@@ -179,7 +182,7 @@ impl RestoreRules {
             None => screen.files("restore"),
         };
         let procedure = Procedure::of_restore(client, source.backup(), origin.point);
-        if plan.files().count() > 1 || self.credentials {
+        if plan.files().next().is_some() || self.credentials {
             procedure.begin().await;
         }
         let done = client.carry_out(plan, progress_on(&bar)).await;

@@ -19,7 +19,7 @@ use self::flags::{
     parse_name, parse_origin, parse_prefix, parse_quota, parse_rule, read_settings, unless_none,
 };
 pub(super) use self::report::{
-    Written, describe_settings, expiry_of, now, print_effects, public_buckets,
+    Written, describe_settings, expiry_of, now, print_effects, public_buckets, report_ended_buckets,
 };
 use self::report::{describe, effects_of_change, public, quota};
 use super::limits::warn_if_tight;

@@ -1,6 +1,6 @@
 //! Describes a bucket's settings, and their effect on the files that a command writes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
 
 use jangada::actors::Consistency;
@@ -8,8 +8,8 @@ use jangada::client::{Client, Error, FileDetails};
 use jangada::files::{
     Bucket, BucketChange, BucketSettings, ByteSize, ExpiryRule, Timestamp, escape_control,
 };
-use jangada_client::internal::api::PlanRequest;
 use jangada_client::internal::api::attributes::format_time;
+use jangada_client::internal::api::{PlanRequest, is_bucket};
 use jangada_client::internal::prelude::*;
 use jangada_client::internal::{BucketEffects, RuleEffects, apply_rules, planned};
 
@@ -57,6 +57,26 @@ impl Written<'_> {
                      files: {error}"
                 ));
             }
+        }
+    }
+}
+
+/// Says which buckets have ended, because a command has deleted or moved these, their last files.
+pub(in crate::cli) async fn report_ended_buckets(client: &Client, screen: &Screen, names: &[&str]) {
+    if screen.is_json() || screen.is_quiet() {
+        return;
+    }
+    let client = client.with_timeout(PATIENCE);
+    let buckets = names.iter().filter_map(|name| Some(name.split_once('/')?.0));
+    for bucket in BTreeSet::from_iter(buckets.filter(|bucket| is_bucket(bucket))) {
+        let has_ended =
+            client.bucket_details(bucket).await.is_err_and(|it| it.code() == "no_such_file");
+        if has_ended && client.overview().await.is_ok_and(|it| it.is_some_and(|it| it.s3.is_some()))
+        {
+            screen.say(format!(
+                "the bucket `{bucket}` has ended with its last file; `jangada bucket create {bucket}` \
+                 keeps it for S3 clients"
+            ));
         }
     }
 }

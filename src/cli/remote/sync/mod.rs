@@ -3,11 +3,16 @@
 
 mod rules;
 
+use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use jangada::client::Client;
-use jangada_sync::internal::{RealFileSystem, Side, Synchronization};
+use jangada_sync::internal::{RealFileSystem, Reporter, Side, Synchronization, local_error};
+use rustix::fs::Access;
+use rustix::io::Errno;
+use rustix::process::geteuid;
 
 use self::rules::RuleArguments;
 use super::report::Report;
@@ -107,6 +112,29 @@ impl ClientCommand for Synchronize {
         let stored = self.job.list_stored(client).await?;
         let report = Report::of_changes(screen, self.dry_run);
         self.job.run((&RealFileSystem, &self.local), (client, stored), &report).await;
+        if self.down
+            && self.dry_run
+            && report.has_changes()
+            && let Err(error) = check_writable(&self.dest)
+        {
+            report.fail("", &local_error(&self.dest, error));
+        }
         report.finish()
+    }
+}
+
+/// Fails if a local directory could not be created or changed.
+fn check_writable(dir: &Path) -> io::Result<()> {
+    let dir = std::path::absolute(dir)?;
+    let existing = dir.ancestors().find(|it| it.exists()).unwrap_or(&dir);
+    let metadata = existing.metadata()?;
+    if !metadata.is_dir() {
+        return Err(Errno::NOTDIR.into());
+    }
+
+    match rustix::fs::access(existing, Access::WRITE_OK) {
+        // A sync gives itself access to a destination that its user owns.
+        Err(Errno::ACCESS) if existing == dir && metadata.uid() == geteuid().as_raw() => Ok(()),
+        outcome => Ok(outcome?),
     }
 }

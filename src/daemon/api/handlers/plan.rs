@@ -48,7 +48,9 @@ impl FileApi {
             && let Some(disks) = self.shared.admin.lack_of_room(growth.disk_bytes, true).await?
         {
             let size = ByteSize(growth.disk_bytes);
-            plan.obstacles.push(format!("{size} do not fit ({disks}): enlarge the disks"));
+            // A token with a scope is told nothing about the servers.
+            let disks = if facts.scope.is_empty() { format!(" ({disks})") } else { String::new() };
+            plan.obstacles.push(format!("{size} do not fit{disks}: enlarge the disks"));
         }
         self.large_json(token, &plan)
     }

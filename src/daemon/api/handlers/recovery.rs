@@ -3,17 +3,19 @@
 
 use actix_web::{HttpRequest, HttpResponse};
 use jangada_client::internal::api::{
-    ProcedureList, ProcedureUpdate, RESTORE_PROCEDURE, Revocations,
+    OWNER, ProcedureList, ProcedureUpdate, RESTORE_PROCEDURE, Revocations,
 };
 use jangada_engine::Consistency;
 use jangada_files::{Command, FeatureLevel};
-use jangada_host::internal::{Call, Code, Problem, Token, json, parse_json};
+use jangada_host::internal::{Call, Code, Problem, Role, Token, json, parse_json};
 
 use crate::api::FileApi;
 use crate::queries;
 
 /// The largest revocations as JSON, in bytes.
 const MAX_REVOCATIONS_BYTES: usize = 256 << 10;
+/// The most records of a token without the role `admin`.
+const MAX_RESTORES_OF_A_TOKEN: usize = 20;
 
 impl FileApi {
     pub(crate) async fn procedures(&self) -> Result<HttpResponse, Problem> {
@@ -36,11 +38,27 @@ impl FileApi {
             return Err(Problem::new(Code::BadBody, detail));
         }
 
-        // A token with a scope has one record, so it can neither fill the table nor finish the
-        // procedure of another.
-        if auth.token.as_deref().and_then(Token::scope).is_some() {
-            update.procedure.name = format!("{RESTORE_PROCEDURE}-by-a-token.{}", auth.owner());
+        let present = queries::procedures(&self.store.reader(Consistency::Linearizable)).await?;
+        let names = present.into_iter().map(|procedure| procedure.name);
+
+        if !auth.has_role(Role::Admin) {
+            // Such a token can neither fill the table nor finish the restore of another.
+            let suffix = format!("{OWNER}{}", auth.owner());
+            update.procedure.name += &suffix;
+            let others = names.filter(|it| it.ends_with(&suffix) && *it != update.procedure.name);
+            if !update.is_finished && others.count() >= MAX_RESTORES_OF_A_TOKEN {
+                let detail =
+                    format!("this token has {MAX_RESTORES_OF_A_TOKEN} unfinished restores");
+                return Err(Problem::new(Code::StoreFull, detail));
+            }
+        } else if update.is_finished {
+            // An administrator may finish a restore that another token has begun.
+            let prefix = format!("{}{OWNER}", update.procedure.name);
+            for name in names.filter(|name| name.starts_with(&prefix)) {
+                self.change_record(request, Command::FinishProcedure { name }).await?;
+            }
         }
+
         self.change_record(request, command_for(update)).await?;
         Ok(HttpResponse::NoContent().finish())
     }

@@ -51,6 +51,9 @@ impl Files {
         if settings.is_public() {
             self.revocations.remove(&Revocation::PublicAccess(name.to_owned()));
         }
+        if settings.lets_everybody_read("") {
+            self.revocations.remove(&Revocation::PublicSetting(name.to_owned()));
+        }
         self.buckets.set(name, settings);
         Ok(Answer::Done)
     }

@@ -1,0 +1,55 @@
+//! Gives the cluster a record of each incident that concerns more than one disk. `jangada doctor` then
+//! reports it even if the server that has noticed it is down, or has been replaced.
+
+use std::time::Duration;
+
+use jangada_client::internal::api::Incident;
+use jangada_engine::internal::prelude::*;
+use jangada_engine::{Client, ClientError};
+use jangada_files::internal::Author;
+use jangada_files::{Command, FeatureLevel, Procedure, Via};
+use jangada_host::internal::{Admin, OpenIncidents};
+use tokio::time::sleep;
+
+use crate::queries::{procedures, unless_refused};
+
+/// The author of these changes in the log.
+const AUTHOR: &str = "doctor";
+/// The pause while the cluster has no leader, or too low a feature level.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+/// Runs until it is dropped.
+pub(crate) async fn keep_recording(admin: &dyn Admin, client: Client) {
+    let Some(incidents) = admin.open_incidents() else { return std::future::pending().await };
+    let client = client.by(Author::new(Via::Http, AUTHOR, None));
+    loop {
+        while !records_of(incidents).is_empty() {
+            let level = admin.level().await.map(|it| FeatureLevel::new(it.level));
+            let has_records = level.is_ok_and(|level| level >= FeatureLevel::RECOVERY);
+            if has_records && add_missing(incidents, &client).await.is_ok() {
+                break;
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+        incidents.wait_for_another().await;
+    }
+}
+
+fn records_of(incidents: &OpenIncidents) -> Vec<Procedure> {
+    incidents.all().iter().filter_map(Incident::record).collect()
+}
+
+async fn add_missing(incidents: &OpenIncidents, client: &Client) -> Result<(), ClientError> {
+    let present = procedures(client).await?;
+    for record in records_of(incidents).into_iter().filter(|it| !present.contains(it)) {
+        let name = record.name.clone();
+        let procedure = Box::new(record);
+        unless_refused(client.propose(Command::RecordProcedure { procedure }).await)?;
+
+        // A dismissal in the meantime may have found no record to remove.
+        if records_of(incidents).iter().all(|it| it.name != name) {
+            unless_refused(client.propose(Command::FinishProcedure { name }).await)?;
+        }
+    }
+    Ok(())
+}
