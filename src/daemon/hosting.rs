@@ -180,10 +180,10 @@ impl Services for FileServices {
 
     fn run<'a>(&'a self, admin: &'a dyn Admin, server: ReplicaHandle) -> LocalFuture<'a, ()> {
         Box::pin(async move {
+            let client = server.client();
             let create_buckets = async {
                 // Declared buckets would make the store look used, and their settings would
                 // conflict with the restored ones.
-                let client = server.client();
                 if self.missing_data.decide(admin, &client).await {
                     if let Some(s3) = &self.s3 {
                         s3.buckets.defer();
@@ -197,14 +197,14 @@ impl Services for FileServices {
                 std::future::pending::<()>().await;
             };
             let catch_up = async {
-                self.missing_data.catch_up_after_salvage(admin, &server.client()).await;
+                self.missing_data.catch_up_after_salvage(admin, &client).await;
                 std::future::pending::<()>().await;
             };
             tokio::select! {
                 biased;
                 () = catch_up => {}
                 () = create_buckets => {}
-                () = crate::incident_records::keep_recording(admin, server.client()) => {}
+                () = crate::incident_records::keep_recording(admin, client.clone()) => {}
                 () = self.corruption.run(admin, server.clone()) => {}
                 () = idle_uploads::drop_abandoned(server.clone()) => {}
                 () = foreign_keys::report(self.s3.as_deref(), server.clone()) => {}
