@@ -4,7 +4,8 @@ import itertools
 import os
 import subprocess
 import threading
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, chdir, contextmanager
+from functools import cache
 from pathlib import Path
 from unittest.mock import patch
 
@@ -12,7 +13,7 @@ import boto3
 from botocore.config import Config
 from clients import LARGE
 from cluster import ROOT, block, exported, pause_before_retry
-from system import refused, shell, until
+from system import attempt, refused, shell, until
 
 
 @contextmanager
@@ -68,6 +69,19 @@ def load(s3, written):
     thread.join()
 
 
+@cache
+def steps_of_growth():
+    return [block(it).replace("10.0.0.", "127.0.0.") for it in ("--from ./data", "--config prod/1", "cluster add")]
+
+
+def add_two_servers(add, restart, servers):
+    adding = subprocess.Popen(["bash", "-ec", add], stdout=subprocess.DEVNULL)
+    for number in (2, 3):
+        until("the server has its directory", Path(f"prod/{number}").exists)
+        servers.enter_context(server(restart.replace("1/1", f"{number}/{number}")))
+    assert adding.wait() == 0
+
+
 def one_command_serves_the_sdks_through_kill_9_and_grows_to_three_under_load(_):
     # tests/daemon/missing_data.rs rebuilds a server from its archive.
     block("JANGADA_ARCHIVE=")
@@ -75,9 +89,7 @@ def one_command_serves_the_sdks_through_kill_9_and_grows_to_three_under_load(_):
     start, use = block("--standalone --data ./data"), block("aws s3 cp - s3://media")
     assert start in (ROOT / "README.md").read_text()
     block("docker compose")  # tests/containers.py runs it.
-    create, restart, add = (
-        block(it).replace("10.0.0.", "127.0.0.") for it in ("--from ./data", "--config prod/1", "cluster add")
-    )
+    create, restart, add = steps_of_growth()
     variables = {name: value for name, value in os.environ.items() if not name.startswith(("JANGADA_", "AWS_CA"))}
     variables |= exported("\n".join(use.splitlines()[:2]))
     s3, written = client(variables["AWS_ENDPOINT_URL"], "devuser", "devpassword"), []
@@ -103,11 +115,7 @@ def one_command_serves_the_sdks_through_kill_9_and_grows_to_three_under_load(_):
         assert first.wait() == 0
         first = run(restart)
         goes_on()
-        adding = subprocess.Popen(["bash", "-ec", add], stdout=subprocess.DEVNULL)
-        for number in (2, 3):
-            until("the server has its directory", Path(f"prod/{number}").exists)
-            run(restart.replace("1/1", f"{number}/{number}"))
-        assert adding.wait() == 0
+        add_two_servers(add, restart, servers)
         goes_on()
         first.kill()
         first.wait()
@@ -119,6 +127,46 @@ def one_command_serves_the_sdks_through_kill_9_and_grows_to_three_under_load(_):
         assert shell(f"{generated}\n{copy}") == "hello\n"
         refused(start, "a cluster with other servers")
         run(restart)
+
+
+def revoked_access_stays_revoked_when_one_server_grows_to_three(_):
+    credentials = "JANGADA_S3_ACCESS_KEY=devuser JANGADA_S3_SECRET_KEY=devpassword"
+    flags = "--data ./data --s3 127.0.0.1:9000 --buckets media:public --tokens tokens"
+    create, restart, add = steps_of_growth()
+    variables = {name: value for name, value in os.environ.items() if not name.startswith(("JANGADA_", "AWS_CA"))}
+    Path("revoked").mkdir()
+    with chdir("revoked"), patch.dict(os.environ, variables, clear=True), ExitStack() as servers:
+        shell("jangada token admin read,write,admin --file tokens >admin; jangada token old read --file tokens >old")
+        first = servers.enter_context(server(f"{credentials} jangada serve --standalone {flags}"))
+        as_admin = "export JANGADA_TOKEN_FILE=admin; jangada ready --wait 30s >&2\n"
+        shell(as_admin + "echo hello | jangada put - media/hello.txt; jangada token create made read >made")
+        key = shell(as_admin + "jangada key create ci --read media")
+
+        def open_ways(host, endpoint):
+            read = f"jangada get media/hello.txt - {endpoint} --token-file"
+            ways = {
+                "admin": f"{read} admin",
+                "token of the file": f"{read} old",
+                "created token": f"{read} made",
+                "access key": f"{key}\naws --endpoint-url http://{host}:9000 s3 cp s3://media/hello.txt -",
+                "unsigned": f"curl --fail http://{host}:9000/media/hello.txt",
+            }
+            return [name for name, script in ways.items() if attempt(script).stdout == "hello\n"]
+
+        until("everyone can read", lambda: len(open_ways("127.0.0.1", "")) == 5)
+        shell(as_admin + "jangada token revoke old; jangada token revoke made; jangada key revoke ci")
+        shell(as_admin + "jangada bucket set media --private")
+
+        shell(create)
+        first.terminate()
+        assert first.wait() == 0
+        servers.enter_context(server(restart))
+        shell("jangada ready --endpoints http://127.0.0.1:9000 --wait 30s")
+        add_two_servers(add, restart, servers)
+
+        for host in ("127.0.0.1", "127.0.0.2", "127.0.0.3"):
+            endpoint = f"--endpoints https://{host}:8500 --cacert prod/1/ca.pem"
+            assert open_ways(host, endpoint) == ["admin"], host
 
 
 def rclone_moves_the_objects_of_minio_and_an_application_keeps_its_secret(_):
@@ -154,5 +202,6 @@ def rclone_moves_the_objects_of_minio_and_an_application_keeps_its_secret(_):
 
 TESTS = [
     one_command_serves_the_sdks_through_kill_9_and_grows_to_three_under_load,
+    revoked_access_stays_revoked_when_one_server_grows_to_three,
     rclone_moves_the_objects_of_minio_and_an_application_keeps_its_secret,
 ]
