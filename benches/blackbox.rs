@@ -47,7 +47,8 @@ fn main() -> Outcome<()> {
     let [rounds, seconds, clients, size] = given.split(',').collect::<Vec<_>>()[..] else {
         return Err("BLACKBOX_BENCH is ROUNDS,SECONDS,CLIENTS,SIZE".into());
     };
-    let (rounds, clients): (usize, usize) = (rounds.parse()?, clients.parse()?);
+    let rounds: usize = rounds.parse()?;
+    let clients: usize = clients.parse()?;
     let time = Duration::from_secs_f64(seconds.parse()?);
     let folder = tempfile::tempdir()?;
     let plain = Cluster::start(&folder.path().join("plain"), "off")?;
@@ -83,7 +84,8 @@ fn main() -> Outcome<()> {
         ("µs CPU of the servers for a write", |it| it.cpu),
     ] {
         let of = |results: &Vec<Round>| median(results.iter().map(value).collect());
-        let (without, with) = (of(&results[0]), of(&results[1]));
+        let without = of(&results[0]);
+        let with = of(&results[1]);
         let pairs = results[0].iter().zip(&results[1]);
         let ratios: Vec<f64> = pairs.map(|(one, other)| value(other) / value(one)).collect();
         let [low, middle, high] = [1, 2, 3].map(|quarter| quantile(ratios.clone(), quarter));
@@ -146,14 +148,16 @@ impl Cluster {
 
     /// Runs one round: every client appends in a loop.
     async fn round(&self, clients: &[Rc<Client>], time: Duration) -> Outcome<Round> {
-        let (cpu, began) = (self.cpu()?, Instant::now());
+        let cpu = self.cpu()?;
+        let began = Instant::now();
         let tasks: Vec<_> = clients
             .iter()
             .cloned()
             .enumerate()
             .map(|(number, client)| {
                 actix_rt::spawn(async move {
-                    let (name, mut writes) = (format!("f{number}"), 0u64);
+                    let name = format!("f{number}");
+                    let mut writes = 0u64;
                     while began.elapsed() < time && client.append_bytes(&name, WRITE).await.is_ok()
                     {
                         writes += 1;

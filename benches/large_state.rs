@@ -50,7 +50,8 @@ impl Machine for Map {
 
 /// Writes until each node has taken two more snapshots. Returns the time of each write.
 async fn write(client: &Client<Map>, nodes: &[Node<Map>]) -> Result<Vec<Duration>, Box<dyn Error>> {
-    let (mut times, mut snapshots) = (Vec::new(), vec![Vec::new(); nodes.len()]);
+    let mut times = Vec::new();
+    let mut snapshots = vec![Vec::new(); nodes.len()];
     while snapshots.iter().any(|indexes| indexes.len() < 3) {
         for key in 0..100 {
             let began = Instant::now();
@@ -103,8 +104,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
     println!(
         "| state | elections | median write | longest write | restart |\n|--:|--:|--:|--:|--:|"
     );
-    let (median, longest, restart) =
-        (times[times.len() / 2], times[times.len() - 1], began.elapsed());
+    let median = times[times.len() / 2];
+    let longest = times[times.len() - 1];
+    let restart = began.elapsed();
     println!("| {mebibytes} MiB | {elections} | {median:.1?} | {longest:.1?} | {restart:.1?} |");
     for node in nodes.iter().chain([&follower]) {
         node.stop().await?;

@@ -88,7 +88,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 fn survives_faults() {
     const ACCOUNTS: [&str; 2] = ["ada", "bob"];
     jangada_lab::Simulation::<Bank>::new(|rng| {
-        let (account, amount) = (rng.choose(&ACCOUNTS).to_owned(), rng.range(1..100));
+        let account = rng.choose(&ACCOUNTS).to_owned();
+        let amount = rng.range(1..100);
         match rng.chance(0.5) {
             true => Command::Deposit(account, amount),
             false => Command::Withdraw(account, amount),

@@ -29,7 +29,8 @@ async fn bridge_partition(sandbox: &Sandbox) -> Outcome {
         return Err("this example needs a cluster of five servers".into());
     };
 
-    let (here, there) = (vec![old.id, near], vec![far, farthest]);
+    let here = vec![old.id, near];
+    let there = vec![far, farthest];
     sandbox.order(Order::Cut { from: here.clone().into(), to: there.clone().into() }).await?;
     sandbox.order(Order::Cut { from: there.into(), to: here.into() }).await?;
     client.append_bytes("bridge", "over the bridge;").await?;

@@ -38,7 +38,8 @@ async fn catch_up(sandbox: &Sandbox) -> Outcome {
     let end = wait_for_leader(sandbox).await?.last_log;
     let status = sandbox.status().await?;
     for server in &status.servers {
-        let (id, last) = (server.id, server.last_log);
+        let id = server.id;
+        let last = server.last_log;
         ensure!(last == end, "the log of {id} ends at {last}, the leader's at {end}");
     }
     let book = client.read_bytes("log book").await?;

@@ -16,7 +16,8 @@ use uuid::Uuid;
 
 fn main() -> Result<(), Box<dyn Error>> {
     let folder = tempfile::tempdir()?;
-    let (id, data) = (ServerId(1), folder.path().join("S1"));
+    let id = ServerId(1);
+    let data = folder.path().join("S1");
     // Done once for each server, when the cluster is created.
     bootstrap(&data, &Identity { cluster: Uuid::new_v4(), server: id }, &[id])?;
 

@@ -85,7 +85,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     // A cluster of one server, as in `embedded_server`.
     let folder = tempfile::tempdir()?;
-    let (id, data) = (ServerId(1), folder.path().join("S1"));
+    let id = ServerId(1);
+    let data = folder.path().join("S1");
     bootstrap(&data, &Identity { cluster: Uuid::new_v4(), server: id }, &[id])?;
     let mut settings = Settings::new(id, &data, None)?;
     settings.http = "127.0.0.1:0".to_owned();

@@ -27,7 +27,8 @@ impl Account {
     fn deposit(&mut self, lines: &[u8]) -> Option<()> {
         for line in str::from_utf8(lines).ok()?.lines() {
             let (number, amount) = line.split_once(' ')?;
-            let (number, amount) = (number.parse().ok()?, amount.parse().ok()?);
+            let number = number.parse().ok()?;
+            let amount = amount.parse().ok()?;
             self.0.entry(number).or_insert(amount);
         }
         Some(())

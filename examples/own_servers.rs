@@ -81,8 +81,10 @@ fn main() -> Result<(), Box<dyn Error>> {
 async fn serve() -> Result<(), Box<dyn Error>> {
     let folder = tempfile::tempdir()?;
     let data = |id: ServerId| folder.path().join(id.to_string());
-    let (cluster, voters) = (Uuid::new_v4(), [1, 2, 3].map(ServerId));
-    let (mut addresses, mut members) = (BTreeMap::new(), Vec::new());
+    let cluster = Uuid::new_v4();
+    let voters = [1, 2, 3].map(ServerId);
+    let mut addresses = BTreeMap::new();
+    let mut members = Vec::new();
     for id in voters {
         // Done once for each server, when the cluster is created.
         bootstrap(&data(id), &Identity { cluster, server: id }, &voters)?;

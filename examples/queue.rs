@@ -65,7 +65,8 @@ impl Machine for Queue {
             Command::Push(body) => self.ready.push_back(Job { body }),
             Command::Take => {
                 let Some(job) = self.ready.pop_front() else { return Reply::Empty };
-                let (body, deadline) = (job.body.clone(), context.time() + VISIBILITY_TIMEOUT);
+                let body = job.body.clone();
+                let deadline = context.time() + VISIBILITY_TIMEOUT;
                 self.receipts += 1;
                 self.taken.insert(self.receipts, (job, deadline));
                 context.wake_at(deadline);

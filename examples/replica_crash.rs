@@ -34,7 +34,8 @@ async fn replica_crash(sandbox: &Sandbox) -> Outcome {
     wait_for_agreement(sandbox).await?;
 
     let after = wait_for_leader(sandbox).await?;
-    let (leader, term) = (before.id, before.term);
+    let leader = before.id;
+    let term = before.term;
     ensure!(
         (after.id, after.term) == (leader, term),
         "{leader} led term {term}, and now {} leads term {}",

@@ -47,7 +47,9 @@ async fn retry_once(sandbox: &Sandbox) -> Outcome {
     let appends: Vec<_> =
         entries.iter().filter(|entry| entry.command.starts_with("append")).collect();
     for append in &appends {
-        let (index, term, command) = (append.index, append.term, &append.command);
+        let index = append.index;
+        let term = append.term;
+        let command = &append.command;
         report(sandbox, format_args!("in the log: {index}@{term} {command}"));
     }
     ensure!(appends.len() == 2, "the append is in the log {} times", appends.len());

@@ -121,7 +121,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 #[test]
 fn survives_faults() {
     jangada_lab::Simulation::<Sqlite<Bank>>::new(|rng| {
-        let (from, to) = (rng.range(1..5), rng.range(1..5));
+        let from = rng.range(1..5);
+        let to = rng.range(1..5);
         match rng.chance(0.3) {
             true => vec![open_account(rng.choose(&["ada", "bob", "cyd"]))],
             false => transfer(Transfer { from, to, amount: rng.range(1..150) }),

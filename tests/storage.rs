@@ -105,7 +105,9 @@ fn durable_writes_survive_kill_9() {
     let path = folder.path().join("data");
     let founding = PersistentState::founding(Configuration::new([ServerId(1)]));
     DataDir::create(&path, &identity(), &founding).unwrap();
-    let (mut acknowledged, mut torn, mut snapshots) = (0, 0, 0);
+    let mut acknowledged = 0;
+    let mut torn = 0;
+    let mut snapshots = 0;
     for kill in 0..KILLS {
         let mut child = spawn(&path);
         let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();

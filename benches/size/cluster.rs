@@ -45,10 +45,12 @@ impl Cluster {
         for (id, port) in VOTERS.into_iter().zip(&ports) {
             peers.0.insert(id, port.address().to_string());
         }
-        let (uuid, folder) = (Uuid::new_v4(), tempfile::tempdir()?);
+        let uuid = Uuid::new_v4();
+        let folder = tempfile::tempdir()?;
         let mut cluster = Self { processes: Vec::new(), uuid, peers, _ports: ports, folder };
         for server in VOTERS {
-            let (data, identity) = (cluster.data(server), Identity { cluster: uuid, server });
+            let data = cluster.data(server);
+            let identity = Identity { cluster: uuid, server };
             match hollow_bytes {
                 None => bootstrap(&data, &identity, &VOTERS)?,
                 Some(bytes) => hollow::create(&data, &identity, &VOTERS, bytes)?,
@@ -63,7 +65,8 @@ impl Cluster {
     pub(crate) fn client_config(&self) -> PeersConfig {
         let role = Role::Client("size".to_owned());
         let mut config = PeersConfig::new(self.uuid, role, Security::Insecure);
-        (config.peers, config.seed) = (self.peers.0.clone(), Uuid::new_v4().as_u64_pair().0);
+        config.peers = self.peers.0.clone();
+        config.seed = Uuid::new_v4().as_u64_pair().0;
         config
     }
 

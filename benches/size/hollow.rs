@@ -53,7 +53,8 @@ pub(crate) fn create(
     }
     let length = storage.list_length().ok_or("the storage knows no lists")?;
     let mut frozen = store.freeze_with_lists(length, |list| ContentHash(list_id(list).0));
-    let (mut chunks, mut put) = (Vec::new(), Default::default());
+    let mut chunks = Vec::new();
+    let mut put = Default::default();
     while let Some((ContentHash(id), bytes)) = frozen.next_chunk() {
         if let Some(bytes) = bytes {
             if is_list(&ChunkId(id)) {

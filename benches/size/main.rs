@@ -109,7 +109,8 @@ fn measure(case: Case) -> Outcome<()> {
             ("MiB/s", MIB, vec![first, mean(write_file(&cluster, written)?)])
         }
     };
-    let (first, last) = (rates[0] / scale, rates[rates.len() - 1] / scale);
+    let first = rates[0] / scale;
+    let last = rates[rates.len() - 1] / scale;
     println!("writes at the start  {first:.0} {unit}");
     println!("writes at the end    {last:.0} {unit}, {:.2} of that", last / first);
     cluster.wait_until_equal()?;
@@ -119,7 +120,8 @@ fn measure(case: Case) -> Outcome<()> {
 
     let (follower, took) = cluster.restart_follower(false)?;
     println!("restart              {:.1} s", took.as_secs_f64());
-    let (now, grown) = (follower.memory as f64 / MIB, follower.memory.saturating_sub(empty) as f64);
+    let now = follower.memory as f64 / MIB;
+    let grown = follower.memory.saturating_sub(empty) as f64;
     let share = match case {
         Case::File(_) => String::new(),
         Case::Files(count) => {
@@ -137,7 +139,8 @@ fn measure(case: Case) -> Outcome<()> {
 }
 
 fn print_phase(phase: &str, Report { held_up, held_up_cpu, elections, .. }: &Report) {
-    let (real, cpu) = (held_up.as_millis(), held_up_cpu.as_millis());
+    let real = held_up.as_millis();
+    let cpu = held_up_cpu.as_millis();
     println!("{phase:<20} held up for {real} ms, for {cpu} ms of CPU time; {elections} elections");
 }
 

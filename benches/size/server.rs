@@ -48,12 +48,15 @@ impl Report {
 
 /// Serves until the standard input ends, and prints a report for each line of it.
 pub(crate) fn serve(id: &str, data: &str, peers: &str) -> Outcome<()> {
-    let (id, peers) = (ServerId(id.parse()?), peers.parse::<PeerAddresses>()?);
+    let id = ServerId(id.parse()?);
+    let peers = peers.parse::<PeerAddresses>()?;
     let mut settings = Settings::new(id, Path::new(data), None)?;
-    (settings.listen, settings.http) = (peers.0[&id].clone(), "127.0.0.1:0".to_owned());
+    settings.listen = peers.0[&id].clone();
+    settings.http = "127.0.0.1:0".to_owned();
     settings.peers = peers;
     let report = Arc::new(Mutex::new(Report::default()));
-    let (shared, once) = (Arc::clone(&report), Once::new());
+    let shared = Arc::clone(&report);
+    let once = Once::new();
     let server = Server::start_observed(settings.into(), move |role, _, _| {
         once.call_once(|| drop(actix_rt::spawn(watch_thread(Arc::clone(&shared)))));
         if let Ok(mut report) = shared.lock() {
@@ -83,9 +86,11 @@ async fn watch_thread(report: Arc<Mutex<Report>>) -> Option<()> {
         Some(Duration::from_nanos(nanos))
     };
     loop {
-        let (began, cpu) = (Instant::now(), cpu_time()?);
+        let began = Instant::now();
+        let cpu = cpu_time()?;
         tokio::time::sleep(Duration::from_millis(1)).await;
-        let (held_up, held_up_cpu) = (began.elapsed(), cpu_time()? - cpu);
+        let held_up = began.elapsed();
+        let held_up_cpu = cpu_time()? - cpu;
         let mut report = report.lock().ok()?;
         *report = report.and(Report { held_up, held_up_cpu, ..Report::default() });
     }

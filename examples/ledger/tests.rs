@@ -15,7 +15,8 @@ use super::*;
 fn survives_faults() {
     const ACCOUNTS: [&str; 2] = ["ada", "bob"];
     Simulation::<OnDisk<Ledger>>::new(|rng| {
-        let (account, amount) = (rng.choose(&ACCOUNTS).to_owned(), rng.range(1..100));
+        let account = rng.choose(&ACCOUNTS).to_owned();
+        let amount = rng.range(1..100);
         match rng.chance(0.5) {
             true => Command::Deposit(account, amount),
             false => Command::Withdraw(account, amount),
@@ -30,9 +31,11 @@ fn survives_faults() {
 fn catches_up_by_snapshot() {
     let test = async {
         let mut options = SandboxOptions { servers: 3, ..SandboxOptions::default() };
-        (options.snapshots.entries, options.raft.limits.kept_entries) = (10, 0);
+        options.snapshots.entries = 10;
+        options.raft.limits.kept_entries = 0;
         let options = options.with_state_machine(OnDisk::<Ledger>::state_machine);
-        let (sandbox, patience) = (Sandbox::start(options).unwrap(), Duration::from_secs(60));
+        let sandbox = Sandbox::start(options).unwrap();
+        let patience = Duration::from_secs(60);
         let ledger = Client::<OnDisk<Ledger>>::of_sandbox(&sandbox);
         ledger.query("ada".into()).await.unwrap();
         let late = Servers::from(sandbox.followers()[0]);

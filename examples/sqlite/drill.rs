@@ -204,7 +204,8 @@ fn survives_its_operations() {
     if let Ok(orders) = env::var("NODE") {
         return run_node(&orders);
     }
-    let (cluster, load) = (Cluster::start(1), Load::default());
+    let cluster = Cluster::start(1);
+    let load = Load::default();
     let deploy = |cluster: &Cluster, version| {
         for id in 1..=3 {
             cluster.start_node(id, version);
@@ -231,7 +232,8 @@ fn survives_its_operations() {
     let backup = tempfile::tempdir().unwrap();
     cluster.admin().run(|it| it.backup_machine(backup.path(), Linearizable, drop)).unwrap();
     let all = "SELECT concat_ws(' ', id, owner, number, opened) FROM accounts";
-    let (accounts, restored) = (cluster.execute(all), Cluster::start(2));
+    let accounts = cluster.execute(all);
+    let restored = Cluster::start(2);
     drop(cluster);
     let source = MachineSource::open(backup.path()).unwrap();
     restored.admin().run(|it| it.restore_machine(&source, false, drop)).unwrap();

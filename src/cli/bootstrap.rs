@@ -109,7 +109,8 @@ pub(crate) fn init(arguments: &Init) -> Outcome {
     };
     let voters: Vec<_> = voters.iter().map(ToString::to_string).collect();
     let machine = machine_note(data);
-    let (data, voters) = (data.display(), voters.join(", "));
+    let data = data.display();
+    let voters = voters.join(", ");
     let message = made.map(|(cluster, is_new)| match is_new {
         true => format!("{data} is {id} of cluster {cluster}, founded by {voters}"),
         false => format!("{data} is already {id} of cluster {cluster}{machine}"),

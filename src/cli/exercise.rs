@@ -211,7 +211,8 @@ impl CheckArguments {
         mut passed: impl FnMut(Stage),
         found: impl Fn(Stage, &str, &Finding),
     ) -> Result<Option<(Stage, Failure)>, super::Failure> {
-        let (program, path) = (build(dir)?, dir.join(FAILURE));
+        let program = build(dir)?;
+        let path = dir.join(FAILURE);
         let jobs = std::thread::available_parallelism().map_or(1, NonZero::get).min(MAX_JOBS);
         let is_relaxed = self.strictness.relaxed
             || self
@@ -273,7 +274,8 @@ impl CheckArguments {
         };
         let failure = self.check(dir, passed, |stage, origin, finding| {
             let verdict = if finding.is_inconclusive() { "cannot be judged" } else { "FAILS" };
-            let (stage, rule) = (self.name_of(stage), &finding.name);
+            let stage = self.name_of(stage);
+            let rule = &finding.name;
             print(format_args!("{stage:12} {verdict} in {origin}: {rule}\n"));
         })?;
         if let Some((_, Failure { finding, scenario, .. })) = &failure {
@@ -318,8 +320,8 @@ impl CheckArguments {
 impl Show {
     fn run(&self) -> Outcome {
         let (name, text) = self.scenario()?;
-        let (scenario, program) =
-            (read_scenario(&name, &text).map_err(invalid)?, build(&self.dir)?);
+        let scenario = read_scenario(&name, &text).map_err(invalid)?;
+        let program = build(&self.dir)?;
         if self.trace {
             let finding = trace(&program, &scenario, self.mode(&text), print).map_err(failed)?;
             finding.iter().for_each(|finding| print(format_args!("\n{finding:#}\n")));
@@ -368,7 +370,8 @@ impl NodeArguments {
             )));
         }
         let say = |line| print(format_args!("{line}\n"));
-        let (program, is_relaxed) = (build(&self.dir)?, self.strictness.relaxed);
+        let program = build(&self.dir)?;
+        let is_relaxed = self.strictness.relaxed;
         let node = Node { program, id, servers, base_port, is_relaxed, say };
         Err(failed(node.run().map_err(failed)?))
     }

@@ -58,7 +58,8 @@ fn examples_of(path: &str) -> Option<&'static str> {
 
 /// Returns `program` with a help text that lists its commands in groups.
 pub(super) fn with_groups(program: Command) -> Command {
-    let (header, literal) = (program.get_styles().get_header(), program.get_styles().get_literal());
+    let header = program.get_styles().get_header();
+    let literal = program.get_styles().get_literal();
     let width = program.get_subcommands().map(|it| it.get_name().len()).max().unwrap_or(0);
     let line = |name: &str| {
         let about = match name {

@@ -112,7 +112,9 @@ fn look_for_all(bugs: &[Bug], arguments: &Arguments, jobs: usize) -> io::Result<
     std::thread::scope(|scope| {
         let (sender, results) = mpsc::channel();
         for _ in 0..jobs {
-            let (sender, next, known) = (sender.clone(), &next, &known);
+            let sender = sender.clone();
+            let next = &next;
+            let known = &known;
             let work = move || {
                 while let Some(bug) = bugs.get(next.fetch_add(1, Ordering::Relaxed)) {
                     if sender.send(look_for(*bug, known_seed(known, *bug), arguments)).is_err() {
@@ -174,7 +176,8 @@ fn look_for(bug: Bug, known: Option<u64>, arguments: &Arguments) -> io::Result<F
 fn look_in_whole_server(bug: Bug, known: Option<u64>, arguments: &Arguments) -> Finding {
     // This thread may still have the bug of its last search.
     museum::switch_off();
-    let (took, most) = (stopwatch(), arguments.seeds.min(MAX_WHOLE_SEEDS));
+    let took = stopwatch();
+    let most = arguments.seeds.min(MAX_WHOLE_SEEDS);
     for (seed, seeds) in known.into_iter().chain(0..most).zip(1..) {
         let mut plan = Plan::new(seed);
         plan.bug = Some(bug);

@@ -225,7 +225,8 @@ async fn run_on(
     let screen = Rc::new(arguments.screen());
     let over = Rc::new(Cell::new(false));
     if arguments.verbose {
-        let (screen, over) = (screen.clone(), over.clone());
+        let screen = screen.clone();
+        let over = over.clone();
         watch_notices(cluster.events(), move |line| {
             if !over.get() {
                 screen.info(line);
@@ -262,7 +263,8 @@ fn write_history(history: &History, gaps: Option<String>, path: &Path) -> Result
 
 /// Prints how long a scenario took, by the cluster's clock and in real time.
 fn report(arguments: &Arguments, path: &Path, inside: Duration, outside: Duration) {
-    let (inside, outside) = (inside.as_secs_f64(), outside.as_secs_f64());
+    let inside = inside.as_secs_f64();
+    let outside = outside.as_secs_f64();
     let times = if arguments.real || arguments.cluster.is_some() {
         format!("{inside:.1} s")
     } else {

@@ -22,7 +22,8 @@ pub(super) fn ignore_empty(command: clap::Command) -> clap::Command {
 /// that the user did not type.
 pub(super) fn name_in_error(program: &clap::Command, mut error: clap::Error) -> clap::Error {
     let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
-    let (usage, value) = (context(ContextKind::InvalidArg), context(ContextKind::InvalidValue));
+    let usage = context(ContextKind::InvalidArg);
+    let value = context(ContextKind::InvalidValue);
     let flag = usage.split(' ').next().unwrap_or_default();
     let was_typed =
         std::env::args_os().any(|word| word.to_string_lossy().split('=').next() == Some(flag));

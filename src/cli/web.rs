@@ -81,7 +81,8 @@ fn subject(arguments: &Arguments) -> Result<Subject, super::Failure> {
             flag.clone().or(set.map(PathBuf::from))
         };
         let token = client::read_token(given(token_file, "JANGADA_TOKEN_FILE").as_deref());
-        let (token, authority) = (token.map_err(invalid)?, given(cacert, "JANGADA_CACERT"));
+        let token = token.map_err(invalid)?;
+        let authority = given(cacert, "JANGADA_CACERT");
         let endpoints = connect.clone();
         let options = client::Options { endpoints, authority, token, ..Default::default() };
         return Subject::cluster(options).map_err(failed);

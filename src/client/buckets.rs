@@ -26,7 +26,8 @@ impl Client {
     /// # Errors
     /// See [`Error`].
     pub async fn configured_buckets(&self, consistency: Consistency) -> Result<Vec<Bucket>, Error> {
-        let (mut all, mut after) = (Vec::new(), None);
+        let mut all = Vec::new();
+        let mut after = None;
         loop {
             let target =
                 with_query(BUCKETS, &[("after", after), consistency_parameter(consistency)]);

@@ -22,7 +22,8 @@ pub(super) async fn for_each_index<E, F: Future<Output = Result<(), E>>>(
     count: usize,
     work: impl Fn(usize) -> F,
 ) -> Result<(), E> {
-    let (next, failed) = (AtomicUsize::new(0), Mutex::new(None));
+    let next = AtomicUsize::new(0);
+    let failed = Mutex::new(None);
     let worker = || async {
         loop {
             let index = next.fetch_add(1, Ordering::Relaxed);

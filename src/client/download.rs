@@ -106,7 +106,8 @@ impl Client {
             let detail = "the requested byte range is empty: there is nothing to read";
             return Err(Refusal::predicted(416, "range_not_satisfiable", detail));
         }
-        let (range, wanted) = (options.range.as_ref(), options.version.map(etag));
+        let range = options.range.as_ref();
+        let wanted = options.version.map(etag);
         let is_part = range.is_some() || options.at.is_some();
         let request = request(name, &options, range, wanted.as_deref())?;
         let answer = self.call(if is_part { request.with_hash() } else { request }).await?;
@@ -269,7 +270,8 @@ impl Download<'_> {
 
     /// Returns the next bytes of the current response, which may be none yet.
     async fn receive(&mut self) -> Result<Bytes, Fault> {
-        let (left, silence) = (self.left.end - self.left.start, self.client.silence());
+        let left = self.left.end - self.left.start;
+        let silence = self.client.silence();
         let mut read = async |enough| match self.answer.chunks(silence, enough).await {
             Ok(bytes) => bytes.ok_or(Fault::Length("it ended early")),
             Err(reason) => Err(Fault::Broken(reason)),
@@ -322,7 +324,8 @@ impl Download<'_> {
         {
             return Ok(later);
         }
-        let (name, position) = (&self.name, self.left.start);
+        let name = &self.name;
+        let position = self.left.start;
         let detail = format!(
             "`{name}` was changed, replaced or deleted while it was read; the connection broke at \
              byte {position}, and the servers no longer have the old version: read it again"

@@ -58,7 +58,8 @@ impl Client {
         let appended: Appended = answer.json()?;
         check_name(&answer, &appended.name, name)?;
         if appended.added != content.size() {
-            let (added, size) = (appended.added, content.size());
+            let added = appended.added;
+            let size = content.size();
             return Err(Error::Damaged(format!("{name}: {added} bytes were appended, not {size}")));
         }
         Ok(appended)
@@ -159,7 +160,8 @@ impl Client {
         to: &str,
         precondition: Precondition,
     ) -> Result<Renamed, Error> {
-        let (mut new_name, began) = (json!({ "to": to }), Instant::now());
+        let mut new_name = json!({ "to": to });
+        let began = Instant::now();
         loop {
             let renamed = self.send_rename(name, &new_name, precondition).await;
             let conflicts = ["name_exists", "precondition_failed"];
@@ -237,7 +239,8 @@ impl Client {
                 let derived = format!("{}-{}", file.uuid.simple(), file.revision);
                 attributes.etag.clone().unwrap_or(derived)
             });
-            (s3_etags, versions) = (Some(etags.collect()), None);
+            s3_etags = Some(etags.collect());
+            versions = None;
         }
         self.send_deletions(Names { names: each(|it| it.name.clone()), s3_etags, versions }).await
     }
@@ -395,7 +398,8 @@ pub(super) fn check_name(answer: &Answer, found: &str, wanted: &str) -> Result<(
     if found == wanted {
         return Ok(());
     }
-    let (found, wanted) = (found.escape_debug(), wanted.escape_debug());
+    let found = found.escape_debug();
+    let wanted = wanted.escape_debug();
     Err(answer.invalid(format!(
         "its response is about `{found}`, not `{wanted}`; does a proxy rewrite paths?"
     )))

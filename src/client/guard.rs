@@ -189,7 +189,8 @@ impl Keeper {
     /// Renews the lock. A server that is silent for `patience` may hang, or the cluster may be
     /// slow: so the next one is asked, too, and the first answer counts.
     async fn renew(self: &Arc<Self>, patience: Duration) -> Renewal {
-        let (mut idle, mut attempts) = (VecDeque::from_iter(self.client.servers()), JoinSet::new());
+        let mut idle = VecDeque::from_iter(self.client.servers());
+        let mut attempts = JoinSet::new();
         loop {
             if let Some(server) = idle.pop_front() {
                 let this = Arc::clone(self);

@@ -77,7 +77,8 @@ impl Client {
 
     /// Returns the holders of the locks whose names begin with `prefix`, by name.
     pub async fn holders(&self, prefix: &str) -> Result<Vec<Holder>, Error> {
-        let (mut list, mut holders) = (self.list(prefix, Consistency::Linearizable), Vec::new());
+        let mut list = self.list(prefix, Consistency::Linearizable);
+        let mut holders = Vec::new();
         while let Some(page) = list.next_page().await? {
             for lock in page.files.iter().filter(|it| it.ttl_ms.is_some()) {
                 holders.extend(self.holder(&lock.file.name).await?);
@@ -126,9 +127,12 @@ impl Client {
         let ttl_parameter = ("ttl", Some(format!("{}ns", ttl.as_nanos())));
         let replace = ("replace", replace.then(|| "true".to_owned()));
         let target = with_query(&target(name)?, &[ttl_parameter, replace]);
-        let (client, began, mut begun) = (self.for_locks(), Instant::now(), false);
+        let client = self.for_locks();
+        let began = Instant::now();
+        let mut begun = false;
         loop {
-            let (sent, left) = (Instant::now(), wait.saturating_sub(began.elapsed()));
+            let sent = Instant::now();
+            let left = wait.saturating_sub(began.elapsed());
             let mut request = Request::keyed(Method::PUT, &target).text(value).continuing(begun);
             if let Some(fence) = self.fence {
                 request = request.if_lock(fence);

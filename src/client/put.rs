@@ -159,7 +159,8 @@ impl Client {
         let mark = match options.mark {
             Some(mark) => mark,
             None => {
-                let (size, first) = (content.size().to_string(), pieces[0].hash().await?);
+                let size = content.size().to_string();
+                let first = pieces[0].hash().await?;
                 Mark::of(&["put", name, &size, &first.to_hex()])
             }
         };
@@ -253,7 +254,8 @@ impl Client {
         sent: &[Part],
         meter: &Meter,
     ) -> Result<Vec<Part>, Error> {
-        let (mut parts, mut at) = (Vec::new(), 0);
+        let mut parts = Vec::new();
+        let mut at = 0;
         for (number, piece) in (1..).zip(pieces) {
             let checksum = layout.get(parts.len()).and_then(|part| part.s3_checksum.clone());
             parts.push(match sent.iter().find(|part| part.number == number) {

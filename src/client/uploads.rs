@@ -54,7 +54,8 @@ impl Client {
         mark: Option<Mark>,
     ) -> Result<Upload, Error> {
         let target = format!("{BEGIN}{}", encode_path(valid_name(name)?));
-        let (size, mark) = (size.map(|it| it.to_string()), mark.map(|it| it.0.to_string()));
+        let size = size.map(|it| it.to_string());
+        let mark = mark.map(|it| it.0.to_string());
         let target = with_query(&target, &[("size", size), ("mark", mark)]);
         let request = self.change_request(Method::POST, with_attributes(&target, attributes)?);
         let answer = self.call_recent_route(request).await?;

@@ -296,7 +296,8 @@ s only in a snapshot, - missing
         let kinds = |logs: &[Log]| -> Vec<RowKind> {
             table(Index(0), logs).into_iter().map(|(kind, _)| kind).collect()
         };
-        let (kept, lost) = (log(1, 1, &[2], 1), log(2, 1, &[3], 0));
+        let kept = log(1, 1, &[2], 1);
+        let lost = log(2, 1, &[3], 0);
         let expected = [RowKind::Titles, RowKind::Committed, RowKind::Conflict, RowKind::Note];
         assert_eq!(kinds(&[kept.clone(), lost.clone()]), expected);
         assert_eq!(kinds(&[lost.clone(), kept]), expected);

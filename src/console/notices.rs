@@ -197,12 +197,15 @@ mod tests {
     }
 
     fn became(server: u64, role: RoleKind) -> EventKind {
-        let (server, term, why) = (ServerId(server), Term(2), RoleChangeReason::VotesWon);
+        let server = ServerId(server);
+        let term = Term(2);
+        let why = RoleChangeReason::VotesWon;
         EventKind::Became { server, role, term, leader: None, why }
     }
 
     fn applied(command: &str) -> EventKind {
-        let (server, command) = (ServerId(1), command.to_owned());
+        let server = ServerId(1);
+        let command = command.to_owned();
         EventKind::Applied { server, index: Index(3), command }
     }
 

@@ -37,7 +37,8 @@ pub(super) async fn read_scenario(
     lines: &mut Lines,
     options: &Options,
 ) -> io::Result<Result<Scenario, ScenarioError>> {
-    let (mut text, mut numbered) = (String::new(), 0);
+    let mut text = String::new();
+    let mut numbered = 0;
     while text.len() <= MAX_BYTES
         && let Some(line) = lines.next().await?
     {

@@ -114,7 +114,8 @@ fn files(files: &[FileInfo], paint: Paint) -> String {
         Column::left("name"),
     ];
     let cells = |file: &FileInfo| {
-        let (size, revision) = (ByteSize(file.size).to_string(), file.revision.to_string());
+        let size = ByteSize(file.size).to_string();
+        let revision = file.revision.to_string();
         [file.uuid.to_string(), size, revision, file.name.to_string()]
     };
     let mut lines = table::lines(&columns, files.iter().map(cells));
@@ -169,7 +170,8 @@ fn wrapped_line(line: &str, width: usize) -> String {
     let column = line.rfind("  ").map_or(0, |at| at + 2);
     let indent = if column <= width / 2 { column } else { 4 };
     let mut text = String::new();
-    let (mut rest, mut room) = (line, width);
+    let mut rest = line;
+    let mut room = width;
     while rest.chars().count() > room {
         // Without a blank to break at, the terminal wraps the line itself.
         let blanks = rest.len() - rest.trim_start().len();
@@ -264,7 +266,8 @@ index  term  entry
             let line = LogLine { index: Index(1), term, command: "no-op".to_owned() };
             (ServerStatus { last_log, commit_index, ..server() }, vec![line])
         };
-        let (old, new) = (of(Term(1), Index(0)), of(Term(2), Index(1)));
+        let old = of(Term(1), Index(0));
+        let new = of(Term(2), Index(1));
         let expected = "\
 \x1b[1mindex  S2  S2  entry\x1b[0m
     1      2   no-op

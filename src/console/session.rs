@@ -76,7 +76,8 @@ pub fn main(options: &Options) -> ExitCode {
 
 /// Returns the exit status, or the input if it turns out to be a scenario.
 async fn run(options: &Options) -> io::Result<ControlFlow<u8, Lines>> {
-    let (context, prompt) = (SharedContext::default(), Prompt::default());
+    let context = SharedContext::default();
+    let prompt = Prompt::default();
     if !options.connect.is_empty() {
         let remote = match RemoteCluster::connect(options.remote_options()?).await {
             Ok(remote) => remote,
@@ -129,7 +130,8 @@ impl<C: Explain> Session<C> {
     fn start(cluster: C, screen: Rc<Terminal>, context: SharedContext) -> Self {
         let client = cluster.client();
         client.set_timeout(COMPLETION_TIMEOUT);
-        let (mut filter, watching) = (NoticeFilter::default(), screen.clone());
+        let mut filter = NoticeFilter::default();
+        let watching = screen.clone();
         cluster.events().watch(move |event| {
             if let Some(notice) = filter.notice(event, watching.notice_paint()) {
                 watching.notice(notice);
@@ -214,7 +216,8 @@ impl<C: Explain> Session<C> {
 
     /// Fetches the names of the files in the background, so that the prompt does not wait for them.
     fn refresh_file_names(&self) {
-        let (client, context) = (self.client.clone(), self.context.clone());
+        let client = self.client.clone();
+        let context = self.context.clone();
         actix_rt::spawn(async move {
             let query = Query::List { after: None, limit: MAX_NAMES };
             // Without a leader the names stay as they were.

@@ -113,7 +113,9 @@ pub(crate) fn status(cluster: &ClusterStatus, width: usize, paint: Paint) -> Str
 
 /// Formats `3 of 5 up; S2 leads term 4; election timeout 150ms..350ms, heartbeat 50ms`.
 fn summary(cluster: &ClusterStatus) -> String {
-    let (up, servers, (.., quorum)) = (cluster.up(), cluster.servers.len(), cluster.voters());
+    let up = cluster.up();
+    let servers = cluster.servers.len();
+    let (.., quorum) = cluster.voters();
     let leads = match cluster.leader().filter(|leader| leader.is_up()) {
         Some(leader) => format!("{} leads term {}", leader.id, leader.term),
         None if !quorum => "no quorum".to_owned(),
@@ -264,14 +266,18 @@ mod tests {
     /// One server of every kind.
     fn cluster() -> ClusterStatus {
         let mut stale = ServerStatus::example(1, RoleKind::Leader);
-        (stale.stale, stale.term, stale.latency) = (true, Term(1), SLOW);
+        stale.stale = true;
+        stale.term = Term(1);
+        stale.latency = SLOW;
         let cut = LinkRule { cut: true, ..LinkRule::default() };
         let lossy =
             LinkRule { latency: Duration::from_millis(200), loss: 0.1, ..LinkRule::default() };
         stale.links = vec![(ServerId(3), cut), (ServerId(4), cut), (ServerId(5), lossy)];
         let leader = ServerStatus::example(2, RoleKind::Leader);
         let mut candidate = ServerStatus::example(3, RoleKind::PreCandidate);
-        (candidate.voted_for, candidate.leader, candidate.apply) = (None, None, None);
+        candidate.voted_for = None;
+        candidate.leader = None;
+        candidate.apply = None;
         let crashed = ServerStatus::example(4, RoleKind::Follower).down(Condition::Crashed);
         let crashed = ServerStatus { leader: None, last_log: Position::default(), ..crashed };
         let mut paused = ServerStatus::example(5, RoleKind::Follower);
@@ -319,7 +325,8 @@ mod tests {
             if let Some(raft) = &mut server.raft {
                 raft.configuration = members.clone();
                 raft.recovering = place == 2;
-                (raft.log_base, raft.snapshot) = (Index(9), Index(place as u64 + 10));
+                raft.log_base = Index(9);
+                raft.snapshot = Index(place as u64 + 10);
                 raft.hands_over_to = (place == 1).then_some(ServerId(3));
             }
         }
@@ -342,7 +349,8 @@ mod tests {
     #[test]
     fn clock_error_is_shown_below_the_table() {
         let mut cluster = cluster();
-        let (ahead, behind) = (Duration::ZERO, Duration::from_millis(1500));
+        let ahead = Duration::ZERO;
+        let behind = Duration::from_millis(1500);
         cluster.servers[2].clock = Some(ClockSkew { rate: 0.8, ahead, behind });
         let text = status(&cluster, 130, Paint::PLAIN);
         assert!(text.ends_with("\nclock of S3: 1.5 s behind, rate 0.8\n"), "{text}");

@@ -79,7 +79,8 @@ pub(super) fn run_piped(
     machine: Option<&Blueprint>,
 ) -> io::Result<u8> {
     let paint = |terminal| options.session.color.paint(terminal);
-    let (output, errors) = (paint(io::stdout().is_terminal()), paint(io::stderr().is_terminal()));
+    let output = paint(io::stdout().is_terminal());
+    let errors = paint(io::stderr().is_terminal());
     let bar = SharedProgressBar::default();
     let mut screen = Terminal::new(output, errors, false, NoticeSink::Inline, bar);
     screen.echoes = false;
@@ -88,7 +89,8 @@ pub(super) fn run_piped(
     let timeline = match wall_clock.block_on(piped::is_scenario(&mut lines))? {
         false => new_timeline(options),
         true => {
-            let (read, file) = (piped::read_scenario(&mut lines, options), Path::new(piped::NAME));
+            let read = piped::read_scenario(&mut lines, options);
+            let file = Path::new(piped::NAME);
             let read = wall_clock.block_on(read)?;
             let read = read.map_err(|error| Failure::Scenario { file: file.into(), error });
             match read.and_then(|it| check_scenario(&it, file, machine).map(|()| it)) {
@@ -120,8 +122,8 @@ pub(super) fn run_piped(
 
 /// Opens the console in virtual time, on a lesson. The exit code is that of [`main`](super::main).
 pub fn lesson(lesson: Lesson, options: SessionOptions) -> ExitCode {
-    let (timeline, task) =
-        (Timeline::new(&Scenario::default(), Path::new("")), lesson.introduction());
+    let timeline = Timeline::new(&Scenario::default(), Path::new(""));
+    let task = lesson.introduction();
     exit_code(lesson.try_setup().map_err(io::Error::other).and_then(|now| {
         run_with(timeline, (&task, now), options, |session| {
             let attempt = Attempt::begin(lesson, &mut session.debugger);
@@ -150,7 +152,8 @@ fn run_with(
 ) -> io::Result<u8> {
     // This check must fail before the line editor takes over the terminal.
     jangada_engine::internal::check_outside_runtime()?;
-    let (context, prompt) = (SharedContext::default(), Prompt::default());
+    let context = SharedContext::default();
+    let prompt = Prompt::default();
     context.update(|context| context.servers = (1..=timeline.servers()).map(ServerId).collect());
     prompt.set(prompt_at(now));
     let (lines, screen) = open_terminal(ClockKind::Virtual, options, &context, &prompt, greeting)?;

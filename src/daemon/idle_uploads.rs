@@ -73,7 +73,8 @@ mod tests {
                 let command = jangada_files::Command::Stage { upload, offset, onto: None };
                 client.change(command, &vec![7; CHUNK_BYTES]).await.unwrap();
             };
-            let (gone, slow) = (server.handle().client(), server.handle().client());
+            let gone = server.handle().client();
+            let slow = server.handle().client();
             stage(&gone, 1, 0).await;
             drop(gone);
             for chunk in 0..6 {

@@ -49,7 +49,8 @@ struct Saved {
 impl ReplicatedTokens {
     /// Gives `tokens` the copy in this data directory.
     pub(crate) fn open(environment: &Environment, data: &Path, tokens: Arc<Tokens>) -> Self {
-        let (path, files) = (Self::path_in(data), &environment.files);
+        let path = Self::path_in(data);
+        let files = &environment.files;
         let read = files.status(&path).map(|_| decode(&files.read_text(&path, MAX_FILE_BYTES)?));
         let saved = read.transpose().inspect_err(|why| {
             // No finding: the server gets the tokens from a leader or a peer.
@@ -80,8 +81,8 @@ impl ReplicatedTokens {
 
     /// Takes over every change. Runs until it is dropped.
     pub(crate) async fn follow(&self, admin: &dyn Admin, server: ReplicaHandle) {
-        let (at_leader, (mut latest, mut known)) =
-            (server.client().with_patience(Duration::ZERO), self.at_start);
+        let at_leader = server.client().with_patience(Duration::ZERO);
+        let (mut latest, mut known) = self.at_start;
         let stale = at_leader.with(Consistency::Stale);
         let here = stale.waiting_at(server.id());
         for turn in 0_usize.. {
@@ -133,8 +134,8 @@ impl ReplicatedTokens {
     }
 
     async fn save(&self) {
-        let (file, unsaved) =
-            (self.environment.files.locate(&self.path), Arc::clone(&self.unsaved));
+        let file = self.environment.files.locate(&self.path);
+        let unsaved = Arc::clone(&self.unsaved);
         let write = move || {
             let mut unsaved = lock(&unsaved);
             if let Some((text, was_logged)) = unsaved.take()

@@ -173,13 +173,16 @@ mod tests {
     #[test]
     fn a_server_that_cannot_start_leaves_nothing_behind() {
         let folder = tempfile::tempdir().unwrap();
-        let (id, data) = (ServerId(1), folder.path().join("S1"));
+        let id = ServerId(1);
+        let data = folder.path().join("S1");
         bootstrap(&data, &Identity { cluster: Uuid::from_u128(7), server: id }, &[id]).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let (taken, free) = (listener.local_addr().unwrap().to_string(), "127.0.0.1:0");
+        let taken = listener.local_addr().unwrap().to_string();
+        let free = "127.0.0.1:0";
         let start = |http: &str, listen: &str| {
             let mut settings = Settings::new(id, &data, None).unwrap();
-            (settings.http, settings.listen) = (http.to_owned(), listen.to_owned());
+            settings.http = http.to_owned();
+            settings.listen = listen.to_owned();
             Server::start(settings)
         };
         assert!(matches!(start(&taken, free), Err(ServerError::Http { .. })));

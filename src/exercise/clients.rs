@@ -105,7 +105,8 @@ impl Clients {
         from: ServerId,
         reply: &Reply,
     ) -> Option<Finding> {
-        let (Reply { client, sequence, value }, at) = (reply, self.tick(now));
+        let Reply { client, sequence, value } = reply;
+        let at = self.tick(now);
         let is_meant = |it: &Sent| (it.request.client, it.request.sequence) == (*client, *sequence);
         let Some(place) = self.requests.iter().position(is_meant) else {
             let what = format!(
@@ -143,7 +144,8 @@ impl Clients {
         key: &str,
         value: &str,
     ) -> usize {
-        let (sequence, at) = (self.requests_of(client).count() as u64 + 1, self.tick(now));
+        let sequence = self.requests_of(client).count() as u64 + 1;
+        let at = self.tick(now);
         let request = Request { client, sequence, operation, key: key.into(), value: value.into() };
         self.requests.push(Sent { request, at, retried_at: None, replies: Vec::new() });
         self.requests.len() - 1

@@ -36,7 +36,8 @@ pub(crate) fn contradiction(mut operations: Vec<Observed<'_>>) -> Option<Vec<Obs
     }
     for removes_reads in [true, false] {
         for place in (0..operations.len()).rev() {
-            let (mut rest, operation) = (operations.clone(), operations[place]);
+            let mut rest = operations.clone();
+            let operation = operations[place];
             rest.remove(place);
             // Without a write that a read has seen, that read would be wrong for no real reason.
             let value = &operation.sent.request.value;
@@ -63,8 +64,8 @@ pub(crate) fn likely_cause(operations: &[Observed<'_>]) -> &'static str {
         it.sent.request.operation == Operation::Append || it.sent.retried_at.is_some()
     };
     let is_doubled = |write: &Observed<'_>| {
-        let (value, mut reads) =
-            (&write.sent.request.value, operations.iter().filter_map(Observed::read));
+        let value = &write.sent.request.value;
+        let mut reads = operations.iter().filter_map(Observed::read);
         reads.any(|read| !value.is_empty() && read.matches(value).count() > 1)
             || !is_violated(calls(operations).chain([unconfirmed(write)]))
     };
@@ -105,7 +106,8 @@ impl Observed<'_> {
 
     fn call(&self) -> checker::Call {
         let Sent { request, at, .. } = self.sent;
-        let (name, content) = (String::new(), request.value.as_str().into());
+        let name = String::new();
+        let content = request.value.as_str().into();
         let operation = match request.operation {
             Operation::Get => checker::Operation::Read { name },
             Operation::Put => checker::Operation::Create { name, content, replace: true },

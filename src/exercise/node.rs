@@ -48,8 +48,8 @@ pub struct Node {
 impl Node {
     /// Runs until the program fails, and returns why it has.
     pub fn run(&self) -> io::Result<String> {
-        let (id, all) =
-            (ServerId(self.id.into()), Vec::from_iter((1..=self.servers.into()).map(ServerId)));
+        let id = ServerId(self.id.into());
+        let all = Vec::from_iter((1..=self.servers.into()).map(ServerId));
         let address = self.address(id);
         let listener = TcpListener::bind(address).map_err(|error| {
             io::Error::other(format!(
@@ -64,15 +64,19 @@ impl Node {
             "{id} listens on {address}. A line that you type is a command; Ctrl+C is a crash."
         ));
         let (sender, events) = sync_channel(MAX_WAITING_EVENTS);
-        let (typed, peers) = (sender.clone(), server.referee.peers.clone());
+        let typed = sender.clone();
+        let peers = server.referee.peers.clone();
         thread::Builder::new().spawn(move || read_commands(&typed))?;
         thread::Builder::new().spawn(move || accept(&listener, &peers, &sender))?;
 
         let mut rng = ChaCha8Rng::seed_from_u64(std::process::id().into());
         let Timing { election_timeout_min, election_timeout_max, heartbeat } = Timing::default();
-        let (clock, mut event, mut due) =
-            (Stopwatch::start(), server.start_event(), Duration::ZERO);
-        let (mut standing, mut reported, mut has_led) = (String::new(), Vec::new(), false);
+        let clock = Stopwatch::start();
+        let mut event = server.start_event();
+        let mut due = Duration::ZERO;
+        let mut standing = String::new();
+        let mut reported = Vec::new();
+        let mut has_led = false;
         loop {
             let Exchange { printed, answer, finding, .. } =
                 server.handle(clock.elapsed(), &event, &[]);
@@ -162,7 +166,8 @@ fn describe(Server { referee, .. }: &Server) -> String {
 
 /// Makes a command of each line of standard input, and several of one that is too long.
 fn read_commands(events: &SyncSender<Event>) {
-    let (mut input, mut line) = (io::stdin().lock(), Vec::new());
+    let mut input = io::stdin().lock();
+    let mut line = Vec::new();
     while (&mut input).take(MAX_COMMAND_BYTES).read_until(b'\n', &mut line).is_ok_and(|it| it > 0) {
         let command = String::from_utf8_lossy(&std::mem::take(&mut line)).trim().to_owned();
         if !command.is_empty() && events.send(Event::Command { command }).is_err() {

@@ -44,7 +44,8 @@ impl Overview {
     }
 
     fn check_first_commit(&mut self, Referee { state, peers, .. }: &Referee) -> Verdict {
-        let (index, term) = (state.commit_index, state.current_term);
+        let index = state.commit_index;
+        let term = state.current_term;
         let own = state.term_at(index).unwrap_or(term);
         let copies = |index| {
             let others = peers.iter().filter_map(|peer| self.states.get(peer));
@@ -68,7 +69,8 @@ impl Overview {
     /// A server may change its vote to the term's elected leader, as in OpenRaft. That is safe, so
     /// the monitor keeps the earlier vote.
     fn observe_vote(&mut self, id: ServerId, state: &State) {
-        let (term, vote) = (state.current_term, state.voted_for);
+        let term = state.current_term;
+        let vote = state.voted_for;
         if state.role == Role::Leader {
             self.leaders.insert(term, id);
         }
@@ -99,7 +101,8 @@ impl Overview {
             self.applied.extend((place == self.applied.len()).then(|| command.clone()));
             let other = self.applied.get(place).filter(|other| *other != command)?;
             let [own, other] = [command, other].map(|it| it.as_deref().unwrap_or("a no-op"));
-            let (id, index) = (referee.id, place + 1);
+            let id = referee.id;
+            let index = place + 1;
             let text =
                 format!("{id} applies `{own:.80}` at {index}, where `{other:.80}` was applied");
             Some(Violation { property: Property::StateMachineSafety, text })

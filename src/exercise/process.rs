@@ -102,7 +102,8 @@ impl Process {
         printed: &mut Vec<u8>,
         patience: &mut Duration,
     ) -> Result<Vec<u8>, Trouble> {
-        let (mut answer, mut silence) = (Vec::new(), Trouble::Silent);
+        let mut answer = Vec::new();
+        let mut silence = Trouble::Silent;
         let should_have_read = patience.saturating_sub(PATIENCE);
         while !patience.is_zero() {
             let stopwatch = Stopwatch::start();

@@ -44,7 +44,8 @@ impl Program {
         let Some(names) = read_settings(folder)?.stages else { return Ok(Stage::DEFAULT.to_vec()) };
         let stages: Option<Vec<_>> = names.iter().map(|name| Stage::named(name.trim())).collect();
         stages.filter(|it| !it.is_empty()).ok_or_else(|| {
-            let (path, all) = (folder.join(SETTINGS), Stage::ALL.map(Stage::name));
+            let path = folder.join(SETTINGS);
+            let all = Stage::ALL.map(Stage::name);
             format!("{}: `stages` is {names:?}, but must list some of {all:?}", path.display())
         })
     }
@@ -60,7 +61,8 @@ impl Program {
 
     /// Returns the same program without any processes.
     pub(crate) fn anew(&self) -> Arc<Self> {
-        let (folder, command) = (self.folder.clone(), self.command.clone());
+        let folder = self.folder.clone();
+        let command = self.command.clone();
         Arc::new(Self { folder, command, idle: Mutex::default() })
     }
 
@@ -105,7 +107,8 @@ fn read_settings(folder: &Path) -> Result<Settings, String> {
 
 fn build(folder: &Path, command: &str) -> Result<(), String> {
     // The line after the command is the answer, and says that it has succeeded.
-    let (script, mut printed) = (format!("({command}\n) </dev/null >&2 && echo"), Vec::new());
+    let script = format!("({command}\n) </dev/null >&2 && echo");
+    let mut printed = Vec::new();
     let mut patience = BUILD_PATIENCE;
     let process = Process::start(folder, &script).map_err(Trouble::Io);
     let why = match process.and_then(|mut it| it.ask(&[], &mut printed, &mut patience)) {

@@ -126,8 +126,8 @@ impl StudentCore for Core {
         input: StudentInput<'_>,
         printed: &mut String,
     ) -> Result<StudentStep, String> {
-        let (server, now) =
-            (self.server.as_mut().map_err(|why| why.clone())?, now.since(Time::default()));
+        let server = self.server.as_mut().map_err(|why| why.clone())?;
+        let now = now.since(Time::default());
         let shared = &mut *self.shared.borrow_mut();
         if shared.is_over {
             return Err("the simulated cluster has already stopped".to_owned());

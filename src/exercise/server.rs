@@ -60,14 +60,16 @@ impl Server {
 
     pub(crate) fn start_event(&self) -> Event {
         let Referee { id, peers, mode, .. } = &self.referee;
-        let (saved, service) = (self.saved.clone(), mode.has_service());
+        let saved = self.saved.clone();
+        let service = mode.has_service();
         Event::Start { id: *id, peers: peers.clone(), saved, service }
     }
 
     /// `committed` has the entries that any server has committed, as far as they are known.
     pub(crate) fn handle(&mut self, now: Duration, event: &Event, committed: &[Entry]) -> Exchange {
         let mut exchange = Exchange { input: line_of(now, event), ..Exchange::default() };
-        let (before, starts) = (self.referee.state.clone(), matches!(event, Event::Start { .. }));
+        let before = self.referee.state.clone();
+        let starts = matches!(event, Event::Start { .. });
         let judged = self.ask(starts, &mut exchange).and_then(|answer| {
             let after = self.referee.complete(&answer.state, starts, committed)?;
             answer.save.iter().for_each(|saved| self.saved.clone_from(saved));
@@ -144,7 +146,8 @@ impl Server {
 
     fn ask(&mut self, starts: bool, exchange: &mut Exchange) -> Result<Answer, Breach> {
         let limit = if starts { START_PATIENCE } else { PATIENCE };
-        let (mut printed, mut patience) = (Vec::new(), limit);
+        let mut printed = Vec::new();
+        let mut patience = limit;
         let output = self
             .process(starts)
             .and_then(|it| it.ask(exchange.input.as_bytes(), &mut printed, &mut patience));

@@ -92,7 +92,8 @@ fn declaration(solved: Option<Stage>) -> String {
 }
 
 fn with_blanks(solution: &str, solved: Option<Stage>) -> String {
-    let (mut text, mut is_blank) = (String::new(), false);
+    let mut text = String::new();
+    let mut is_blank = false;
     for line in solution.split_inclusive('\n') {
         if let Some((_, stage)) = line.split_once(" >>> ") {
             is_blank =

@@ -51,7 +51,9 @@ pub(crate) fn state_of(
 /// from the `state` of the sender.
 pub(crate) fn message_of(message: &Message, event: &Event, state: &State) -> raft::Message {
     let position = |term: u32, at| Position::new(Term(term.into()), index(at));
-    let (term, round, pre_vote) = (Term(message.term().into()), Round(0), false);
+    let term = Term(message.term().into());
+    let round = Round(0);
+    let pre_vote = false;
     let request =
         if let Event::Message { message, .. } = event { &message.message } else { message };
     match *message {
@@ -70,7 +72,8 @@ pub(crate) fn message_of(message: &Message, event: &Event, state: &State) -> raf
         }
         Message::AppendEntries(ref it) => {
             let prev_log = position(it.prev_log_term, it.prev_log_index);
-            let (last, leader_commit) = (index(it.last_index()), index(it.leader_commit));
+            let last = index(it.last_index());
+            let leader_commit = index(it.leader_commit);
             raft::AppendEntries { term, prev_log, last, leader_commit, round }.into()
         }
         Message::AppendEntriesReply(Outcome { success, match_index, .. }) => {
@@ -88,7 +91,9 @@ pub(crate) fn message_of(message: &Message, event: &Event, state: &State) -> raf
         }
         Message::InstallSnapshotReply(Outcome { match_index, .. }) => {
             let last_included = position(state.term_at(match_index).unwrap_or(0), match_index);
-            let (want, have, recovering) = (None, Fetched::default(), false);
+            let want = None;
+            let have = Fetched::default();
+            let recovering = false;
             raft::InstallSnapshotReply { term, round, last_included, want, have, recovering }.into()
         }
         // The laboratory has no open type of message, and an exercise has no other use for this one.

@@ -133,7 +133,8 @@ impl Cluster {
             self.place(**id).is_some_and(|place| self.servers[place].keeps(index, chain))
         };
         let count = |voters: &[ServerId]| {
-            let (keepers, voters) = (voters.iter().filter(keeps).count(), voters.len());
+            let keepers = voters.iter().filter(keeps).count();
+            let voters = voters.len();
             Shortfall { keepers, voters }
         };
         sets.map(count).find(|it| it.keepers < majority(it.voters))

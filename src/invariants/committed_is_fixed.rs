@@ -12,7 +12,8 @@ use super::violation::{Check, Property};
 /// Checks a server that is about to commit its entries up to `index`.
 pub(super) fn committed(cluster: &Cluster, server: &Server, index: Index) -> Check {
     let property = Property::CommittedIsFixed;
-    let (id, last) = (server.id, server.last());
+    let id = server.id;
+    let last = server.last();
     property.holds(index <= last, || {
         format!("{id} commits up to {index}, but its log ends at {last}")
     })?;
@@ -24,7 +25,8 @@ pub(super) fn committed(cluster: &Cluster, server: &Server, index: Index) -> Che
 
 /// Checks a server that is about to replace its log from `first` on.
 pub(super) fn replaced(server: &Server, first: Index) -> Check {
-    let (id, commit) = (server.id, server.commit_index);
+    let id = server.id;
+    let commit = server.commit_index;
     Property::CommittedIsFixed.holds(first > commit, || {
         format!("{id} replaces its log from {first} on, but has committed up to {commit}")
     })

@@ -21,7 +21,8 @@ use crate::fact::Vote;
 /// its log or, as long as it does not know that one to be committed, of the previous one (thesis
 /// 4.2.2).
 pub(super) fn elected(cluster: &Cluster, server: &Server) -> Check {
-    let (id, Vote { term, .. }) = (server.id, server.vote);
+    let id = server.id;
+    let Vote { term, .. } = server.vote;
     let (at, configuration) = &server.configuration;
     let leaves = || {
         let (_, before) = server.configuration_before(*at, &cluster.configurations);

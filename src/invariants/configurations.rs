@@ -111,7 +111,8 @@ mod tests {
     #[test]
     fn quorums_meet_or_not() {
         let meet = |one: &[u64], other: &[u64]| {
-            let (one, other) = (of(one), of(other));
+            let one = of(one);
+            let other = of(other);
             assert_eq!(quorums_intersect(&one, &other), quorums_intersect(&other, &one));
             quorums_intersect(&one, &other)
         };

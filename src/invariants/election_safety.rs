@@ -22,7 +22,8 @@ pub(super) struct ElectionSafety {
 impl ElectionSafety {
     /// Checks a server that has just become leader.
     pub(super) fn elected(&mut self, cluster: &Cluster, server: &Server) -> Check {
-        let (id, term) = (server.id, server.vote.term);
+        let id = server.id;
+        let term = server.vote.term;
         if server.durable_vote != server.vote {
             self.unheard.insert(id, term);
             return Ok(());

@@ -12,7 +12,9 @@ pub(super) fn check(server: &Server, first: Index, entries: &[EntryDigest]) -> C
     if server.role != RoleKind::Leader {
         return Ok(());
     }
-    let (id, last, term) = (server.id, server.last(), server.vote.term);
+    let id = server.id;
+    let last = server.last();
+    let term = server.vote.term;
     let property = Property::LeaderAppendOnly;
     property.holds(first > last, || {
         format!("{id} leads term {term} and replaces its entries {first} to {last}")
@@ -24,7 +26,8 @@ pub(super) fn check(server: &Server, first: Index, entries: &[EntryDigest]) -> C
 
 /// Checks a server that is about to replace its log with a snapshot.
 pub(super) fn installs(server: &Server) -> Check {
-    let (id, term) = (server.id, server.vote.term);
+    let id = server.id;
+    let term = server.vote.term;
     Property::LeaderAppendOnly.holds(server.role != RoleKind::Leader, || {
         format!("{id} leads term {term} and puts a snapshot in the place of its log")
     })

@@ -32,7 +32,8 @@ impl LeaderCompleteness {
     /// committed (section 5.4.2, figure 8): only then no later leader can lack them.
     pub(super) fn committed(&mut self, cluster: &Cluster, server: &Server, index: Index) -> Check {
         let property = Property::LeaderCompleteness;
-        let (id, term) = (server.id, server.vote.term);
+        let id = server.id;
+        let term = server.vote.term;
         let Some(link) = server.link(index) else { return Ok(()) };
         if !cluster.has_full_view() {
             // Another server may have committed them, in this term or earlier, based on disks that

@@ -18,7 +18,8 @@ pub(super) struct LogMatching {
 
 /// Checks a server that is about to replace its log from `first` on.
 pub(super) fn replaced(server: &Server, first: Index) -> Check {
-    let (id, last) = (server.id, server.last());
+    let id = server.id;
+    let last = server.last();
     Property::LogMatching.holds(Index(1) <= first && first <= last.next(), || {
         format!("{id} writes entries from {first} on and leaves a gap behind {last}")
     })
@@ -30,7 +31,8 @@ impl LogMatching {
         let mut before = server.link(first.previous()).map_or(Term(0), |link| link.term);
         for index in (first.0..=server.last().0).map(Index) {
             let Some(link) = server.link(index) else { break };
-            let (id, term) = (server.id, link.term);
+            let id = server.id;
+            let term = link.term;
             Property::LogMatching.holds(term >= before, || {
                 format!("{id} has an entry of term {term} at {index}, behind one of term {before}")
             })?;

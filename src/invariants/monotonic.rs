@@ -9,14 +9,16 @@ use super::violation::{Check, Property};
 
 /// Checks the term that a server is about to enter.
 pub(super) fn term(server: &Server, term: Term) -> Check {
-    let (id, before) = (server.id, server.vote.term);
+    let id = server.id;
+    let before = server.vote.term;
     Property::Monotonic
         .holds(term >= before, || format!("{id} goes back from term {before} to {term}"))
 }
 
 /// Checks a server's new commit index.
 pub(super) fn commit_index(server: &Server, index: Index) -> Check {
-    let (id, before) = (server.id, server.commit_index);
+    let id = server.id;
+    let before = server.commit_index;
     Property::Monotonic.holds(index >= before, || {
         format!("{id} takes its commit index back from {before} to {index}")
     })
@@ -24,7 +26,8 @@ pub(super) fn commit_index(server: &Server, index: Index) -> Check {
 
 /// Checks a server that is about to replace its log with a snapshot up to `index`.
 pub(super) fn installs(server: &Server, index: Index) -> Check {
-    let (id, commit) = (server.id, server.commit_index);
+    let id = server.id;
+    let commit = server.commit_index;
     Property::Monotonic.holds(index >= commit, || {
         format!("{id} installs a snapshot up to {index}, but has committed up to {commit}")
     })
@@ -32,7 +35,8 @@ pub(super) fn installs(server: &Server, index: Index) -> Check {
 
 /// Checks a server that is about to restore the state after this entry.
 pub(super) fn last_applied(server: &Server, index: Index) -> Check {
-    let (id, before) = (server.id, server.last_applied);
+    let id = server.id;
+    let before = server.last_applied;
     Property::Monotonic.holds(index >= before, || {
         format!("{id} goes back from the state after {before} to that after {index}")
     })

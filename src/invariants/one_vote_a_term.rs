@@ -30,7 +30,8 @@ impl OneVoteATerm {
     /// Checks a message that may show a vote.
     pub(super) fn sent(&mut self, voter: ServerId, to: ServerId, message: &Message) -> Check {
         let Some(candidate) = vote_in(message, voter, to) else { return Ok(()) };
-        let (term, property) = (message.term(), Property::OneVoteATerm);
+        let term = message.term();
+        let property = Property::OneVoteATerm;
         if let Some((latest, earlier)) = self.given.get(&voter) {
             property.holds(term >= *latest, || {
                 format!("{voter} votes in term {term} after it voted in term {latest}")

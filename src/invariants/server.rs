@@ -134,12 +134,14 @@ impl Server {
         };
         fresh.durable_vote = fresh.vote;
         fresh.durable_index = fresh.last();
-        (fresh.runs, fresh.recovering) = (true, disk.recovering);
+        fresh.runs = true;
+        fresh.recovering = disk.recovering;
         // The contents of a lost disk are unknown if the server was not observed.
         fresh.unobserved = self.unobserved && disk.recovering;
         fresh.disk_harmed = self.disk_harmed;
         fresh.durable_snapshot = disk.snapshot;
-        (fresh.commit_index, fresh.last_applied) = (disk.snapshot, disk.snapshot);
+        fresh.commit_index = disk.snapshot;
+        fresh.last_applied = disk.snapshot;
         if disk.recovering {
             // While it was recovering, it acknowledged nothing new.
             let lost = disk.is_formatted() && !self.recovering;
@@ -214,15 +216,21 @@ impl Server {
     /// not count, because that write may become durable at any time. Returns whether the server has
     /// recovered.
     pub(super) fn synced(&mut self, number: u64) -> bool {
-        let (mut kept, was_recovering) = (None, self.recovering);
+        let mut kept = None;
+        let was_recovering = self.recovering;
         let done = self.unsynced.partition_point(|(write, _)| *write <= number);
         for (_, write) in self.unsynced.drain(..done) {
             match write {
                 Write::Vote(vote) => self.durable_vote = vote,
                 Write::Entries { last, .. } => kept = Some(last),
-                Write::Snapshot { last, .. } => (kept, self.durable_snapshot) = (Some(last), last),
+                Write::Snapshot { last, .. } => {
+                    kept = Some(last);
+                    self.durable_snapshot = last;
+                }
                 Write::Recovered => {
-                    (self.recovering, self.unobserved, self.former) = (false, false, Vec::new());
+                    self.recovering = false;
+                    self.unobserved = false;
+                    self.former = Vec::new();
                 }
             }
         }

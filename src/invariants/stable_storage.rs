@@ -15,7 +15,8 @@ pub(super) fn sent(server: &Server, to: ServerId, message: &Message) -> Check {
         recovering(server, to, message)?;
     }
     let property = Property::StableStorage;
-    let (id, kept) = (server.id, server.durable_vote);
+    let id = server.id;
+    let kept = server.durable_vote;
     match message {
         // Pre-votes concern a term that the sender need not have entered.
         Message::RequestVote(request) if request.pre_vote => return Ok(()),
@@ -70,10 +71,14 @@ pub(super) fn started(cluster: &Cluster, server: &Server, disk: &DiskState<'_>) 
         return Ok(());
     }
     let property = Property::StableStorage;
-    let (id, kept, last) = (server.id, server.durable_vote, server.durable_index());
+    let id = server.id;
+    let kept = server.durable_vote;
+    let last = server.durable_index();
     // Uncommitted entries may have been replaced while the server was not observed.
     let last = if server.unobserved { last.min(cluster.commit_index()) } else { last };
-    let (vote, snapshot, base) = (disk.vote(), disk.snapshot, disk.base);
+    let vote = disk.vote();
+    let snapshot = disk.snapshot;
+    let base = disk.base;
     let logged = disk.log.last().is_some_and(|entry| entry.term >= kept.term);
     property.holds(vote.term >= kept.term || logged, || {
         format!("{id} starts in term {}, but its disk had term {}", vote.term, kept.term)

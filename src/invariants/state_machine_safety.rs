@@ -12,7 +12,9 @@ use super::violation::{Check, Property};
 /// Checks that a server applies the next entry, and the one that is committed at its index.
 pub(super) fn check(cluster: &Cluster, server: &Server, index: Index, entry: EntryDigest) -> Check {
     let property = Property::StateMachineSafety;
-    let (id, last, commit) = (server.id, server.last_applied, server.commit_index);
+    let id = server.id;
+    let last = server.last_applied;
+    let commit = server.commit_index;
     property.holds(index == last.next(), || format!("{id} applies {index} right after {last}"))?;
     property.holds(index <= commit, || {
         format!("{id} applies {index}, but knows of commits up to {commit} only")
@@ -26,7 +28,8 @@ pub(super) fn check(cluster: &Cluster, server: &Server, index: Index, entry: Ent
 /// Checks that the snapshot that a server restores covers only entries that it knows to be
 /// committed.
 pub(super) fn restored(server: &Server, index: Index) -> Check {
-    let (id, commit) = (server.id, server.commit_index);
+    let id = server.id;
+    let commit = server.commit_index;
     Property::StateMachineSafety.holds(index <= commit, || {
         format!("{id} restores the state after {index}, but knows of commits up to {commit} only")
     })

@@ -28,7 +28,8 @@ impl Log for PairsInText {
         if record.key_values().count() == 0 || LOGGER_SHOWS_PAIRS.load(Relaxed) {
             log::logger().log(record);
         } else if self.enabled(record.metadata()) {
-            let (message, pairs) = (record.args(), pairs_as_text(record));
+            let message = record.args();
+            let pairs = pairs_as_text(record);
             log::logger().log(&record.to_builder().args(format_args!("{message}{pairs}")).build());
         }
     }

@@ -15,7 +15,8 @@ pub(crate) fn hash(text: &[u8]) -> Option<u64> {
     }
     // For each open bracket: the bracket, the hash before it, and the sum of its finished members.
     let mut open: Vec<(u8, u64, u64)> = Vec::new();
-    let (mut hash, mut start) = (0, 0);
+    let mut hash = 0;
+    let mut start = 0;
     let mut bytes = text.iter().copied().enumerate();
     while let Some((at, byte)) = bytes.next() {
         match (byte, open.last()) {
@@ -28,13 +29,15 @@ pub(crate) fn hash(text: &[u8]) -> Option<u64> {
             },
             (b'{' | b'[', _) if open.len() < MAX_DEPTH => {
                 open.push((byte, mix(hash, checksum::of(&text[start..=at])), 0));
-                (hash, start) = (0, at + 1);
+                hash = 0;
+                start = at + 1;
             }
             (b',' | b'}', Some((b'{', ..))) | (b']', Some((b'[', ..))) => {
                 let (bracket, before, sum) = open.pop()?;
                 let member = mix(hash, checksum::of(text[start..at].trim_ascii()));
                 let sum = sum.wrapping_add(mix(member, 1));
-                (hash, start) = (0, at + 1);
+                hash = 0;
+                start = at + 1;
                 match byte {
                     b',' => open.push((bracket, before, sum)),
                     _ => hash = mix(before, sum),

@@ -111,7 +111,8 @@ impl SessionTable {
         let session = self.sessions.get(id)?;
         let kept = session.replies().iter();
         let outcomes = kept.map(|it| (it.serial, Bytes::copy_from_slice(&it.reply))).collect();
-        let (last_used, acknowledged) = (session.last_used, session.acknowledged);
+        let last_used = session.last_used;
+        let acknowledged = session.acknowledged;
         Some(SavedSession { id, last_used, acknowledged, outcomes })
     }
 

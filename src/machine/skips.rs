@@ -130,7 +130,8 @@ impl FromStr for Skip {
 
     fn from_str(text: &str) -> Result<Self, ()> {
         let [index, place, check] = text.split('.').collect::<Vec<_>>()[..] else { return Err(()) };
-        let (index, place) = (index.parse().map_err(drop)?, place.parse().map_err(drop)?);
+        let index = index.parse().map_err(drop)?;
+        let place = place.parse().map_err(drop)?;
         Ok(Self { index, place, check: u16::from_str_radix(check, 16).map_err(drop)? })
     }
 }

@@ -127,7 +127,8 @@ pub(crate) fn parse<'a>(
         ));
     }
     if head.state_bytes != state.len() as u64 {
-        let (found, expected) = (state.len(), head.state_bytes);
+        let found = state.len();
+        let expected = head.state_bytes;
         return Err(format!(
             "the snapshot of `{machine}` has {found} bytes of state, but should have {expected}"
         ));

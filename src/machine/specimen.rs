@@ -30,7 +30,8 @@ pub enum Input<'a> {
 
 /// Returns the inputs of a log from its first entry on. Requests that were retried count once.
 pub fn inputs<'a>(log: impl Iterator<Item = (Index, &'a [u8])>) -> Vec<(Index, Input<'a>)> {
-    let (mut sessions, mut inputs) = (SessionTable::default(), Vec::new());
+    let mut sessions = SessionTable::default();
+    let mut inputs = Vec::new();
     for (index, entry) in log {
         let mut add = |input| inputs.push((index, input));
         wire::time_of(entry).map(Input::Time).into_iter().for_each(&mut add);
@@ -115,7 +116,8 @@ impl<M: AnyMachine> Specimen<M> {
     /// Does what a server does with an input. Returns the reply to a command.
     pub fn take(&mut self, index: Index, input: Input<'_>) -> DiskResult<Option<M::Reply>> {
         let Self { housed: (state, _), context, calls } = self;
-        (context.index, context.place) = (index, 0);
+        context.index = index;
+        context.place = 0;
         match input {
             Input::Found(version) => context.setting.version = version,
             Input::Time(time) => {
@@ -127,13 +129,15 @@ impl<M: AnyMachine> Specimen<M> {
                 }
             }
             Input::Command(place, command) => {
-                (context.place, *calls) = (place, *calls + 1);
+                context.place = place;
+                *calls = *calls + 1;
                 return M::call_apply(state, decode(command)?, context).map(Some);
             }
             Input::Raise(version) => {
                 while context.version() < version {
                     let before = context.setting;
-                    (context.setting.version, *calls) = (context.version() + 1, *calls + 1);
+                    context.setting.version = context.version() + 1;
+                    *calls = *calls + 1;
                     context.refusal = None;
                     M::call_migrate(state, context, &Recipe::default())?;
                     if context.refusal.take().is_some() {

@@ -138,8 +138,8 @@ mod tests {
     /// Data directories have these lines, and programs have the tokens with this id.
     #[test]
     fn records_and_their_ids_stay() {
-        let (one, other) =
-            ("5b0e7c3a-91d4-4f6b-8a27-c3e1f09d4b68", "e2a94d17-06bc-4358-b9f0-7d5a82c61e03");
+        let one = "5b0e7c3a-91d4-4f6b-8a27-c3e1f09d4b68";
+        let other = "e2a94d17-06bc-4358-b9f0-7d5a82c61e03";
         let id = "b9a7312d-9768-4c33-b3d7-bebb725b556b".parse().ok();
         for (text, id) in [
             (format!("{one} 2 1={one},3={other}"), id),

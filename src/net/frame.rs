@@ -100,7 +100,8 @@ impl FrameReader {
         // Growing the buffer copies it. The codec makes room for a whole frame as soon as it has
         // its length, so little is read before that if the frame is likely to be large, and
         // nothing grows near its end.
-        let (pending, spare) = (self.buffer.len(), self.buffer.capacity() - self.buffer.len());
+        let pending = self.buffer.len();
+        let spare = self.buffer.capacity() - self.buffer.len();
         if spare == 0 || spare.max(pending) < MIN_SPARE_CAPACITY {
             self.buffer.reserve(if self.was_large { MIN_SPARE_CAPACITY } else { READ_BYTES });
         }
@@ -132,11 +133,13 @@ mod tests {
     /// It was copied into a buffer of twice its size, which the log then kept in memory.
     #[tokio::test]
     async fn a_large_frame_is_read_into_a_buffer_of_its_size() {
-        let (body, mut sent) = (vec![7; 4 * READ_BYTES + 100], Vec::new());
+        let body = vec![7; 4 * READ_BYTES + 100];
+        let mut sent = Vec::new();
         for _ in 0..2 {
             write_frame(&mut sent, |out| out.extend(&body));
         }
-        let (mut frames, mut stream) = (FrameReader::new(MAX_FRAME), &sent[..]);
+        let mut frames = FrameReader::new(MAX_FRAME);
+        let mut stream = &sent[..];
         while !stream.is_empty() {
             assert!(frames.read_frame(&mut stream).await.unwrap().unwrap() == body);
             assert!(frames.buffer.capacity() < MIN_SPARE_CAPACITY);

@@ -52,10 +52,8 @@ impl<M: AnyMachine> Node<M> {
     /// # Errors
     /// If the file cannot be written, or the node reaches no leader for 10 s.
     pub async fn export(&self, file: impl AsRef<Path>) -> Result<MachineBackup, NodeError> {
-        let (path, mut pieces) = (
-            file.as_ref().to_owned(),
-            self.operator.export(self.server(), Consistency::Linearizable),
-        );
+        let path = file.as_ref().to_owned();
+        let mut pieces = self.operator.export(self.server(), Consistency::Linearizable);
         let pieces =
             iter::from_fn(move || pieces.blocking_recv()).map(|it| it.map_err(Error::Unavailable));
         let saved = on_thread(move || MachineBackup::save(pieces, &path)).await;

@@ -45,7 +45,10 @@ impl<M: AnyMachine> Node<M> {
 
 impl<M: AnyMachine> Builder<M> {
     pub(crate) fn new(id: ServerId, data: PathBuf) -> Self {
-        let (cluster, members, join, file) = (None, None, None, None);
+        let cluster = None;
+        let members = None;
+        let join = None;
+        let file = None;
         let given =
             GivenSettings { id, data, cluster, members, join, settings: BTreeMap::new(), file };
         Self {

@@ -68,7 +68,8 @@ impl<M: AnyMachine> Node<M> {
         given: GivenSettings,
         arguments: Arguments<M::State>,
     ) -> Result<Self, NodeError> {
-        let (id, name) = (given.id, check_name(M::NAME)?);
+        let id = given.id;
+        let name = check_name(M::NAME)?;
         let (config, only_loopback) = given.into_config()?;
         let founds_alone =
             config.founders == [id] && config.settings.peers.0.keys().all(|peer| *peer == id);
@@ -109,7 +110,8 @@ impl<M: AnyMachine> Node<M> {
             spawned.map_err(NodeError::of_start)?.0
         } else {
             let (stop, stopped) = oneshot::channel();
-            let (on_role, on_start) = (Box::new(on_role), Box::new(on_start));
+            let on_role = Box::new(on_role);
+            let on_start = Box::new(on_start);
             let run = run_server(environment, config, machine, &|_| {}, on_role, on_start, stopped);
             tokio::task::spawn_local(async move { on_end(run.await) });
             stop
@@ -127,7 +129,8 @@ impl<M: AnyMachine> Node<M> {
         start_proof_tasks::<M>(proof, control.handle());
         operator.start_import_cleanup(control.handle());
 
-        let (client, stop) = (Client::of_replica(control.handle()), Mutex::new(Some(stop)));
+        let client = Client::of_replica(control.handle());
+        let stop = Mutex::new(Some(stop));
         let node =
             Self { control, client, operator, leader, end, stop, only_loopback, founds_alone };
         node.warn_if_grown();
@@ -389,7 +392,8 @@ fn check_types<M: AnyMachine>(may_bootstrap: bool) -> Result<(), NodeError> {
 
 impl<M: AnyMachine> fmt::Debug for Node<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (id, address) = (self.id(), self.address());
+        let id = self.id();
+        let address = self.address();
         let mut node = f.debug_struct("Node");
         node.field("machine", &M::NAME).field("id", &id).field("address", &address);
         node.finish_non_exhaustive()

@@ -42,7 +42,8 @@ pub(crate) fn beside<T: Send + 'static, F: Future<Output = Option<T>> + 'static>
     server: &ReplicaHandle,
     work: impl FnOnce(ReplicaHandle) -> F + Send + 'static,
 ) -> oneshot::Receiver<T> {
-    let ((done, result), own) = (oneshot::channel(), server.clone());
+    let (done, result) = oneshot::channel();
+    let own = server.clone();
     server.run_beside(move || {
         spawn_local(async move { work(own).await.map(|value| done.send(value)) });
     });
@@ -61,9 +62,11 @@ impl Operator {
 
     /// Starts the task that clears up after imports whose sender has gone.
     pub(crate) fn start_import_cleanup(&self, server: &ReplicaHandle) {
-        let (machine, own) = (self.machine, server.clone());
+        let machine = self.machine;
+        let own = server.clone();
         server.run_beside(move || {
-            let (servers, id) = (own.client_for(machine), own.id());
+            let servers = own.client_for(machine);
+            let id = own.id();
             spawn_local(abandon_stalled_imports(servers, id, move || {
                 own.cluster_view().leader == Some(id)
             }));
@@ -75,14 +78,16 @@ impl Operator {
         &self,
         server: &ReplicaHandle,
     ) -> oneshot::Receiver<Result<u64, Missed>> {
-        let (machine, proof) = (self.machine, self.proof.clone());
+        let machine = self.machine;
+        let proof = self.proof.clone();
         beside(server, async move |server| {
             let deadline = Instant::now() + PATIENCE;
             // The leader may have answered the caller's last command before this node has applied
             // it.
             let _ = timeout(CATCH_UP_WITHIN, catch_up(&server, machine, Consistency::Linearizable))
                 .await;
-            let (applied, mut failed) = (server.observe().await?.applied, None);
+            let applied = server.observe().await?.applied;
+            let mut failed = None;
             loop {
                 let latest = server.observe().await?.raft.snapshot;
                 if latest >= applied {
@@ -131,8 +136,9 @@ impl MachineAdmin for Operator {
         server: &ReplicaHandle,
         consistency: Consistency,
     ) -> mpsc::Receiver<Result<Bytes, String>> {
-        let ((pieces, backup), machine, turn) =
-            (mpsc::channel(1), self.machine, self.exporting.clone());
+        let (pieces, backup) = mpsc::channel(1);
+        let machine = self.machine;
+        let turn = self.exporting.clone();
         beside(server, async move |server| {
             let _turn = tokio::select! { biased; () = pieces.closed() => return None, turn = turn.lock() => turn };
             let export = Export::at(server.proposer(server.id()));
@@ -151,7 +157,8 @@ impl MachineAdmin for Operator {
         backup: mpsc::Receiver<Bytes>,
         replace: bool,
     ) -> oneshot::Receiver<Result<Restored, Missed>> {
-        let (machine, turn) = (self.machine, self.importing.clone());
+        let machine = self.machine;
+        let turn = self.importing.clone();
         let environment = self.environment.clone();
         beside(server, async move |server| {
             let _turn = turn.lock().await;
@@ -176,7 +183,8 @@ async fn catch_up(
     machine: &str,
     consistency: Consistency,
 ) -> Result<Index, String> {
-    let (own, deadline) = (server.proposer(server.id()), Instant::now() + PATIENCE);
+    let own = server.proposer(server.id());
+    let deadline = Instant::now() + PATIENCE;
     loop {
         let why =
             match timeout_at(deadline, own.query(wire::query(machine, None), consistency)).await {
@@ -193,7 +201,8 @@ async fn catch_up(
 
 /// Sends the frames of a backup, until nobody listens.
 async fn send_backup(export: &Export, description: Bytes, pieces: &Pieces) -> Result<(), String> {
-    let (mut writer, mut next) = (FrameWriter::default(), Some(description));
+    let mut writer = FrameWriter::default();
+    let mut next = Some(description);
     while pieces.send(Ok(writer.frame(next.as_deref().unwrap_or_default()))).await.is_ok()
         && next.is_some()
     {

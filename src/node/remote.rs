@@ -47,8 +47,11 @@ pub fn connect<M: AnyMachine>(
     cluster: impl Display,
     nodes: impl IntoIterator<Item = (impl Into<ServerId>, impl Display)>,
 ) -> Connect<M> {
-    let (cluster, nodes) = (cluster.to_string(), collect(nodes));
-    let (tls, name, token) = (None, None, None);
+    let cluster = cluster.to_string();
+    let nodes = collect(nodes);
+    let tls = None;
+    let name = None;
+    let token = None;
     Connect { cluster, nodes, tls, name, token, insecure: false, machine: PhantomData }
 }
 
@@ -99,13 +102,15 @@ impl<M: AnyMachine> Connect<M> {
     /// Blocks until a node accepts a probing connection, and then creates the client. The probe
     /// learns why nodes refuse, whereas the client would only find them down.
     fn open(self) -> Result<Client<M>, NodeError> {
-        let (machine, config) = (check_name(M::NAME)?, self.into_config()?);
+        let machine = check_name(M::NAME)?;
+        let config = self.into_config()?;
         run(ClockKind::Real, probe(machine, config.clone())).map_err(no_thread)??;
         Client::connect(config).map_err(no_thread)
     }
 
     fn into_config(self) -> Result<PeersConfig, NodeError> {
-        let (nodes, named) = (check_nodes(&self.nodes)?, parse_cluster(&self.cluster)?);
+        let nodes = check_nodes(&self.nodes)?;
+        let named = parse_cluster(&self.cluster)?;
         if nodes.is_empty() {
             return Err(Invalid("there is no node to connect to: list at least one".to_owned()));
         }
@@ -124,14 +129,16 @@ impl<M: AnyMachine> Connect<M> {
             }
         };
         let mut config = PeersConfig::new(named, role, security);
-        (config.peers, config.token) = (nodes, self.token);
+        config.peers = nodes;
+        config.token = self.token;
         Ok(config)
     }
 }
 
 /// Returns when a node has accepted a connection.
 async fn probe(machine: MachineName, config: PeersConfig) -> Result<(), NodeError> {
-    let (nodes, deadline) = (config.peers.clone(), Instant::now() + PATIENCE);
+    let nodes = config.peers.clone();
+    let deadline = Instant::now() + PATIENCE;
     let peers = Peers::start_for(machine, config, drop).await;
     let peers = peers.map_err(|error| Unreachable(error.to_string()))?;
     while !nodes.keys().any(|id| peers.is_connected(*id)) {

@@ -54,7 +54,8 @@ impl Versions {
             edition: None,
             editions: BTreeMap::new(),
         };
-        let (mut binaries, mut replaced) = (Vec::new(), Vec::new());
+        let mut binaries = Vec::new();
+        let mut replaced = Vec::new();
         for (id, asking) in members.map(question).collect::<Vec<_>>() {
             let known = asking.await.ok()?.and_then(|answer| match answer {
                 Answer::Old(_) => Some(1),
@@ -116,7 +117,8 @@ pub(crate) async fn raise(
     machine: &str,
     version: u32,
 ) -> Option<Result<(), Missed>> {
-    let (deadline, mut versions) = (Instant::now() + PATIENCE, Versions::of(handle).await?);
+    let deadline = Instant::now() + PATIENCE;
+    let mut versions = Versions::of(handle).await?;
     let is_starting = |it: &Versions| {
         it.members.values().any(Option::is_none)
             && it.members.values().flatten().all(|it| *it >= version)
@@ -126,7 +128,8 @@ pub(crate) async fn raise(
         sleep(ASK_EVERY).await;
         versions = Versions::of(handle).await?;
     }
-    let (in_force, obstacles) = (versions.in_force, versions.obstacles(version).join(", "));
+    let in_force = versions.in_force;
+    let obstacles = versions.obstacles(version).join(", ");
     if in_force >= version {
         return Some(raise_edition(handle, machine, &versions).await);
     }

@@ -126,7 +126,8 @@ impl Configuration {
         change: &Change,
         learned: impl Fn(ServerId) -> bool,
     ) -> Result<Self, ChangeRefusal> {
-        let (mut voters, mut next) = (self.future_voters().to_vec(), self.clone());
+        let mut voters = self.future_voters().to_vec();
+        let mut next = self.clone();
         // Learners stay, except those that are learners only in order to become voters.
         next.learners.retain(|it| !self.target.contains(it) || learned(*it));
         match change {
@@ -250,7 +251,8 @@ pub impl Configuration {
 
     /// Parses the format that `Display` writes, such as `voters S1 S2 learners S3`.
     fn parse(text: &str) -> Option<Configuration> {
-        let (mut parsed, mut list) = (Self::default(), "");
+        let mut parsed = Self::default();
+        let mut list = "";
         let mut words = text.split_whitespace();
         while let Some(word) = words.next() {
             match (ServerId::parse(word), list) {

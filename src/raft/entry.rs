@@ -95,7 +95,8 @@ impl Slice {
 
     /// The entries `start..end`, which must exist.
     fn part(&self, start: usize, end: usize) -> Slice {
-        let (from, to) = (self.from + start as u32, self.from + end as u32);
+        let from = self.from + start as u32;
+        let to = self.from + end as u32;
         Slice { block: self.block.clone(), from, to }
     }
 }
@@ -140,7 +141,8 @@ impl Entries {
         let mut result = Entries::default();
         let mut passed = 0;
         for slice in &self.slices {
-            let (from, to) = (start.max(passed), end.min(passed + slice.len()));
+            let from = start.max(passed);
+            let to = end.min(passed + slice.len());
             if from < to {
                 result.slices.push(slice.part(from - passed, to - passed));
             }

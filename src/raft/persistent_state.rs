@@ -89,7 +89,8 @@ mod tests {
             (7, limits(100, 1000), Position::default()),
             (0, limits(0, 0), Position::default()),
         ] {
-            let (mut trimmed, all) = (persistent(covered), persistent(covered));
+            let mut trimmed = persistent(covered);
+            let all = persistent(covered);
             trimmed.trim(&limits);
             assert_eq!(trimmed.base, base);
             assert_eq!(trimmed.log, all.log[base.index.0 as usize..]);

@@ -11,7 +11,8 @@ impl Seconds {
     /// Parses the format that `Display` writes.
     pub fn parse(text: &str) -> Option<Time> {
         let (seconds, micros) = text.split_once('.').filter(|(_, micros)| micros.len() == 6)?;
-        let (seconds, micros): (u64, u64) = (seconds.parse().ok()?, micros.parse().ok()?);
+        let seconds: u64 = seconds.parse().ok()?;
+        let micros: u64 = micros.parse().ok()?;
         let nanoseconds =
             seconds.checked_mul(1_000_000)?.checked_add(micros)?.checked_mul(1_000)?;
         Some(Time::from_nanos(nanoseconds))

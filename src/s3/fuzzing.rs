@@ -41,7 +41,8 @@ impl Stream for Pieces {
 /// content that depends on how it arrives.
 pub fn gate(data: &[u8]) {
     let end = data.windows(2).position(|pair| pair == b"\n\n").unwrap_or(data.len());
-    let (head, body) = (&data[..end], data.get(end + 2..).unwrap_or_default());
+    let head = &data[..end];
+    let body = data.get(end + 2..).unwrap_or_default();
     parse_documents(body);
     let domains = Domains(vec!["s3.test".to_owned()]);
     let Some(Ok(head)) = parts_of(head).map(|parts| Head::parse(parts, &domains)) else { return };
@@ -83,7 +84,8 @@ pub fn form(data: &[u8]) {
             let mut form =
                 FormBody::new("multipart/form-data; boundary=B", Box::pin(Pieces::of(body, size)))
                     .ok()?;
-            let (fields, mut file) = (form.fields().await.ok()?, Vec::new());
+            let fields = form.fields().await.ok()?;
+            let mut file = Vec::new();
             while let Some(piece) = form.next().await.ok()? {
                 file.extend(piece);
             }

@@ -23,7 +23,8 @@ impl ByteRange {
             ("", length) => number(length).map(Self::Last),
             (first, "") => Some(Self::From { first: offset(first)?, last: None }),
             (first, last) => {
-                let (first, last) = (offset(first)?, offset(last)?);
+                let first = offset(first)?;
+                let last = offset(last)?;
                 (first <= last).then_some(Self::From { first, last: Some(last) })
             }
         }

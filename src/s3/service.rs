@@ -77,7 +77,8 @@ impl Service {
         self.request_id.set(self.request_id.get().wrapping_add(1));
         let mut request_id = hex(&self.request_id.get().to_be_bytes());
         request_id.make_ascii_uppercase();
-        let (mut operation, mut signer) = (Operation::Unknown, None);
+        let mut operation = Operation::Unknown;
+        let mut signer = None;
         let (head, result) = match Head::parse(parts, &self.domains) {
             Ok(mut head) => {
                 operation = Operation::of(&head);
@@ -251,7 +252,8 @@ impl Service {
             && let Some(spaced) = head.with_plus_as_space()
             && let Ok(chain) = self.verifier.verify(&spaced, &Claim::of(&spaced, now)?, secret)
         {
-            (*head, verified) = (spaced, Ok(chain));
+            *head = spaced;
+            verified = Ok(chain);
         }
         match verified {
             Ok(chain) => Ok((access_key, chain)),

@@ -121,7 +121,8 @@ impl Request {
 
     /// Signs like [`signed_v2`](Self::signed_v2), but in the query.
     pub fn presigned_v2(mut self, seconds: u64) -> Self {
-        let (id, expires) = (self.key.0.clone(), self.time + seconds);
+        let id = self.key.0.clone();
+        let expires = self.time + seconds;
         let signature = encode(&self.signature_v2(&expires.to_string()));
         self.add_query(&format!("AWSAccessKeyId={id}&Expires={expires}&Signature={signature}"));
         self.anonymous()
@@ -130,7 +131,8 @@ impl Request {
     /// Turns the body into the file of a form with these fields. Its policy has these `conditions`,
     /// which are JSON values with commas between them, and lasts for so many seconds.
     pub fn in_form(self, fields: &[(&str, &str)], conditions: &str, seconds: u64) -> Self {
-        let (credential, date) = (format!("{}/{}", self.key.0, self.scope()), self.date());
+        let credential = format!("{}/{}", self.key.0, self.scope());
+        let date = self.date();
         let signing = [
             ("x-amz-algorithm", "AWS4-HMAC-SHA256"),
             ("x-amz-credential", &credential),
@@ -213,11 +215,14 @@ impl Request {
 
     fn with_signature(self) -> (Self, String) {
         let known = self.canonical_headers().remove("x-amz-content-sha256");
-        let (hash, date) = (known.unwrap_or_else(|| sha256(&self.body)), self.date());
+        let hash = known.unwrap_or_else(|| sha256(&self.body));
+        let date = self.date();
         let this = if self.is_dated() { self } else { self.header("x-amz-date", date) };
         let this = this.header("x-amz-content-sha256", &hash);
         let names = this.canonical_headers().into_keys().collect::<Vec<_>>().join(";");
-        let (id, scope, signature) = (&this.key.0, this.scope(), this.signature(&hash));
+        let id = &this.key.0;
+        let scope = this.scope();
+        let signature = this.signature(&hash);
         let value = format!(
             "AWS4-HMAC-SHA256 Credential={id}/{scope}, SignedHeaders={names}, Signature={signature}"
         );
@@ -253,7 +258,8 @@ impl Request {
     }
 
     fn sign(&self, kind: &str, hashes: &str) -> String {
-        let (date, scope) = (self.date(), self.scope());
+        let date = self.date();
+        let scope = self.scope();
         self.sign_text(&format!("{kind}\n{date}\n{scope}\n{hashes}"))
     }
 

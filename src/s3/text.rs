@@ -98,7 +98,8 @@ pub fn xml_date(seconds: u64) -> String {
 /// Replaces each `#` in a `pattern` with the next digit of a date, from the year to the second.
 fn fill_in_date(pattern: &str, seconds: u64) -> String {
     let time = OffsetDateTime::UNIX_EPOCH + since_1970(seconds);
-    let ((year, month, day), (hour, minute, second)) = (time.to_calendar_date(), time.to_hms());
+    let (year, month, day) = time.to_calendar_date();
+    let (hour, minute, second) = time.to_hms();
     let pairs = [(year / 100) as u8, (year % 100) as u8, month.into(), day, hour, minute, second];
     let digits = pairs.map(|pair| [b'0' + pair / 10, b'0' + pair % 10]);
     let mut text = Vec::from(pattern);

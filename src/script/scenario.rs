@@ -92,7 +92,8 @@ impl Scenario {
             options.raft.limits.kept_entries = keep;
         }
         if self.fast_failover {
-            (options.announces_exits, options.raft.leases) = (true, false);
+            options.announces_exits = true;
+            options.raft.leases = false;
         }
         // The feature level is the first step and not a setting, because a new field in `Scenario`
         // would break the programs that construct one.
@@ -273,7 +274,8 @@ struct Reader {
 
 impl Reader {
     fn line(&mut self, line: &Line) {
-        let (number, text) = (line.number, line.text.as_str());
+        let number = line.number;
+        let text = line.text.as_str();
         let encoding = if line.guessed { check_guess(text) } else { Ok(()) };
         match encoding.and_then(|()| parse(text, &self.variables)) {
             Ok(None) if trim(text).is_empty() => {}

@@ -382,7 +382,8 @@ fn lines_have_one_canonical_form() {
 
 #[test]
 fn a_link_both_ways_is_two_orders() {
-    let (one, two) = (Servers::Only(vec![ServerId(1)]), Servers::Only(vec![ServerId(2)]));
+    let one = Servers::Only(vec![ServerId(1)]);
+    let two = Servers::Only(vec![ServerId(2)]);
     let there = Order::Cut { from: one.clone(), to: two.clone() };
     let back = Order::Cut { from: two, to: one };
     assert_eq!(parsed("cut 1 <-> 2"), Statement::BothWays { there, back });

@@ -134,8 +134,11 @@ impl MemoryDisk {
         let Durable { write, term, chunks, .. } = disk.durable;
         disk.snapshots.crash(write);
         disk.chunks.retain(|_, chunk| chunk.write <= chunks);
-        (disk.written, disk.last_append_term, disk.put) = (write, term, chunks);
-        (disk.syncing, disk.sync_requested) = (None, false);
+        disk.written = write;
+        disk.last_append_term = term;
+        disk.put = chunks;
+        disk.syncing = None;
+        disk.sync_requested = false;
     }
 
     /// Syncs everything immediately, as an orderly shutdown does.
@@ -306,7 +309,8 @@ impl Storage for MemoryDisk {
 
 impl Disk {
     fn all_written(&self) -> Durable {
-        let (write, chunks) = (self.written, self.put);
+        let write = self.written;
+        let chunks = self.put;
         Durable { write, term: self.last_append_term, last: self.log.last.index, chunks }
     }
 
@@ -340,7 +344,8 @@ impl Disk {
     }
 
     fn finish_all(&mut self) {
-        (self.syncing, self.sync_requested) = (None, false);
+        self.syncing = None;
+        self.sync_requested = false;
         self.finish(self.all_written());
     }
 

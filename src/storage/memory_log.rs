@@ -68,7 +68,8 @@ impl MemoryLog {
     /// Packs the first half of the runs that have not been considered yet, if they are short.
     fn pack_older_runs(&mut self) {
         self.unpacked = UNPACKED_RUNS;
-        let (start, end) = (self.runs.len() - 2 * UNPACKED_RUNS, self.runs.len() - UNPACKED_RUNS);
+        let start = self.runs.len() - 2 * UNPACKED_RUNS;
+        let end = self.runs.len() - UNPACKED_RUNS;
         if self.runs[end].0 - self.runs[start].0 < UNPACKED_RUNS as u64 * SHORT_RUN_ENTRIES {
             let old: Vec<_> = self.runs.drain(start..end).collect();
             self.runs.insert(start, packed(&old));
@@ -77,7 +78,9 @@ impl MemoryLog {
 
     /// Packs every run, so that the buffers from which the entries were read can be freed.
     pub(super) fn pack(&mut self) {
-        let (mut group, mut entries, mut bytes) = (Vec::new(), 0, 0);
+        let mut group = Vec::new();
+        let mut entries = 0;
+        let mut bytes = 0;
         let count = self.runs.len();
         for place in 0..count {
             let run = self.runs.pop_front().expect("invariant: they were counted");
@@ -88,7 +91,8 @@ impl MemoryLog {
             {
                 self.runs.push_back(packed(&group));
                 group.clear();
-                (entries, bytes) = (0, 0);
+                entries = 0;
+                bytes = 0;
             }
         }
         self.unpacked = 0;
@@ -123,7 +127,8 @@ impl MemoryLog {
         {
             let cut = (to.next() - *first) as usize;
             self.bytes -= run.slice(0, cut).bytes();
-            (*first, *run) = (to.next(), run.slice(cut, run.len()));
+            *first = to.next();
+            *run = run.slice(cut, run.len());
         }
         self.unpacked = self.unpacked.min(self.runs.len());
         let later = self.terms.partition_point(|start| start.index <= to);
@@ -184,7 +189,8 @@ impl MemoryLog {
         if after >= last || after < self.base.index {
             return result;
         }
-        let (mut next, mut bytes) = (after.next(), 0);
+        let mut next = after.next();
+        let mut bytes = 0;
         for (first, run) in self.runs.range(self.run_index(next)..) {
             let start = (next - *first) as usize;
             let end = run.len().min((last.next() - *first) as usize);

@@ -143,8 +143,9 @@ pub(super) fn copy_to_new_cluster<D: Disk>(
     let mut last = fresh.load().persistent.snapshot.last_included.index;
     let mut lost_chunks = Vec::new();
     if let Some(snapshot) = old.snapshot() {
-        let (mut walk, mut unflushed, mut put) =
-            (ChunkWalk::new(snapshot.chunks.clone()), 0, ChunkWrite(0));
+        let mut walk = ChunkWalk::new(snapshot.chunks.clone());
+        let mut unflushed = 0;
+        let mut put = ChunkWrite(0);
         while let Some(id) = walk.advance() {
             // Copies of a file name the same chunks and lists again.
             if fresh.has_chunk(&id) {

@@ -108,7 +108,8 @@ impl ServerDisk {
             }
             Self::Simulated(simulated) => {
                 simulated.disk.destroy();
-                (simulated.identity.cluster, simulated.founding) = (cluster, joining);
+                simulated.identity.cluster = cluster;
+                simulated.founding = joining;
                 simulated.log = simulated.format();
             }
         }

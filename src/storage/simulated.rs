@@ -252,7 +252,9 @@ impl Medium {
     /// files may use the reserve, and writes to existing files need no further space.
     fn has_space_for(&self, changes: &[Change]) -> bool {
         let Some(room) = self.room else { return true };
-        let (mut created, mut removed, mut reserve) = (0, 0, 0);
+        let mut created = 0;
+        let mut removed = 0;
+        let mut reserve = 0;
         for change in changes {
             match change {
                 Change::Create { bytes, urgent, .. } => {
@@ -326,13 +328,15 @@ impl Medium {
                 self.put(file, at as usize, &bytes[..kept]);
             }
             (_, Change::Write { file, at, bytes }) => {
-                let (mut at, mut rest) = (at as usize, &bytes[..]);
+                let mut at = at as usize;
+                let mut rest = &bytes[..];
                 while !rest.is_empty() {
                     let (sector, behind) = rest.split_at(rest.len().min(SECTOR - at % SECTOR));
                     if self.below(2) == 0 {
                         self.put(file, at, sector);
                     }
-                    (at, rest) = (at + sector.len(), behind);
+                    at = at + sector.len();
+                    rest = behind;
                 }
             }
         }
@@ -357,7 +361,8 @@ mod tests {
             at in 0..40_usize,
             length in 0..40_usize,
         ) {
-            let (mut file, mut all) = (File { written: Vec::new(), size: 32 }, [0; 32]);
+            let mut file = File { written: Vec::new(), size: 32 };
+            let mut all = [0; 32];
             for (at, length, byte) in writes {
                 file.write(at, &vec![byte; length]);
                 all.iter_mut().skip(at).take(length).for_each(|place| *place = byte);

@@ -89,7 +89,8 @@ fn simulated_run(seed: u64, kind: DiskKind) -> Run<ServerDisk> {
 impl<D: DiskHarness> Run<D> {
     pub(super) fn new(seed: u64, mut disk: D) -> Self {
         let storage = disk.start();
-        let (now, rng) = (Time::default(), rng(seed, 2));
+        let now = Time::default();
+        let rng = rng(seed, 2);
         let mut run = Self {
             disk,
             storage,
@@ -167,7 +168,8 @@ impl<D: DiskHarness> Run<D> {
 
     fn compact(&mut self) {
         let kept = self.storage.load().persistent;
-        let (base, covered) = (kept.base.index, kept.snapshot.last_included.index);
+        let base = kept.base.index;
+        let covered = kept.snapshot.last_included.index;
         let to = base.0 + self.below(covered - base + 1);
         self.storage.compact(Index(to));
     }
@@ -196,7 +198,8 @@ impl<D: DiskHarness> Run<D> {
     pub(super) fn act(&mut self, choice: u64) {
         match choice {
             0..3 => {
-                let (term, vote) = (self.term().0 + self.below(2), self.below(6));
+                let term = self.term().0 + self.below(2);
+                let vote = self.below(6);
                 let vote = (vote > 0).then_some(ServerId(vote));
                 let write = self.storage.save_vote(Term(term), vote);
                 self.record_write(write, false);
@@ -296,7 +299,8 @@ impl<D: DiskHarness> Run<D> {
             (_, Some(entry)) => entry.term,
             (kept, None) => kept.base.term,
         };
-        (self.states, self.terms) = (vec![self.state(WriteId(0))], vec![term]);
+        self.states = vec![self.state(WriteId(0))];
+        self.terms = vec![term];
         self.arrived.retain(|(_, id)| self.storage.has_chunk(id));
         self.durable = ChunkWrite(0);
         self.arrived.iter_mut().for_each(|(write, _)| *write = ChunkWrite(0));
@@ -320,8 +324,11 @@ fn is_found((state, log, snapshot): &State, (kept, found, found_snapshot): &Stat
 
 #[test]
 fn simulated_disk_keeps_durable_writes() {
-    let (mut torn, mut failed, mut corrupted) = (0, 0, 0);
-    let (mut snapshots, mut lost) = (0, 0);
+    let mut torn = 0;
+    let mut failed = 0;
+    let mut corrupted = 0;
+    let mut snapshots = 0;
+    let mut lost = 0;
     for seed in 0..60 {
         let mut run = simulated_run(seed, DiskKind::Simulated);
         for _ in 0..150 {
@@ -329,7 +336,8 @@ fn simulated_disk_keeps_durable_writes() {
         }
         run.disk.apply_fault(DiskFault::Mend);
         run.end(true);
-        (torn, failed) = (torn + run.torn, failed + run.failed);
+        torn = torn + run.torn;
+        failed = failed + run.failed;
         snapshots += usize::from(run.storage.snapshot().is_some_and(|it| !it.chunks.is_empty()));
         // TRAPS 73, 45: any corruption is noticed.
         let faults = [DiskFault::Flip, DiskFault::Lose, DiskFault::Misdirect, DiskFault::Destroy];
@@ -356,7 +364,8 @@ fn simulated_disk_keeps_durable_writes() {
 /// The log frees space by that.
 #[test]
 fn full_simulated_disk_removes_files() {
-    let (mut disk, file) = (SimulatedDisk::new(rng(1, 1)), FileId::Log(1));
+    let mut disk = SimulatedDisk::new(rng(1, 1));
+    let file = FileId::Log(1);
     let mut outcome = |change| {
         disk.submit(vec![change], Time::default());
         let outcome = disk.wait();

@@ -34,7 +34,8 @@ pub(crate) fn match_spellings(
     // The names that only the destination has, by their folded paths. No path changes that form.
     let mut unclaimed: Option<BTreeMap<String, BTreeSet<String>>> = None;
     for path in source.entries.keys().skip(1) {
-        let (wanted, (folder, name)) = (path.trim_end_matches('/'), split(path));
+        let wanted = path.trim_end_matches('/');
+        let (folder, name) = split(path);
         if has(dest, wanted) || !dest.entries.contains_key(folder) {
             continue;
         }
@@ -116,7 +117,8 @@ mod tests {
         match_spellings(&source, &mut exact, |_| None);
         assert!(exact.entries.keys().eq(dest.entries.keys()));
 
-        let (top, mut decomposing) = (folder.path().join("dest"), dest);
+        let top = folder.path().join("dest");
+        let mut decomposing = dest;
         let find = |path: &str| {
             RealFileSystem.metadata(&top.join(path.replace('\u{e9}', "e\u{301}"))).ok()
         };

@@ -123,7 +123,8 @@ impl<'a> StoredFolder<'a> {
         time_and_mode: TimeAndMode,
     ) -> Result<(), Error> {
         let FileDetails { file, attributes, .. } = there;
-        let (attributes, version) = (time_and_mode.added_to(attributes.clone()), version_of(there));
+        let attributes = time_and_mode.added_to(attributes.clone());
+        let version = version_of(there);
         self.client
             .set_attributes(&file.name, &attributes, version)
             .await
@@ -144,7 +145,8 @@ impl<'a> StoredFolder<'a> {
         path: &str,
         listed: &Entry,
     ) -> Result<Option<Download<'a>>, Error> {
-        let (name, consistency) = (self.name(path), self.consistency);
+        let name = self.name(path);
+        let consistency = self.consistency;
         let options = |version| ReadOptions { consistency, version, ..ReadOptions::default() };
         let version = listed.stored().map(|it| (it.file.uuid, it.file.revision));
         match self.client.read(&name, options(version)).await {

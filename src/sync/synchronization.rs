@@ -82,7 +82,8 @@ impl Synchronization {
         (client, listed): (&Client, Side),
         report: &dyn Reporter,
     ) {
-        let (local, stored) = (LocalFolder::new(files, &self.dir), self.stored(client));
+        let local = LocalFolder::new(files, &self.dir);
+        let stored = self.stored(client);
         let options = PutOptions::default();
         let (route, source, dest) = match self.down {
             true => (Route::Down(&stored, &local), &listed, walked.clone()),

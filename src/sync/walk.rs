@@ -27,7 +27,8 @@ impl Side {
         excludes: impl Fn(&[u8]) -> bool,
     ) -> Result<Side, Error> {
         let top = files.metadata(dir).map_err(|error| local_error(dir, error))?;
-        let (mut side, mut folders) = (Side::default(), vec![String::new()]);
+        let mut side = Side::default();
+        let mut folders = vec![String::new()];
         side.entries.extend(Entry::of_local(&top).map(|entry| (String::new(), entry)));
         while let Some(folder) = folders.pop() {
             let children = match files.children(&dir.join(&folder)) {

@@ -28,7 +28,8 @@ impl Wildcard {
     /// If rsync would take the pattern, and then match nothing with it.
     pub(crate) fn parse(pattern: &[u8]) -> Result<Self, String> {
         let has_wildcards = pattern.iter().any(|byte| b"*?[".contains(byte));
-        let (mut tokens, mut rest) = (Vec::new(), pattern);
+        let mut tokens = Vec::new();
+        let mut rest = pattern;
         while let Some(&byte) = rest.split_off_first() {
             tokens.push(match byte {
                 b'\\' if has_wildcards => {
@@ -93,21 +94,25 @@ fn class(rest: &mut &[u8]) -> Result<[bool; 256], String> {
     let whole = *rest;
     let is_negated = matches!(rest.first(), Some(b'!' | b'^'));
     *rest = &rest[usize::from(is_negated)..];
-    let (mut table, mut range_start) = ([false; 256], None);
+    let mut table = [false; 256];
+    let mut range_start = None;
     // The first member may be a `]`.
     loop {
         if let Some(name) = class_name(rest) {
             let has = named_class(name)?;
             (0..=u8::MAX).filter(has).for_each(|byte| table[usize::from(byte)] = true);
-            (*rest, range_start) = (&rest[name.len() + "[::]".len()..], None);
+            *rest = &rest[name.len() + "[::]".len()..];
+            range_start = None;
         } else if let (Some(first), [b'-', next, ..]) = (range_start, *rest)
             && *next != b']'
         {
-            (*rest, range_start) = (&rest[1..], None);
+            *rest = &rest[1..];
+            range_start = None;
             (first..=member(rest)?).for_each(|byte| table[usize::from(byte)] = true);
         } else {
             let byte = member(rest)?;
-            (table[usize::from(byte)], range_start) = (true, Some(byte));
+            table[usize::from(byte)] = true;
+            range_start = Some(byte);
         }
         if let Some(after) = rest.strip_prefix(b"]") {
             *rest = after;

@@ -250,7 +250,9 @@ impl<R: Read> Iterator for Lines<R> {
     fn next(&mut self) -> Option<Self::Item> {
         let line = self.line();
         if line.is_err() {
-            (self.start, self.broken, self.ended) = (self.buffer.len(), false, true);
+            self.start = self.buffer.len();
+            self.broken = false;
+            self.ended = true;
         }
         line.transpose()
     }
@@ -313,8 +315,8 @@ mod tests {
         for ending in ["\n", "\r\n", "\r"] {
             for mark in ["", "\u{feff}"] {
                 let text = format!("{mark}{}", clean.replace('\n', ending));
-                let (little, big) =
-                    (utf16(&text, u16::to_le_bytes), utf16(&text, u16::to_be_bytes));
+                let little = utf16(&text, u16::to_le_bytes);
+                let big = utf16(&text, u16::to_be_bytes);
                 for bytes in [text.as_bytes(), &little, &big] {
                     assert_eq!(read_from(bytes, 100).unwrap(), clean, "{bytes:?}");
                     assert_eq!(read_from(Trickle(bytes), 100).unwrap(), clean, "{bytes:?}");

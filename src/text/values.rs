@@ -51,7 +51,9 @@ pub fn is_unit_of_time(word: &str) -> bool {
 /// If the text is not a duration. The message says how to write one.
 pub fn duration(text: &str) -> Result<Duration, String> {
     let text = trim(text);
-    let (mut rest, mut total, mut previous) = (text, 0_u128, u64::MAX);
+    let mut rest = text;
+    let mut total = 0_u128;
+    let mut previous = u64::MAX;
     let malformed = || format!("{} is not a duration; write it like 200ms or 2s", quoted(text));
     loop {
         let (number, name, after) = quantity(rest)?.ok_or_else(malformed)?;
@@ -71,7 +73,9 @@ pub fn duration(text: &str) -> Result<Duration, String> {
         if !exact {
             return Err(format!("{} is finer than a nanosecond", quoted(number)));
         }
-        (rest, total, previous) = (after, total + nanoseconds, unit);
+        rest = after;
+        total = total + nanoseconds;
+        previous = unit;
         if rest.is_empty() {
             return Ok(u64::try_from(total).map_or(Duration::MAX, Duration::from_nanos));
         }

@@ -129,7 +129,8 @@ impl ClusterEngine {
         let questions = frame::questions(&self.status, &self.chronicle);
         let frame = Frame { links: self.links(), questions, ..frame };
         let track = &self.chronicle.track;
-        let (terms, marks) = (track.terms.clone().into(), track.marks.clone().into());
+        let terms = track.terms.clone().into();
+        let marks = track.marks.clone().into();
         Ok(Answer {
             frame: Some(frame),
             tape: Some(Tape { title: Some(self.subject()), terms, marks, ..Tape::default() }),
@@ -208,7 +209,8 @@ impl ClusterEngine {
     }
 
     fn look(&mut self, line: &str, columns: Option<usize>) -> Result<Answer, String> {
-        let (mut answer, transcript) = (self.show()?, Transcript::new(|| false));
+        let mut answer = self.show()?;
+        let transcript = Transcript::new(|| false);
         transcript.set_columns(columns);
         match jangada_script::internal::parse(line, &Variables::new())
             .map_err(|error| error.to_string())?
@@ -227,9 +229,11 @@ impl ClusterEngine {
 }
 
 async fn preview(client: &Client, name: &str) -> Option<String> {
-    let (range, consistency) = (Some(0..Files::MAX_TEXT), Consistency::Stale);
+    let range = Some(0..Files::MAX_TEXT);
+    let consistency = Consistency::Stale;
     let options = ReadOptions { range, consistency, ..ReadOptions::default() };
-    let (mut download, mut bytes) = (client.read(name, options).await.ok()?, Vec::new());
+    let mut download = client.read(name, options).await.ok()?;
+    let mut bytes = Vec::new();
     while let Some(part) = download.next().await.ok()? {
         bytes.extend_from_slice(&part);
     }

@@ -24,7 +24,8 @@ impl Sent {
             Message::AppendEntries(it) => it.last - it.prev_log.index,
             _ => 0,
         };
-        let (mut text, mut fields) = (message.to_string(), fields(from, &message));
+        let mut text = message.to_string();
+        let mut fields = fields(from, &message);
         if has_student_servers() {
             // Figure 2 has neither hints nor rounds.
             text.truncate(

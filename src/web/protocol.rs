@@ -210,7 +210,8 @@ pub(crate) struct Hello {
 
 impl Hello {
     pub(crate) fn new(engine: &'static str, subject: Option<String>) -> Self {
-        let (version, limits) = (env!("CARGO_PKG_VERSION"), Limits::DEFAULT);
+        let version = env!("CARGO_PKG_VERSION");
+        let limits = Limits::DEFAULT;
         let (examples, talks, lessons) = Default::default();
         let exercise = has_student_servers();
         let rules = rules(exercise);

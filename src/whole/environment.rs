@@ -62,7 +62,8 @@ impl Computer {
         clock: WallClock,
         bucket: Arc<dyn Bucket>,
     ) -> Environment {
-        let (network, threads) = (Arc::new(self.interface.clone()), self.clone());
+        let network = Arc::new(self.interface.clone());
+        let threads = self.clone();
         let archive_patience = Patience::of(lock(&self.rng).millis(0..1000));
         let random = Arc::new(move || lock(&self.rng).uuid());
         Environment {
@@ -213,8 +214,9 @@ impl Acceptor for HttpAcceptor {
     }
 
     fn start(self: Box<Self>, workers: Workers) -> io::Result<BoxFuture<'static, ()>> {
-        let (workers, stop, mut ports) =
-            (Rc::new(workers), CancellationToken::new(), JoinSet::new());
+        let workers = Rc::new(workers);
+        let stop = CancellationToken::new();
+        let mut ports = JoinSet::new();
         for listener in self.listeners {
             ports.spawn_local(serve_port(listener, workers.clone(), stop.clone()));
         }

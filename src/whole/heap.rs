@@ -23,7 +23,8 @@ pub(crate) struct Heap {
 /// Counts a block that this thread has allocated (`change` is 1) or freed (-1).
 #[inline]
 pub fn count_block(layout: Layout, change: i64) {
-    let (Heap { bytes, small_bytes, tasks }, size) = (IN_USE.get(), layout.size() as i64);
+    let Heap { bytes, small_bytes, tasks } = IN_USE.get();
+    let size = layout.size() as i64;
     IN_USE.set(Heap {
         bytes: bytes + change * size,
         small_bytes: small_bytes + if size < SMALL { change * size } else { 0 },

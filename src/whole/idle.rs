@@ -33,7 +33,8 @@ pub(crate) async fn check(cluster: &Cluster, rng: &mut Rng) -> Check {
         eventually("nothing_leaks", async || is_idle(cluster, machine).await).await?;
     }
     // A server listens, has a task for each socket, and goes on dialing the servers that have left.
-    let (running, gone) = (machines.len(), cluster.machines.borrow().len() - machines.len());
+    let running = machines.len();
+    let gone = cluster.machines.borrow().len() - machines.len();
     check_runtime_tasks(
         running * (1 + SOCKETS_PER_PEER * (running - 1) + SOCKETS_PER_PEER / 2 * gone),
     )

@@ -55,7 +55,8 @@ impl Step {
 impl Plan {
     /// Returns the whole plan of a seed.
     pub fn new(seed: u64) -> Self {
-        let (rng, mut steps) = (&mut Rng::new(seed).fork(), Vec::new());
+        let rng = &mut Rng::new(seed).fork();
+        let mut steps = Vec::new();
         let eras = if rng.chance(0.3) { 2 } else { 1 };
         for (era, most) in [14, 5].into_iter().enumerate().take(eras) {
             // In a short era the activities overlap more, and meet the founding.
@@ -76,7 +77,8 @@ impl Plan {
         for activity in EXTRA_USES {
             if rng.below(100) < activity.weight {
                 // It begins with a step of the first era, so that the two overlap.
-                let (at, action) = (rng.pick(&steps[..first_era]).at, Action::Use(activity));
+                let at = rng.pick(&steps[..first_era]).at;
+                let action = Action::Use(activity);
                 steps.push(Step { number: steps.len() + 1, era: 0, at, seed: rng.seed(), action });
             }
         }
@@ -129,7 +131,8 @@ impl Plan {
     /// Leaves out ever shorter stretches of steps, until no single step can be spared.
     fn shrink_while(&self, fails: impl Fn(&Self) -> bool) -> Self {
         let mut best = Self { trace: None, ..self.clone() };
-        let (mut stretch, mut runs) = (self.steps.len().div_ceil(2), 0..MAX_RUNS);
+        let mut stretch = self.steps.len().div_ceil(2);
+        let mut runs = 0..MAX_RUNS;
         while stretch > 0 {
             let before = best.steps.len();
             for (end, _) in (1..=before).rev().step_by(stretch).zip(&mut runs) {

@@ -73,14 +73,16 @@ impl Plan {
 
     async fn run_era(&self, era: usize, cluster: &Cluster, rng: &mut Rng) -> Check {
         cluster.healed.set(false);
-        let (mut uses, mut disturbances) = (JoinSet::new(), JoinSet::new());
+        let mut uses = JoinSet::new();
+        let mut disturbances = JoinSet::new();
         for &step in self.steps.iter().filter(|step| step.era == era) {
             let (tasks, activity) = match step.action {
                 Action::Use(activity) => (&mut uses, activity),
                 Action::Disturb(activity) => (&mut disturbances, activity),
                 Action::Destroy(_) => continue,
             };
-            let (cluster, mut rng) = (cluster.clone(), Rng::new(step.seed));
+            let cluster = cluster.clone();
+            let mut rng = Rng::new(step.seed);
             tasks.spawn_local(async move {
                 cluster.report(step.perform(&cluster, (activity.run)(&cluster, &mut rng)).await);
             });

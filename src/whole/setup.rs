@@ -117,7 +117,10 @@ impl Setup {
         drive.write_text(REPLICAS, &peers.iter().max().unwrap_or(&id).0.to_string());
         let peers: Vec<_> =
             peers.iter().map(|it| format!("{}={}:{PEER_PORT}", it.0, ip_of(it.0))).collect();
-        let (id, ip, uuid, tuning) = (id.0, ip_of(id.0), self.uuid, self.tuning.join("\n"));
+        let id = id.0;
+        let ip = ip_of(id);
+        let uuid = self.uuid;
+        let tuning = self.tuning.join("\n");
         let secret = if self.has_rotated_secret { NEW_S3_SECRET } else { S3_SECRET };
         let mut settings = format!(
             r#"

@@ -44,7 +44,8 @@ impl Leadership {
                 }
                 Event::Became { server, term, leader, .. } => {
                     let it = running.entry(*server).or_default();
-                    (it.term, it.leader) = (*term, *leader);
+                    it.term = *term;
+                    it.leader = *leader;
                 }
                 Event::Configured { at, configuration } if *at >= members.0 => {
                     members = (*at, configuration.clone());

@@ -25,7 +25,8 @@ pub(super) fn describe(orders: &[Order], all: &BTreeSet<ServerId>) -> String {
 
 /// Whether these are the two orders of one line with `<->`.
 fn is_there_and_back(there: &Order, back: &Order) -> bool {
-    let (mut there, mut back) = (there.clone(), back.clone());
+    let mut there = there.clone();
+    let mut back = back.clone();
     let same = std::mem::discriminant(&there) == std::mem::discriminant(&back);
     match (there.servers_mut().as_slice(), back.servers_mut().as_slice()) {
         ([a, b], [c, d]) => same && (a, b) == (d, c),
@@ -202,7 +203,8 @@ mod tests {
 
     #[test]
     fn singular_and_plural_servers() {
-        let (one, two) = (vec![ServerId(1)], vec![ServerId(1), ServerId(2)]);
+        let one = vec![ServerId(1)];
+        let two = vec![ServerId(1), ServerId(2)];
         let text_of = |order| describe(&[order], &BTreeSet::new());
         let members = text_of(Order::Members(one.clone()));
         assert_eq!(members, "the leader was told to let S1 vote, and no others");

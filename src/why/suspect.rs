@@ -53,7 +53,8 @@ impl RunLog {
                         !is_undone
                     });
                     let place = place_of(step, event, &mut suspects);
-                    let (suspect, is_over) = (&mut suspects[place], is_over_at_once(order));
+                    let suspect = &mut suspects[place];
+                    let is_over = is_over_at_once(order);
                     in_force.extend((!is_over).then_some((place, suspect.orders.len())));
                     suspect.orders.push(order.clone());
                     suspect.undone.push(is_over.then_some(event.at));
@@ -73,7 +74,10 @@ impl RunLog {
 /// Returns the index of the suspect for this step. If there is none, it begins with this event.
 fn place_of(step: usize, event: &Record<Event>, suspects: &mut Vec<Suspect>) -> usize {
     if suspects.last().is_none_or(|last| last.step != step) {
-        let (at, seq, orders, interventions) = (event.at, event.seq, Vec::new(), Vec::new());
+        let at = event.at;
+        let seq = event.seq;
+        let orders = Vec::new();
+        let interventions = Vec::new();
         suspects.push(Suspect { step, at, seq, orders, interventions, undone: Vec::new() });
     }
     suspects.len() - 1

@@ -184,7 +184,9 @@ impl Symptom {
         let reigns = reigns(server, &observation.run_log);
         let lost = reigns.iter().rev().find_map(|reign| {
             let Record { at, seq, what } = reign.end?;
-            let (since, term, how) = (reign.since, reign.term, Loss::by(what)?);
+            let since = reign.since;
+            let term = reign.term;
+            let how = Loss::by(what)?;
             Some(Self::LostLeadership { server, term, since, at: *at, seq: *seq, how })
         });
         if let Some(lost) = lost {
@@ -358,7 +360,8 @@ impl Symptom {
             Self::NoLeader { at, since, .. }
             | Self::LostLeadership { at, since, .. }
             | Self::Overwritten { at, since, .. } => {
-                (*at, *since) = (there(*at), there(*since));
+                *at = there(*at);
+                *since = there(*since);
             }
             Self::NotCommitted { at, .. } | Self::RefusedVote { at, .. } => *at = there(*at),
         }

@@ -51,7 +51,8 @@ fn each_kind_of_import_is_found() {
 
 /// Returns the imports between the top-level modules of a folder of `src`.
 fn imports(name: &str, sources: &[Source]) -> Imports {
-    let (mut root, mut code) = (String::new(), BTreeMap::<_, String>::new());
+    let mut root = String::new();
+    let mut code = BTreeMap::<_, String>::new();
     for source in sources.iter().filter(|it| it.path.starts_with(name)) {
         let path = source.path.iter().skip(1).filter_map(|part| part.to_str());
         let module = Vec::from_iter(path.filter(|part| *part != "mod"));

@@ -26,7 +26,8 @@ fn each_crate_is_on_the_map_below_those_that_it_uses() {
         "cli" => "jangada".to_owned(),
         folder => format!("jangada-{folder}"),
     };
-    let (order, packages) = (Vec::from_iter(rows("| layer |").map(package)), packages());
+    let order = Vec::from_iter(rows("| layer |").map(package));
+    let packages = packages();
     let place = |name: &str| order.iter().position(|it| it == name);
     assert_eq!(order.len(), packages.len());
     for package in packages {

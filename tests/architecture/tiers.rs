@@ -46,8 +46,8 @@ pub(super) fn packages() -> Vec<Value> {
     let output = cargo.output().expect("cargo runs tests");
     let metadata: Value = serde_json::from_slice(&output.stdout).expect("it was asked for JSON");
     let list = |value: &Value| value.as_array().expect("it is a list").clone();
-    let (packages, tested) =
-        (list(&metadata["packages"]), list(&metadata["workspace_default_members"]));
+    let packages = list(&metadata["packages"]);
+    let tested = list(&metadata["workspace_default_members"]);
     assert_eq!(
         packages.len(),
         tested.len(),
@@ -87,7 +87,8 @@ fn sorted<'a>(names: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
 
 #[test]
 fn every_check_is_in_exactly_one_tier() {
-    let (scripts, programs) = (files("scripts/checks", "sh"), targets("test"));
+    let scripts = files("scripts/checks", "sh");
+    let programs = targets("test");
     let lines = scripts.iter().flat_map(|(_, script)| script.lines());
     let functions = lines.filter_map(|line| Some(line.strip_prefix("check_")?.split_once('(')?.0));
     let checks = sorted(functions.chain(programs.iter().map(|it| text(it, "name"))));

@@ -9,7 +9,8 @@ use crate::{console, text};
 fn expect_console(arguments: &[&str], lines: &str, status: i32, errors: &str) -> String {
     let directory = tempfile::tempdir().expect("a directory");
     let output = console(directory.path(), arguments, lines);
-    let (shown, stderr) = (text(&output.stdout), text(&output.stderr));
+    let shown = text(&output.stdout);
+    let stderr = text(&output.stderr);
     assert_eq!(output.status.code(), Some(status), "{shown}\n{stderr}");
     assert_eq!(stderr, errors, "{shown}");
     shown
@@ -46,7 +47,8 @@ expect files equal within 10s
 list
 ";
     let output = console(directory.path(), &[], lines);
-    let (shown, stderr) = (text(&output.stdout), text(&output.stderr));
+    let shown = text(&output.stdout);
+    let stderr = text(&output.stderr);
     assert!(output.status.success(), "{shown}\n{stderr}");
     assert_eq!(stderr, "");
     let expected = [&content[..], b"\0 one more\n", &content[..]].concat();
@@ -90,7 +92,8 @@ status
     let directory = tempfile::tempdir().unwrap();
     fs::write(directory.path().join("Cargo.toml"), "x").unwrap();
     let output = console(directory.path(), &["--servers", "3"], lines);
-    let (shown, stderr) = (text(&output.stdout), text(&output.stderr));
+    let shown = text(&output.stdout);
+    let stderr = text(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{shown}\n{stderr}");
     assert!(stderr.starts_with("line 5: not done: no quorum: 1 of 3 servers are up"), "{stderr}");
     assert!(!shown.contains("1 of 3 up"), "nothing follows the error: {shown}");

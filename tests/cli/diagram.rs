@@ -12,7 +12,8 @@ use crate::{jangada, text};
 /// Runs an example, and draws its trace.
 fn draw(example: &str, directory: &Path, more: &[&str]) -> PathBuf {
     let path = |name: &str| directory.join(name).to_string_lossy().into_owned();
-    let (trace, picture) = (path("trace.txt"), path("picture.svg"));
+    let trace = path("trace.txt");
+    let picture = path("picture.svg");
     let scenario = format!("examples/{example}.jangada");
     let output = jangada(&["run", "--trace", &trace, &scenario]);
     assert!(output.status.success(), "{output:?}");
@@ -33,8 +34,8 @@ fn documented_diagrams_are_current() {
             fs::create_dir_all(kept.parent().unwrap()).unwrap();
             fs::copy(&picture, &kept).unwrap();
         }
-        let (drawn, kept) =
-            (fs::read_to_string(picture).unwrap(), fs::read_to_string(kept).unwrap());
+        let drawn = fs::read_to_string(picture).unwrap();
+        let kept = fs::read_to_string(kept).unwrap();
         let differs = drawn.lines().zip(kept.lines()).find(|(drawn, kept)| drawn != kept);
         assert_eq!(differs, None, "{example}.svg: UPDATE_GOLDENFILES=1 draws it anew; look at it");
         assert_eq!(drawn.len(), kept.len());

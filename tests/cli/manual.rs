@@ -32,7 +32,8 @@ fn readme_session_matches() {
         lines.push_str(&format!("{line}\n"));
     }
     let output = console(directory.path(), &["--seed", "11", "--keep-going"], &lines);
-    let (stdout, stderr) = (text(&output.stdout), text(&output.stderr));
+    let stdout = text(&output.stdout);
+    let stderr = text(&output.stderr);
     assert!(stdout.ends_with("first line\nand a second line\n"), "{stdout}\n{stderr}");
     let quorum_is_gone = |line: &str| line.starts_with("append") && line.contains("third");
     let refused = README.lines().filter(|line| line.starts_with("not done")).collect::<Vec<_>>();
@@ -57,7 +58,8 @@ fn virtual_time_sessions_match_exactly() {
 /// Repeats the session on a page, which must contain all of these commands.
 fn assert_session(page: &str, about: &[&str]) {
     let is_time = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
-    let (mut lines, mut shown) = (String::new(), String::new());
+    let mut lines = String::new();
+    let mut shown = String::new();
     for line in block(page, "0.000s> ").lines() {
         match line.split_once("s> ").filter(|(time, _)| is_time(time)) {
             Some((_, typed)) => lines.push_str(&format!("{typed}\n")),

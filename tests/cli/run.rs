@@ -155,7 +155,9 @@ fn same_seed_gives_same_trace() {
         assert_eq!(output.status.code(), Some(0), "{output:?}");
         fs::read(directory.path().join(file)).unwrap()
     };
-    let (one, same, other) = (trace("3", "one"), trace("3", "same"), trace("4", "other"));
+    let one = trace("3", "one");
+    let same = trace("3", "same");
+    let other = trace("4", "other");
     assert!(text(&one).lines().count() > 100, "{}", text(&one));
     assert!(one == same, "two processes, one seed");
     assert!(one != other, "another seed");

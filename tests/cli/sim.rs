@@ -45,7 +45,8 @@ fn a_debug_build_mentions_release_once_where_speed_matters() {
 fn reports_simulated_seeds() {
     let directory = tempfile::tempdir().unwrap();
     // A link to a new file stays one.
-    let (json, file) = (directory.path().join("link"), directory.path().join("report.json"));
+    let json = directory.path().join("link");
+    let file = directory.path().join("report.json");
     std::os::unix::fs::symlink(&file, &json).unwrap();
     let json = json.to_str().unwrap();
     let output = jangada(&["sim", "--seeds", "3..7", "--minutes", "0.05", "--json", json]);
@@ -121,7 +122,8 @@ fn invalid_arguments_are_explained() {
 #[test]
 fn rejects_unwritable_output_before_running() {
     let directory = tempfile::tempdir().unwrap();
-    let (earlier, fresh) = (directory.path().join("earlier"), directory.path().join("fresh"));
+    let earlier = directory.path().join("earlier");
+    let fresh = directory.path().join("fresh");
     fs::write(&earlier, "found last week").unwrap();
     let here = directory.path().to_str().unwrap();
     for (option, path, what) in [

@@ -37,9 +37,12 @@ fn attributes_are_given_shown_and_copied() {
 #[test]
 fn an_interrupted_put_sends_only_what_is_missing_or_changed() {
     let place = Place::new(Cluster::alone(&[]));
-    let (real, path) = (http(&place.cluster, 1), place.folder.path().join("a"));
-    let ((sent, parts), is_broken) = (mpsc::channel(), Arc::new(AtomicBool::new(true)));
-    let (breaks, changed) = (Arc::clone(&is_broken), path.clone());
+    let real = http(&place.cluster, 1);
+    let path = place.folder.path().join("a");
+    let (sent, parts) = mpsc::channel();
+    let is_broken = Arc::new(AtomicBool::new(true));
+    let breaks = Arc::clone(&is_broken);
+    let changed = path.clone();
     let proxy = server(move |client, request| {
         let line = String::from_utf8_lossy(&request[..request.len().min(120)]).into_owned();
         let part = line.split_once("?part=").map(|(_, rest)| rest[..1].to_owned());

@@ -31,7 +31,8 @@ impl Proxy {
         before: impl Fn(&Self, &str) + Send + Sync + 'static,
     ) -> (Arc<Self>, String) {
         let proxy = Arc::new(Self { behind: behind.to_owned(), ..Self::default() });
-        let ((listener, url), shared) = (listen(), Arc::new((Arc::clone(&proxy), before)));
+        let (listener, url) = listen();
+        let shared = Arc::new((Arc::clone(&proxy), before));
         thread::spawn(move || {
             for mut client in listener.incoming().flatten() {
                 let shared = Arc::clone(&shared);
@@ -134,10 +135,12 @@ fn a_backup_follows_the_changes_while_it_lists() {
 #[test]
 fn a_backup_follows_the_changes_at_another_server_if_one_fails() {
     let cluster = Cluster::insecure(3);
-    let (all, process) = (all_endpoints(&cluster), cluster.process(1));
+    let all = all_endpoints(&cluster);
+    let process = cluster.process(1);
     let others = all.split_once(',').unwrap().1.to_owned();
     change(&all, FILES);
-    let (left, has_failed) = (others.clone(), Arc::new(AtomicBool::new(false)));
+    let left = others.clone();
+    let has_failed = Arc::new(AtomicBool::new(false));
     let is_over = Arc::clone(&has_failed);
     let (first, first_url) = Proxy::start(&http(&cluster, 1), move |proxy, target| {
         if target.starts_with("/v1/files?after=") && !has_failed.load(SeqCst) {

@@ -53,7 +53,8 @@ fn files_are_changed_read_and_watched() {
     client.put("large", &Content::from_bytes(large.clone()), Absent).unwrap();
     assert!(client.get("large").unwrap() == large);
     let rest = ReadOptions { range: Some(5..u64::MAX), ..ReadOptions::default() };
-    let (mut download, mut read) = (client.read("large", rest).unwrap(), Vec::new());
+    let mut download = client.read("large", rest).unwrap();
+    let mut read = Vec::new();
     drop(client);
     assert_eq!(download.read_to_end(&mut read).unwrap() as u64, download.length());
     assert!(read == large[5..]);
@@ -86,7 +87,8 @@ fn threads_take_turns_as_the_manual_shows() {
 #[test]
 fn a_lock_is_kept_while_its_thread_waits_and_until_it_is_lost() {
     let cluster = Cluster::insecure(1);
-    let (client, ttl) = (connect(&cluster, PATIENCE), Duration::from_secs(7));
+    let client = connect(&cluster, PATIENCE);
+    let ttl = Duration::from_secs(7);
     let kept = client.lock("kept", "ada", ttl, PATIENCE).unwrap();
     client.announce("left", "ada", ttl).unwrap().abandon();
     // This takes until the later of the two has expired.

@@ -383,7 +383,8 @@ fn an_interrupted_backup_is_continued() {
 #[test]
 fn a_backup_deletes_nothing_behind_a_link() {
     let folder = tempfile::tempdir().unwrap();
-    let (trap, letters) = (folder.path().join("trap"), folder.path().join("letters"));
+    let trap = folder.path().join("trap");
+    let letters = folder.path().join("letters");
     fs::create_dir(&trap).unwrap();
     fs::create_dir(&letters).unwrap();
     fs::write(letters.join("monday"), "dear").unwrap();

@@ -149,7 +149,8 @@ fn a_range_is_printed_as_far_as_its_blocks_are_sound() {
 fn a_download_of_a_file_that_has_grown_goes_on_without_the_history() {
     let (cluster, content) = with_blocks();
     for (change, code) in [("append", 0), ("put", 5)] {
-        let (behind, mut is_first) = (http(&cluster, 1), true);
+        let behind = http(&cluster, 1);
+        let mut is_first = true;
         let proxy = server(move |client, request| {
             if String::from_utf8_lossy(request).contains("?at=") {
                 return refuse(client, 410, "history_gone");

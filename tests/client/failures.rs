@@ -131,10 +131,12 @@ fn a_refusal_that_breaks_off_is_asked_for_again() {
 #[test]
 fn a_stale_download_goes_on_at_a_server_that_lags() {
     let cluster = Cluster::alone(&[]);
-    let (behind, mut is_first) = (http(&cluster, 1), true);
+    let behind = http(&cluster, 1);
+    let mut is_first = true;
     run_anywhere(&behind, &["put", "-", "a"], b"text").good();
     let endpoint = server(move |client, request| {
-        let (mut answer, text) = (answer_of(&behind, request), String::from_utf8_lossy(request));
+        let mut answer = answer_of(&behind, request);
+        let text = String::from_utf8_lossy(request);
         if std::mem::take(&mut is_first) {
             answer.pop();
         } else if text.contains("consistency=stale") {
@@ -314,8 +316,10 @@ fn eight_files_of_a_folder_are_under_way_at_a_time() {
 
 #[test]
 fn a_failure_that_all_files_would_share_is_told_once() {
-    let (nobody, stranger) = (nobody(), refusing(0, 421, "wrong_port"));
-    let (website, absent) = (website("404 Not Found"), refusing(0, 404, "no_such_file"));
+    let nobody = nobody();
+    let stranger = refusing(0, 421, "wrong_port");
+    let website = website("404 Not Found");
+    let absent = refusing(0, 404, "no_such_file");
     for (endpoint, code, lines) in
         [(nobody, 4, 1), (stranger, 2, 1), (website, 1, 1), (absent, 3, 3)]
     {
@@ -330,7 +334,8 @@ fn a_large_upload_that_is_refused_is_not_sent() {
     let (listener, endpoint) = listen();
     thread::spawn(move || {
         for mut client in listener.incoming().flatten() {
-            let (mut head, mut byte) = (Vec::new(), [0]);
+            let mut head = Vec::new();
+            let mut byte = [0];
             while !head.ends_with(b"\r\n\r\n") && client.read_exact(&mut byte).is_ok() {
                 head.extend(byte);
             }
@@ -346,7 +351,8 @@ fn a_large_upload_that_is_refused_is_not_sent() {
 #[test]
 fn watch_continues_at_server_with_longer_history() {
     let cluster = Cluster::alone(&[]);
-    let (forgetful, other) = (refusing(0, 410, "history_gone"), http(&cluster, 1));
+    let forgetful = refusing(0, 410, "history_gone");
+    let other = http(&cluster, 1);
     run_anywhere(&other, &["put", "-", "a"], b"0").good();
     let watch = ["watch", "--from", "0", "--limit", "1"];
     let output = run_anywhere(&format!("{forgetful},{other}"), &watch, b"").good();
@@ -377,7 +383,8 @@ fn a_watch_that_is_ended_goes_on_at_another_server() {
 /// A proxy for a server at which somebody else replaces `b` just before each of the first `times`
 /// requests to do so.
 fn contested(behind: &str, times: usize) -> String {
-    let (behind, mut left) = (behind.to_owned(), times);
+    let behind = behind.to_owned();
+    let mut left = times;
     server(move |client, request| {
         if left > 0 && String::from_utf8_lossy(request).contains("\"replace\"") {
             left -= 1;
@@ -434,7 +441,8 @@ fn stale_backup_saves_the_last_server() {
 
 /// A proxy that answers only every second request.
 fn unsteady(behind: &str) -> String {
-    let (behind, mut answers) = (behind.to_owned(), false);
+    let behind = behind.to_owned();
+    let mut answers = false;
     server(move |client, request| {
         answers = !answers;
         if answers {
@@ -446,7 +454,8 @@ fn unsteady(behind: &str) -> String {
 /// Another server may lag behind, or be ahead. Here it has no files at all.
 #[test]
 fn stale_backup_reads_from_a_single_server() {
-    let (cluster, behind) = (Cluster::alone(&[]), Cluster::alone(&[]));
+    let cluster = Cluster::alone(&[]);
+    let behind = Cluster::alone(&[]);
     run_anywhere(&http(&cluster, 1), &["put", "-", "a"], b"x").good();
     let endpoints = format!("{},{}", unsteady(&http(&cluster, 1)), http(&behind, 1));
     let backup = ["backup", "saved", "--consistency", "stale", "-o", "json"];
@@ -477,7 +486,8 @@ fn appends_go_on_while_leaders_are_killed() {
         let line = format!("{number}\n");
         if number == 8 || number == 16 {
             let leader = cluster.leader();
-            let (endpoints, path) = (endpoints.clone(), folder.path().to_owned());
+            let endpoints = endpoints.clone();
+            let path = folder.path().to_owned();
             let last = line.clone();
             let writing = thread::spawn(move || {
                 run(&endpoints, &path, &["append", "-", "log"], last.as_bytes())

@@ -28,7 +28,8 @@ pub(crate) fn server(mut handle: impl FnMut(&mut TcpStream, &[u8]) + Send + 'sta
 /// A proxy that loses the first `lost` answers to changes, after the server has made them: all of
 /// an answer, or only its end.
 pub(crate) fn lossy(behind: &str, lost: usize) -> String {
-    let (behind, mut left) = (behind.to_owned(), lost);
+    let behind = behind.to_owned();
+    let mut left = lost;
     server(move |client, request| {
         let mut answer = answer_of(&behind, request);
         if left > 0 && !request.starts_with(b"GET") {
@@ -43,7 +44,8 @@ pub(crate) fn lossy(behind: &str, lost: usize) -> String {
 /// A proxy that refuses the requests whose first line has the text `refused`. The receiver gets the
 /// first lines of all others.
 pub(crate) fn refusing_some(behind: &str, refused: &'static str) -> (String, Receiver<String>) {
-    let (behind, (sender, lines)) = (behind.to_owned(), mpsc::channel());
+    let behind = behind.to_owned();
+    let (sender, lines) = mpsc::channel();
     let proxy = server(move |client, request| {
         let line = String::from_utf8_lossy(request.split(|byte| *byte == b'\r').next().unwrap());
         if line.contains(refused) {
@@ -66,7 +68,8 @@ pub(crate) fn answer_of(server: &str, request: &[u8]) -> Vec<u8> {
 
 /// Forwards a request, and passes on its endless answer in the background.
 pub(crate) fn stream(server: &str, request: &[u8], client: &TcpStream) {
-    let (mut upstream, mut client) = (forward(server, request), client.try_clone().unwrap());
+    let mut upstream = forward(server, request);
+    let mut client = client.try_clone().unwrap();
     thread::spawn(move || std::io::copy(&mut upstream, &mut client));
 }
 

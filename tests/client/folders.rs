@@ -186,7 +186,8 @@ fn twins_of_names_are_pointed_out() {
     let endpoints = all_endpoints(&cluster);
     let folder = tempfile::tempdir().unwrap();
     let run = |arguments: &[&str]| run(&endpoints, folder.path(), arguments, b"");
-    let (composed, decomposed) = ("d/\u{e9}/a", "d/e\u{301}/a");
+    let composed = "d/\u{e9}/a";
+    let decomposed = "d/e\u{301}/a";
     let twin = format!("there is a file `{composed}` whose name looks the same");
     assert!(!run(&["put", "-", composed]).good().error.contains("warning"));
     for arguments in [
@@ -224,9 +225,11 @@ fn twins_of_names_are_pointed_out() {
 #[test]
 fn a_token_that_may_only_write_stores_and_renames_folders() {
     let folder = tempfile::tempdir().unwrap();
-    let (path, cluster) = (folder.path(), Cluster::alone(&[]));
+    let path = folder.path();
+    let cluster = Cluster::alone(&[]);
     make_days(path);
-    let (reader, behind) = (http(&cluster, 1), http(&cluster, 1));
+    let reader = http(&cluster, 1);
+    let behind = http(&cluster, 1);
     let writer = server(move |client, request| match request.starts_with(b"GET") {
         true => refuse(client, 403, "forbidden"),
         false => drop(client.write_all(&answer_of(&behind, request))),

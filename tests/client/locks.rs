@@ -120,9 +120,11 @@ fn trap_82_holders_and_waiters_go_on_when_their_server_hangs_or_dies() {
 
 #[test]
 fn trap_83_a_restore_brings_back_no_lock_and_no_token() {
-    let (old, new) = (Cluster::insecure(1), Cluster::insecure(1));
+    let old = Cluster::insecure(1);
+    let new = Cluster::insecure(1);
     let saved = old.path("saved").display().to_string();
-    let (old, new) = (&all_endpoints(&old), &all_endpoints(&new));
+    let old = &all_endpoints(&old);
+    let new = &all_endpoints(&new);
     jangada(old, "put - file").good();
     let holder = Holder::start(old, "elect a one --ttl 1h");
     let token = holder.line(0);
@@ -141,11 +143,13 @@ fn trap_83_a_restore_brings_back_no_lock_and_no_token() {
 #[test]
 fn a_backup_leaves_out_locks_that_are_taken_meanwhile() {
     let cluster = Cluster::alone(&[]);
-    let (real, saved) = (http(&cluster, 1), cluster.path("saved"));
+    let real = http(&cluster, 1);
+    let saved = cluster.path("saved");
     for name in ["m", "n"] {
         jangada(&real, &format!("put - {name}")).good();
     }
-    let (behind, mut is_deleted) = (real.clone(), false);
+    let behind = real.clone();
+    let mut is_deleted = false;
     let proxy = server(move |client, request| {
         let request = String::from_utf8_lossy(request).replace("limit=500", "limit=1");
         let meanwhile = |change: &str| {
@@ -250,7 +254,8 @@ fn guards_tell_of_their_loss_and_release_when_dropped() {
 
 #[test]
 fn a_lock_that_was_granted_but_cannot_be_confirmed_has_an_unknown_outcome() {
-    let (cluster, ttl) = (Cluster::insecure(1), Duration::from_secs(1));
+    let cluster = Cluster::insecure(1);
+    let ttl = Duration::from_secs(1);
     let real = http(&cluster, cluster.leader());
     let proxy = server(move |client, request| {
         if request.starts_with(b"POST /v1/lock/renew") {
@@ -261,7 +266,8 @@ fn a_lock_that_was_granted_but_cannot_be_confirmed_has_an_unknown_outcome() {
         std::thread::sleep(ttl / 2);
         let _ = client.write_all(&answer);
     });
-    let (endpoints, timeout) = (vec![proxy.parse().unwrap()], 3 * ttl);
+    let endpoints = vec![proxy.parse().unwrap()];
+    let timeout = 3 * ttl;
     let client = Client::new(Options { endpoints, timeout, ..Options::default() }).unwrap();
     let error = run(client.lock("a", "", ttl, Duration::ZERO)).unwrap_err();
     assert!(matches!(error, jangada::client::Error::Unknown(_)), "{error:?}");

@@ -61,8 +61,10 @@ fn the_program_of_the_page_writes_its_notes() {
 
 #[test]
 fn the_page_on_locks_works() {
-    let (cluster, folder) = (Cluster::alone(&[]), tempfile::tempdir().unwrap());
-    let (endpoint, mut shown) = (http(&cluster, 1), String::new());
+    let cluster = Cluster::alone(&[]);
+    let folder = tempfile::tempdir().unwrap();
+    let endpoint = http(&cluster, 1);
+    let mut shown = String::new();
     for (kind, block) in blocks(include_str!("../../docs/locks.md")) {
         if kind == "rust" {
             let indented: String = block.lines().map(|line| format!("    {line}\n")).collect();

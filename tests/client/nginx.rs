@@ -126,9 +126,11 @@ fn commands_work_through_it() {
 #[test]
 fn tls_1_2_is_spoken_with_any_authority_that_is_trusted() {
     let Some(nginx) = Nginx::start() else { return };
-    let (ours, other) = (nginx.cluster.certs().join("ca.pem"), nginx.cluster.path("other"));
+    let ours = nginx.cluster.certs().join("ca.pem");
+    let other = nginx.cluster.path("other");
     nginx.cluster.cert(&["ca", other.to_str().unwrap(), "--cluster", &nginx.cluster.uuid]);
-    let (other, none) = (other.join("ca.pem"), "/dev/null".into());
+    let other = other.join("ca.pem");
+    let none = "/dev/null".into();
     for (system, given, code) in [
         (&ours, None, 0),
         (&other, Some(&ours), 0),

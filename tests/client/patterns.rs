@@ -44,7 +44,8 @@ const WILDCARDS: [&str; 20] = [
 /// Fills a folder, and returns the paths in it. That of a folder ends in `/`.
 fn grow(rng: &mut ChaCha8Rng, top: &Path, folder: &str) -> Vec<String> {
     fs::create_dir_all(top.join(folder)).unwrap();
-    let (mut paths, depth) = (Vec::new(), folder.matches('/').count());
+    let mut paths = Vec::new();
+    let depth = folder.matches('/').count();
     for (number, name) in NAMES.iter().enumerate() {
         if !rng.random_ratio(8 - 2 * depth as u32, 16) {
             continue;
@@ -110,9 +111,11 @@ fn patterns_copy_and_spare_what_those_of_rsync_do() {
         return;
     }
     let place = Place::new(Cluster::alone(&[]));
-    let (endpoint, folder) = (http(&place.cluster, 1), place.folder.path());
+    let endpoint = http(&place.cluster, 1);
+    let folder = place.folder.path();
     let rounds = std::env::var("JANGADA_PATTERNS").map_or(25, |count| count.parse().unwrap());
-    let (mut compared, mut effective) = (0, 0);
+    let mut compared = 0;
+    let mut effective = 0;
     for seed in 0..3 {
         let rng = &mut ChaCha8Rng::seed_from_u64(seed);
         let paths = ["source", "dest"].map(|top| grow(rng, &folder.join(top), "")).concat();

@@ -73,7 +73,8 @@ fn a_restore_sends_the_content_of_copies_once() {
     let place = Place::new(Cluster::alone(&[]));
     place.sh("seq 1000 | jangada put - d/a --meta by=ada; jangada cp d/a d/b --meta by=bob
         for name in {1..12}; do jangada cp d/a d/$name; done; jangada backup saved; jangada rm -r d");
-    let (behind, (sent, puts)) = (http(&place.cluster, 1), std::sync::mpsc::channel());
+    let behind = http(&place.cluster, 1);
+    let (sent, puts) = std::sync::mpsc::channel();
     let proxy = server(move |client, request| {
         sent.send(request.starts_with(b"PUT")).unwrap();
         let _ = client.write_all(&answer_of(&behind, request));
@@ -109,7 +110,8 @@ fn a_restore_of_a_large_file_goes_on_wherever_it_was_interrupted() {
             stat
         })
     };
-    let (saved, real) = (facts(), http(&place.cluster, 1));
+    let saved = facts();
+    let real = http(&place.cluster, 1);
     // When the original fails, a run begins to send the copy. The next one has no use for that.
     place.sh("jangada rm a b; curl -fsS -X POST $JANGADA_ENDPOINTS/v1/uploads/b");
     let foreign = place.sh("jangada uploads -o json");
@@ -162,8 +164,8 @@ fn a_restore_ends_if_the_cluster_takes_no_file() {
         false => refuse(client, 403, "forbidden"),
     });
     let ran = jangada(&place, &read_only, "restore saved -o json");
-    let (failed, not_tried) =
-        (names_in(&ran.json()["failed"]).len(), ran.json()["not_tried"].as_u64());
+    let failed = names_in(&ran.json()["failed"]).len();
+    let not_tried = ran.json()["not_tried"].as_u64();
     assert!(ran.code != 0 && failed < 24, "{}", ran.error);
     assert_eq!(not_tried, Some(40 - failed as u64));
 }

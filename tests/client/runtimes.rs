@@ -78,8 +78,9 @@ fn all_can_go_to_other_threads(
     macro_rules! send {
         ($($future:expr,)*) => { $(movable(async { let _ = $future.await; });)* };
     }
-    let (attributes, options, how) =
-        (Attributes::default(), PutOptions::default(), Consistency::Stale);
+    let attributes = Attributes::default();
+    let options = PutOptions::default();
+    let how = Consistency::Stale;
     let bytes = || {
         let last = Cell::new(0);
         move |sent: u64| last.set(sent)
@@ -170,11 +171,12 @@ async fn spawned_tasks_store_read_and_watch_files() {
     for size in sizes {
         let client = client.clone();
         tasks.spawn(async move {
-            let (name, bytes, mut options) =
-                (size.to_string(), pattern(size), PutOptions::default());
+            let name = size.to_string();
+            let bytes = pattern(size);
+            let mut options = PutOptions::default();
             options.part_bytes = 2 << 20;
-            let (content, (report, reports)) =
-                (Content::from_bytes(bytes.clone()), mpsc::channel());
+            let content = Content::from_bytes(bytes.clone());
+            let (report, reports) = mpsc::channel();
             let progress = move |sent| report.send(sent).unwrap();
             client.put_with(&name, &content, &options, progress).await.unwrap();
             assert_eq!(reports.try_iter().last().unwrap_or(0), size as u64);
@@ -226,7 +228,8 @@ async fn handlers_of_axum_use_files_and_locks() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lock_is_renewed_in_another_task_and_released_on_another_thread() {
     let (_cluster, client) = start();
-    let (taker, ttl) = (client.clone(), Duration::from_secs(6));
+    let taker = client.clone();
+    let ttl = Duration::from_secs(6);
     let taking = tokio::spawn(async move { taker.lock("a", "", ttl, Duration::ZERO).await });
     let lock = taking.await.unwrap().unwrap();
     let holding = tokio::spawn(async move {
@@ -266,7 +269,8 @@ fn a_connection_serves_one_runtime_after_the_other() {
         drop(listener);
         (0..4).for_each(|_| accept_request(&mut only));
     });
-    let (client, resting) = (client_of(&endpoint), one_thread());
+    let client = client_of(&endpoint);
+    let resting = one_thread();
     one_thread().block_on(client.transfer(None)).unwrap();
     resting.block_on(client.transfer(None)).unwrap();
     run(client.transfer(None)).unwrap();
@@ -277,7 +281,8 @@ fn a_connection_serves_one_runtime_after_the_other() {
 #[test]
 fn a_connection_that_was_closed_while_idle_leaves_no_doubt() {
     let (listener, endpoint) = listen();
-    let (client, runtime) = (client_of(&endpoint), one_thread());
+    let client = client_of(&endpoint);
+    let runtime = one_thread();
     let (keep, served) = mpsc::channel();
     thread::spawn(move || {
         for mut connection in listener.incoming().flatten() {
@@ -297,7 +302,8 @@ fn a_connection_that_was_closed_while_idle_leaves_no_doubt() {
 #[test]
 fn an_upload_that_is_dropped_is_not_completed() {
     let (listener, endpoint) = listen();
-    let (client, runtime) = (client_of(&endpoint), Runtime::new().unwrap());
+    let client = client_of(&endpoint);
+    let runtime = Runtime::new().unwrap();
     let serving = thread::spawn(move || {
         let mut connection = listener.accept().unwrap().0;
         connection.write_all(b"HTTP/1.1 100 Continue\r\n\r\n").unwrap();
@@ -320,7 +326,8 @@ fn an_upload_that_is_dropped_is_not_completed() {
 
 #[test]
 fn a_type_that_no_header_can_have_is_an_invalid_request() {
-    let (client, mut options) = (client_of(&nobody()), PutOptions::default());
+    let client = client_of(&nobody());
+    let mut options = PutOptions::default();
     options.guessed_type = Some("text/plain\r\nA: b".to_owned());
     let stored = run(client.put_with("a", &Content::from_bytes("x"), &options, |_| {}));
     assert!(matches!(stored, Err(Error::InvalidRequest(_))), "{stored:?}");

@@ -35,7 +35,8 @@ fn under_way(folder: &Path, arguments: &[&str]) -> (Child, TcpStream) {
     if arguments[0] == "get" {
         write!(stream, "{}the beginning", head_of_content(100)).unwrap();
         // Its file is in the folder, but has no name yet.
-        let (folder, open) = (folder.canonicalize().unwrap(), format!("/proc/{}/fd", child.id()));
+        let folder = folder.canonicalize().unwrap();
+        let open = format!("/proc/{}/fd", child.id());
         let files = || std::fs::read_dir(&open).unwrap().flatten();
         let targets = || files().filter_map(|file| std::fs::read_link(file.path()).ok());
         until("it writes", || targets().any(|file| file.starts_with(&folder)).then_some(()));

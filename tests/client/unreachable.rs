@@ -45,7 +45,8 @@ fn unreachable_servers_are_reported_quickly() {
 fn status_fails_while_a_member_is_down() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader();
-    let (one, down) = (http(&cluster, leader), leader % 3 + 1);
+    let one = http(&cluster, leader);
+    let down = leader % 3 + 1;
     let status = || run_anywhere(&one, &["status"], b"");
     until("all are there", || (status().code == 0).then_some(()));
     until("the others are shown", || {

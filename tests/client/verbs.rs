@@ -180,7 +180,8 @@ fn the_client_for_bytes_has_a_timeout_of_its_own() {
     let test = async {
         let sandbox = Sandbox::start(SandboxOptions::default()).unwrap();
         sandbox.order(Order::Pause(Servers::All)).await.unwrap();
-        let (client, began) = (sandbox.state_machine_client(), tokio::time::Instant::now());
+        let client = sandbox.state_machine_client();
+        let began = tokio::time::Instant::now();
         let hasty = client.with_timeout(Duration::from_millis(200));
         hasty.query("".into(), Consistency::Linearizable).await.unwrap_err();
         assert!(began.elapsed() < Duration::from_millis(500), "{:?}", began.elapsed());

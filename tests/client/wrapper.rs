@@ -244,7 +244,8 @@ fn the_command_can_use_the_terminal_and_be_suspended() {
     if skip::without("script") {
         return;
     }
-    let (cluster, folder) = (Cluster::insecure(1), tempfile::tempdir().unwrap());
+    let cluster = Cluster::insecure(1);
+    let folder = tempfile::tempdir().unwrap();
     let session = r#"
         set -m
         jangada lock a --ttl 1h -- sh -c 'read a; echo "first $a"; read b; echo "second $b"'

@@ -53,7 +53,9 @@ impl<'a> World<'a> {
 
     /// Makes an attempt at a write, and returns all that its caller learns but the index.
     async fn attempt(&self, client: &Client, write: &str) -> Result<String, ClientError> {
-        let (client, upload, plain) = (client.with_key(KEY), &self.upload, Attributes::default());
+        let client = client.with_key(KEY);
+        let upload = &self.upload;
+        let plain = Attributes::default();
         let size = if write.starts_with("large") { CHUNK_BYTES + 1 } else { 2 };
         let mut bytes = Bytes::from(vec![7; size]);
         let show = |answer: &dyn std::fmt::Debug| format!("{answer:?}");
@@ -86,7 +88,8 @@ impl<'a> World<'a> {
     /// Puts an obstacle in the way of `client`, or removes it as far as that is possible. A write may
     /// have taken away what the obstacle is about.
     async fn set(&self, client: &Client, obstacle: &str, is_there: bool) {
-        let (other, limit) = (&self.other, Some(if is_there { 1 } else { 1 << 30 }));
+        let other = &self.other;
+        let limit = Some(if is_there { 1 } else { 1 << 30 });
         match obstacle {
             "file limit" => drop(other.set_capacity(limit, None, None).await.unwrap()),
             "store limit" => drop(other.set_capacity(None, limit, None).await.unwrap()),

@@ -152,7 +152,8 @@ fn a_quiet_cluster_compares_again_what_was_lost() {
             lead_beside(sandbox, erring).await;
             order(sandbox, Order::Cut { from: only(erring), to: Servers::All }).await;
             add(sandbox, 30).await;
-            let (from, to) = (Servers::All, Servers::All);
+            let from = Servers::All;
+            let to = Servers::All;
             order(sandbox, Order::Heal).await;
             order(sandbox, Order::Loss { from, to, probability: 0.3 }).await;
             sleep(ms(20_000)).await;
@@ -224,7 +225,8 @@ fn a_distant_follower_of_a_busy_cluster_is_compared() {
     let distant = ServerId(1);
     with_faulty_server(distant.0, async |sandbox| {
         let proposer = sandbox.proposer(lead_beside(sandbox, distant).await).unwrap();
-        let (from, to) = (only(distant), Servers::All);
+        let from = only(distant);
+        let to = Servers::All;
         order(sandbox, Order::Delay { from, to, latency: ms(200), jitter: ms(0) }).await;
         for _ in 0..200 {
             proposer.propose(Bytes::from_static(b"x")).await.unwrap();

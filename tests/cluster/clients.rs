@@ -403,7 +403,9 @@ fn read_completes_after_version_leaves_history() {
         let client = client_with_file(sandbox).await;
         append(&client, &"x".repeat(16 * CHUNK_BYTES)).await.unwrap();
         for by_index in [true, false] {
-            let (mut before, mut received, mut writer) = (Vec::new(), Vec::new(), None);
+            let mut before = Vec::new();
+            let mut received = Vec::new();
+            let mut writer = None;
             let keep = |bytes: &[u8]| {
                 before.extend_from_slice(bytes);
                 Ok(())
@@ -499,7 +501,8 @@ fn trap_68_uncommitted_entries_are_bounded_and_drain() {
                 .collect();
             sleep(ms(1000)).await;
             order(sandbox, Order::DiskLatency { servers: Servers::All, latency: ms(0) }).await;
-            let (mut done, mut busy) = (0, 0);
+            let mut done = 0;
+            let mut busy = 0;
             for call in calls {
                 match call.await.unwrap() {
                     Ok(_) => done += 1,
@@ -529,11 +532,13 @@ fn trap_69_full_call_queue_answers_busy() {
         let first = leader(sandbox).await;
         let data = Bytes::from(vec![0u8; 1 << 20]);
         let calls = at_once(100, || {
-            let (client, data) = (client.at(first), data.clone());
+            let client = client.at(first);
+            let data = data.clone();
             let file = FILE.to_owned();
             async move { client.change(Command::Append { file }, &data).await }
         });
-        let (mut done, mut busy) = (0, 0);
+        let mut done = 0;
+        let mut busy = 0;
         for call in calls.await {
             match call.await.unwrap() {
                 Ok(_) => done += 1,

@@ -27,7 +27,8 @@ pub(crate) async fn acquire(
     name: &str,
     ttl: Duration,
 ) -> Result<LockToken, ClientError> {
-    let (uuid, name) = (client.new_uuid(), name.to_owned());
+    let uuid = client.new_uuid();
+    let name = name.to_owned();
     match client.change(Command::Acquire { uuid, name, ttl, replace: false }, b"").await?.answer {
         Answer::Acquired { lock, .. } => Ok(lock.token),
         other => panic!("{other:?}"),
@@ -253,7 +254,8 @@ fn renewals_at_different_times_are_proposed_together() {
         let token = acquire(&client, "lock", TTL).await.unwrap();
         let mut renewals = Vec::new();
         for _ in 0..1000 {
-            let (client, sent) = (client.clone(), Instant::now());
+            let client = client.clone();
+            let sent = Instant::now();
             renewals.push(spawn_local(async move {
                 client.renew(token).await.unwrap();
                 (Instant::now(), sent.elapsed())

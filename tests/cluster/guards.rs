@@ -43,7 +43,8 @@ fn is_lost<T>(done: &Result<T, ClientError>) -> bool {
 #[test]
 fn trap_75_paused_holder_cannot_write_or_release() {
     cluster(async |sandbox| {
-        let (ada, bob) = (client_with_file(sandbox).await, sandbox.client());
+        let ada = client_with_file(sandbox).await;
+        let bob = sandbox.client();
         let token = ada.take(NAME, "ada", TTL).await.unwrap().token;
         append(&ada.if_lock(token), "in time").await.unwrap();
         let next = lock(&bob, "bob").await;
@@ -59,7 +60,8 @@ fn trap_75_paused_holder_cannot_write_or_release() {
 #[test]
 fn trap_76_waiter_never_gets_a_lock_whose_time_is_over() {
     cluster(async |sandbox| {
-        let (ada, bob) = (client_with_file(sandbox).await, sandbox.client());
+        let ada = client_with_file(sandbox).await;
+        let bob = sandbox.client();
         let leader = only(leader(sandbox).await);
         order(sandbox, Order::ApplyLatency { servers: leader, latency: ms(100) }).await;
         let mut waiting = pin!(lock(&ada, "ada"));
@@ -132,9 +134,12 @@ fn trap_82_waiter_does_not_wait_for_its_own_lock_after_a_reconnect() {
 #[test]
 fn trap_82_contenders_take_turns_through_outages() {
     cluster(async |sandbox| {
-        let (inside, tokens) = (Rc::new(Cell::new(false)), Rc::new(RefCell::new(Vec::new())));
+        let inside = Rc::new(Cell::new(false));
+        let tokens = Rc::new(RefCell::new(Vec::new()));
         let contend = |_| {
-            let (client, inside, tokens) = (sandbox.client(), inside.clone(), tokens.clone());
+            let client = sandbox.client();
+            let inside = inside.clone();
+            let tokens = tokens.clone();
             spawn_local(async move {
                 for _ in 0..5 {
                     let held = lock(&client, "any").await;
@@ -260,7 +265,8 @@ fn lock_is_released_after_its_session_has_expired() {
 #[test]
 fn observer_sees_each_master() {
     cluster(async |sandbox| {
-        let (client, other) = (sandbox.client(), sandbox.client());
+        let client = sandbox.client();
+        let other = sandbox.client();
         let (first, ada) = tokio::join!(client.next_holder(NAME, None), lock(&other, "ada"));
         let first = first.unwrap();
         assert_eq!((&first.value[..], first.token, first.ttl), (&b"ada"[..], ada.token(), TTL));
@@ -281,7 +287,8 @@ fn group_is_those_who_announce_themselves() {
         };
         client.load_bytes("crew/list.txt", "plain").await.unwrap();
         let _others = (announce("cook", "before").await, announce("deck", "after").await);
-        let (ada, bob) = (announce("crew/ada", "a").await, announce("crew/bob", "b").await);
+        let ada = announce("crew/ada", "a").await;
+        let bob = announce("crew/bob", "b").await;
         let _restarted = announce("crew/ada", "again").await;
         assert_eq!(ada.lost().await, Loss::Gone);
         assert_eq!(group().await, ["again", "b"]);

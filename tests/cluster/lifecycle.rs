@@ -14,8 +14,9 @@ const SWEEP: Duration = Duration::from_secs(70);
 
 /// Returns a client of a bucket whose files expire after two days.
 async fn client_with_rule(sandbox: &Sandbox) -> Client {
-    let (client, mut rule, mut change) =
-        (sandbox.client(), ExpiryRule::default(), BucketChange::default());
+    let client = sandbox.client();
+    let mut rule = ExpiryRule::default();
+    let mut change = BucketChange::default();
     rule.days = Some(2);
     change.expiry = Some(vec![rule]);
     client.create_bucket("box").await.unwrap();
@@ -38,7 +39,8 @@ async fn jump(sandbox: &Sandbox, servers: Servers, days: i64, leads: ServerId) {
 #[test]
 fn a_leader_whose_clock_is_ahead_expires_nothing_until_a_majority_follows() {
     cluster(async |sandbox| {
-        let (client, first) = (client_with_rule(sandbox).await, leader(sandbox).await);
+        let client = client_with_rule(sandbox).await;
+        let first = leader(sandbox).await;
         client.put_bytes("box/a", "", Attributes::default()).await.unwrap();
         let upload = client.begin_multipart("box/b", Attributes::default()).await.unwrap();
         let exist = async || {
@@ -59,7 +61,8 @@ fn a_leader_whose_clock_is_ahead_expires_nothing_until_a_majority_follows() {
 #[test]
 fn a_leader_whose_clock_is_behind_does_not_make_new_files_old() {
     cluster(async |sandbox| {
-        let (client, first) = (client_with_rule(sandbox).await, leader(sandbox).await);
+        let client = client_with_rule(sandbox).await;
+        let first = leader(sandbox).await;
         jump(sandbox, only(first), -1000, first).await;
         client.put_bytes("box/a", "", Attributes::default()).await.unwrap();
         jump(sandbox, Servers::Followers, 1, first).await;
@@ -73,7 +76,8 @@ fn a_leader_whose_clock_is_behind_does_not_make_new_files_old() {
 fn the_later_of_two_clocks_counts_only_in_a_bucket_with_a_rule() {
     let options = SandboxOptions { servers: 2, ..SandboxOptions::default() };
     cluster_of(options, async |sandbox| {
-        let (client, first) = (client_with_rule(sandbox).await, leader(sandbox).await);
+        let client = client_with_rule(sandbox).await;
+        let first = leader(sandbox).await;
         jump(sandbox, Servers::Followers, 1000, first).await;
         let time_of = async |name| {
             client.put_bytes(name, "", Attributes::default()).await.unwrap();

@@ -34,7 +34,8 @@ impl Drop for DropFlag {
 }
 
 fn options_with_drop_flags() -> (SandboxOptions, Rc<Cell<bool>>, Rc<()>) {
-    let (gone, machines) = (Rc::new(Cell::new(false)), Rc::new(()));
+    let gone = Rc::new(Cell::new(false));
+    let machines = Rc::new(());
     let trace: Box<dyn Write> = Box::new(DropFlag(gone.clone()));
     let token = machines.clone();
     let options = SandboxOptions { trace: Some(trace), ..SandboxOptions::default() };

@@ -56,7 +56,8 @@ fn trap_46_47_52_partial_partitions_keep_a_stable_leader() {
         cluster(async |sandbox| {
             let client = client_with_file(sandbox).await;
             for (from, to) in all.iter().filter(|link| !links.contains(link)) {
-                let (from, to) = (only(ServerId(*from)), only(ServerId(*to)));
+                let from = only(ServerId(*from));
+                let to = only(ServerId(*to));
                 order(sandbox, Order::Cut { from, to }).await;
             }
             append(&client, shape).await.unwrap_or_else(|error| panic!("{shape}: {error}"));
@@ -71,7 +72,8 @@ fn trap_46_47_52_partial_partitions_keep_a_stable_leader() {
     cluster(async |sandbox| {
         let client = client_with_file(sandbox).await;
         for (from, to) in all.iter().filter(|link| !chain.contains(link)) {
-            let (from, to) = (only(ServerId(*from)), only(ServerId(*to)));
+            let from = only(ServerId(*from));
+            let to = only(ServerId(*to));
             order(sandbox, Order::Cut { from, to }).await;
         }
         append(&client, "chain").await.unwrap();
@@ -132,7 +134,9 @@ fn heal_restores_links_with_total_loss() {
 #[test]
 fn heals_only_the_named_link() {
     cluster(async |sandbox| {
-        let (one, two, three) = (ServerId(1), ServerId(2), ServerId(3));
+        let one = ServerId(1);
+        let two = ServerId(2);
+        let three = ServerId(3);
         let cut = Order::Cut { from: only(one), to: Servers::Only(vec![two, three]) };
         order(sandbox, cut).await;
         order(sandbox, Order::HealLinks { from: only(one), to: only(two) }).await;
@@ -147,7 +151,9 @@ fn healed_links_and_fast_servers_deliver_what_is_in_flight() {
     cluster(async |sandbox| {
         let client = client_with_file(sandbox).await;
         let first = leader(sandbox).await;
-        let (from, late, minute) = (only(first), others(5, &[first])[0], ms(60_000));
+        let from = only(first);
+        let late = others(5, &[first])[0];
+        let minute = ms(60_000);
         let speed = |latency| Order::Speed { servers: only(late), latency };
         let delay = Order::Delay { from, to: only(late), latency: minute, jitter: ms(0) };
         for (slow, fast) in [(delay, Order::Heal), (speed(minute), speed(ms(0)))] {
@@ -183,7 +189,8 @@ async fn disorder(rule: Order) -> (usize, usize) {
             arrived.entry(format!("{from} to {to}")).or_default().push(number);
         }
     }
-    let (mut behind, mut again) = (0, 0);
+    let mut behind = 0;
+    let mut again = 0;
     for numbers in arrived.values() {
         behind += numbers.windows(2).filter(|pair| pair[1] < pair[0]).count();
         again += numbers.len() - numbers.iter().collect::<BTreeSet<_>>().len();

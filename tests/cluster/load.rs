@@ -59,11 +59,19 @@ fn consensus_does_not_queue_behind_proposals() {
         order(sandbox, Order::Timeout(only(next))).await;
         sleep(ms(1)).await;
         assert_eq!(server(sandbox, first).await.role, Some(RoleKind::Follower));
-        let (mut done, mut taken, mut not_done) = (0, 0, 0);
+        let mut done = 0;
+        let mut taken = 0;
+        let mut not_done = 0;
         for call in calls {
             match call.await.unwrap() {
-                Ok(_) => (done, taken) = (done + 1, taken + 1),
-                Err(ClientError::Unknown) => (taken, not_done) = (taken + 1, not_done + 1),
+                Ok(_) => {
+                    done = done + 1;
+                    taken = taken + 1;
+                }
+                Err(ClientError::Unknown) => {
+                    taken = taken + 1;
+                    not_done = not_done + 1;
+                }
                 Err(_) => not_done += 1,
             }
         }
@@ -78,7 +86,8 @@ fn large_upload_over_slow_links_causes_no_election() {
     cluster(async |sandbox| {
         let client = client_with_file(sandbox).await;
         let first = leader(sandbox).await;
-        let (from, to) = (Servers::All, Servers::All);
+        let from = Servers::All;
+        let to = Servers::All;
         order(sandbox, Order::Delay { from, to, latency: ms(30), jitter: ms(10) }).await;
         order(sandbox, Order::DiskLatency { servers: Servers::All, latency: ms(10) }).await;
         order(sandbox, Order::ApplyLatency { servers: Servers::All, latency: ms(5) }).await;

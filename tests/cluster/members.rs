@@ -81,7 +81,8 @@ fn rejoin_of_a_sound_disk_changes_no_other_disk() {
     let options = SandboxOptions { disks: DiskKind::Simulated, ..SandboxOptions::default() };
     cluster_of(options, async |sandbox| {
         let others = others(5, &[leader(sandbox).await]);
-        let (lost, sound) = (others[0], others[1]);
+        let lost = others[0];
+        let sound = others[1];
         let both = || Servers::Only(vec![lost, sound]);
         order(sandbox, Order::Crash(both())).await;
         let fault = DiskFault::Destroy;

@@ -20,9 +20,11 @@ const WARM_UP: Duration = Duration::from_millis(400);
 
 /// Uploads so many bytes as `count` files, each from its own client. Returns how long that takes.
 async fn upload(sandbox: &Sandbox, count: usize, bytes: usize) -> Duration {
-    let (began, mut uploads) = (Instant::now(), JoinSet::new());
+    let began = Instant::now();
+    let mut uploads = JoinSet::new();
     for number in 0..count {
-        let (client, content) = (sandbox.client(), content(bytes / count));
+        let client = sandbox.client();
+        let content = content(bytes / count);
         uploads.spawn_local(async move {
             client.load_bytes(&format!("large-{number}"), content).await.unwrap();
         });
@@ -38,7 +40,8 @@ async fn beside<T>(
     pause: Duration,
     request: impl AsyncFn(),
 ) -> (T, Duration) {
-    let (began, is_done) = (Instant::now(), Cell::new(false));
+    let began = Instant::now();
+    let is_done = Cell::new(false);
     let work = async { (work.await, is_done.set(true)).0 };
     let requests = async {
         let mut longest = Duration::ZERO;
@@ -135,7 +138,8 @@ fn upload_and_many_writes_share_a_session_and_neither_starves() {
 #[test]
 fn slow_follower_slows_neither_kind() {
     keeps_its_leader(async |sandbox| {
-        let (client, first) = (client_with_file(sandbox).await, leader(sandbox).await);
+        let client = client_with_file(sandbox).await;
+        let first = leader(sandbox).await;
         set_links(sandbox, RATE, ROUND_TRIP).await;
         let slow = jangada::raft::ServerId(first.0 % 3 + 1);
         sandbox.set_rate(only(first), only(slow), Some(RATE / 10)).await.unwrap();
@@ -192,7 +196,8 @@ fn budget_shrinks_when_the_link_is_short_again() {
 #[test]
 fn waiting_chunks_go_to_the_next_leader() {
     cluster(async |sandbox| {
-        let (client, first) = (client_with_file(sandbox).await, leader(sandbox).await);
+        let client = client_with_file(sandbox).await;
+        let first = leader(sandbox).await;
         set_links(sandbox, RATE, ROUND_TRIP).await;
         let isolate = async {
             sleep(ms(500)).await;
@@ -209,7 +214,8 @@ fn waiting_chunks_go_to_the_next_leader() {
 #[test]
 fn former_leader_refuses_its_waiting_chunks_at_once() {
     cluster(async |sandbox| {
-        let (client, first) = (client_with_file(sandbox).await, leader(sandbox).await);
+        let client = client_with_file(sandbox).await;
+        let first = leader(sandbox).await;
         set_links(sandbox, RATE, ROUND_TRIP).await;
         let transfer = async {
             sleep(ms(500)).await;

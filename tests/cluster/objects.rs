@@ -59,7 +59,8 @@ fn a_change_has_the_time_of_its_leader_on_every_server() {
         let seconds = async |client: &Client| {
             client.details(FILE).await.unwrap().attributes.modified.unwrap().seconds()
         };
-        let (created, first) = (seconds(&client).await, leader(sandbox).await);
+        let created = seconds(&client).await;
+        let first = leader(sandbox).await;
         order(sandbox, Order::ClockJump { servers: only(first), by: MINUTE / 2, back: true }).await;
         append(&client, "line").await.unwrap();
         for server in others(5, &[]) {
@@ -89,7 +90,8 @@ fn content_is_sent_in_full_chunks_and_seen_only_when_it_is_put() {
         let client = sandbox.client();
         let mut last = client.load_bytes(FILE, "").await.unwrap().index.0;
         for (size, entries) in [(0, 1), (CHUNK_BYTES, 1), (CHUNK_BYTES + 1, 32), (600_000, 32)] {
-            let (name, content) = (size.to_string(), pattern(size));
+            let name = size.to_string();
+            let content = pattern(size);
             let staged = client.upload(None, &mut Packets(content.clone())).await.unwrap();
             assert!(matches!(refusal(client.details(&name).await), Refusal::NoSuchFile { .. }));
             let index = client.put(&name, staged, Attributes::default()).await.unwrap().file.index;
@@ -207,7 +209,8 @@ fn the_next_leader_expires_an_abandoned_upload() {
     cluster(async |sandbox| {
         let client = sandbox.client();
         let begin = async |name| client.begin_multipart(name, Attributes::default()).await.unwrap();
-        let (_, busy) = (begin("idle").await, begin("busy").await);
+        begin("idle").await;
+        let busy = begin("busy").await;
         let open = async || {
             let uploads = client.multiparts(Selection::new(""), None).await.unwrap().uploads;
             Vec::from_iter(uploads.into_iter().map(|it| it.upload.name))

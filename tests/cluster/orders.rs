@@ -30,7 +30,8 @@ fn timeout_order_reelects_the_leader_in_a_new_term() {
 fn rejects_timeout_order_for_priority_zero() {
     cluster(async |sandbox| {
         let rest = others(5, &[leader(sandbox).await]);
-        let (barred, other) = (rest[0], rest[1]);
+        let barred = rest[0];
+        let other = rest[1];
         order(sandbox, Order::Priority { servers: only(barred), priority: 0 }).await;
         // With the next heartbeat, it learns that the priority is committed.
         sleep(ms(60)).await;
@@ -162,7 +163,8 @@ fn rejects_orders_for_unknown_servers() {
 #[test]
 fn rejects_orders_in_the_wrong_condition() {
     cluster(async |sandbox| {
-        let (up, down) = (ServerId(1), ServerId(2));
+        let up = ServerId(1);
+        let down = ServerId(2);
         order(sandbox, Order::Crash(only(down))).await;
         for order in [Order::Recover, Order::Start] {
             assert_eq!(sandbox.order(order(only(up))).await, Err(OrderError::Running(up)));
@@ -252,7 +254,8 @@ fn extreme_values_are_rejected_or_harmless() {
                 assert!(matches!(refused, Err(OrderError::Probability)), "{refused:?}");
             }
         }
-        let (most, first) = (Duration::MAX, leader(sandbox).await);
+        let most = Duration::MAX;
+        let first = leader(sandbox).await;
         order(sandbox, Order::ElectionTimeout { min: most, max: most }).await;
         sandbox.client().with(Consistency::Lease).list().await.unwrap();
         order(sandbox, Order::Timeout(only(others(5, &[first])[0]))).await;

@@ -30,7 +30,8 @@ pub(crate) fn keeps_its_leader(test: impl AsyncFnOnce(&Sandbox)) {
 }
 
 pub(crate) async fn set_links(sandbox: &Sandbox, bits_per_second: u64, round_trip: Duration) {
-    let (all, latency) = (|| Servers::All, round_trip / 2);
+    let all = || Servers::All;
+    let latency = round_trip / 2;
     sandbox.set_rate(all(), all(), Some(bits_per_second)).await.unwrap();
     order(sandbox, Order::Delay { from: all(), to: all(), latency, jitter: ms(0) }).await;
 }
@@ -44,7 +45,8 @@ pub(crate) fn content(bytes: usize) -> Bytes {
 
 /// Returns how long the work takes, and the longest time that a small write beside it takes.
 async fn beside_small_writes(sandbox: &Sandbox, work: impl Future) -> (Duration, Duration) {
-    let (client, took) = (client_with_file(sandbox).await, Cell::new(None));
+    let client = client_with_file(sandbox).await;
+    let took = Cell::new(None);
     let began = Instant::now();
     let work = async {
         work.await;
@@ -104,7 +106,8 @@ fn short_lock_is_kept_behind_an_upload_on_a_narrow_link() {
 #[test]
 fn upload_goes_on_when_the_link_becomes_narrow() {
     keeps_its_leader(async |sandbox| {
-        let (client, bytes) = (sandbox.client(), 12_000_000);
+        let client = sandbox.client();
+        let bytes = 12_000_000;
         set_links(sandbox, 100 * MEGABIT, ms(20)).await;
         let narrow = async {
             sleep(ms(500)).await;
@@ -147,7 +150,8 @@ fn single_large_entry_is_sent_once() {
 fn follower_catches_up_at_the_rate_of_its_link() {
     for by_snapshot in [false, true] {
         keeps_its_leader(async |sandbox| {
-            let (bytes, rate) = (5_000_000, 3 * MEGABIT / 2);
+            let bytes = 5_000_000;
+            let rate = 3 * MEGABIT / 2;
             let late = others(3, &[leader(sandbox).await])[0];
             order(sandbox, Order::Crash(only(late))).await;
             let wanted = sandbox.client().load_bytes("a", content(bytes)).await.unwrap().index;
@@ -172,7 +176,8 @@ fn follower_catches_up_at_the_rate_of_its_link() {
 #[test]
 fn leader_that_is_cut_off_during_an_upload_is_replaced() {
     cluster(async |sandbox| {
-        let (client, old) = (client_with_file(sandbox).await, leader(sandbox).await);
+        let client = client_with_file(sandbox).await;
+        let old = leader(sandbox).await;
         set_links(sandbox, MEGABIT, ms(2)).await;
         let cut = async {
             sleep(ms(3000)).await;

@@ -64,7 +64,10 @@ fn follower_read_completes_once_its_index_commits() {
     cluster(async |sandbox| {
         let client = client_with_file(sandbox).await;
         let reader = client.at(others(5, &[leader(sandbox).await])[0]);
-        let (from, to, latency, jitter) = (Servers::All, Servers::All, ms(5), ms(0));
+        let from = Servers::All;
+        let to = Servers::All;
+        let latency = ms(5);
+        let jitter = ms(0);
         order(sandbox, Order::Delay { from, to, latency, jitter }).await;
         // Committed after the read's round began and before it ended, so the read has to wait for
         // it.
@@ -121,7 +124,8 @@ fn trap_23_late_reply_of_earlier_round_confirms_no_read() {
         append(&client, "old").await.unwrap();
         let old = leader(sandbox).await;
         let next = others(5, &[old])[0];
-        let (from, to) = (Servers::All, only(old));
+        let from = Servers::All;
+        let to = only(old);
         order(sandbox, Order::Delay { from, to, latency: ms(250), jitter: ms(0) }).await;
         sleep(ms(1000)).await;
         assert_eq!(sandbox.leader(), Some(old), "answered steadily, if late");

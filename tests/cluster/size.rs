@@ -88,7 +88,8 @@ fn server_that_has_lost_its_lists_gets_another_snapshot() {
 #[test]
 fn file_with_runs_of_pieces_survives_snapshots_and_is_freed() {
     three(async |sandbox| {
-        let (client, mut whole) = (sandbox.client(), Vec::new());
+        let client = sandbox.client();
+        let mut whole = Vec::new();
         client.load_bytes("log", "").await.unwrap();
         for number in 0..600_u32 {
             for size in [1, 4096] {

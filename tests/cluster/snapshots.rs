@@ -88,7 +88,8 @@ fn log_listing_begins_after_compaction() {
             let id = ServerId(1);
             order(sandbox, Order::Crash(only(id))).await;
             let log = sandbox.log(id, Index(0), Index(u64::MAX)).await.unwrap();
-            let (first, last) = (log.first().unwrap().index, log.last().unwrap().index);
+            let first = log.first().unwrap().index;
+            let last = log.last().unwrap().index;
             assert!(first > Index(1), "nothing was compacted");
             assert_eq!(last, server(sandbox, id).await.last_log.index);
         },

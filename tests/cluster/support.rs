@@ -112,7 +112,8 @@ pub(crate) fn begin_append(
     client: &Client,
     line: &str,
 ) -> JoinHandle<Result<ClientResponse, ClientError>> {
-    let (client, line) = (client.clone(), line.to_owned());
+    let client = client.clone();
+    let line = line.to_owned();
     spawn_local(async move { append(&client, &line).await })
 }
 

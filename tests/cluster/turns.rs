@@ -18,7 +18,8 @@ const TTL: Duration = Duration::from_secs(10);
 
 /// Waits for the lock and acquires it. Also returns how often that was refused.
 async fn take(client: &Client, ttl: Duration) -> (LockToken, usize) {
-    let (mut place, mut refused) = (None, 0);
+    let mut place = None;
+    let mut refused = 0;
     loop {
         client.wait_for_turn("lock", &mut place).await.unwrap();
         match acquire(client, "lock", ttl).await {
@@ -44,11 +45,13 @@ async fn idle_waiter(sandbox: &Sandbox) -> JoinHandle<()> {
 #[test]
 fn a_release_wakes_only_the_one_that_has_waited_longest() {
     cluster(async |sandbox| {
-        let (holder, served) = (sandbox.client(), Rc::new(RefCell::new(Vec::new())));
+        let holder = sandbox.client();
+        let served = Rc::new(RefCell::new(Vec::new()));
         let (token, _) = take(&holder, TTL).await;
         let mut waiters = Vec::new();
         for number in 0..64 {
-            let (client, served) = (sandbox.client(), Rc::clone(&served));
+            let client = sandbox.client();
+            let served = Rc::clone(&served);
             waiters.push(spawn_local(async move {
                 let (token, refused) = take(&client, TTL).await;
                 served.borrow_mut().push((number, refused));
@@ -75,7 +78,8 @@ fn the_next_is_woken_if_one_has_gone_or_does_not_try() {
         let client = sandbox.client();
         let (token, _) = take(&client, TTL).await;
         let gone = idle_waiter(sandbox).await;
-        let (first, second) = (idle_waiter(sandbox).await, idle_waiter(sandbox).await);
+        let first = idle_waiter(sandbox).await;
+        let second = idle_waiter(sandbox).await;
         gone.abort();
         release(&client, token).await;
         sleep(ms(50)).await;
@@ -89,7 +93,8 @@ fn the_next_is_woken_if_one_has_gone_or_does_not_try() {
 #[test]
 fn trap_76_waiter_gets_its_whole_time_to_live() {
     cluster(async |sandbox| {
-        let (client, began) = (sandbox.client(), Instant::now());
+        let client = sandbox.client();
+        let began = Instant::now();
         take(&client, TTL).await;
         let (token, _) = take(&client, ms(1000)).await;
         assert!((TTL..TTL + ms(500)).contains(&began.elapsed()), "{:?}", began.elapsed());
@@ -128,7 +133,8 @@ fn the_number_of_waiters_is_limited() {
         let server = sandbox.proposer(leader(sandbox).await).unwrap();
         let turn = Query::Turn { name: "lock".to_owned(), place: None, wait: TTL }.encode();
         let ask = || {
-            let (server, turn) = (server.clone(), turn.clone());
+            let server = server.clone();
+            let turn = turn.clone();
             async move { server.query(turn, Consistency::Stale).await }
         };
         let decode = |it: Result<Response, CallError>| Answer::decode(&it.unwrap().answer);

@@ -32,7 +32,8 @@ fn now() -> u64 {
 }
 
 fn authority(subject: &str, days: i64, above: Option<&Authority>) -> Authority {
-    let (mut params, key) = (params(subject, &[], days), KeyPair::generate().unwrap());
+    let mut params = params(subject, &[], days);
+    let key = KeyPair::generate().unwrap();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     match above {
         Some(above) => Authority::signed_by(params, key, above).unwrap(),
@@ -42,7 +43,8 @@ fn authority(subject: &str, days: i64, above: Option<&Authority>) -> Authority {
 
 /// Writes `NAME.pem`, followed by the certificate of its issuer, and `NAME.key`.
 fn issue(name: &Path, hosts: &[&str], usages: &[ExtendedKeyUsagePurpose], by: &Authority) {
-    let (mut params, key) = (params("server", hosts, 365), KeyPair::generate().unwrap());
+    let mut params = params("server", hosts, 365);
+    let key = KeyPair::generate().unwrap();
     params.extended_key_usages = usages.to_vec();
     let chain = params.signed_by(&key, by).unwrap().pem() + &by.pem();
     fs::write(name.with_extension("pem"), chain).unwrap();
@@ -143,7 +145,8 @@ fn https_has_a_certificate_of_its_own() {
 fn changed_files_are_noticed_without_a_signal() {
     let mut cluster = Cluster::start(1);
     cluster.kill(1);
-    let (old, new) = (authority("Old", 3, None), authority("New", 200, None));
+    let old = authority("Old", 3, None);
+    let new = authority("New", 200, None);
     let name = format!("server1.{}.jangada", cluster.uuid);
     let root = authority("Root", 999, None);
     let [old_token, new_token] = [("old", &old, 5), ("new", &new, 100)].map(|(it, web, days)| {
@@ -194,7 +197,8 @@ fn changed_files_are_noticed_without_a_signal() {
 #[test]
 fn files_are_read_as_editors_save_them_and_have_limits() {
     let folder = tempfile::tempdir().unwrap();
-    let (path, root) = (folder.path(), authority("Root", 999, None));
+    let path = folder.path();
+    let root = authority("Root", 999, None);
     issue(&path.join("server1"), &[&format!("server1.{UUID}.jangada")], &[], &root);
     fs::write(path.join("ca.pem"), root.pem()).unwrap();
     fs::write(path.join("tokens"), format!("a read {}\n", jangada::http::hash_token("x"))).unwrap();

@@ -154,7 +154,9 @@ fn public_http_requires_tokens() {
 fn check_reads_the_certificates() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = |name: &str| folder.path().join(name).to_str().expect("a path").to_owned();
-    let (data, certs, others) = (path("data"), path("certs"), path("others"));
+    let data = path("data");
+    let certs = path("certs");
+    let others = path("others");
     let cluster = Uuid::new_v4();
     let check = |flags: &[&str]| {
         run(&[&["serve", "--check", "--id", "1", "--data", &data], flags].concat())

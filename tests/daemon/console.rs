@@ -147,11 +147,13 @@ fn a_token_is_encrypted_on_the_native_port_of_servers_with_https() {
     }
     let folder = certs.to_str().expect("a path");
     cluster.cert(&["server", "1", "--dir", folder, "--host", "127.0.0.1"]);
-    let (tokens, token) = (format!("{folder}/tokens"), format!("{folder}/token"));
+    let tokens = format!("{folder}/tokens");
+    let token = format!("{folder}/token");
     std::fs::write(&tokens, format!("all read,write {}\n", hash_token("all"))).expect("a file");
     std::fs::write(&token, "all").expect("a file");
     cluster.serve(1, &["--https", "--tokens", &tokens]);
-    let (url, authority) = (format!("https://{}", cluster.http(1)), format!("{folder}/ca.pem"));
+    let url = format!("https://{}", cluster.http(1));
+    let authority = format!("{folder}/ca.pem");
     let connect = ["--connect", &url, "--cacert", &authority, "--token-file", &token];
     let (code, output, error) = console(&connect, "wait leader\nload Cargo.toml as f\n");
     assert_eq!((code, error.as_str()), (0, ""), "{output}");

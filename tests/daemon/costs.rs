@@ -35,7 +35,8 @@ struct Meter {
 impl Meter {
     /// Returns `None` if this user may not trace the server.
     fn start(cluster: &Cluster, id: u64) -> Option<Self> {
-        let (process, summary) = (cluster.process(id), cluster.path(&format!("calls-{id}")));
+        let process = cluster.process(id);
+        let summary = cluster.path(&format!("calls-{id}"));
         let strace = Command::new("strace")
             .args(["-qfc", "-U", "calls", "-e", CALLS, "-p", &process.to_string(), "-o"])
             .arg(&summary)
@@ -83,12 +84,14 @@ fn exchange(address: &str, method: &str, mibs: u64) -> io::Result<(String, u64)>
     socket
         .write_all(format!("{method} /v1/files/large HTTP/1.1\r\n{headers}\r\n\r\n").as_bytes())?;
     // Equal chunks would be stored only once.
-    let (mut random, mut piece) = (blake3::Hasher::new().finalize_xof(), vec![0; MIB as usize]);
+    let mut random = blake3::Hasher::new().finalize_xof();
+    let mut piece = vec![0; MIB as usize];
     for _ in 0..mibs {
         random.fill(&mut piece);
         socket.write_all(&piece)?;
     }
-    let (mut response, mut status) = (BufReader::new(socket), String::new());
+    let mut response = BufReader::new(socket);
+    let mut status = String::new();
     response.read_line(&mut status)?;
     Ok((status, io::copy(&mut response, &mut io::sink())?))
 }
@@ -109,7 +112,8 @@ fn a_gibibyte_is_written_once_and_read_once_in_few_calls() {
     };
     let (status, _) = exchange(&address, "PUT", MIBS).unwrap();
     assert!(status.contains("201"), "{status}");
-    let (leading, following) = (leading.stop(), following.stop());
+    let leading = leading.stop();
+    let following = following.stop();
 
     let reading = Meter::start(&cluster, leader).unwrap();
     assert_eq!(exchange(&address, "GET", 0).unwrap().1 / MIB, MIBS);

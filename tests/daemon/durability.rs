@@ -46,7 +46,8 @@ fn last_server_is_salvaged_as_a_new_cluster() {
     assert_eq!(cluster.get(1, &stale).map(|(code, _)| code), Some(404));
     cluster.kill(1);
 
-    let (data, old) = (cluster.data(1), cluster.path("old"));
+    let data = cluster.data(1);
+    let old = cluster.path("old");
     std::fs::rename(&data, &old).expect("it can be renamed");
     let [data, old] = [data, old].map(|path| path.to_str().expect("a path").to_owned());
     let (code, output, error) = run(&["salvage", &old, &data]);

@@ -15,7 +15,8 @@ fn run(file: &Path, more: &[&str]) -> (i32, String, String) {
 /// Runs a scenario in all three modes.
 fn run_in_every_mode(text: &str) -> [(i32, String, String); 3] {
     let folder = scenario(text);
-    let (file, cluster) = (folder.path().join("it.jangada"), folder.path().join("cluster"));
+    let file = folder.path().join("it.jangada");
+    let cluster = folder.path().join("cluster");
     let processes = ["--cluster", cluster.to_str().unwrap()];
     [run(&file, &[]), run(&file, &["--real"]), run(&file, &processes)]
 }

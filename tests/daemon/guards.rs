@@ -13,7 +13,8 @@ fn lock_passes_on_and_survives_a_restart_of_all_servers() {
     const HOUR: Duration = Duration::from_secs(3600);
     let mut cluster = Cluster::insecure(3);
     with_runtime(async {
-        let (ada, bob) = (patient(&cluster).await, patient(&cluster).await);
+        let ada = patient(&cluster).await;
+        let bob = patient(&cluster).await;
         let dead = ada.lock("job", "ada", Duration::from_secs(1), PATIENCE).await.expect("free");
         let old = dead.token();
         dead.abandon();

@@ -65,7 +65,8 @@ pub(crate) fn await_readiness_to_rise(cluster: &Cluster) {
 
 /// Takes a lock, unless the cluster refuses that for its level.
 pub(crate) fn has_locks(cluster: &Cluster) -> bool {
-    let (uuid, ttl) = (uuid::Uuid::new_v4(), Duration::from_secs(1));
+    let uuid = uuid::Uuid::new_v4();
+    let ttl = Duration::from_secs(1);
     let acquire = files::Command::Acquire { uuid, name: uuid.to_string(), ttl, replace: false };
     with_runtime(async {
         let client = patient(cluster).await;
@@ -85,7 +86,8 @@ pub(crate) fn has_locks(cluster: &Cluster) -> bool {
 #[expect(clippy::disallowed_types, reason = "servers in processes have the system's date")]
 pub(crate) fn has_times(cluster: &Cluster) -> bool {
     with_runtime(async {
-        let (client, name) = (patient(cluster).await, uuid::Uuid::new_v4().to_string());
+        let client = patient(cluster).await;
+        let name = uuid::Uuid::new_v4().to_string();
         client.load_bytes(&name, "").await.unwrap();
         let modified = client.details(&name).await.unwrap().attributes.modified;
         client.delete(&name).await.unwrap();

@@ -93,7 +93,8 @@ fn servers_outlast_a_killed_up_and_one_that_hangs_is_shown() {
     let refusal = desk.refusal("up");
     assert!(refusal.contains(&format!("already up, in process {}", first.process.id())));
     first.end("KILL");
-    let (pid, mut second) = (desk.pid(1), desk.up(""));
+    let pid = desk.pid(1);
+    let mut second = desk.up("");
     assert!(second.text().contains(&format!("S1 is already running (pid {pid})")));
 
     send_signal(pid, "STOP");

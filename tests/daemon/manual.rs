@@ -147,8 +147,8 @@ impl Founded {
                 script = script.replace(of_first, &of_this);
             }
             for id in 1..=3u16 {
-                let (there, here) =
-                    (format!("10.0.0.{id}:4001"), format!("127.0.0.1:{}", base + id));
+                let there = format!("10.0.0.{id}:4001");
+                let here = format!("127.0.0.1:{}", base + id);
                 script = script.replace(&there, &here);
             }
             founded.serve(id, &script);

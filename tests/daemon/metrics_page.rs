@@ -32,7 +32,8 @@ fn the_page_is_current() {
     let mut cluster = Cluster::with_options(options);
     let leader = cluster.leader();
     request(&cluster.s3(leader), "GET", "/", "text/plain", "", PATIENCE);
-    let (address, mut exported) = (cluster.http(leader), String::new());
+    let address = cluster.http(leader);
+    let mut exported = String::new();
     let mut wait_for = |series: &str| {
         until(series, || {
             request(&address, "PUT", "/v1/files/a", "text/plain", "a", PATIENCE);

@@ -77,7 +77,8 @@ fn a_machine_is_saved_checked_and_restored_through_folders_and_pipes() {
     let old = alone::<1>(folder, "old").tokens(folder.join("tokens")).start_blocking().unwrap();
     let new = alone::<2>(folder, "new").tokens(folder.join("tokens")).start_blocking().unwrap();
     let as_role = |role: &str, url: String| format!("--token-file {role} --endpoints {url}");
-    let (from, to) = (as_role("read", url(&old)), as_role("admin", url(&new)));
+    let from = as_role("read", url(&old));
+    let to = as_role("admin", url(&new));
     write(&old, LENGTH);
 
     assert!(sh(format!("jangada backup saved {from} 2>&1")).contains("`notes` at version 1"));
@@ -122,11 +123,12 @@ fn a_machine_is_saved_checked_and_restored_through_folders_and_pipes() {
 
 #[test]
 fn backups_of_files_and_of_machines_are_told_apart() {
-    let (folder, files) = (tempfile::tempdir().unwrap(), Cluster::alone(&[]));
+    let folder = tempfile::tempdir().unwrap();
+    let files = Cluster::alone(&[]);
     let folder = folder.path();
     let node = alone::<1>(folder, "node").start_blocking().unwrap();
-    let (of_files, of_node) =
-        (format!("--endpoints http://{}", files.http(1)), format!("--endpoints {}", url(&node)));
+    let of_files = format!("--endpoints http://{}", files.http(1));
+    let of_node = format!("--endpoints {}", url(&node));
     let save = format!(
         "echo sea | jangada put - note {of_files}; jangada backup files {of_files}; jangada backup - {of_files} > files.tar; jangada backup machine {of_node}"
     );
@@ -203,8 +205,8 @@ fn upgrade_shows_the_versions_and_raises_at_any_node() {
 #[test]
 fn the_directory_of_a_node_is_verified_salvaged_adopted_and_joined_again() {
     let folder = tempfile::tempdir().unwrap();
-    let (folder, mut members) =
-        (folder.path(), BTreeMap::from([1, 2, 3].map(|id| (id, ANY.to_owned()))));
+    let folder = folder.path();
+    let mut members = BTreeMap::from([1, 2, 3].map(|id| (id, ANY.to_owned())));
     let sh = |script: &str| output_of(shell(script, folder));
     let nodes = [1, 2, 3].map(|id| {
         let node = builder::<1>(folder, "n", id).members(members.clone()).start_blocking().unwrap();
@@ -242,7 +244,8 @@ fn the_directory_of_a_node_is_verified_salvaged_adopted_and_joined_again() {
 fn a_lost_machine_is_rebuilt_from_any_point_of_its_archive() {
     const LENGTH: usize = 3 << 20;
     let folder = tempfile::tempdir().unwrap();
-    let (folder, archive) = (folder.path(), format!("file://{}/archive", folder.path().display()));
+    let folder = folder.path();
+    let archive = format!("file://{}/archive", folder.display());
     let variables = format!("export JANGADA_ARCHIVE={archive} JANGADA_ARCHIVE_KEY=key");
     let sh = |script: String| output_of(shell(&format!("{variables}; {script}"), folder));
     fs::write(folder.join("key"), "a key that has more than thirty-two characters").unwrap();

@@ -76,7 +76,8 @@ fn operators_have_their_commands() {
     let bank = nodes[0].client().with_timeout(PATIENCE).blocking();
     assert_eq!(bank.propose(5), Ok(5));
     block_on(nodes[1].transfer_leadership(1)).unwrap();
-    let (all, follower) = (nodes.each_ref().map(url).join(","), url(&nodes[1]));
+    let all = nodes.each_ref().map(url).join(",");
+    let follower = url(&nodes[1]);
     let at = |urls: &str, arguments: &[&str]| good(&[arguments, &["--endpoints", urls]].concat());
 
     for path in ["/livez", "/readyz", "/version", "/"] {
@@ -180,7 +181,9 @@ fn nothing_of_the_file_store_reaches_a_bank() {
 fn certificates_and_tokens_guard_both_ports() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
-    let (certs, tokens, token_file) = (path("certs"), path("tokens"), path("admin.token"));
+    let certs = path("certs");
+    let tokens = path("tokens");
+    let token_file = path("admin.token");
     let cluster = folder.path().to_str().unwrap();
     good(&["cert", "ca", &certs, "--cluster", cluster]);
     for [role, name] in [["server", "1"], ["server", "2"], ["server", "3"], ["client", "ada"]] {

@@ -47,7 +47,9 @@ fn a_release_without_scopes_never_takes_a_scoped_token_for_an_unlimited_one() {
         cluster.serve(1, &["--tokens", tokens.to_str().unwrap()]);
         cluster
     };
-    let (mut old, source, target) = (start(Some(&program)), start(None), start(None));
+    let mut old = start(Some(&program));
+    let source = start(None);
+    let target = start(None);
     let run = |cluster: &Cluster, script: &str| {
         let mut command = shell(&format!("exec 2>&1; {script}"), &source.path(""));
         command.env("OLD", &program).env("JANGADA_TOKEN", "admin");

@@ -58,7 +58,8 @@ impl Embedded {
         let data = folder.path().join("S1");
         daemon::bootstrap(&data, &IDENTITY, &[IDENTITY.server]).unwrap();
         let mut settings = Settings::new(IDENTITY.server, &data, None).unwrap();
-        (settings.http, settings.listen) = ("127.0.0.1:0".to_owned(), "127.0.0.1:0".to_owned());
+        settings.http = "127.0.0.1:0".to_owned();
+        settings.listen = "127.0.0.1:0".to_owned();
         Self { server: Server::start(settings.clone()).unwrap(), settings, _folder: folder }
     }
 

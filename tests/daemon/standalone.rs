@@ -59,7 +59,8 @@ impl Server {
 
 #[test]
 fn a_restart_keeps_the_files_and_follows_the_settings() {
-    let (folder, user) = (tempfile::tempdir().unwrap(), key("dev@example.org", SECRET));
+    let folder = tempfile::tempdir().unwrap();
+    let user = key("dev@example.org", SECRET);
     let flags = "--buckets media,assets:public,site --log debug --audit-log audit";
     let first = Server::start(&folder, &credentials(SECRET), flags);
     for path in ["/readyz", "/livez", "/minio/health/live", "/minio/health/ready?a=1"] {
@@ -114,7 +115,8 @@ fn a_restart_keeps_the_files_and_follows_the_settings() {
 
 #[test]
 fn a_ready_server_knows_its_tokens_and_does_not_ignore_them_silently() {
-    let (folder, variables) = (tempfile::tempdir().unwrap(), credentials(SECRET));
+    let folder = tempfile::tempdir().unwrap();
+    let variables = credentials(SECRET);
     let admin = format!("{variables}; jangada token root admin --file tokens >root");
     let first = Server::start(&folder, &admin, "--tokens tokens");
     first.run(&folder, "jangada token create app read,write --prefix app/ --token-file root >app");
@@ -149,7 +151,8 @@ fn each_user_of_the_file_has_only_its_rights() {
     fs::write(folder.path().join("users"), users).unwrap();
     let server =
         Server::start(&folder, "", "--s3-users users --buckets media,logs,other,web:public");
-    let (app, root) = (key("app", "password1"), key("root", "password2"));
+    let app = key("app", "password1");
+    let root = key("root", "password2");
     for bucket in ["logs", "other", "web"] {
         assert_eq!(server.status(&root, "PUT", &format!("/{bucket}/a")), 200);
     }

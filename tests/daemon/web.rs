@@ -69,8 +69,8 @@ fn each(list: &Value, field: &str) -> Vec<Value> {
 fn answers_only_its_own_page() {
     let web = Web::start(&[]);
     assert!(web.address.starts_with("127.0.0.1:") && web.secret.len() == 32);
-    let (page, engine) =
-        (format!("GET /{}/", web.secret), format!("POST /{}/engine/a", web.secret));
+    let page = format!("GET /{}/", web.secret);
+    let engine = format!("POST /{}/engine/a", web.secret);
     let own = format!("Host: {0}\r\nOrigin: http://{0}\r\n", web.address);
     let (status, head, body) = web.send(&page, &own, "");
     assert!(status == 200 && body.contains("<title>jangada"), "{head}");

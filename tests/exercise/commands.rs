@@ -18,7 +18,8 @@ fn after<'a>(page: &'a str, beginning: &str, end: &str) -> &'a str {
 
 /// Checks that each stage fails as long as it has blanks, and that all pass without any.
 fn work_through(language: &str, seeds: &str) -> Desk {
-    let (desk, mut solved) = (Desk::new(), String::new());
+    let desk = Desk::new();
+    let mut solved = String::new();
     let seeds = if is_thorough() { "--seeds 170" } else { seeds };
     // Copying keeps what has been built.
     let write = format!("rm -rf new; mkdir -p mine; jangada exercise new {language} new");
@@ -59,7 +60,8 @@ fn the_stages_pass_one_by_one_in_go() {
 
 #[test]
 fn a_folder_declares_its_stages_and_a_teacher_can_choose_others() {
-    let (desk, check) = (Desk::up_to("figure-8"), "jangada exercise check raft --csv --seeds 0");
+    let desk = Desk::up_to("figure-8");
+    let check = "jangada exercise check raft --csv --seeds 0";
     desk.expect(check, 0, "raft,pass,4,");
     desk.expect(&format!("{check} --stage snapshots,election"), 1, "raft,fail,1,snapshots,");
     for (stages, code, words) in [

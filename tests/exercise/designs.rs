@@ -258,7 +258,8 @@ fn the_relaxed_check_still_fails_what_is_unsafe_not_durable_or_stuck() {
 #[test]
 #[cfg(target_os = "linux")] // The crate `raft` is built with a bundled `protoc`, which it lacks for recent Macs.
 fn the_raft_of_tikv_passes_the_relaxed_check() {
-    let (desk, root) = (Desk::new(), env!("CARGO_MANIFEST_DIR"));
+    let desk = Desk::new();
+    let root = env!("CARGO_MANIFEST_DIR");
     let target = format!("CARGO_TARGET_DIR='{root}/target/tikv'");
     desk.expect(&format!("cp -R '{root}/tests/exercise/tikv' ."), 0, "");
     let check = format!("{target} jangada exercise check tikv");

@@ -54,8 +54,8 @@ impl Desk {
 
     /// Keeps the solution from reporting the fields of its state that are optional.
     fn without_optional_fields(self) -> Self {
-        let (harness, fields) =
-            (self.read("raft/laboratory.py"), r#", "next_index", "match_index""#);
+        let harness = self.read("raft/laboratory.py");
+        let fields = r#", "next_index", "match_index""#;
         assert!(harness.contains(fields));
         self.write("raft/laboratory.py", &harness.replace(fields, ""));
         self

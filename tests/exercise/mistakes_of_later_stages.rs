@@ -115,7 +115,8 @@ fn with_read_index(is_recent: &str, is_ready: &str) -> Desk {
         .edit("on_request", "self.waiting[", reads)
         .edit("become_leader", "self.on_heart", no_op)
         .edit("track_follower", "if reply.success:", &serves);
-    let (harness, source) = (desk.read("raft/laboratory.py"), desk.read("raft/raft.py"));
+    let harness = desk.read("raft/laboratory.py");
+    let source = desk.read("raft/raft.py");
     let [harness, source] = [
         harness
             .replace("    leader_commit: int\n", "    leader_commit: int\n    round: int = 0\n")
@@ -131,8 +132,8 @@ fn with_read_index(is_recent: &str, is_ready: &str) -> Desk {
 
 #[test]
 fn traps_23_24_and_27_a_read_without_a_log_entry_needs_fresh_replies_a_commit_and_a_replay() {
-    let (is_recent, is_ready) =
-        ("reply.round >= began", "self.term_at(self.last_applied) == self.current_term");
+    let is_recent = "reply.round >= began";
+    let is_ready = "self.term_at(self.last_applied) == self.current_term";
     let check = "jangada exercise check raft --stage kv --seeds 0";
     with_read_index(is_recent, is_ready).expect(check, 0, "passes");
     with_read_index("True", is_ready).expect(check, 1, ": linearizable");

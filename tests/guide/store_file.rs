@@ -33,7 +33,8 @@ impl DiskMachine for StoreFile {
     }
 
     fn commit(&mut self, checkpoint: &[u8]) -> DiskResult {
-        let (new, store) = (self.0.with_extension("new"), self.1.snapshot().unwrap());
+        let new = self.0.with_extension("new");
+        let store = self.1.snapshot().unwrap();
         std::fs::write(&new, [&checkpoint.len().to_le_bytes(), checkpoint, &store].concat())?;
         Ok(std::fs::rename(new, &self.0)?)
     }

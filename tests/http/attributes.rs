@@ -128,8 +128,8 @@ fn files_are_copied_listed_by_level_and_deleted_together() {
     for name in ["d/b/1", "d/b/2", "d/z", "e"] {
         // The retry gets the first answer.
         for _ in 0..2 {
-            let (target, key) =
-                (format!("/v1/copy/{name}?from=d/a"), format!("Idempotency-Key: {name}"));
+            let target = format!("/v1/copy/{name}?from=d/a");
+            let key = format!("Idempotency-Key: {name}");
             assert_eq!(wire.ask("POST", &target, &[&key], b"").status, 201);
         }
     }
@@ -184,7 +184,8 @@ fn files_are_copied_listed_by_level_and_deleted_together() {
     let (uuid, revision) = version.split_once('.').unwrap();
     let etag = format!("{}-{revision}", uuid.replace('-', ""));
     // The request is as large as it can be, and only the version keeps the last file.
-    let (versions, etags) = (vec![format!("{uuid}.99"); 1000], vec![etag; 1000]);
+    let versions = vec![format!("{uuid}.99"); 1000];
+    let etags = vec![etag; 1000];
     let all = json!({ "names": names[1..], "versions": versions, "s3_etags": etags });
     assert_eq!(delete(all).good().json()["deleted"][999], false);
     let deleted = delete(json!({ "names": ["d/a"], "versions": [version] })).good().json();

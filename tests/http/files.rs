@@ -237,7 +237,8 @@ fn rename_replaces_the_given_version_or_does_nothing() {
     let first = wire.ask("PUT", "/v1/files/b", &[], b"old").good();
     let grown = wire.ask("POST", "/v1/files/b/append", &[], b"er").good();
     let body = |etag: Option<&str>| format!(r#"{{"to":"b","replace":{}}}"#, etag.unwrap());
-    let (outdated, current) = (body(first.header("etag")), body(grown.header("etag")));
+    let outdated = body(first.header("etag"));
+    let current = body(grown.header("etag"));
     let folder = current.replace('}', r#","folder":true}"#);
     for (name, body, status, code) in [
         ("a", &*outdated, 412, "precondition_failed"),
@@ -271,7 +272,8 @@ fn pages_list_every_file_once_in_order() {
         wire.ask("PUT", &target, &[], name.as_bytes()).good();
     }
     names.sort();
-    let (mut listed, mut after) = (Vec::new(), String::new());
+    let mut listed = Vec::new();
+    let mut after = String::new();
     loop {
         let page = wire.ask("GET", &format!("/v1/files?limit=4{after}"), &[], b"").good().json();
         let files = page["files"].as_array().unwrap();

@@ -84,7 +84,8 @@ fn unusable_certificate_is_warned_of_at_every_load() {
 fn admin_requests_are_forwarded_over_https() {
     let Some(cluster) = serving(3) else { return };
     let first = leader(&cluster);
-    let (other, third) = (first % 3 + 1, (first + 1) % 3 + 1);
+    let other = first % 3 + 1;
+    let third = (first + 1) % 3 + 1;
     let admin_request = |id, path: &str, body: &str| curl(&cluster, id, &["--data", body], path);
     let to_third = format!(r#"{{"to":{third}}}"#);
     let output = admin_request(other, "/v1/cluster/transfer?redirect=true", &to_third);

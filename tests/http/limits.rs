@@ -105,7 +105,8 @@ fn refused_upload_may_finish_slowly() {
 fn slow_requests_time_out() {
     let cluster = Cluster::alone(&["--http-silence", "500ms", "--http-headers-timeout", "500ms"]);
     // Slow headers, in the first request and in a later one.
-    let (mut wire, began) = (RawClient::connect(&cluster, 1), Instant::now());
+    let mut wire = RawClient::connect(&cluster, 1);
+    let began = Instant::now();
     wire.send("GET /v1/files HTTP/1.1\r\nHost: ");
     let slow = wire.answer().unwrap();
     assert_eq!((slow.status, slow.problem().as_str()), (408, "too_slow"));
@@ -213,7 +214,8 @@ fn client_that_does_not_read_is_disconnected() {
     }
     until("all are closed", || (cluster.metric(1, "jangada_http_connections")? <= 1).then_some(()));
     for wire in &mut wires {
-        let (mut all, mut bytes) = (0, [0; 65536]);
+        let mut all = 0;
+        let mut bytes = [0; 65536];
         while let Ok(count @ 1..) = uninterrupted(|| wire.stream.read(&mut bytes)) {
             all += count;
         }

@@ -65,7 +65,8 @@ fn a_lock_has_one_holder_who_is_seen_by_all() {
 #[test]
 fn every_change_can_be_fenced() {
     let cluster = Cluster::alone(&[]);
-    let (lost, large) = (take(&cluster, "lock"), vec![7; 2 * CHUNK_BYTES + 1]);
+    let lost = take(&cluster, "lock");
+    let large = vec![7; 2 * CHUNK_BYTES + 1];
     post(&cluster, "release", &[&lost]).good();
     let held = take(&cluster, "lock");
     let other = ask(&cluster, 1, "PUT", "/v1/files/other", &[], b"").good();
@@ -81,7 +82,8 @@ fn every_change_can_be_fenced() {
         ("DELETE", "other", b""),
     ] {
         let files = || get(&cluster, 1, "/v1/files").json()["files"].clone();
-        let (target, before) = (format!("/v1/files/{path}?fenced=true"), files());
+        let target = format!("/v1/files/{path}?fenced=true");
+        let before = files();
         assert_eq!(ask(&cluster, 1, method, &target, &[&lost], body).problem(), "lock_lost");
         assert_eq!(files(), before, "{method} {path}");
         ask(&cluster, 1, method, &target, &[&held], body).good();
@@ -121,8 +123,8 @@ fn invalid_requests_are_refused_and_no_fence_is_ignored() {
 fn a_retry_gets_the_same_lock_but_never_one_that_is_gone() {
     let cluster = Cluster::alone(&[]);
     let acquire = |key: &str, more: &str| {
-        let (key, target) =
-            (format!("Idempotency-Key: {key}"), format!("/v1/locks/a?ttl=1h{more}"));
+        let key = format!("Idempotency-Key: {key}");
+        let target = format!("/v1/locks/a?ttl=1h{more}");
         ask(&cluster, 1, "PUT", &target, &[&key], b"same value")
     };
     let lock = header_of(acquire("one", ""));
@@ -164,8 +166,8 @@ fn a_waiter_that_disconnects_holds_nothing() {
 fn a_release_wakes_no_herd() {
     const WAITERS: u64 = 16;
     let cluster = Cluster::alone(&[]);
-    let (mut lock, index) =
-        (take(&cluster, "a"), || get(&cluster, 1, "/v1/files").json()["index"].as_u64().unwrap());
+    let mut lock = take(&cluster, "a");
+    let index = || get(&cluster, 1, "/v1/files").json()["index"].as_u64().unwrap();
     let _waiters: Vec<_> = (0..WAITERS).map(|_| waiter(&cluster, "a", "1h")).collect();
     until_waiting(&cluster, WAITERS);
     let before = index();

@@ -8,7 +8,8 @@ use crate::raw_client::{RawClient, ask, get};
 
 #[test]
 fn refusals_below_the_routes_have_a_date_and_none_to_head_has_a_body() {
-    let (cluster, long) = (Cluster::alone(&[]), "x".repeat(40_000));
+    let cluster = Cluster::alone(&[]);
+    let long = "x".repeat(40_000);
     for (rest, status) in [
         (format!("/ HTTP/1.1\r\nHost: localhost\r\nX: {long}"), 431),
         (format!("/{long} HTTP/1.1\r\nHost: localhost"), 414),
@@ -142,7 +143,8 @@ fn parameters_are_accepted_as_the_document_says() {
     for (path, operations) in document["paths"].as_object().unwrap() {
         let parameters = operations["get"]["parameters"].as_array().into_iter().flatten();
         for parameter in parameters.filter(|it| it["in"] == "query") {
-            let (name, schema) = (parameter["name"].as_str().unwrap(), &parameter["schema"]);
+            let name = parameter["name"].as_str().unwrap();
+            let schema = &parameter["schema"];
             let bound = |which: &str, step: i64| {
                 let bound = schema[which].as_i64().into_iter();
                 bound.flat_map(move |it| [(it.to_string(), true), ((it + step).to_string(), false)])

@@ -131,11 +131,13 @@ impl Tenants {
 #[test]
 fn no_route_reaches_outside_the_scope() {
     let it = Tenants::new();
-    let (before, mut allowed) = (it.outside(), BTreeSet::new());
+    let before = it.outside();
+    let mut allowed = BTreeSet::new();
     let document = it.send("", "GET", "/openapi.json", &[], "").json();
     for (path, methods) in document["paths"].as_object().unwrap() {
         for (method, operation) in methods.as_object().unwrap() {
-            let (id, method) = (operation["operationId"].as_str().unwrap(), method.to_uppercase());
+            let id = operation["operationId"].as_str().unwrap();
+            let method = method.to_uppercase();
             let is_public = operation["security"].as_array().is_none_or(Vec::is_empty);
             let is_allowed = ALLOWED.split_whitespace().any(|it| it == id);
             allowed.extend(is_allowed.then_some(id));
@@ -285,7 +287,8 @@ fn the_native_port_keeps_the_scope() {
         let uuid = it.send("admin", "GET", "/v1/cluster", &[], "").json()["cluster"].take();
         let uuid = uuid.as_str().unwrap().parse().unwrap();
         let mut config = PeersConfig::new(uuid, Role::Client("app".into()), it.cluster.security());
-        (config.peers, config.token) = (it.cluster.addresses(), Some(it.token.clone()));
+        config.peers = it.cluster.addresses();
+        config.token = Some(it.token.clone());
         let client = Connection::open(config).await.unwrap().client();
         let large = vec![7; 1 << 20];
         client.load_bytes("app/large", large.clone()).await.unwrap();

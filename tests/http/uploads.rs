@@ -34,7 +34,8 @@ fn parts_come_to_any_server_in_any_order_and_again() {
     }
     // Somebody else has not made this file.
     assert_eq!(complete(&listed, "Idempotency-Key: other").problem(), "no_such_upload");
-    let (file, whole) = (get(&cluster, 1, "/v1/files/a/b"), [&large[..], b"end"].concat());
+    let file = get(&cluster, 1, "/v1/files/a/b");
+    let whole = [&large[..], b"end"].concat();
     assert!(file.body == whole);
     assert_eq!(file.header("x-jangada-hash"), Some(&*blake3::hash(&whole).to_string()));
     assert_eq!(file.header("content-type"), Some("text/csv"));

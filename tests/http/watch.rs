@@ -178,7 +178,8 @@ fn a_server_that_is_cut_off_or_removed_sends_its_watchers_away() {
     let flags = &["--chaos"];
     let cluster = Cluster::with_options(ClusterOptions { servers: 3, flags, ..Default::default() });
     let leader = cluster.leader();
-    let (other, third) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let other = leader % 3 + 1;
+    let third = (leader + 1) % 3 + 1;
     let put = |name: &str| {
         let target = format!("/v1/files/{name}");
         until(name, || {
@@ -211,15 +212,16 @@ fn a_server_that_is_cut_off_or_removed_sends_its_watchers_away() {
 #[test]
 fn eventsource_and_httpx_sse_miss_nothing() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let (tools, programs) = (root.join("target/tools/sse"), root.join("tests/http/followers"));
+    let tools = root.join("target/tools/sse");
+    let programs = root.join("tests/http/followers");
     if !tools.join("python/bin/python").exists() {
         skip::because("eventsource (Node.js) and httpx-sse (Python) are not installed");
         return;
     }
     let mut cluster = Cluster::alone(&[]);
     let url = format!("http://{}/v1/watch?prefix=a", cluster.http(1));
-    let (mut node, mut python) =
-        (Command::new("node"), Command::new(tools.join("python/bin/python")));
+    let mut node = Command::new("node");
+    let mut python = Command::new(tools.join("python/bin/python"));
     node.env("NODE_PATH", tools.join("javascript/node_modules")).arg(programs.join("follow.cjs"));
     python.arg(programs.join("follow.py"));
     let followers = [node, python].map(|mut command| Follower::start(command.arg(&url)));

@@ -84,7 +84,8 @@ fn frame(packet: Packet) -> Vec<u8> {
 
 #[test]
 fn unsupported_wire_version_is_refused_with_the_supported_ones() {
-    let (mut sim, log) = (simulation(16), EventLog::default());
+    let mut sim = simulation(16);
+    let log = EventLog::default();
     server(&mut sim, 1, &log);
     sim.client("later", async {
         let mut greeting = greeting(Role::Client(String::new()), Lane::Bulk);
@@ -103,7 +104,8 @@ fn unsupported_wire_version_is_refused_with_the_supported_ones() {
 /// connection in the end.
 #[test]
 fn client_that_never_reads_costs_bounded_memory() {
-    let (mut sim, log) = (simulation(16), EventLog::default());
+    let mut sim = simulation(16);
+    let log = EventLog::default();
     server(&mut sim, 1, &log);
     sim.client("c", async {
         let mut stream = greet(Role::Client(String::new()), Lane::Bulk).await;
@@ -128,7 +130,8 @@ fn client_that_never_reads_costs_bounded_memory() {
 /// A lookup takes this long if the first of several name servers is down.
 #[test]
 fn name_lookup_may_exceed_the_connect_timeout() {
-    let (mut sim, log) = (simulation(64), EventLog::default());
+    let mut sim = simulation(64);
+    let log = EventLog::default();
     server(&mut sim, 1, &log);
     sim.client("c", async {
         let mut config = config(Role::Client(String::new()), 1);
@@ -143,7 +146,8 @@ fn name_lookup_may_exceed_the_connect_timeout() {
 
 #[test]
 fn silent_connections_are_closed() {
-    let (mut sim, log) = (simulation(64), EventLog::default());
+    let mut sim = simulation(64);
+    let log = EventLog::default();
     server(&mut sim, 1, &log);
     sim.client("c", async {
         let mut stream = greet(Role::Client(String::new()), Lane::Bulk).await;
@@ -160,7 +164,8 @@ fn silent_connections_are_closed() {
 
 #[test]
 fn forbidden_packets_close_the_connection() {
-    let (mut sim, log) = (simulation(64), EventLog::default());
+    let mut sim = simulation(64);
+    let log = EventLog::default();
     server(&mut sim, 1, &log);
     sim.client("c", async {
         let message = Packet::Message { message: heartbeat(1), attachment: Attachment::Empty };
@@ -196,7 +201,8 @@ fn forbidden_packets_close_the_connection() {
 /// one.
 #[test]
 fn close_frees_the_port_for_the_next_server() {
-    let (mut sim, log) = (simulation(64), EventLog::default());
+    let mut sim = simulation(64);
+    let log = EventLog::default();
     sim.host(host(1), move || {
         let asked = log.clone();
         async move {
@@ -225,7 +231,8 @@ fn close_frees_the_port_for_the_next_server() {
 /// A server that connects again is heard over its new connection, and the old one is closed.
 #[test]
 fn newer_connection_of_a_server_replaces_the_older() {
-    let (mut sim, log) = (simulation(64), EventLog::default());
+    let mut sim = simulation(64);
+    let log = EventLog::default();
     server(&mut sim, 1, &log);
     let heard = log.clone();
     sim.client("c", async move {
@@ -246,7 +253,8 @@ fn newer_connection_of_a_server_replaces_the_older() {
 /// For client programs whose cluster replicates something other than files.
 #[test]
 fn connection_proposes_opaque_commands() {
-    let (mut sim, log) = (simulation(64), EventLog::default());
+    let mut sim = simulation(64);
+    let log = EventLog::default();
     server(&mut sim, 1, &log);
     sim.client("c", async {
         let connection = Connection::open(config(Role::Client(String::new()), 1)).await;
@@ -319,7 +327,8 @@ fn addresses_of_impossible_servers_are_not_learned() {
 /// A machine was replaced, and the settings of the other servers still have its old address.
 #[test]
 fn server_that_moved_is_reached_where_it_says() {
-    let (mut sim, log) = (simulation(64), EventLog::default());
+    let mut sim = simulation(64);
+    let log = EventLog::default();
     serve(&mut sim, "new", config(Role::Server(ServerId(2)), 1), &log);
     sim.client(host(1), async {
         let mut config = config(Role::Server(ServerId(1)), 0);
@@ -334,11 +343,14 @@ fn server_that_moved_is_reached_where_it_says() {
 /// A server that has moved, and one that is forgotten until it connects again.
 #[test]
 fn server_address_can_change_and_be_removed() {
-    let (mut sim, before, after) = (simulation(64), EventLog::default(), EventLog::default());
+    let mut sim = simulation(64);
+    let before = EventLog::default();
+    let after = EventLog::default();
     for (name, log) in [("old", &before), ("new", &after)] {
         serve(&mut sim, name, config(Role::Server(ServerId(2)), 0), log);
     }
-    let (old, new) = (before.clone(), after.clone());
+    let old = before.clone();
+    let new = after.clone();
     sim.client(host(1), async move {
         let mut config = config(Role::Server(ServerId(1)), 0);
         config.peers = [(ServerId(2), "old:4000".to_owned())].into();

@@ -22,7 +22,8 @@ const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Starts one of two servers, which logs what it receives and the levels that it records.
 async fn start(id: ServerId, log: &EventLog, has_room: bool) -> Peers {
-    let (recorded, received) = (log.clone(), log.clone());
+    let recorded = log.clone();
+    let received = log.clone();
     let levels = Levels::new(1, move |level| {
         recorded.write(Duration::ZERO, format!("level {level}"));
         has_room.then_some(()).ok_or_else(|| "the disk is full".to_owned())
@@ -47,7 +48,8 @@ pub(crate) async fn read_frame(stream: &mut Box<dyn ByteStream>) -> Vec<u8> {
 
 /// S1 rises, and at once sends a message. Returns the log of S2.
 fn log_of_the_receiver(has_room: bool) -> Vec<String> {
-    let (mut sim, log) = (simulation(16), EventLog::default());
+    let mut sim = simulation(16);
+    let log = EventLog::default();
     let of_second = log.clone();
     sim.host("s2", move || {
         let log = of_second.clone();
@@ -139,7 +141,8 @@ fn an_older_server_gets_nothing_after_the_level_has_risen() {
 
 #[test]
 fn only_servers_are_told_the_level_and_tell_it() {
-    let (mut sim, log) = (simulation(16), EventLog::default());
+    let mut sim = simulation(16);
+    let log = EventLog::default();
     let of_first = log.clone();
     sim.host("s1", move || {
         let log = of_first.clone();

@@ -35,7 +35,8 @@ fn beside<F: Future<Output = ()> + 'static>(
     machine: Option<&'static str>,
     other: impl FnOnce(Peers) -> F + 'static,
 ) {
-    let (mut sim, (give, take)) = (simulation(16), tokio::sync::oneshot::channel());
+    let mut sim = simulation(16);
+    let (give, take) = tokio::sync::oneshot::channel();
     let (finish, finished) = tokio::sync::oneshot::channel::<()>();
     sim.client("s1", async move {
         let peers = start(Role::Server(S1), machine).await;
@@ -60,8 +61,8 @@ fn servers_connect_only_if_they_may_run_the_same_machine() {
             _ => first == second,
         };
         beside(first, move |one| async move {
-            let (other, case) =
-                (start(Role::Server(S2), second).await, format!("{first:?} {second:?}"));
+            let other = start(Role::Server(S2), second).await;
+            let case = format!("{first:?} {second:?}");
             if are_alike {
                 until(&case, PATIENCE, || one.is_connected(S2) && other.is_connected(S1)).await;
                 return assert_eq!((one.refusal(S2), other.refusal(S1)), (None, None), "{case}");

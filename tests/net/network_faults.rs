@@ -34,7 +34,8 @@ fn heartbeat_host(sim: &mut Sim<'static>, config: PeersConfig, log: &EventLog) {
     let Role::Server(id) = config.role else { panic!("a server beats") };
     let log = log.clone();
     sim.host(host(id.0), move || {
-        let (config, log) = (config.clone(), log.clone());
+        let config = config.clone();
+        let log = log.clone();
         async move {
             let others = config.peers.keys().copied().filter(move |it| *it != id);
             let others: Vec<_> = others.collect();
@@ -59,7 +60,8 @@ fn run_for(sim: &mut Sim<'static>, time: Duration) {
 
 #[test]
 fn messages_arrive_in_order() {
-    let (mut sim, log) = (simulation(1), EventLog::default());
+    let mut sim = simulation(1);
+    let log = EventLog::default();
     heartbeat_host(&mut sim, server(1, 2), &EventLog::default());
     heartbeat_host(&mut sim, server(2, 2), &log);
     run_for(&mut sim, SECOND);
@@ -77,7 +79,8 @@ fn messages_arrive_in_order() {
 
 #[test]
 fn connection_recovers_after_a_partition() {
-    let (mut sim, log) = (simulation(2), EventLog::default());
+    let mut sim = simulation(2);
+    let log = EventLog::default();
     heartbeat_host(&mut sim, server(1, 2), &EventLog::default());
     heartbeat_host(&mut sim, server(2, 2), &log);
     run_for(&mut sim, SECOND);
@@ -101,7 +104,8 @@ fn connection_recovers_after_a_partition() {
 
 #[test]
 fn restarted_server_is_reconnected_at_once() {
-    let (mut sim, log) = (simulation(3), EventLog::default());
+    let mut sim = simulation(3);
+    let log = EventLog::default();
     heartbeat_host(&mut sim, server(1, 3), &EventLog::default());
     heartbeat_host(&mut sim, server(2, 3), &log);
     heartbeat_host(&mut sim, server(3, 3), &EventLog::default());
@@ -123,7 +127,8 @@ fn restarted_server_is_reconnected_at_once() {
 /// A server that is only partitioned may still lead.
 #[test]
 fn exit_is_reported_as_gone_but_a_partition_is_not() {
-    let (mut sim, log) = (simulation(4), EventLog::default());
+    let mut sim = simulation(4);
+    let log = EventLog::default();
     heartbeat_host(&mut sim, server(1, 2), &log);
     sim.host(host(2), || async {
         let peers = start(server(2, 2), EventLog::default()).await;
@@ -150,7 +155,8 @@ fn exit_is_reported_as_gone_but_a_partition_is_not() {
 #[test]
 fn same_seed_gives_the_same_run() {
     let run = |seed| {
-        let (mut sim, log) = (simulation(seed), EventLog::default());
+        let mut sim = simulation(seed);
+        let log = EventLog::default();
         for id in 1..=3 {
             heartbeat_host(&mut sim, server(id, 3), &log);
         }
@@ -164,7 +170,9 @@ fn same_seed_gives_the_same_run() {
         run_for(&mut sim, 3 * SECOND);
         log.lines()
     };
-    let (once, again, other) = (run(11), run(11), run(12));
+    let once = run(11);
+    let again = run(11);
+    let other = run(12);
     let differs = once.iter().zip(&again).position(|(a, b)| a != b);
     let around = |lines: &[_], at: usize| format!("{:#?}", &lines[at.saturating_sub(2)..at + 2]);
     if let Some(at) = differs {
@@ -176,7 +184,9 @@ fn same_seed_gives_the_same_run() {
 
 #[test]
 fn snapshot_on_a_slow_link_delays_no_heartbeat() {
-    let (mut sim, log, sent) = (simulation(4), EventLog::default(), EventLog::default());
+    let mut sim = simulation(4);
+    let log = EventLog::default();
+    let sent = EventLog::default();
     let slow = |id| {
         let mut config = server(id, 2);
         let narrow = SimTransport { bytes_per_second: Some(1 << 20), ..SimTransport::default() };
@@ -215,7 +225,8 @@ fn snapshot_on_a_slow_link_delays_no_heartbeat() {
 /// The receiver sees the bytes come, and tells the sender. Both stop believing it when they stop.
 #[test]
 fn both_ends_know_that_a_large_message_is_on_its_way() {
-    let (mut sim, log) = (simulation(4), EventLog::default());
+    let mut sim = simulation(4);
+    let log = EventLog::default();
     let slow = |id| {
         let mut config = server(id, 2);
         let narrow = SimTransport { bytes_per_second: Some(200_000), ..SimTransport::default() };
@@ -290,7 +301,8 @@ fn dead_peer_costs_bounded_memory() {
 /// Every call has exactly one outcome: answered, refused or unknown.
 #[test]
 fn every_call_has_exactly_one_outcome() {
-    let (mut sim, answers) = (simulation(6), EventLog::default());
+    let mut sim = simulation(6);
+    let answers = EventLog::default();
     serve(&mut sim, &host(1), server(1, 1), &EventLog::default());
     let heard = answers.clone();
     sim.client("c", async move {
@@ -324,7 +336,8 @@ fn every_call_has_exactly_one_outcome() {
 /// Connections that server 1 refuses, with the reason that the other end sees.
 #[test]
 fn strangers_are_refused_with_a_reason() {
-    let (mut sim, log) = (simulation(7), EventLog::default());
+    let mut sim = simulation(7);
+    let log = EventLog::default();
     let mut first = server(1, 1);
     first.token_check = Some(std::sync::Arc::new(|token| token == "open sesame"));
     first.founders = vec![ServerId(1)];
@@ -376,13 +389,15 @@ fn strangers_are_refused_with_a_reason() {
 /// address from it, even if they listen on all addresses.
 #[test]
 fn servers_learn_addresses_from_a_common_peer() {
-    let (mut sim, log) = (simulation(5), EventLog::default());
+    let mut sim = simulation(5);
+    let log = EventLog::default();
     for (id, to) in [(1, 2), (2, 3), (3, 2)] {
         let mut config = server(id, 3);
         config.peers.retain(|peer, _| *peer == ServerId(1) && id != 1);
         let log = log.clone();
         sim.host(host(id), move || {
-            let (config, log) = (config.clone(), log.clone());
+            let config = config.clone();
+            let log = log.clone();
             async move {
                 let peers = start(config, log).await;
                 loop {

@@ -55,7 +55,8 @@ proptest! {
         for frame in &frames {
             write_frame(&mut stream, |out| out.extend(frame));
         }
-        let (mut cutter, mut received) = (FrameReader::new(MAX_FRAME), Vec::new());
+        let mut cutter = FrameReader::new(MAX_FRAME);
+        let mut received = Vec::new();
         let mut sizes = pieces.iter().cycle();
         let mut rest = &stream[..];
         while !rest.is_empty() {

@@ -168,7 +168,9 @@ pub(crate) fn config(role: Role, count: u64) -> PeersConfig {
         Role::Client(_) => (99, None),
     };
     let mut config = PeersConfig::new(CLUSTER, role, Security::Insecure);
-    (config.peers, config.seed, config.listen) = (peers, seed, listen);
+    config.peers = peers;
+    config.seed = seed;
+    config.listen = listen;
     config.transport = Arc::new(SimTransport::default());
     config
 }
@@ -182,7 +184,8 @@ pub(crate) async fn start(config: PeersConfig, log: EventLog) -> Peers {
 pub(crate) fn serve(sim: &mut Sim<'static>, host: &str, config: PeersConfig, log: &EventLog) {
     let log = log.clone();
     sim.host(host, move || {
-        let (config, log) = (config.clone(), log.clone());
+        let config = config.clone();
+        let log = log.clone();
         async move {
             let _peers = start(config, log).await;
             std::future::pending().await

@@ -66,7 +66,8 @@ fn connected(first: PeersConfig, others: Vec<PeersConfig>) -> Vec<bool> {
 
 #[test]
 fn certificate_must_match_the_claimed_role() {
-    let (ours, theirs) = (directory(), directory());
+    let ours = directory();
+    let theirs = directory();
     let roles = [server(1), server(2), server(3), client("ada")];
     authority(ours.path(), &roles);
     authority(theirs.path(), &roles);
@@ -157,11 +158,13 @@ fn messages_and_calls_pass_over_tls() {
 /// gets its new certificate. Open connections stay open.
 #[test]
 fn certificates_are_reloaded_without_a_restart() {
-    let (ours, next) = (directory(), directory());
+    let ours = directory();
+    let next = directory();
     authority(ours.path(), &[server(1), server(2)]);
     authority(next.path(), &[server(1), server(2)]);
     let of = |role: &Role| tls(ours.path(), role);
-    let (one, two) = (of(&server(1)), of(&server(2)));
+    let one = of(&server(1));
+    let two = of(&server(2));
     let copy = |name: &str| {
         std::fs::copy(next.path().join(name), ours.path().join(name)).expect("it can be copied");
     };
@@ -189,7 +192,8 @@ fn certificates_are_reloaded_without_a_restart() {
 
 #[test]
 fn errors_name_the_wrong_file() {
-    let (ours, theirs) = (directory(), directory());
+    let ours = directory();
+    let theirs = directory();
     authority(ours.path(), &[server(1), client("ada")]);
     authority(theirs.path(), &[server(1)]);
     let load = |files: TlsFiles, role: Role| {

@@ -125,7 +125,8 @@ pub(crate) fn shell(script: &str, folder: &Path) -> Command {
 /// Runs a command that must succeed, and returns its output.
 pub(crate) fn output_of(mut command: Command) -> String {
     let Output { status, stdout, stderr } = command.output().expect("it runs");
-    let (out, error) = (String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
+    let out = String::from_utf8_lossy(&stdout);
+    let error = String::from_utf8_lossy(&stderr);
     assert!(status.success(), "{command:?}: {out}{error}");
     out.into_owned()
 }
@@ -252,7 +253,8 @@ impl Cluster {
 
     /// Creates the data directory of a server, with `init` or `join`.
     pub(crate) fn make(&self, command: &str, id: u64, more: &[&str]) {
-        let (number, data) = (id.to_string(), self.data(id));
+        let number = id.to_string();
+        let data = self.data(id);
         let data = data.to_str().expect("a path");
         let make = [command, "--id", &number, "--data", data, "--cluster", &self.uuid];
         let make = command_of(self.programs.get(&id), &[&make[..], more].concat());
@@ -318,7 +320,8 @@ impl Cluster {
     /// Starts a server without waiting for it.
     pub(crate) fn spawn(&mut self, id: u64, more: &[&str]) {
         self.prepare(id);
-        let (number, certs) = (id.to_string(), self.certs());
+        let number = id.to_string();
+        let certs = self.certs();
         let certs = certs.to_str().expect("a path");
         let peers: Vec<_> =
             self.servers.iter().map(|(id, server)| format!("{id}={}", server.peers)).collect();
@@ -403,7 +406,8 @@ impl Cluster {
 
     /// Waits until a server has exited by itself. Returns its exit status and how long that took.
     pub(crate) fn wait(&mut self, id: u64) -> (ExitStatus, Duration) {
-        let (mut child, began) = (self.take(id), Instant::now());
+        let mut child = self.take(id);
+        let began = Instant::now();
         let ended = until("the server ends", || child.try_wait().expect("a process"));
         (ended, began.elapsed())
     }

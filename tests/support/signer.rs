@@ -70,7 +70,8 @@ impl Key {
     /// All of a request but its body.
     pub(crate) fn head(&self, host: &str, request: Request<'_>) -> String {
         let Request { method, target, headers, body } = request;
-        let (time, content) = (timestamp(), sha256(body));
+        let time = timestamp();
+        let content = sha256(body);
         let own = [("host", host), ("x-amz-content-sha256", &content), ("x-amz-date", &time)];
         let mut headers = [headers, &own].concat();
         headers.sort_unstable();
@@ -106,7 +107,8 @@ pub(crate) fn connect(address: &str, patience: Duration) -> io::Result<TcpStream
 impl Response {
     /// Reads one response, which may be an interim one.
     pub(crate) fn read(mut stream: impl Read, is_head: bool) -> io::Result<Self> {
-        let (mut head, mut byte) = (String::new(), [0]);
+        let mut head = String::new();
+        let mut byte = [0];
         while !head.ends_with("\r\n\r\n") {
             stream.read_exact(&mut byte)?;
             head.push(byte[0].into());
@@ -146,6 +148,7 @@ fn hex(bytes: &[u8]) -> String {
 pub(crate) fn timestamp() -> String {
     let now =
         rcgen::date_time_ymd(1970, 1, 1) + SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-    let ((year, month, day), (hour, minute, second)) = (now.to_calendar_date(), now.to_hms());
+    let (year, month, day) = now.to_calendar_date();
+    let (hour, minute, second) = now.to_hms();
     format!("{year}{:02}{day:02}T{hour:02}{minute:02}{second:02}Z", u8::from(month))
 }

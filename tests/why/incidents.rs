@@ -47,7 +47,8 @@ fn names_planted_cause_of_refused_vote() {
 /// parallel.
 fn judge_all(question: u64, make: fn(IncidentBuilder) -> Incident) {
     let mut failures = String::new();
-    let (mut kinds, mut replays) = (BTreeSet::new(), 0);
+    let mut kinds = BTreeSet::new();
+    let mut replays = 0;
     for number in 0..DRAWN {
         let seed = 4 * number + question;
         let incident = make(IncidentBuilder::new(seed));
@@ -139,7 +140,8 @@ impl IncidentBuilder {
 
     /// Adds orders that do no harm.
     fn decoys(&mut self, count: u64) {
-        let (leader, last) = (self.leader, self.followers[self.followers.len() - 1]);
+        let leader = self.leader;
+        let last = self.followers[self.followers.len() - 1];
         let other = self.followers[0];
         for _ in 0..count {
             let decoy = match self.below(10) {
@@ -232,7 +234,8 @@ fn no_leader(mut builder: IncidentBuilder) -> Incident {
 }
 
 fn lost_leadership(mut builder: IncidentBuilder) -> Incident {
-    let (leader, others) = (builder.leader, builder.others());
+    let leader = builder.leader;
+    let others = builder.others();
     let cause = match builder.below(11) {
         0 => format!("crash {leader}"),
         1 => format!("speed {leader} slow"),
@@ -251,7 +254,8 @@ fn lost_leadership(mut builder: IncidentBuilder) -> Incident {
 }
 
 fn not_committed(mut builder: IncidentBuilder) -> Incident {
-    let (leader, others) = (builder.leader, builder.others());
+    let leader = builder.leader;
+    let others = builder.others();
     builder.clients = true;
     let (cause, after) = match builder.below(7) {
         0 => (format!("crash {others}"), (150, 250)),
@@ -271,7 +275,8 @@ fn not_committed(mut builder: IncidentBuilder) -> Incident {
 }
 
 fn refused_vote(mut builder: IncidentBuilder) -> Incident {
-    let (leader, one) = (builder.leader, builder.followers[0]);
+    let leader = builder.leader;
+    let one = builder.followers[0];
     let two = builder.followers[1];
     let (cause, voter) = match builder.below(7) {
         0 => (format!("cut {leader} -> {one}"), leader),

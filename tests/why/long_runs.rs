@@ -28,7 +28,8 @@ const CAUSES: [(&[&str], &str, bool); 6] = [
 /// Adds about this many orders, which do no lasting harm. If they may, some change the leader.
 fn harmless(lines: &mut Vec<String>, orders: usize, elections: bool, rng: &mut ChaCha8Rng) {
     for _ in 0..orders {
-        let (from, time) = (1 + rng.next_u64() % 3, 1 + rng.next_u64() % 5);
+        let from = 1 + rng.next_u64() % 3;
+        let time = 1 + rng.next_u64() % 5;
         match rng.next_u64() % 40 {
             0 if elections => lines.extend(
                 ["wait leader", "crash leader", "wait leader", "recover all", "wait 300ms"]

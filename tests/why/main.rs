@@ -250,8 +250,10 @@ fn reports_how_many_messages_were_lost() {
 fn tells_apart_what_failed_one_after_the_other() {
     let crashes = "servers 3\nseed 5\nwait leader\nwait 1s\ncrash 1\nwait 1s\ncrash 2\nwait 1s\n";
     let cuts = crashes.replace("crash 1", "cut 1 <-> all").replace("crash 2", "cut 2 <-> all");
-    let (crashes, cuts) = (ask(crashes, "why no-leader"), ask(&cuts, "why no-leader"));
-    let (crashes, cuts) = (crashes.to_string(), cuts.to_string());
+    let crashes = ask(crashes, "why no-leader");
+    let cuts = ask(&cuts, "why no-leader");
+    let crashes = crashes.to_string();
+    let cuts = cuts.to_string();
     for server in ["S1", "S2"] {
         let lost = format!("what S3 sent to {server} reached nobody");
         assert!(crashes.contains(&lost), "{crashes}");

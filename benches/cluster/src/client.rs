@@ -76,7 +76,8 @@ impl Client {
                 }
             }
             Self::Native(client) => {
-                let (file, limit) = (name(key), MAX_READ as u64);
+                let file = name(key);
+                let limit = MAX_READ as u64;
                 let done = client.query(Query::Fetch { file, offset: 0, limit }).await?;
                 match done.answer {
                     Answer::Fetched { bytes, .. } => Ok(bytes),

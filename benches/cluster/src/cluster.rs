@@ -107,7 +107,9 @@ impl Cluster {
             let ports = [ReservedPort::new()?, ReservedPort::new()?, ReservedPort::new()?];
             servers.push(Server { ports, process: None });
         }
-        let (program, dir, uuid) = (program.to_owned(), dir.to_owned(), Uuid::new_v4());
+        let program = program.to_owned();
+        let dir = dir.to_owned();
+        let uuid = Uuid::new_v4();
         let mut cluster = Self { system, program, dir, uuid, servers };
         for server in 0..SERVERS {
             cluster.prepare(server)?;
@@ -153,7 +155,8 @@ impl Cluster {
                 for (number, Server { ports: [_, peers, elections], .. }) in
                     (1..).zip(&self.servers)
                 {
-                    let (peers, elections) = (peers.address(), elections.address().port());
+                    let peers = peers.address();
+                    let elections = elections.address().port();
                     config += &format!("server.{number}={peers}:{elections}\n");
                 }
                 fs::write(self.dir.join(format!("{}.cfg", server + 1)), config)?;
@@ -164,7 +167,8 @@ impl Cluster {
 
     /// Starts the process of a server.
     pub(crate) fn spawn(&mut self, server: usize) -> Result<()> {
-        let (data, number) = (self.data(server), format!("{}", server + 1));
+        let data = self.data(server);
+        let number = format!("{}", server + 1);
         let mut command = Command::new(&self.program);
         match self.system {
             System::Jangada => {
@@ -179,7 +183,8 @@ impl Cluster {
             }
             System::Etcd => {
                 let url = |address: String| format!("http://{address}");
-                let (own, peer) = (url(self.address(server)), url(self.peer_address(server)));
+                let own = url(self.address(server));
+                let peer = url(self.peer_address(server));
                 let peers =
                     (0..SERVERS).map(|it| format!("{}={}", it + 1, url(self.peer_address(it))));
                 command.args(["--name", &number, "--data-dir"]).arg(&data);

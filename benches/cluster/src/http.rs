@@ -30,7 +30,9 @@ impl Http {
     pub async fn connect(address: &str) -> Result<Self> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
-        let (host, out, buffer) = (address.to_owned(), Vec::new(), BytesMut::with_capacity(8192));
+        let host = address.to_owned();
+        let out = Vec::new();
+        let buffer = BytesMut::with_capacity(8192);
         Ok(Self { stream, host, out, buffer })
     }
 

@@ -83,7 +83,8 @@ pub(crate) async fn fill(
     let next = Rc::new(Cell::new(keys.start));
     let mut tasks = Vec::new();
     for mut client in cluster.clients(port, leader, clients).await? {
-        let (next, end) = (next.clone(), keys.end);
+        let next = next.clone();
+        let end = keys.end;
         tasks.push(actix_rt::spawn(async move {
             while next.get() < end {
                 let key = next.replace(next.get() + 1);
@@ -141,8 +142,9 @@ pub(crate) async fn measure(
     }
     let pids = cluster.pids();
     tokio::time::sleep(Duration::from_secs_f64((seconds / 3.0).min(1.0))).await;
-    let (began, servers, own) =
-        (Instant::now(), usage::cpu_of(&pids), usage::cpu(std::process::id()));
+    let began = Instant::now();
+    let servers = usage::cpu_of(&pids);
+    let own = usage::cpu(std::process::id());
     shared.phase.set(Phase::Counted);
     tokio::time::sleep(Duration::from_secs_f64(seconds)).await;
     shared.phase.set(Phase::Over);
@@ -156,7 +158,8 @@ pub(crate) async fn measure(
     }
     let mut latencies = shared.latencies.take();
     latencies.sort_unstable_by(f64::total_cmp);
-    let (count, part) = (latencies.len().max(1), |share| percentile(&latencies, share));
+    let count = latencies.len().max(1);
+    let part = |share| percentile(&latencies, share);
     Ok(Measured {
         rate: count as f64 / seconds,
         p50: part(0.5),

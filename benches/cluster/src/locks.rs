@@ -65,7 +65,8 @@ impl Locker {
         let Holder { name, ttl, .. } = holder;
         match &mut self.client {
             Client::Http(client) => {
-                let (ttl, wait) = (ttl.as_secs(), LONG.as_secs());
+                let ttl = ttl.as_secs();
+                let wait = LONG.as_secs();
                 let path = format!("/v1/locks/{name}?ttl={ttl}s&wait={wait}s");
                 let (status, body) = client.ask("PUT", &path, Some(b"")).await?;
                 ensure!(status == 201, "{status}: {}", String::from_utf8_lossy(&body));
@@ -140,7 +141,8 @@ struct Shared {
 impl Shared {
     /// Lets the tasks work for a while, and ends them. Returns how much they did per second.
     async fn rate(&self, time: Duration) -> f64 {
-        let (began, before) = (Instant::now(), self.done.get());
+        let began = Instant::now();
+        let before = self.done.get();
         sleep(time).await;
         self.is_over.set(true);
         (self.done.get() - before) as f64 / began.elapsed().as_secs_f64()
@@ -182,7 +184,8 @@ pub(crate) async fn handovers(
 /// live until the client that waits has the lock.
 pub(crate) async fn succession(cluster: &Cluster, port: Port) -> Result<f64> {
     let mut lockers = Locker::all(cluster, port, 2).await?;
-    let (mut dying, mut next) = (Holder::new("mortal", DYING_TTL), Holder::new("mortal", LONG));
+    let mut dying = Holder::new("mortal", DYING_TTL);
+    let mut next = Holder::new("mortal", LONG);
     lockers[0].lock(&mut dying).await?;
     let sent = Instant::now();
     lockers[0].renew(&dying).await?;
@@ -200,8 +203,10 @@ pub(crate) async fn live_holders(
     count: usize,
     time: Duration,
 ) -> Result<f64> {
-    let (shared, began) = (Rc::new(Shared::default()), Instant::now());
-    let (clients, step) = (count / HOLDERS_PER_CLIENT, LIVE_TTL / 3 / HOLDERS_PER_CLIENT as u32);
+    let shared = Rc::new(Shared::default());
+    let began = Instant::now();
+    let clients = count / HOLDERS_PER_CLIENT;
+    let step = LIVE_TTL / 3 / HOLDERS_PER_CLIENT as u32;
     let hold = |mut locker: Locker, number: usize, shared: Rc<Shared>| async move {
         let mut holders = Vec::new();
         for own in 0..HOLDERS_PER_CLIENT {
@@ -231,7 +236,8 @@ pub(crate) async fn live_holders(
         sleep(Duration::from_millis(50)).await;
     }
     sleep(time / 4).await;
-    let (pids, counted) = (cluster.pids(), Instant::now());
+    let pids = cluster.pids();
+    let counted = Instant::now();
     let before = usage::cpu_of(&pids);
     let rate = shared.rate(time).await;
     let cpu = (usage::cpu_of(&pids) - before) / counted.elapsed().as_secs_f64();

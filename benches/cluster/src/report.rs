@@ -45,7 +45,8 @@ impl Results {
             for (who, values) in rows {
                 let least = values.iter().copied().fold(f64::INFINITY, f64::min);
                 let most = values.iter().copied().fold(0.0, f64::max);
-                let (middle, least) = (number(median(values.iter().copied())), number(least));
+                let middle = number(median(values.iter().copied()));
+                let least = number(least);
                 println!("| {who} | {middle} | {least} | {} | {} |", number(most), values.len());
             }
         }

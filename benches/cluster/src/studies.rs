@@ -85,7 +85,10 @@ pub(crate) fn floor(dir: &Path, bytes: usize, seconds: f64) -> Result<f64> {
     fallocate(&file, FallocateFlags::empty(), 0, ROOM)?;
     file.write_all_at(&vec![0; ROOM as usize], 0)?;
     file.sync_all()?;
-    let (began, value, mut count, mut at) = (Instant::now(), vec![b'x'; bytes], 0_u64, 0);
+    let began = Instant::now();
+    let value = vec![b'x'; bytes];
+    let mut count = 0_u64;
+    let mut at = 0;
     while began.elapsed().as_secs_f64() < seconds {
         file.write_all_at(&value, at)?;
         file.sync_data()?;

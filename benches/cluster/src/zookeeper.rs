@@ -37,7 +37,8 @@ impl ZooKeeper {
     pub(crate) async fn connect(address: &str) -> Result<Self> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
-        let (out, buffer) = (BytesMut::new(), BytesMut::with_capacity(4096));
+        let out = BytesMut::new();
+        let buffer = BytesMut::with_capacity(4096);
         let mut client = Self { stream, number: 0, out, buffer };
         client.frame(|out| {
             out.put_i32(0);

@@ -173,8 +173,10 @@ where
 
     let clients: Vec<_> = (0..answered.len())
         .map(|id| {
-            let (stop, answered) = (stop.clone(), answered.clone());
-            let (leader, ask) = (leader.clone(), ask.clone());
+            let stop = stop.clone();
+            let answered = answered.clone();
+            let leader = leader.clone();
+            let ask = ask.clone();
             tokio::spawn(async move {
                 let mut answers = 0;
                 while !stop.load(Relaxed) {

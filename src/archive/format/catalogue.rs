@@ -86,9 +86,11 @@ impl Lifetime {
 impl PointRecord {
     pub(crate) fn describe(&self, series: &str) -> ArchivePoint {
         let mut point = ArchivePoint::default();
-        (point.id, point.time_ms) =
-            (format!("{}.{}", &series[..SHORT_DIGITS], self.number), self.time as i64);
-        (point.index, point.files, point.bytes) = (self.index, self.files, self.bytes);
+        point.id = format!("{}.{}", &series[..SHORT_DIGITS], self.number);
+        point.time_ms = self.time as i64;
+        point.index = self.index;
+        point.files = self.files;
+        point.bytes = self.bytes;
         point
     }
 }

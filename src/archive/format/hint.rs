@@ -35,7 +35,8 @@ impl Mark {
 impl Hint {
     /// Returns the hint for a chunk, if that is a block of files.
     pub(crate) fn of(chunk: &[u8]) -> Option<Self> {
-        let ((names, chunks), mut marks) = (files_of_block(chunk)?, BTreeSet::new());
+        let (names, chunks) = files_of_block(chunk)?;
+        let mut marks = BTreeSet::new();
         for name in names.iter().map(FileName::as_str) {
             let folders = name.match_indices('/').map(|(slash, _)| &name[..slash]);
             marks.extend(folders.chain([name]).map(Mark::of));

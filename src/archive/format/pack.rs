@@ -103,8 +103,9 @@ impl Archive {
         salt: Uuid,
         open: OpenPack,
     ) -> (PackIndex, impl Future<Output = Result> + use<>) {
-        let (name, copy_name, archive) =
-            (id.name_in(series), id.copy_name_in(series), self.clone());
+        let name = id.name_in(series);
+        let copy_name = id.copy_name_in(series);
+        let archive = self.clone();
         let (sealed, index) = self.seal_pack(&name, salt, &open);
         let chunks = open.chunks.iter().map(|(id, chunk)| (id, chunk));
         let copy = MetadataCopy::new(&sealed[..index.start], chunks);
@@ -117,7 +118,8 @@ impl Archive {
 
     /// Returns the bytes of a pack, and its index without the spliced chunks and the hints.
     fn seal_pack(&self, name: &str, salt: Uuid, open: &OpenPack) -> (Bytes, PackIndex) {
-        let (salt, OpenPack { chunks, spliced, hints, bytes, .. }) = (salt.into_bytes(), open);
+        let salt = salt.into_bytes();
+        let OpenPack { chunks, spliced, hints, bytes, .. } = open;
         let lengths = Vec::from_iter(chunks.iter().map(|(id, it)| (*id, it.len() as u32)));
         let entry = |(id, length): &(ChunkId, u32)| id.0.into_iter().chain(length.to_le_bytes());
         let mut index = Vec::from_iter(lengths.iter().flat_map(entry));
@@ -128,7 +130,8 @@ impl Archive {
             index.resize(index.len().next_multiple_of(ENTRY_BYTES), 0);
         }
         let entries = index.len() / ENTRY_BYTES;
-        let (start, cipher) = (end_of_index(entries), self.key.cipher(&salt, name));
+        let start = end_of_index(entries);
+        let cipher = self.key.cipher(&salt, name);
         let mut pack = Vec::with_capacity(start + bytes + chunks.len() * TAG_BYTES);
         pack.extend(salt.into_iter().chain((entries as u32).to_le_bytes()));
         cipher.seal(0, &index, &mut pack);

@@ -16,7 +16,8 @@ fn now<T>(work: impl Future<Output = T>) -> T {
 
 #[test]
 fn the_latest_catalogue_is_found_without_a_listing_among_few_that_are_kept() {
-    let ((archive, bucket), mut kept) = (archive(), Vec::new());
+    let (archive, bucket) = archive();
+    let mut kept = Vec::new();
     for sequence in 1..600 {
         kept.push(Version { term: 3, sequence });
         kept.retain(|it| it.leads_to(sequence));
@@ -37,7 +38,8 @@ fn a_series_that_is_listed_but_not_found_is_not_empty() {
 
 #[test]
 fn a_catalogue_is_small_and_opens_only_as_it_was_written() {
-    let ((archive, bucket), mut catalogue) = (archive(), Catalogue::default());
+    let (archive, bucket) = archive();
+    let mut catalogue = Catalogue::default();
     for number in (0..10_000).filter(|it| *it != 77) {
         let life = Lifetime { first: 1, end: (number == 5).then_some(2), unneeded_since: None };
         catalogue.packs.insert(PackId { term: 1, writer: 9, number }, life);
@@ -61,7 +63,8 @@ fn a_catalogue_is_small_and_opens_only_as_it_was_written() {
 
 #[test]
 fn a_key_is_read_as_people_save_it() {
-    let (hex, mark) = ("0f".repeat(16), |text: &str| text.parse::<Key>().unwrap().mark(""));
+    let hex = "0f".repeat(16);
+    let mark = |text: &str| text.parse::<Key>().unwrap().mark("");
     for text in [format!("# offsite\r\n\"{hex}\"\r\n"), hex.to_uppercase()] {
         assert_eq!(mark(&text), mark(&hex));
     }

@@ -129,7 +129,8 @@ impl Chunks {
     }
 
     fn add(&mut self, id: PackId, index: PackIndex, fault: Option<String>) {
-        let (pack, mut start) = (self.packs.len() as u32, index.start as u32);
+        let pack = self.packs.len() as u32;
+        let mut start = index.start as u32;
         for (number, (id, length)) in (1..).zip(index.chunks) {
             let end = start + length + TAG_BYTES as u32;
             self.places.insert((id, Place { pack, number, start, end }));
@@ -138,7 +139,8 @@ impl Chunks {
         for (id, splice) in index.spliced {
             self.splices.entry(id).or_insert_with(|| Vec::with_capacity(1)).push(splice);
         }
-        let (fault, copy) = (fault.map_or_else(OnceLock::new, OnceLock::from), OnceCell::new());
+        let fault = fault.map_or_else(OnceLock::new, OnceLock::from);
+        let copy = OnceCell::new();
         self.packs.push(Pack { id, salt: index.salt, hints: index.hints, fault, copy });
     }
 
@@ -210,7 +212,8 @@ impl Chunks {
     /// or a folder. Returns `None` if there are no such chunks, or a list is lost.
     pub(super) fn only_for(&self, name: &str, leaves: &[ChunkId]) -> Option<Vec<ChunkId>> {
         let (header, mut rest) = leaves.split_first().filter(|_| !leaves.iter().any(is_list))?;
-        let (mark, mut needed) = (Mark::of(name), vec![*header]);
+        let mark = Mark::of(name);
+        let mut needed = vec![*header];
         while let Some(hint) = self.hint_of(rest.first()?) {
             let with_contents =
                 rest.split_off(..usize::try_from(hint.chunks).ok()?.checked_add(1)?)?;
@@ -224,7 +227,8 @@ impl Chunks {
 
     /// Returns the chunks of a snapshot that the hints attribute to the contents of files.
     pub(super) fn contents_among(&self, leaves: &[ChunkId]) -> BTreeSet<ChunkId> {
-        let (mut contents, mut rest) = (BTreeSet::new(), leaves.iter());
+        let mut contents = BTreeSet::new();
+        let mut rest = leaves.iter();
         while let Some(id) = rest.next() {
             let count = self.hint_of(id).map_or(0, |hint| hint.chunks);
             contents.extend(rest.by_ref().take(usize::try_from(count).unwrap_or(usize::MAX)));

@@ -125,7 +125,8 @@ impl Chunks {
     /// Reads chunks and blobs from the packs that store them as they are. Returns the intact ones.
     pub(super) async fn read_stored(&self, ids: &[ChunkId]) -> Result<BTreeMap<ChunkId, Bytes>> {
         let places = ids.iter().flat_map(|id| self.places_of(id).map(|place| (place, *id)));
-        let (mut wanted, mut found) = (BTreeMap::from_iter(places), BTreeMap::new());
+        let mut wanted = BTreeMap::from_iter(places);
+        let mut found = BTreeMap::new();
         for limit in [BATCH_BYTES, SMALL_READ_BYTES] {
             let read = |run: Run| async move { (self.read(&run).await, run) };
             let runs = runs_of(std::mem::take(&mut wanted), limit);
@@ -144,7 +145,8 @@ impl Chunks {
     /// Reads some chunks of one pack with one request, and returns the intact ones. Blobs are only
     /// authenticated, because the chunks that are joined from them are hashed.
     async fn read(&self, run: &Run) -> Result<Vec<(ChunkId, Bytes)>> {
-        let ((first, _), (last, _)) = (run[0], run[run.len() - 1]);
+        let (first, _) = run[0];
+        let (last, _) = run[run.len() - 1];
         let Pack { id, salt, fault, .. } = &self.packs[first.pack as usize];
         let name = id.name_in(&self.series);
         let read = self.archive.bucket.get(&name, first.start.into()..last.end.into()).await;
@@ -185,7 +187,8 @@ impl Chunks {
     /// Returns the chunks below a list, in order. A list that cannot be read stands for its own.
     pub(super) async fn leaves(&self, root: ChunkId) -> Result<Vec<ChunkId>> {
         let lists = self.lists(vec![root]).await?;
-        let (mut walk, mut leaves) = (ChunkWalk::new([root].into()), Vec::new());
+        let mut walk = ChunkWalk::new([root].into());
+        let mut leaves = Vec::new();
         while let Some(id) = walk.advance() {
             match lists.get(&id) {
                 Some(list) => walk.enter(list, 0),

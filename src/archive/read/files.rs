@@ -89,8 +89,8 @@ impl Point {
             Some(part) if part.losses.is_none() => part,
             _ => self.store(&mut chunks, &leaves, false, progress).await?,
         };
-        let (loss, has_all_settings) =
-            (self.describe_loss(&restored, name), restored.has_settings());
+        let loss = self.describe_loss(&restored, name);
+        let has_all_settings = restored.has_settings();
         let Restored { store, mut lost, .. } = restored;
         // If a file and a folder have one name, only a `/` at its end selects the folder.
         let is_file = !name.ends_with('/')
@@ -111,14 +111,16 @@ impl Point {
             .map(|it| (it.name.to_string(), (it.uuid, it.revision)))
             .collect();
         // The loss of other files does not concern the reader of this one.
-        let (loss, is_lock) = (loss.filter(|_| !is_file), is_file && !locks.is_empty());
+        let loss = loss.filter(|_| !is_file);
+        let is_lock = is_file && !locks.is_empty();
         let settings =
             Some(StoreSettings { is_complete: has_all_settings, ..settings_of(&store, &locks) });
         let bucket = name.strip_suffix('/').unwrap_or(name);
         let mut buckets = settings.iter().flat_map(|it| &it.buckets);
         let lacks_settings =
             buckets.any(|(it, saved)| it == bucket && *saved != Default::default());
-        let (chunks, settings) = (Arc::new(chunks), settings.filter(|_| name.is_empty()));
+        let chunks = Arc::new(chunks);
+        let settings = settings.filter(|_| name.is_empty());
         Ok(Files {
             files,
             chunks,
@@ -204,8 +206,11 @@ impl Point {
     ) -> Result<Restored> {
         let mut empty = FileStore::default();
         empty.set_chunk_store(Box::new(Elsewhere));
-        let (mut restore, mut fetched) = (empty.restore(), BTreeMap::new());
-        let (mut passed, mut lost, mut fault) = (0, BTreeMap::new(), None);
+        let mut restore = empty.restore();
+        let mut fetched = BTreeMap::new();
+        let mut passed = 0;
+        let mut lost = BTreeMap::new();
+        let mut fault = None;
         let invalid = |error: RestoreError| {
             Error::Damaged(format!(
                 "the restore point {} cannot be opened: {error}",

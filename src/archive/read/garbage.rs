@@ -33,7 +33,8 @@ impl Archive {
             return Err(Error::Damaged(fault.clone()));
         }
         let roots = Vec::from_iter(catalogue.points.iter().map(|it| ChunkId(it.root)));
-        let (lists, mut needed) = (chunks.lists(roots.clone()).await?, BTreeSet::new());
+        let lists = chunks.lists(roots.clone()).await?;
+        let mut needed = BTreeSet::new();
         for id in roots.into_iter().chain(lists.values().flat_map(|it| listed(it))) {
             if is_list(&id) && !lists.contains_key(&id) {
                 return Err(chunks.fault(&id));

@@ -51,7 +51,8 @@ pub struct Points {
 impl Archive {
     /// Reads the latest catalogue of each series.
     pub async fn points(&self) -> Result<Points> {
-        let (mut all, mut faults) = (Vec::new(), Vec::new());
+        let mut all = Vec::new();
+        let mut faults = Vec::new();
         for (name, listed) in self.all_series().await? {
             let (catalogue, fault) = self.readable_catalogue(&name, &listed).await?;
             faults.extend(fault.map(|it| (name.clone(), it)));

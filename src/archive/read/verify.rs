@@ -99,7 +99,8 @@ impl Archive {
         let by_series = points.chunk_by(|one, other| one.series() == other.series());
         let packs_of =
             |points: &[&Point]| BTreeSet::from_iter(points.iter().flat_map(|it| it.pack_ids()));
-        let (total, mut done) = (by_series.clone().map(|it| packs_of(it).len()).sum(), 0);
+        let total = by_series.clone().map(|it| packs_of(it).len()).sum();
+        let mut done = 0;
         for points in by_series {
             let series = &points[0].series.1;
             let read = |id| async move { (id, self.verify_pack(series, id).await) };
@@ -146,7 +147,8 @@ impl Archive {
 
     async fn verify_pack(&self, series: &str, id: PackId) -> Result<PackReport> {
         let chunks = Chunks::open(self, series, &[id]).await?;
-        let (name, copy_name) = (id.name_in(series), id.copy_name_in(series));
+        let name = id.name_in(series);
+        let copy_name = id.copy_name_in(series);
         let mut bad = Vec::from_iter(chunks.places.iter().map(|(id, _)| *id));
         let bytes = bad.iter().filter_map(|id| chunks.stored_length(id)).sum::<usize>() as u64;
         let found = chunks.read_stored(&bad).await?;

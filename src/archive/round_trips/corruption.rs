@@ -23,7 +23,8 @@ enum Fault {
 impl Fault {
     /// Returns the faults that need no knowledge of an object's content.
     fn of_any(object: &Bytes) -> [Self; 6] {
-        let (middle, last) = (object.len() / 2, object.len() - 1);
+        let middle = object.len() / 2;
+        let last = object.len() - 1;
         [
             Self::Missing,
             Self::Unreadable,
@@ -60,7 +61,8 @@ impl Fault {
 /// Returns a cluster with two points, which have every kind of block, and the files of each point.
 async fn cluster_with_history() -> (Cluster, [Contents; 2]) {
     let mut cluster = Cluster::start("all for 1d").await;
-    let (client, mut change) = (cluster.client.clone(), BucketChange::default());
+    let client = cluster.client.clone();
+    let mut change = BucketChange::default();
     change.quota = Some(1 << 30);
     client.create_bucket("media").await.unwrap();
     client.configure_bucket("media", change).await.unwrap();
@@ -119,7 +121,8 @@ fn a_reader_loses_only_the_files_whose_bytes_are_hit_and_verify_names_the_object
     in_virtual_time(async {
         let (cluster, states) = cluster_with_history().await;
         cluster.archiver.abort();
-        let (intact, points) = (cluster.objects(), cluster.points().await);
+        let intact = cluster.objects();
+        let points = cluster.points().await;
         let mut indexes = BTreeMap::new();
         for name in intact.keys().filter(|it| it.starts_with("packs/")) {
             indexes.insert(name.clone(), cluster.archive.pack_index(name).await.unwrap());
@@ -144,7 +147,8 @@ fn a_reader_loses_only_the_files_whose_bytes_are_hit_and_verify_names_the_object
                 let hit = ranges.iter().filter(|(_, range)| fault.hits(range));
                 let hit = BTreeSet::from_iter(hit.map(|(id, _)| *id));
 
-                let (found, mut last_lost) = (cluster.points().await, BTreeSet::new());
+                let found = cluster.points().await;
+                let mut last_lost = BTreeSet::new();
                 assert_eq!(found.len(), 2, "{case}");
                 for ((point, state), needs) in found.iter().zip(&states).zip(&needs) {
                     let files = point.files("", &|_| {}).await.expect(&case);
@@ -220,7 +224,8 @@ fn a_writer_adds_missing_metadata_copies_and_until_then_files_outlive_the_settin
         let (cluster, [_, files]) = cluster_with_history().await;
         let intact = cluster.objects();
         cluster.store.bucket.objects().retain(|name, _| !name.starts_with("metadata/"));
-        let (without_copies, point) = (cluster.objects(), cluster.points().await.remove(1));
+        let without_copies = cluster.objects();
+        let point = cluster.points().await.remove(1);
 
         let mut outcomes = BTreeSet::new();
         for name in point.packs() {

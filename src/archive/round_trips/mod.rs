@@ -100,7 +100,8 @@ impl Cluster {
             std::rc::Rc::new(|| Box::new(FileStore::default().with_level(FeatureLevel::NEWEST)));
         let server =
             Replica::start_with_clock(options, Arc::new(Duration::default)).unwrap().handle();
-        let (store, progress) = (Arc::new(Store::default()), Progress::default());
+        let store = Arc::new(Store::default());
+        let progress = Progress::default();
         let archive =
             Archive::new(front(store.clone(), server.client()), "k".repeat(32).parse().unwrap());
         archive.check(Uuid::max()).await.unwrap();
@@ -118,7 +119,8 @@ impl Cluster {
             random: Arc::new(move || Uuid::from_bytes(lock(&uuids).random())),
             progress: progress.clone(),
         };
-        let (client, archiver) = (server.client(), spawn_local(archiver.run()));
+        let client = server.client();
+        let archiver = spawn_local(archiver.run());
         Self { client, files: Contents::new(), store, archive, progress, archiver }
     }
 
@@ -166,7 +168,8 @@ impl Cluster {
 
 /// Returns the contents that can be read, and the names of all other files.
 async fn contents_of(files: &Files) -> (Contents, BTreeSet<String>) {
-    let (mut read, mut lost) = (Contents::new(), BTreeSet::from_iter(files.lost.keys().cloned()));
+    let mut read = Contents::new();
+    let mut lost = BTreeSet::from_iter(files.lost.keys().cloned());
     for file in &files.files {
         let name = file.details.info.name.to_string();
         match files.chunks.stream(&file.extents).try_concat().await {

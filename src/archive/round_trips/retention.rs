@@ -16,7 +16,8 @@ fn a_deleted_file_leaves_an_idle_archive_although_it_is_a_small_part_of_its_pack
         let mut cluster = Cluster::start("all for 60s").await;
         cluster.put("kept", 22_000).await;
         cluster.put("secret", 8_000).await;
-        let (first, with_secret) = (cluster.point().await, cluster.files.clone());
+        let first = cluster.point().await;
+        let with_secret = cluster.files.clone();
         cluster.client.propose(Command::Delete { file: "secret".to_owned() }).await.unwrap();
         cluster.files.remove("secret");
         cluster.point().await;

@@ -99,7 +99,8 @@ impl Failure {
         };
         let region = response.headers().get("x-amz-bucket-region");
         let region = element("Region").or(region.and_then(|it| it.to_str().ok()).map(Into::into));
-        let (code, message) = (element("Code"), element("Message"));
+        let code = element("Code");
+        let message = element("Message");
         match (response.status().as_u16(), code.unwrap_or_default()) {
             // A proxy that has lost its route answers with 404, too, but without this code.
             (404, code) if code == "NoSuchKey" => Self::NotFound,

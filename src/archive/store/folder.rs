@@ -49,7 +49,8 @@ impl Folder {
         seconds: u64,
         operation: impl AsyncFnOnce(&Objects, &str) -> Result<T, Failure> + Send + 'static,
     ) -> Result<T> {
-        let (files, own_name) = (self.files.clone(), name.to_owned());
+        let files = self.files.clone();
+        let own_name = name.to_owned();
         let outcome = async move {
             let permit = self.threads.clone().acquire_owned().await;
             let (sender, outcome) = oneshot::channel();

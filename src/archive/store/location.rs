@@ -142,7 +142,8 @@ impl FromStr for Location {
         if !is_word(bucket) {
             return Err(format!("the URL names no bucket: {FORMS}"));
         }
-        let (bucket, prefix) = (bucket.to_owned(), decoded(prefix.trim_matches('/')));
+        let bucket = bucket.to_owned();
+        let prefix = decoded(prefix.trim_matches('/'));
         Ok(Self::S3(S3Location { endpoint, region, bucket, prefix, addressing }))
     }
 }

@@ -162,7 +162,8 @@ impl Retrying {
         if let Some((HOPELESS_READS.., why)) = self.history_of(name) {
             return Err(Error::Damaged(why));
         }
-        let (mut backoff, mut failures) = (Backoff::new(self, name), 0);
+        let mut backoff = Backoff::new(self, name);
+        let mut failures = 0;
         let mut first_failure = None;
         loop {
             let (is_refusal, error) = match self.read_once(name, range.clone()).await {
@@ -311,7 +312,8 @@ mod tests {
 
     /// Fails all requests during these minutes.
     fn outage(minutes: Range<u32>, error: fn(String) -> Error) -> Retrying {
-        let (began, times) = (Instant::now(), minutes.start * MINUTE..minutes.end * MINUTE);
+        let began = Instant::now();
+        let times = minutes.start * MINUTE..minutes.end * MINUTE;
         retrying(move |_| times.contains(&began.elapsed()).then(|| error("down".into())))
     }
 

@@ -62,10 +62,12 @@ impl Packer<'_, '_> {
     /// Stores the missing chunks, except for the blocks that describe large contents, which it
     /// returns. These must come last, so that the attempt after a failure reads them again.
     pub(super) async fn add_missing(&mut self, visited: &Visited) -> Result<Vec<ChunkId>> {
-        let (mut expected, mut blocks) = (Expected::default(), Vec::new());
+        let mut expected = Expected::default();
+        let mut blocks = Vec::new();
         let wanted = Vec::from_iter(visited.missing.iter().map(|place| visited.ids[*place]));
         // After the loss of a pack, the blocks that describe its pieces need not be among the chunks.
-        let (catalogue, large) = (&self.series.catalogue, self.splicer.largest());
+        let catalogue = &self.series.catalogue;
+        let large = self.splicer.largest();
         let is_mending = catalogue.checksum.is_none() && !catalogue.points.is_empty();
         let is_lost_piece = |chunk: &[u8]| {
             is_mending
@@ -74,17 +76,20 @@ impl Packer<'_, '_> {
                 && pieces_of_large_contents(chunk, 0).is_none()
         };
         // While a content is being cut, this is the place at which it goes on.
-        let (mut next, mut sent) = (None, 0);
+        let mut next = None;
+        let mut sent = 0;
         while sent < wanted.len() {
             self.series.archiver.progress.report(|it| {
-                (it.sent_chunks, it.total_chunks) = (sent as u64, wanted.len() as u64);
+                it.sent_chunks = sent as u64;
+                it.total_chunks = wanted.len() as u64;
             });
             let Some(chunks) = self.read_intact(&wanted[sent..]).await? else {
                 sent += 1;
                 continue;
             };
             for chunk in chunks {
-                let (id, place) = (wanted[sent], visited.missing[sent]);
+                let id = wanted[sent];
+                let place = visited.missing[sent];
                 if let Some(next) = next.take_if(|next| *next != place) {
                     self.end_before(&visited.ids[next..]).await?;
                 }
@@ -144,7 +149,9 @@ impl Packer<'_, '_> {
         ids: impl Iterator<Item = &ChunkId>,
         wanted: usize,
     ) -> Result<Vec<Bytes>> {
-        let (mut ids, mut chunks, mut bytes) = (ids.take_while(|id| !is_list(id)), Vec::new(), 0);
+        let mut ids = ids.take_while(|id| !is_list(id));
+        let mut chunks = Vec::new();
+        let mut bytes = 0;
         while bytes < wanted
             && let Some(id) = ids.next()
             && let Some(chunk) = self.read_intact(&[*id]).await?.and_then(|mut it| it.pop())

@@ -107,7 +107,8 @@ impl Inventory {
     /// Notes that a chunk is being stored anew, as these slices or else as it is. Until its new pack
     /// is [added](Self::add_pack), no pack counts as having it.
     pub(super) fn begin_to_store(&mut self, id: ChunkId, splice: Option<Splice>) {
-        let (before, chunk) = (self.blobs_of(&id), self.chunks.entry(id).or_default());
+        let before = self.blobs_of(&id);
+        let chunk = self.chunks.entry(id).or_default();
         let is_referenced = chunk.references > 0;
         chunk.count(&mut self.packs, -i64::from(is_referenced));
         chunk.place = None;
@@ -242,7 +243,8 @@ impl Inventory {
         let class = |pack: &Pack| pack.live.ilog(MERGED as u64) as usize;
         let mut counts = [0; u64::BITS as usize];
         used().for_each(|(_, pack)| counts[class(pack)] += 1);
-        let (mut chunks, mut budget) = (Vec::new(), MAX_REPACKED * pack_bytes);
+        let mut chunks = Vec::new();
+        let mut budget = MAX_REPACKED * pack_bytes;
         for (id, pack) in used() {
             let is_one_of_many =
                 pack.live < pack_bytes / MERGED as u64 && counts[class(pack)] >= MERGED;
@@ -304,7 +306,8 @@ mod tests {
 
     #[test]
     fn many_small_points_leave_few_packs_and_store_little_again() {
-        let (mut inventory, mut stored) = (Inventory::default(), 0);
+        let mut inventory = Inventory::default();
+        let mut stored = 0;
         for number in 0..2000_u32 {
             let new = ChunkId(blake3::hash(&number.to_le_bytes()).into());
             assert!(inventory.refer(new));

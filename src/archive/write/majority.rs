@@ -82,7 +82,8 @@ impl Archiver {
         if is_on(Bug::OneServerPrunesHistory) {
             return true;
         }
-        let (own, fingerprint) = (self.server.id(), self.plan.fingerprint());
+        let own = self.server.id();
+        let fingerprint = self.plan.fingerprint();
         members.reached_by_quorum(|id| {
             id == own || self.peers.as_ref().is_some_and(|it| it.has_retention(id, fingerprint))
         })

@@ -161,7 +161,8 @@ impl Archiver {
             let found = succession::last_point(self, &mut known).await;
             self.progress.0.send_modify(|state| match found {
                 Ok(new) => {
-                    (state.current_at, state.follower_error) = (Some(Instant::now()), None);
+                    state.current_at = Some(Instant::now());
+                    state.follower_error = None;
                     state.status.last_point = new.or(state.status.last_point.take());
                 }
                 Err(error) => state.follower_error = Some(error.to_string()),
@@ -198,19 +199,24 @@ impl Archiver {
 
     /// Makes a round in each interval, and whenever it is asked to, until the server is deposed.
     async fn lead(&self, term: u64, stopwatch: &Stopwatch) {
-        let (Plan { interval, .. }, state) = (self.plan.clone(), &self.progress.0);
+        let Plan { interval, .. } = self.plan.clone();
+        let state = &self.progress.0;
         state.send_modify(|state| {
-            let (last_point, interval_seconds) =
-                (state.status.last_point.take(), interval.as_secs());
+            let last_point = state.status.last_point.take();
+            let interval_seconds = interval.as_secs();
             state.status = ArchiveStatus { last_point, interval_seconds, ..Default::default() };
-            (state.leads, state.follower_error) = (Some(term), None);
+            state.leads = Some(term);
+            state.follower_error = None;
             state.current_at.get_or_insert_with(Instant::now);
         });
-        let (mut series, mut retry) = (None, FIRST_RETRY);
+        let mut series = None;
+        let mut retry = FIRST_RETRY;
         loop {
-            let (began, mut is_asked) = (Instant::now(), false);
+            let began = Instant::now();
+            let mut is_asked = false;
             state.send_modify(|state| {
-                (is_asked, state.begun) = (state.asked > state.begun, state.begun + 1);
+                is_asked = state.asked > state.begun;
+                state.begun = state.begun + 1;
             });
             let mut outcome = self.round((term, stopwatch), &mut series, is_asked).await;
             if series.as_ref().is_some_and(|it| it.is_abandoned) {
@@ -240,8 +246,10 @@ impl Archiver {
                 if error.is_none() {
                     state.current_at = Some(began);
                 }
-                (state.status.error, state.ended) = (error, state.begun);
-                (state.status.sent_chunks, state.status.total_chunks) = (0, 0);
+                state.status.error = error;
+                state.ended = state.begun;
+                state.status.sent_chunks = 0;
+                state.status.total_chunks = 0;
             });
             if let Some(series) = &mut series {
                 let may_work =

@@ -91,8 +91,10 @@ impl<'a, 'b> Packer<'a, 'b> {
     /// Begins to upload the open pack.
     async fn send(&mut self) -> Result {
         self.wait_until_at_most(MAX_UPLOADS - 1).await?;
-        let (pack, archiver) = (self.series.new_pack_id(), self.series.archiver);
-        let (salt, open) = ((archiver.random)(), mem::take(&mut self.open));
+        let pack = self.series.new_pack_id();
+        let archiver = self.series.archiver;
+        let salt = (archiver.random)();
+        let open = mem::take(&mut self.open);
         let (index, put) = archiver.archive.put_pack((&self.series.name, pack), salt, open);
         self.uploads.spawn_local(async move {
             let mut stored = put.await;
@@ -115,7 +117,8 @@ impl<'a, 'b> Packer<'a, 'b> {
             series.catalogue.packs.insert(pack, life);
             index.chunks.iter().for_each(|(id, _)| _ = self.under_way.remove(id));
             series.inventory.add_pack(pack, index);
-            (series.is_dirty, self.stored) = (true, self.stored + 1);
+            series.is_dirty = true;
+            self.stored = self.stored + 1;
             if self.stored.is_multiple_of(CHECKPOINT_PACKS) {
                 series.publish().await?;
             }

@@ -68,7 +68,8 @@ impl Series<'_> {
 impl Packer<'_, '_> {
     /// Takes a point of the file store, which includes the entry at `index`.
     async fn of_snapshot(&mut self, index: Index, members: &Configuration) -> Result {
-        let (archiver, catalogue) = (self.series.archiver, &self.series.catalogue);
+        let archiver = self.series.archiver;
+        let catalogue = &self.series.catalogue;
         let state = archiver.server.summary().await.filter(|it| it.index >= index);
         let state = state.ok_or_else(|| unavailable(REBUILDING))?;
 
@@ -140,8 +141,11 @@ impl Packer<'_, '_> {
         if self.series.exported >= Some(index) {
             return Ok(());
         }
-        let (mut pieces, mut frames) = (export(), FrameReader::default());
-        let (mut point, mut ids, mut added) = (None, Vec::new(), BTreeSet::new());
+        let mut pieces = export();
+        let mut frames = FrameReader::default();
+        let mut point = None;
+        let mut ids = Vec::new();
+        let mut added = BTreeSet::new();
         while let Some(piece) = pieces.recv().await {
             point = point.or_else(|| Some(self.begin(members)));
             self.series.has_exported = true;
@@ -192,9 +196,11 @@ impl Packer<'_, '_> {
     /// new lists. A reader needs these first, and gets them with few requests as they lie together.
     /// Returns the ID of `top`, and the other chunks that were met.
     async fn walk(&mut self, top: &[ChunkId]) -> Result<(ChunkId, Visited)> {
-        let (top, archiver) = (list_of(top), self.series.archiver);
+        let top = list_of(top);
+        let archiver = self.series.archiver;
         let root = list_id(&top);
-        let (mut pending, mut visited) = (vec![root], Visited::default());
+        let mut pending = vec![root];
+        let mut visited = Visited::default();
         self.add(root, top.clone()).await?;
         while let Some(id) = pending.pop() {
             let is_first = self.series.inventory.refer(id);

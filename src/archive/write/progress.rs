@@ -150,9 +150,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_client_is_answered_before_its_own_timeout() {
         let progress = Progress::default();
-        progress
-            .0
-            .send_modify(|state| (state.leads, state.current_at) = (Some(7), Some(Instant::now())));
+        progress.0.send_modify(|state| {
+            state.leads = Some(7);
+            state.current_at = Some(Instant::now());
+        });
         for (preferred, expected) in [(Some(0), 0), (Some(1), 1), (Some(9), 2), (None, 2)] {
             let began = Instant::now();
             let answer = progress.ask(None, preferred.map(Duration::from_secs)).await.unwrap();

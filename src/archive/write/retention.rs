@@ -71,7 +71,8 @@ impl Retention {
 
     /// In a step, `M` always stands for minutes, because that keeps more.
     fn parse(text: &str, has_spans_in_months: bool) -> Result<Self, String> {
-        let (text, mut tiers) = (jangada_text::plain_blanks(text), Vec::new());
+        let text = jangada_text::plain_blanks(text);
+        let mut tiers = Vec::new();
         for tier in text.split(',').map(trim) {
             let middle = tier.to_ascii_lowercase().find(FOR);
             let middle = middle.ok_or("expected a rule such as `all for 1d, 1h for 7d`")?;
@@ -158,7 +159,8 @@ mod tests {
 
     /// Takes a point just after each of these minutes, and returns the minutes of those that stay.
     fn kept(rule: &str, minutes: impl IntoIterator<Item = u64>) -> Vec<u64> {
-        let (rule, mut points): (Retention, _) = (rule.parse().unwrap(), Vec::new());
+        let rule: Retention = rule.parse().unwrap();
+        let mut points = Vec::new();
         for elapsed in minutes.into_iter().map(|it| it * MINUTE + 1) {
             points.push(PointRecord { elapsed, ..PointRecord::default() });
             rule.prune(&mut points, elapsed);
@@ -180,7 +182,8 @@ mod tests {
     #[test]
     fn quiet_time_is_recorded_once_for_each_step() {
         let rule: Retention = "all for 1m, 10m for 1h, 30m for 1d".parse().unwrap();
-        let (since, mut recorded) = (MINUTE, vec![2]);
+        let since = MINUTE;
+        let mut recorded = vec![2];
         for now in 3..100 {
             if rule.meets_first_step(since, recorded[recorded.len() - 1] * MINUTE, now * MINUTE) {
                 recorded.push(now);

@@ -53,7 +53,8 @@ impl Splicer {
 
     /// Returns the next blob, unless further bytes could move its end.
     pub(super) fn next(&mut self, has_ended: bool) -> Option<Cut<'_>> {
-        let (largest, mut spliced) = (self.largest(), Vec::new());
+        let largest = self.largest();
+        let mut spliced = Vec::new();
         let mut id = None;
         loop {
             let rest = &self.buffer[self.start..];
@@ -99,7 +100,9 @@ mod tests {
     /// the blobs.
     fn blobs_of(content: &[u8], length: usize, is_wanted: fn(usize) -> bool) -> Vec<ChunkId> {
         let mut splicer = Splicer::new("k".repeat(32).parse().unwrap(), 1024);
-        let (mut blobs, mut spliced, mut wanted) = (BTreeMap::new(), Vec::new(), Vec::new());
+        let mut blobs = BTreeMap::new();
+        let mut spliced = Vec::new();
+        let mut wanted = Vec::new();
         for (number, chunk) in content.chunks(length).chain([&[][..]]).enumerate() {
             let id = ChunkId(blake3::hash(chunk).into());
             splicer.push(is_wanted(number).then_some(id), chunk);
@@ -137,7 +140,8 @@ mod tests {
 
     #[test]
     fn an_insertion_changes_only_the_blobs_around_it() {
-        let (old, mut changed) = (blobs_of(&content(), 5000, |_| true), content());
+        let old = blobs_of(&content(), 5000, |_| true);
+        let mut changed = content();
         changed.insert(30_000, 7);
         let new = blobs_of(&changed, 5000, |_| true);
         assert_eq!(new.iter().filter(|it| !old.contains(it)).count(), 1);
@@ -145,8 +149,8 @@ mod tests {
 
     #[test]
     fn bytes_without_an_id_need_no_blob() {
-        let (all, some) =
-            (blobs_of(&content(), 100, |_| true), blobs_of(&content(), 100, |it| it == 500));
+        let all = blobs_of(&content(), 100, |_| true);
+        let some = blobs_of(&content(), 100, |it| it == 500);
         assert!((1..=2).contains(&some.len()) && some.iter().all(|it| all.contains(it)));
     }
 }

@@ -38,8 +38,10 @@ pub(super) async fn find(
     term: u64,
     has_led: Duration,
 ) -> Result<(String, Option<Catalogue>)> {
-    let (archive, identity) = (&archiver.archive, (archiver.identity)());
-    let (mut own, first) = (archive.all_series().await?, Version { term, sequence: 1 });
+    let archive = &archiver.archive;
+    let identity = (archiver.identity)();
+    let mut own = archive.all_series().await?;
+    let first = Version { term, sequence: 1 };
     let mut trusts_any = false;
     if is_on(Bug::RestoredClusterKeepsSeries) {
         trusts_any = true;
@@ -48,7 +50,8 @@ pub(super) async fn find(
     let lasts = own.iter().filter_map(|(name, listed)| Some((*listed.last()?, name)));
     let mut reason = RIVAL.to_owned();
     if let Some((known, name)) = lasts.filter(|(last, _)| *last < first).max() {
-        let (mut version, mut is_claimed) = (archive.latest(name, term - 1, known).await?, false);
+        let mut version = archive.latest(name, term - 1, known).await?;
+        let mut is_claimed = false;
         loop {
             let catalogue = match archive.catalogue_at(name, version).await {
                 Err(Error::Damaged(fault)) => {
@@ -122,7 +125,8 @@ pub(super) async fn last_point(
     archiver: &Archiver,
     known: &mut Option<Version>,
 ) -> Result<Option<ArchivePoint>> {
-    let (archive, identity) = (&archiver.archive, (archiver.identity)());
+    let archive = &archiver.archive;
+    let identity = (archiver.identity)();
     let all = archive.all_series().await?;
     let own = all.iter().filter(|(name, _)| archive.is_series_of(name, &identity));
     let latest = own.filter_map(|(name, listed)| Some((*listed.last()?, name))).max();

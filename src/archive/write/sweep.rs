@@ -61,9 +61,13 @@ impl Series<'_> {
         if !is_due && !is_asked {
             return Ok(());
         }
-        let (listed, copied) = (self.list("packs").await?, self.list("metadata").await?);
-        let (archive, name) = (&self.archiver.archive, &self.name);
-        let (mut lost, mut truncated, mut uncopied) = (Vec::new(), Vec::new(), Vec::new());
+        let listed = self.list("packs").await?;
+        let copied = self.list("metadata").await?;
+        let archive = &self.archiver.archive;
+        let name = &self.name;
+        let mut lost = Vec::new();
+        let mut truncated = Vec::new();
+        let mut uncopied = Vec::new();
         let Catalogue { points, packs, .. } = &self.catalogue;
         for (&pack, _) in packs.iter().filter(|(_, it)| it.end.is_none() || it.serves_any(points)) {
             if !listed.contains_key(&pack) && !archive.has(&pack.name_in(name)).await? {
@@ -100,7 +104,8 @@ impl Series<'_> {
         self.obsolete_series = self.find_obsolete_series().await?;
         self.report_trouble(None);
         if is_due {
-            (self.surveyed, self.is_dirty) = (Some(Instant::now()), true);
+            self.surveyed = Some(Instant::now());
+            self.is_dirty = true;
         }
         Ok(())
     }
@@ -109,7 +114,8 @@ impl Series<'_> {
         if self.elapsed() < self.archiver.plan.retention.longest_span() {
             return Ok(None);
         }
-        let (archive, identity) = (&self.archiver.archive, (self.archiver.identity)());
+        let archive = &self.archiver.archive;
+        let identity = (self.archiver.identity)();
         let mut all = archive.all_series().await?.into_keys();
         Ok(all.find(|name| *name != self.name && archive.is_series_of(name, &identity)))
     }
@@ -137,7 +143,8 @@ impl Series<'_> {
     pub(super) async fn prune(&mut self) {
         let members = self.archiver.members().await;
         self.is_retention_agreed = members.is_some_and(|it| self.archiver.is_retention_agreed(&it));
-        let (now, rule) = (self.elapsed(), &self.archiver.plan.retention);
+        let now = self.elapsed();
+        let rule = &self.archiver.plan.retention;
         let Catalogue { points, elapsed: recorded, checksum, .. } = &mut self.catalogue;
         let before = points.len();
         // Without a checksum, the last point lacks something that an earlier one may have.
@@ -170,7 +177,8 @@ impl Series<'_> {
         if self.is_abandoned {
             return;
         }
-        let (packs, catalogues) = (self.delete_packs().await, self.delete_catalogues().await);
+        let packs = self.delete_packs().await;
+        let catalogues = self.delete_catalogues().await;
         self.report_trouble(packs.or(catalogues).or(compacted.err()).map(|it| it.to_string()));
     }
 
@@ -210,7 +218,8 @@ impl Series<'_> {
 
     /// Returns the first failure that deserves a warning.
     async fn delete_packs(&mut self) -> Option<Error> {
-        let (now, mut grace) = (self.elapsed(), self.archiver.plan.grace.as_millis());
+        let now = self.elapsed();
+        let mut grace = self.archiver.plan.grace.as_millis();
         if is_on(Bug::RetentionOvertakesRestore) {
             grace = 0;
         }
@@ -225,7 +234,8 @@ impl Series<'_> {
                 due.push(*pack);
             }
         }
-        let (bucket, name) = (&self.archiver.archive.bucket, &self.name);
+        let bucket = &self.archiver.archive.bucket;
+        let name = &self.name;
         let delete = |pack: PackId| async move {
             bucket.delete(&pack.name_in(name)).await?;
             bucket.delete(&pack.copy_name_in(name)).await.map(|()| pack)

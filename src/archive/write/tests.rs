@@ -74,8 +74,8 @@ async fn archive_of(rounds: u32, export: impl Fn() -> Vec<u8> + Send + 'static) 
 /// Returns the backup of a state in which many bytes change in each round. With an odd seed, the
 /// state consists of records that are almost equal.
 fn backup(seed: u8, round: usize) -> Vec<u8> {
-    let (mut random, mut state) =
-        (blake3::Hasher::new().update(&[seed]).finalize_xof(), vec![0; 224 << 10]);
+    let mut random = blake3::Hasher::new().update(&[seed]).finalize_xof();
+    let mut state = vec![0; 224 << 10];
     random.fill(&mut state);
     if seed % 2 == 1 {
         let shared = state[..3000].to_vec();

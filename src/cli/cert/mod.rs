@@ -98,7 +98,8 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
 
 /// Returns where the CA is. `cluster create` puts it into a subdirectory.
 fn ca_directory(dir: &Path) -> PathBuf {
-    let (inner, has_ca) = (dir.join("authority"), |it: &Path| it.join("ca.pem").exists());
+    let inner = dir.join("authority");
+    let has_ca = |it: &Path| it.join("ca.pem").exists();
     if has_ca(&inner) && !has_ca(dir) { inner } else { dir.to_owned() }
 }
 

@@ -67,7 +67,8 @@ struct Common {
 
 impl Renew {
     pub(super) fn run(&self) -> Result<String, String> {
-        let (mut holdings, days) = (Holdings::open(&self.common.dir)?, self.common.days.days);
+        let mut holdings = Holdings::open(&self.common.dir)?;
+        let days = self.common.days.days;
         let owners: Vec<_> = self.owners.iter().flat_map(|it| jangada_text::list(it)).collect();
         let written = holdings.renew(&owners, &self.hosts, Validity(days), self.new_key)?;
         let unit = if days == 1 { "day" } else { "days" };

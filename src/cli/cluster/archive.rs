@@ -129,8 +129,8 @@ impl Arguments {
         }
         let [url, key] = [url, &dir.join(ARCHIVE_KEY).to_string_lossy()].map(toml_string);
         folder.servers.iter().try_for_each(|server| {
-            let (path, is_ours) =
-                (server.config(), |name: &str| ["archive", ARCHIVE_KEY].contains(&name.trim()));
+            let path = server.config();
+            let is_ours = |name: &str| ["archive", ARCHIVE_KEY].contains(&name.trim());
             let before = fs::read_to_string(&path).map_err(at(&path))?;
             let others = before
                 .split_inclusive('\n')

@@ -183,14 +183,16 @@ impl Plan<'_> {
             }
         }
         for machine in &self.machines {
-            let (folder, name) = (dir.join(machine.folder()), format!("{}.toml", machine.id.0));
+            let folder = dir.join(machine.folder());
+            let name = format!("{}.toml", machine.id.0);
             write(&folder, &name, &self.settings(machine))?;
         }
         if self.insecure { Ok(()) } else { self.write_secrets(dir) }
     }
 
     fn write_secrets(&self, dir: &Path) -> Result {
-        let (home, client) = (dir.join(AUTHORITY), dir.join(CLIENT));
+        let home = dir.join(AUTHORITY);
+        let client = dir.join(CLIENT);
         let authority = Authority::create(&home, self.cluster).map_err(|it| it.to_string())?;
         let old_tokens = self.standalone.as_ref().and_then(|it| it.tokens.as_deref());
         old_tokens.map(|text| write(&home, TOKENS, text)).transpose()?;
@@ -209,7 +211,8 @@ impl Plan<'_> {
         for machine in &self.machines {
             let hosts = [std::slice::from_ref(&machine.host), self.more_hosts].concat();
             let own = authority.issue(&Role::Server(machine.id), &hosts, Validity::default());
-            let (own, folder) = (own.map_err(|it| it.to_string())?, dir.join(machine.folder()));
+            let own = own.map_err(|it| it.to_string())?;
+            let folder = dir.join(machine.folder());
             for file in [&home.join(CA), &home.join(TOKENS), &own.certificate, &own.key] {
                 copy(file, &folder)?;
             }
@@ -220,7 +223,8 @@ impl Plan<'_> {
     }
 
     fn settings(&self, machine: &Machine) -> String {
-        let (id, cluster) = (machine.id.0, self.cluster);
+        let id = machine.id.0;
+        let cluster = self.cluster;
         let [advertise_http, advertise] = machine.addresses();
         let [http, listen] = machine.addresses_at(machine.listening_host());
         let peer = |it: &Machine| toml_string(&format!("{}={}", it.id.0, it.addresses()[1]));
@@ -275,7 +279,8 @@ impl Plan<'_> {
             }),
         );
         if self.standalone.is_some() {
-            let (jangada, config) = (own_name(), quote_path(&dir.join("1/1.toml")));
+            let jangada = own_name();
+            let config = quote_path(&dir.join("1/1.toml"));
             lines.extend([
                 "\nStop the standalone server. Start it again, with the same S3 credentials, with:"
                     .to_owned(),
@@ -288,7 +293,8 @@ impl Plan<'_> {
             return lines.join("\n");
         }
         if let [alone] = &self.machines[..] {
-            let (folder, cluster) = (alone.folder(), self.cluster);
+            let folder = alone.folder();
+            let cluster = self.cluster;
             lines.extend([
                 "\nA single server cannot tell a new cluster from a lost disk. Run this once, \
                  next to its directory\n(for systemd: as the user jangada, with --data \
@@ -305,10 +311,13 @@ impl Plan<'_> {
                 .to_owned(),
         );
         lines.extend(self.machines.iter().map(|machine| {
-            let (folder, id, host) = (machine.folder(), machine.id.0, &machine.host);
+            let folder = machine.folder();
+            let id = machine.id.0;
+            let host = &machine.host;
             format!("  jangada serve --config {folder}/{id}.toml    # on {host}")
         }));
-        let (jangada, client) = (own_name(), quote_path(&dir.join(CLIENT)));
+        let jangada = own_name();
+        let client = quote_path(&dir.join(CLIENT));
         lines.extend([
             format!(
                 "\nThe cluster bootstraps once all servers are running. Clients need the \

@@ -147,7 +147,8 @@ impl Folder {
             && !ids.contains(&id)
         {
             let cluster = fs::read_to_string(self.path.join(FOUNDED)).map_err(at(&self.path))?;
-            let (data, cluster) = (server.data(), cluster.trim());
+            let data = server.data();
+            let cluster = cluster.trim();
             return Err(format!(
                 "{id} has lost its data directory: run `jangada join --id {} --cluster {cluster} \
                  --data {}`, and then start it",
@@ -261,7 +262,8 @@ fn found(path: &Path, shape: Shape, program: &Path) -> Result {
     if shape.s3 {
         shape.numbers().try_for_each(|it| ensure_free(shape.ports(it)[0] + S3_PORT_OFFSET))?;
     }
-    let (cluster, founding) = (Uuid::new_v4(), path.join(FOUNDING));
+    let cluster = Uuid::new_v4();
+    let founding = path.join(FOUNDING);
     fs::write(&founding, format!("{cluster}\n")).map_err(at(&founding))?;
     let security = if shape.insecure {
         "insecure = true".to_owned()
@@ -278,7 +280,8 @@ fn found(path: &Path, shape: Shape, program: &Path) -> Result {
         let server = server(number);
         init_server(program, number.into(), &server.data(), &cluster.to_string(), &voters)
             .map_err(at(program))?;
-        let ([http, listen], config) = (addresses(number), server.config());
+        let [http, listen] = addresses(number);
+        let config = server.config();
         let more = format!("cluster = \"{cluster}\"\n{security}\n");
         let written = server.configure(&listen, &http, &peers, &more);
         written

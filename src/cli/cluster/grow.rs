@@ -58,7 +58,8 @@ impl Arguments {
                     .to_owned(),
             );
         }
-        let (folders, token_file) = (Template::all(dir)?, self.token_file.as_deref());
+        let folders = Template::all(dir)?;
+        let token_file = self.token_file.as_deref();
         let client = client_of(dir, token_file, folders.last().map(|it| &it.machine))?;
         let turn = File::open(dir).map_err(at(dir))?;
         if let Err(TryLockError::WouldBlock) = turn.try_lock() {
@@ -84,7 +85,9 @@ impl Arguments {
         }
         let new = self.prepare(dir, &folders, &status, old)?;
         if membership(&status, new.id.0).is_none() {
-            let (id, host, folder) = (new.id.0, &new.host, quote_path(&dir.join(new.folder())));
+            let id = new.id.0;
+            let host = &new.host;
+            let folder = quote_path(&dir.join(new.folder()));
             say(format_args!(
                 "Copy {folder} to {host}. Start the server from the parent directory with:"
             ));
@@ -109,7 +112,8 @@ impl Arguments {
             warn_of(record_exposure(&remaining, old).await);
         }
         for machine in former {
-            let (from, to) = (dir.join(machine.folder()), retired(dir, machine.id.0));
+            let from = dir.join(machine.folder());
+            let to = retired(dir, machine.id.0);
             fs::rename(&from, &to).map_err(at(dir))?;
             let [from, to] = [&from, &to].map(|it| quote_path(it));
             say(format_args!(
@@ -211,7 +215,8 @@ impl Arguments {
     /// Refuses a host that does not exist, or has a server already. With a port, sharing it is
     /// meant.
     fn check_place(&self, new: &Machine, status: &Status, old: Option<u64>) -> Result {
-        let (host, has_port) = (&new.host, self.host.ends_with(&format!(":{}", new.http)));
+        let host = &new.host;
+        let has_port = self.host.ends_with(&format!(":{}", new.http));
         (host.as_str(), 0).to_socket_addrs().map_err(|error| {
             format!("cannot resolve the host `{host}`: {error}; check its spelling and DNS")
         })?;
@@ -245,7 +250,8 @@ impl Arguments {
     }
 
     async fn wait_for_vote(&self, client: &Client, new: &Machine, old: Option<u64>) -> Result {
-        let (began, mut said) = (Instant::now(), String::new());
+        let began = Instant::now();
+        let mut said = String::new();
         loop {
             let reason = match client.admit(new.id.0, old).await {
                 Ok(None) => return Ok(()),

@@ -75,12 +75,14 @@ impl<'a> Process<'a> {
         let child = ChildProcess::spawn(command.process_group(0)).map_err(at(program))?;
         // The server outlives `jangada cluster start`.
         let child = self.child.insert(child.detached());
-        let (pid, path) = (child.id(), self.pid_file());
+        let pid = child.id();
+        let path = self.pid_file();
         fs::write(&path, format!("{pid}\n")).map_err(at(&path))
     }
 
     async fn wait_until_serving(&mut self) -> Result {
-        let (id, log) = (self.server.id(), self.server.log());
+        let id = self.server.id();
+        let log = self.server.log();
         let deadline = Instant::now() + START_TIMEOUT;
         loop {
             let Some(pid) = self.pid() else {
@@ -89,7 +91,8 @@ impl<'a> Process<'a> {
             };
             if self.child.is_none() || self.server.has_announced() {
                 let s3 = s3::url_of(self.server)?.map(|url| format!(" and the S3 API at {url}"));
-                let (url, s3) = (url(self.server)?, s3.unwrap_or_default());
+                let url = url(self.server)?;
+                let s3 = s3.unwrap_or_default();
                 say(format_args!("{id} serves {url}{s3} (pid {pid})"));
                 return Ok(());
             }
@@ -272,7 +275,8 @@ fn send(pid: u32, signal: Signal) -> io::Result<()> {
 }
 
 pub(super) fn kill(server: &ServerFolder) -> Result {
-    let (id, mut process) = (server.id(), Process::new(server));
+    let id = server.id();
+    let mut process = Process::new(server);
     let pid = process
         .pid()
         .ok_or_else(|| format!("{id} is not running; see `jangada cluster status`"))?;

@@ -68,14 +68,16 @@ impl Standalone {
         let settings = read_settings(data)?;
         let read = |name, file: &Path| {
             jangada_text::read(file, Tokens::MAX_FILE_BYTES).map_err(|error| {
-                let (file, record) = (file.display(), quote_path(&data.join(STANDALONE_SETTINGS)));
+                let file = file.display();
+                let record = quote_path(&data.join(STANDALONE_SETTINGS));
                 format!("{file}: {error}. If that file has moved, set `{name}` in {record}")
             })
         };
         let secret = settings.get("s3-secret").map_or(data.join(STANDALONE_SECRET), PathBuf::from);
         let s3_secret = read("s3-secret", &secret)?;
         let tokens = settings.get("tokens").map(|file| read("tokens", Path::new(file)));
-        let (tokens, data) = (tokens.transpose()?, data.canonicalize().map_err(at(data))?);
+        let tokens = tokens.transpose()?;
+        let data = data.canonicalize().map_err(at(data))?;
         Ok(Self { data, cluster: found.identity.cluster, s3_secret, tokens, settings })
     }
 

@@ -72,7 +72,8 @@ impl Template {
     /// Writes all of the folder of a server that joins these `peers`, or nothing.
     pub(super) fn write_sibling(&self, dir: &Path, new: &Machine, peers: String) -> Result {
         let draft = tempfile::tempdir_in(dir).map_err(at(dir))?;
-        let (folder, home) = (draft.path().join(new.folder()), dir.join(AUTHORITY));
+        let folder = draft.path().join(new.folder());
+        let home = dir.join(AUTHORITY);
         // A server that is not among the founders creates its data directory, and joins.
         let settings = self.settings_for(new, peers);
         write(&folder, &format!("{}.toml", new.id.0), &settings)?;
@@ -94,7 +95,8 @@ impl Template {
 
     /// Writes into `dir` the folder of this server as the only one of another cluster.
     pub(super) fn write_survivor(&self, dir: &Path, cluster: Uuid) -> Result {
-        let (own, folder) = (&self.machine, dir.join(self.machine.folder()));
+        let own = &self.machine;
+        let folder = dir.join(self.machine.folder());
         let peers = format!("{}={}", own.id.0, own.addresses()[1]);
         let changed = [("peers", peers), ("cluster", cluster.to_string())];
         write(
@@ -113,7 +115,8 @@ impl Template {
             KEYS.iter().filter(|key| matches!(key.value, Some("FILE" | "DIR"))).map(|key| key.name)
         {
             let Some(path) = self.setting(name).filter(|path| *path != ".") else { continue };
-            let (from, id) = (self.folder.join(path), self.machine.id);
+            let from = self.folder.join(path);
+            let id = self.machine.id;
             let is_beside = !path.trim_start_matches("./").contains('/');
             match name {
                 _ if !is_new && (PERSONAL.contains(&name) || !is_beside) => {}
@@ -154,7 +157,8 @@ impl Template {
             )
             .into());
         }
-        let (authority, id) = (Authority::open(home)?, self.machine.id.0);
+        let authority = Authority::open(home)?;
+        let id = self.machine.id.0;
         let own = CertificateInfo::of_file(&self.folder.join(format!("server{id}.pem")))?;
         let is_further = |host: &&String| {
             !host.ends_with(".jangada") && ![&self.machine.host, &new.host].contains(host)
@@ -177,8 +181,8 @@ impl Template {
     }
 
     fn settings_for(&self, new: &Machine, peers: String) -> String {
-        let ([advertise_http, advertise], [http, listen]) =
-            (new.addresses(), new.addresses_at(new.listening_host()));
+        let [advertise_http, advertise] = new.addresses();
+        let [http, listen] = new.addresses_at(new.listening_host());
         let mut own = BTreeMap::from([
             ("id", new.id.0.to_string()),
             ("listen", listen),

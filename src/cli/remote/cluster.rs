@@ -117,7 +117,9 @@ impl ClientCommand for Status {
             .iter()
             .max_by_key(|it| (it.term, it.leader.is_some(), it.leader == Some(it.id)));
         let current = latest.map_or(&[][..], |it| it.members.as_slice());
-        let (mut rows, mut entries, mut failed) = (Vec::new(), Vec::new(), None);
+        let mut rows = Vec::new();
+        let mut entries = Vec::new();
+        let mut failed = None;
         let mut silent: BTreeSet<u64> = BTreeSet::new();
         let mut has_machines = false;
         let has_settings = levels
@@ -146,7 +148,8 @@ impl ClientCommand for Status {
                     let mut runs = level.map(|level| level.to_string());
                     if let Some(name) = machine.flatten() {
                         runs = Some(name.escape_debug().to_string());
-                        (entry["machine"], has_machines) = (name.into(), true);
+                        entry["machine"] = name.into();
+                        has_machines = true;
                     }
                     let free = free.get(&status.id).copied();
                     entry["free_bytes"] = free.into();
@@ -274,7 +277,8 @@ fn troubles(
     let mut pairs = BTreeSet::new();
     for status in answers {
         for member in &status.members {
-            let (one, other) = (status.id, member.id);
+            let one = status.id;
+            let other = member.id;
             if let Some(why) = &member.refusal
                 && pairs.insert((one.min(other), one.max(other)))
             {
@@ -327,7 +331,8 @@ impl ClientCommand for List {
         let rows =
             status.members.iter().map(|member| row(member, status.id, status.last_log_index));
         screen.print_table(&titles, rows.collect())?;
-        let (source, index) = (status.id, status.configuration_index);
+        let source = status.id;
+        let index = status.configuration_index;
         screen.say(match status.leader == Some(source) {
             true => format!("this is the configuration of log index {index}"),
             false => format!(
@@ -386,7 +391,8 @@ impl Expected {
 
 impl ClientCommand for Add {
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
-        let (id, learner) = (self.id, self.learner);
+        let id = self.id;
+        let learner = self.learner;
         let change = ChangeMembers { add: Some(NewMember { id, learner }), ..Default::default() };
         let what = if learner { "becomes a learner" } else { "becomes a voter" };
         self.condition.change(client, screen, change, format!("S{id} {what}")).await

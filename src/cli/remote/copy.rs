@@ -41,7 +41,8 @@ impl Cp {
     fn attributes_of_copy(&self, mut own: Attributes) -> Option<Attributes> {
         own.modified = own.modified.filter(|_| self.preserve);
         // The ETag and the checksum follow the content, which may change before the copy is made.
-        (own.etag, own.checksum) = (None, None);
+        own.etag = None;
+        own.checksum = None;
         self.changes_attributes().then(|| self.attributes.added_to(own))
     }
 
@@ -89,7 +90,8 @@ impl ClientCommand for Cp {
 
     fn prepare(&mut self) -> Result<(), Failure> {
         if self.recursive {
-            (self.from, self.to) = (folder::prefix(&self.from)?, folder::prefix(&self.to)?);
+            self.from = folder::prefix(&self.from)?;
+            self.to = folder::prefix(&self.to)?;
         } else if self.to.ends_with('/') {
             self.to.push_str(self.from.rsplit('/').next().unwrap_or(&self.from));
         }

@@ -36,9 +36,11 @@ pub(crate) struct Rm {
 impl Rm {
     async fn delete_folders(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         // One of the folders may contain another.
-        let (mut found, mut failed) = (BTreeMap::new(), None);
+        let mut found = BTreeMap::new();
+        let mut failed = None;
         for name in &self.names {
-            let (prefix, mut is_empty) = (folder::prefix(name)?, true);
+            let prefix = folder::prefix(name)?;
+            let mut is_empty = true;
             let mut list = client.list(&prefix, Consistency::Linearizable);
             while let Some(page) = list.next_page().await? {
                 found.extend(page.files.into_iter().map(|it| (it.file.name.clone(), it)));
@@ -94,7 +96,8 @@ impl Rm {
 
     /// Returns the outcomes in the order of the names.
     async fn delete_files(&self, client: &Client) -> Vec<(&String, Result<u64, Error>)> {
-        let (mut outcomes, precondition) = (Vec::new(), self.condition.precondition());
+        let mut outcomes = Vec::new();
+        let precondition = self.condition.precondition();
         let is_plain = self.names.len() > 1
             && precondition == Precondition::Always
             && self.names.iter().all(|name| FileName::extended(name).is_ok());
@@ -128,7 +131,8 @@ impl ClientCommand for Rm {
         if self.recursive {
             return self.delete_folders(client, screen).await;
         }
-        let (mut failed, mut shown) = (None, Ok(()));
+        let mut failed = None;
+        let mut shown = Ok(());
         let mut deleted = Vec::new();
         for (name, outcome) in self.delete_files(client).await {
             match outcome {

@@ -143,7 +143,8 @@ impl ClientCommand for Ls {
             false => client.list(&self.prefix, self.reads.consistency()),
         };
         let mut out = screen.out();
-        let (mut first, json) = (true, screen.is_json() && !self.names);
+        let mut first = true;
+        let json = screen.is_json() && !self.names;
         while let Some(ListPage { files, folders, .. }) = list.next_page().await? {
             let files = files.iter().map(|details| (&details.file.name, Some(details)));
             let mut entries: Vec<_> =
@@ -217,7 +218,8 @@ impl ClientCommand for Mv {
     /// Completes the new name of a file if it is only a folder.
     fn prepare(&mut self) -> Result<(), Failure> {
         if self.old.ends_with('/') {
-            (self.old, self.new) = (folder::prefix(&self.old)?, folder::prefix(&self.new)?);
+            self.old = folder::prefix(&self.old)?;
+            self.new = folder::prefix(&self.new)?;
             if self.old == self.new {
                 return Err(Failure::Usage(format!(
                     "`{}` already has this name: choose a different destination",
@@ -273,7 +275,8 @@ impl ClientCommand for Mv {
 
 /// Renames a folder, unless a lock is in it: its holder would lose it, and another could take it.
 async fn rename_folder(client: &Client, old: &str, new: &str) -> Result<u64, Error> {
-    let (prefix, mut files) = (format!("{old}/"), Vec::new());
+    let prefix = format!("{old}/");
+    let mut files = Vec::new();
     let mut list = client.list(&prefix, Consistency::Linearizable);
     // The cluster refuses a larger folder anyway.
     while files.len() <= MAX_FOLDER {
@@ -309,8 +312,8 @@ async fn rename_folder(client: &Client, old: &str, new: &str) -> Result<u64, Err
     let renamed = client.rename_folder(old, new).await;
     if renamed.is_err() {
         let mut options = PutOptions::default();
-        (options.attributes, options.precondition) =
-            (marker.attributes.clone(), Precondition::Absent);
+        options.attributes = marker.attributes.clone();
+        options.precondition = Precondition::Absent;
         client.put_with(&prefix, &Content::from_bytes(""), &options, |_| {}).await?;
     }
     renamed
@@ -329,7 +332,8 @@ impl ClientCommand for Stat {
             return Ok(());
         }
         let expires = buckets::expiry_of(client, &stat).await.filter(|_| self.at.is_none());
-        let (file, mut out) = (stat.file, screen.out());
+        let file = stat.file;
+        let mut out = screen.out();
         writeln!(out, "name      {}", escape_control(&file.name))?;
         writeln!(out, "size      {}", file.size)?;
         if let Some(hash) = &file.hash {

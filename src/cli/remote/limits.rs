@@ -36,8 +36,9 @@ pub(crate) struct Uploads {
 impl ClientCommand for Limits {
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let mut new = NewLimits::default();
-        (new.file_bytes, new.store_bytes, new.files) =
-            (self.file_size, self.store_size, self.files);
+        new.file_bytes = self.file_size;
+        new.store_bytes = self.store_size;
+        new.files = self.files;
         let limits = match new == NewLimits::default() {
             true => client.limits().await?,
             false => client.set_limits(&new).await?,

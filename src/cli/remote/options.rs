@@ -149,7 +149,8 @@ impl Options {
         };
         let token = client::read_token(self.token_file.as_deref())
             .map_err(|error| Failure::Usage(error.to_string()))?;
-        let (authority, timeout) = (self.cacert.clone(), self.timeout());
+        let authority = self.cacert.clone();
+        let timeout = self.timeout();
         Ok(client::Options { endpoints, authority, token, timeout })
     }
 }

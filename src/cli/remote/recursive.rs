@@ -112,8 +112,8 @@ pub(super) async fn get(
     let last = name.trim_end_matches('/').rsplit('/').next().unwrap_or(name);
     let dir = dest.unwrap_or(Path::new(last));
     let dir = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
-    let (stored, local) =
-        (StoredFolder::new(client, &prefix, consistency), LocalFolder::new(&RealFileSystem, dir));
+    let stored = StoredFolder::new(client, &prefix, consistency);
+    let local = LocalFolder::new(&RealFileSystem, dir);
     let source = stored.list(links, |_| false).await?;
     if source.entries.is_empty() {
         return Err(nothing_below(&prefix).into());

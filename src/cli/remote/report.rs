@@ -120,7 +120,8 @@ impl<'a> Report<'a> {
 
     /// The counts, as JSON and as a message.
     fn summary(&self) -> (Value, String) {
-        let (changes, failed) = (self.changes.borrow(), self.failures.borrow().len());
+        let changes = self.changes.borrow();
+        let failed = self.failures.borrow().len();
         let count = |action| changes.iter().filter(|change| change.action == action).count();
         let [copied, updated, deleted] = [Action::Copy, Action::Update, Action::Delete].map(count);
         match self.style {
@@ -193,7 +194,8 @@ impl Reporter for Report<'_> {
     fn fail_all(&self, paths: &[&str], error: &Error) {
         let Some((first, others)) = paths.split_first() else { return };
         self.is_stopped.set(self.is_stopped.get() || affects_all_files(error));
-        let (error, exit_code) = (error.to_string(), code_of(error));
+        let exit_code = code_of(error);
+        let error = error.to_string();
         // The error is printed only for the first path.
         self.fail_with(first.as_bytes(), error.clone(), exit_code);
         let failed =

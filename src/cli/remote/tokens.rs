@@ -74,7 +74,8 @@ pub(crate) fn with_prefixes(roles: &str, prefixes: &[String]) -> String {
 impl ClientCommand for Create {
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let roles = with_prefixes(&self.roles, &self.prefixes);
-        let (name, roles) = (&self.name, Vec::from_iter(jangada_text::list(&roles)));
+        let name = &self.name;
+        let roles = Vec::from_iter(jangada_text::list(&roles));
         let token = client.create_token(name, &roles, self.rate).await?;
         let printed = match screen.is_json() {
             true => screen.print_json(&json!({ "name": name, "token": token })),

@@ -149,7 +149,8 @@ impl ClientCommand for Put {
     }
 
     fn prepare(&mut self) -> Result<(), Failure> {
-        let (path, standard) = (&self.source.path, self.source.path == Path::new(STANDARD));
+        let path = &self.source.path;
+        let standard = self.source.path == Path::new(STANDARD);
         if self.recursive && standard {
             let reason = "-r needs a directory, not standard input: omit -r, or name a directory";
             return Err(Failure::Usage(reason.to_owned()));
@@ -216,14 +217,16 @@ impl ClientCommand for Put {
             return tree.put(client, screen, &options).await;
         }
         let name = self.name.as_deref().unwrap_or_default();
-        let (content, options) = (self.source.content(), with_guessed_type(options, name));
+        let content = self.source.content();
+        let options = with_guessed_type(options, name);
         let bar = screen.bytes(name, content.size());
         let shown = bar.clone();
         let stored =
             client.put_with(name, content, &options, move |sent| shown.set_position(sent)).await;
         bar.finish_and_clear();
         let file = stored?;
-        let (size, revision) = (file.size, file.revision);
+        let size = file.size;
+        let revision = file.revision;
         let word = if file.replaced.is_some() { "replaced" } else { "stored" };
         screen.show(&file, format!("{word} {name}: {size} bytes, revision {revision}"))?;
         Ok(())
@@ -259,14 +262,17 @@ impl ClientCommand for Append {
     }
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
-        let (name, content) = (&self.name, self.source.content());
+        let name = &self.name;
+        let content = self.source.content();
         let bar = screen.bytes(name, content.size());
         let shown = bar.clone();
         let progress = move |sent| shown.set_position(sent);
         let done = client.append(name, content, self.condition.precondition(), progress).await;
         bar.finish_and_clear();
         let done = done?;
-        let (added, size, revision) = (done.added, done.size, done.revision);
+        let added = done.added;
+        let size = done.size;
+        let revision = done.revision;
         let message = format!("appended to {name}: {added} bytes, now {size}, revision {revision}");
         screen.show(&done, message)?;
         Ok(())
@@ -275,7 +281,8 @@ impl ClientCommand for Append {
 
 impl ReadArguments {
     fn reading(&self) -> ReadOptions {
-        let (at, range) = (self.at, self.range.clone());
+        let at = self.at;
+        let range = self.range.clone();
         ReadOptions { at, range, consistency: self.reads.consistency(), version: None }
     }
 }
@@ -291,7 +298,8 @@ impl ClientCommand for Get {
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         if self.recursive {
-            let (dest, reads) = (self.dest.as_deref(), self.part.reads.consistency());
+            let dest = self.dest.as_deref();
+            let reads = self.part.reads.consistency();
             if dest.is_some_and(is_standard_output) {
                 let reason =
                     "-r downloads into a directory, not to standard output: name a directory";
@@ -339,7 +347,8 @@ impl ClientCommand for Get {
         let saved = save(&mut download, &dest, self.preserve, |length| bar.inc(length)).await;
         bar.finish_and_clear();
         saved?;
-        let (length, hash) = (download.length(), download.hash());
+        let length = download.length();
+        let hash = download.hash();
         // The name of a local file need not be UTF-8.
         let path = dest.to_string_lossy();
         let summary = serde_json::json!({

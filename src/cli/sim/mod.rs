@@ -317,7 +317,8 @@ fn verdict(violations: u64) -> String {
 /// Describes a failed world, with the commands that run it again.
 fn describe(failed: &FailedWorld) -> String {
     let FailedWorld { world, violation } = failed;
-    let (seed, again) = (world.seed, world_flags(&world.options));
+    let seed = world.seed;
+    let again = world_flags(&world.options);
     format!(
         "{world}\n{violation}\nagain: jangada sim --seeds {seed}{again}\n\
          step by step: jangada replay {seed}{again}\n\n"

@@ -111,7 +111,9 @@ impl WholeArguments {
             true => (1, ProgressBar::hidden()),
             false => (batch.jobs, ProgressBar::new(batch.seeds.end - batch.seeds.start)),
         };
-        let (this, took, mut totals) = (self.clone(), stopwatch(), Totals::default());
+        let this = self.clone();
+        let took = stopwatch();
+        let mut totals = Totals::default();
         let describe = |plan: &Plan, violation: &Violation| {
             format!("{violation}\nagain: {} --trace\n\n", plan.command())
         };
@@ -183,7 +185,8 @@ impl Totals {
             self.counts.iter().map(|(name, count)| format!("{count:>9} {name:<30}")).collect();
         let rows: String =
             counts.chunks(2).map(|it| it.concat().trim_end().to_owned() + "\n").collect();
-        let (seconds, wall) = (self.virtual_time.as_secs_f64(), wall.as_secs_f64());
+        let seconds = self.virtual_time.as_secs_f64();
+        let wall = wall.as_secs_f64();
         format!(
             "{rows}{} in {wall:.1} s on {}: {seconds:.0} virtual s, {:.0} a second; \
              digest {:016x}\n{}\n",

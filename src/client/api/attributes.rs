@@ -80,8 +80,10 @@ pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Attributes, D::
     attributes.modified = modified.map_err(de::Error::custom)?;
     let mode = fields.mode.as_deref().map(parse_mode).transpose();
     attributes.mode = mode.map_err(de::Error::custom)?;
-    (attributes.content_type, attributes.metadata) = (fields.content_type, fields.metadata);
-    (attributes.etag, attributes.checksum) = (fields.s3_etag, fields.s3_checksum);
+    attributes.content_type = fields.content_type;
+    attributes.metadata = fields.metadata;
+    attributes.etag = fields.s3_etag;
+    attributes.checksum = fields.s3_checksum;
     attributes.headers = fields.s3_headers;
     Ok(attributes)
 }
@@ -228,11 +230,13 @@ mod tests {
             kind in "text/plain; charset=utf-8| a/b |\\PC{0,8}",
         ) {
             let mut given = Attributes::default();
-            (given.modified, given.mode) = (Some(Timestamp::from_nanos(nanos)), Some(mode));
+            given.modified = Some(Timestamp::from_nanos(nanos));
+            given.mode = Some(mode);
             given.content_type = Some(kind);
             given.metadata.insert("a.b".to_owned(), text.clone());
             given.headers.insert("expires".to_owned(), text.clone());
-            (given.etag, given.checksum) = (Some(text.clone()), Some(text + "!"));
+            given.etag = Some(text.clone());
+            given.checksum = Some(text + "!");
             let json = serialize(&given, serde_json::value::Serializer).unwrap();
             prop_assert_eq!(&deserialize(json).unwrap(), &given);
             let mut found = Attributes::default();
@@ -252,7 +256,8 @@ mod tests {
         given.metadata = names().take(1024).map(|name| (name, String::new())).collect();
         given.headers = names().take(2048).map(|name| (name, String::new())).collect();
         given.check().unwrap();
-        let (parameters, mut found) = (to_parameters(&given), Attributes::default());
+        let parameters = to_parameters(&given);
+        let mut found = Attributes::default();
         assert!(fit_into_a_url(&parameters));
         for (name, value) in parameters {
             assert_eq!(add_parameter(&mut found, &name, &value), Ok(true));

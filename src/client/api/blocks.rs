@@ -33,7 +33,9 @@ impl Blocks {
             let mut all = parameters.split(';').filter_map(|it| it.trim().split_once('='));
             all.find(|(found, _)| *found == name)?.1.parse().ok()
         };
-        let (offset, length, size) = (number("offset")?, number("length")?, number("size")?);
+        let offset = number("offset")?;
+        let length = number("length")?;
+        let size = number("size")?;
         let end = offset.checked_add(length).filter(|end| *end <= size)?;
         Some(Self { range: offset..end, size })
     }

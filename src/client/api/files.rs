@@ -168,7 +168,8 @@ impl File {
 impl From<FileInfo> for File {
     fn from(file: FileInfo) -> Self {
         let FileInfo { uuid, name, size, hash, revision, index } = file;
-        let (name, hash) = (name.to_string(), hash.is_known().then(|| hash.to_string()));
+        let name = name.to_string();
+        let hash = hash.is_known().then(|| hash.to_string());
         Self { uuid, name, size, hash, revision, index, replaced: None }
     }
 }
@@ -256,11 +257,13 @@ impl From<&Change> for ChangeEvent {
         };
         event.kind = match kind {
             ChangeKind::Created { size, replaced } => {
-                (event.size, event.replaced) = (Some(*size), *replaced);
+                event.size = Some(*size);
+                event.replaced = *replaced;
                 "created"
             }
             ChangeKind::Appended { added, size } => {
-                (event.added, event.size) = (Some(*added), Some(*size));
+                event.added = Some(*added);
+                event.size = Some(*size);
                 "appended"
             }
             ChangeKind::Renamed { from } => {

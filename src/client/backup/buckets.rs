@@ -55,7 +55,8 @@ impl BucketPlan {
 
     /// Returns the settings that a bucket is to have while its files are stored.
     fn interim(&self, bucket: &str) -> BucketSettings {
-        let (mut settings, wanted) = (self.present(bucket), &self.wanted[bucket]);
+        let mut settings = self.present(bucket);
+        let wanted = &self.wanted[bucket];
         if !self.replace && settings == *wanted {
             return settings;
         } else if !self.replace {
@@ -156,7 +157,8 @@ impl Client {
         is_origin: bool,
         report: &mut RestoreReport,
     ) -> Result<BucketPlan, Error> {
-        let (mut saved, mut plan) = (manifest.buckets().clone(), BucketPlan::default());
+        let mut saved = manifest.buckets().clone();
+        let mut plan = BucketPlan::default();
         if let Some((now, Expired::Keep)) = expiry {
             manifest.disable_due_rules_in(&mut saved, now);
         }

@@ -144,7 +144,8 @@ impl CredentialPlan {
     }
 
     fn predict(&mut self) {
-        let (before, mut after) = (&self.before, self.saved.clone());
+        let before = &self.before;
+        let mut after = self.saved.clone();
         after.keys.retain(|key| self.cluster.refusal_of_key(key).is_none());
         after.tokens.retain(|token| self.cluster.refusal_of_token(token).is_none());
         for key in &mut after.keys {
@@ -248,7 +249,8 @@ impl Client {
         };
         let before: Credentials =
             self.call_recent_route(Request::get(CREDENTIALS)).await?.json()?;
-        let (mut of_limits, mut limits) = (Vec::new(), manifest.left_out().limits);
+        let mut of_limits = Vec::new();
+        let mut limits = manifest.left_out().limits;
         limits.take_if(|it| *it == Default::default());
         if let Some(limits) = limits {
             let old = self.limits().await?;

@@ -169,7 +169,8 @@ impl Manifest {
 }
 
 async fn hash_file(folder: &impl ReadFolder, name: &OsStr) -> io::Result<(u64, blake3::Hash)> {
-    let (mut file, mut hasher) = (folder.open(name)?, blake3::Hasher::new());
+    let mut file = folder.open(name)?;
+    let mut hasher = blake3::Hasher::new();
     let mut piece = vec![0; HASHED_AT_ONCE];
     loop {
         let count = file.read(&mut piece)?;

@@ -85,8 +85,9 @@ impl Client {
             Some(one) => one.unready_reason().await?,
             None => None,
         };
-        let (progress, failures, mut files) =
-            (Mutex::new(progress), AtomicU32::new(0), Files::new());
+        let progress = Mutex::new(progress);
+        let failures = AtomicU32::new(0);
+        let mut files = Files::new();
         let index = loop {
             let mut list = client.list("", consistency);
             let first = list.next_page().await?;
@@ -171,7 +172,8 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
 
     async fn read_changes(&self) -> Result<Infallible, Error> {
         let position = locked(&self.mirror).position();
-        let (mut watch, mut changes) = (self.client.watch(Some(position), "").await?, Vec::new());
+        let mut watch = self.client.watch(Some(position), "").await?;
+        let mut changes = Vec::new();
         loop {
             if let WatchEvent::Change(change) = watch.next_event().await? {
                 changes.push(*change);
@@ -386,7 +388,8 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
         version: &Version,
         parts: u32,
     ) -> Result<(u64, String), Error> {
-        let (version, consistency) = (Some((version.uuid, version.revision)), self.consistency);
+        let version = Some((version.uuid, version.revision));
+        let consistency = self.consistency;
         let keep = async |at| -> Result<_, Error> {
             let options = ReadOptions { at, version, consistency, range: None };
             let mut download = self.client.read(name, options).await?;

@@ -68,7 +68,8 @@ fn known<T: Default>(answer: Result<T, Error>) -> Option<T> {
 
 /// The limits that are neither the defaults of feature level 3, nor those below it.
 pub(super) fn changed_limits(file_bytes: u64, store_bytes: u64, files: u64) -> NewLimits {
-    let (new, old) = (Capacity::default(), Limits::default());
+    let new = Capacity::default();
+    let old = Limits::default();
     let changed = |limit, defaults: [u64; 2]| (!defaults.contains(&limit)).then_some(limit);
     NewLimits {
         file_bytes: changed(file_bytes, [new.file_bytes, old.file_bytes]),

@@ -57,16 +57,18 @@ impl Client {
     ) -> Result<MachineBackup, Error> {
         let target = with_query(MACHINE_BACKUP, &[consistency_parameter(consistency)]);
         let mut answer = self.call_node(|| Request::read(Media::Content, &target)).await?;
-        let ((pieces, mut queue), (done, written)) = (mpsc::channel(4), oneshot::channel());
-        let (name, failed) =
-            (what.to_owned(), |error| Error::Local { what: what.to_owned(), error });
+        let (pieces, mut queue) = mpsc::channel(4);
+        let (done, written) = oneshot::channel();
+        let name = what.to_owned();
+        let failed = |error| Error::Local { what: what.to_owned(), error };
         let write = move || {
             // Nobody listens if the download has failed.
             let _ =
                 done.send(MachineBackup::copy(iter::from_fn(|| queue.blocking_recv()), to, &name));
         };
         thread::Builder::new().name("jangada-backup".to_owned()).spawn(write).map_err(failed)?;
-        let (endpoint, mut bytes) = (answer.endpoint.clone(), 0);
+        let endpoint = answer.endpoint.clone();
+        let mut bytes = 0;
         let broken = |why| {
             Error::Unavailable(format!(
                 "the backup from {endpoint} was interrupted ({why}): run it again"

@@ -278,8 +278,8 @@ mod tests {
     use super::*;
 
     fn frames() -> Vec<Bytes> {
-        let (mut writer, description) =
-            (FrameWriter::default(), r#"{"machine":"a","index":7,"version":2}"#);
+        let mut writer = FrameWriter::default();
+        let description = r#"{"machine":"a","index":7,"version":2}"#;
         [description, "sea", "air", ""].map(|it| writer.frame(it.as_bytes())).into()
     }
 
@@ -289,7 +289,8 @@ mod tests {
 
     #[test]
     fn every_change_to_a_backup_is_noticed() {
-        let (frames, whole) = (frames(), frames().concat());
+        let frames = frames();
+        let whole = frames.concat();
         let found = verify(&whole).unwrap();
         assert_eq!((found.index, found.version, found.bytes), (7, 2, whole.len() as u64));
         for at in 0..whole.len() {

@@ -174,7 +174,8 @@ impl Manifest {
     pub(super) fn with_scope(mut self, scope: Vec<String>) -> Self {
         if !scope.is_empty() {
             // A restore must not remove the settings of a bucket that the token could not read.
-            (self.additions.minor_version, self.additions.checksum) = (0, None);
+            self.additions.minor_version = 0;
+            self.additions.checksum = None;
             self.additions.checksum = Some(self.checksum());
             self.additions.scope = scope;
             self.warn_of_scope();
@@ -308,14 +309,16 @@ impl Manifest {
         let (backup, additions) =
             parsed.map_err(|error| format!("the manifest is invalid: {error}"))?;
         if !FORMATS.contains(&backup.format.as_str()) {
-            let (found, known) = (backup.format.escape_debug(), FORMATS.join(" and "));
+            let found = backup.format.escape_debug();
+            let known = FORMATS.join(" and ");
             return Err(format!("the manifest has format `{found}`; this version reads {known}"));
         }
         let mut manifest = Self::from_parts(backup, additions);
         manifest.backup.files.iter_mut().for_each(|entry| entry.hash.make_ascii_lowercase());
         manifest.doubt = manifest.check_checksum().err();
         manifest.warn_of_scope();
-        let (mut names, mut faults) = (BTreeSet::new(), BTreeMap::new());
+        let mut names = BTreeSet::new();
+        let mut faults = BTreeMap::new();
         for (place, entry) in manifest.backup.files.iter().enumerate() {
             let fault = match manifest.check_entry(entry) {
                 Ok(()) if names.insert(&entry.name) => continue,
@@ -330,11 +333,13 @@ impl Manifest {
     }
 
     fn check_checksum(&mut self) -> Result<(), String> {
-        let (found, founding) = (self.additions.checksum.take(), self.additions.founding.take());
+        let found = self.additions.checksum.take();
+        let founding = self.additions.founding.take();
         let scope = std::mem::take(&mut self.additions.scope);
         let revocations = std::mem::take(&mut self.additions.revocations);
         let is_right = found.as_ref().map(|found| *found == self.checksum());
-        (self.additions.checksum, self.additions.founding) = (found, founding);
+        self.additions.checksum = found;
+        self.additions.founding = founding;
         self.additions.scope = scope;
         self.additions.revocations = revocations;
         match (self.additions.minor_version, is_right) {

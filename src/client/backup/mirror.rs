@@ -89,8 +89,10 @@ impl Mirror {
     /// before it was added. What an `earlier` mirror has saved is kept.
     pub(super) fn add_page(&mut self, page: Vec<FileDetails>, earlier: &mut Files) {
         for details in page {
-            let (uuid, revision) = (details.file.uuid, details.file.revision);
-            let (name, index) = (Arc::from(details.file.name.as_str()), details.file.index);
+            let uuid = details.file.uuid;
+            let revision = details.file.revision;
+            let name = Arc::from(details.file.name.as_str());
+            let index = details.file.index;
             let done = earlier.remove(&name).filter(Version::is_done);
             let known = done.and_then(|version| version.known_as(uuid, revision));
             let known = known.unwrap_or_else(|| Arc::new(Known::Listed(Box::new(details)).into()));
@@ -221,7 +223,8 @@ mod tests {
 
         /// Makes a change of this kind, or creates the file if that is not possible.
         fn change(&mut self, kind: &str, name: &str, other: &str) {
-            let (index, mut state) = (self.index() + 1, self.states[self.changes.len()].clone());
+            let index = self.index() + 1;
+            let mut state = self.states[self.changes.len()].clone();
             let is_free = !state.contains_key(other);
             let (kind, name, from, (uuid, revision)) = match (kind, state.remove(name)) {
                 ("deleted", Some((uuid, revision, _))) => (kind, name, None, (uuid, revision)),
@@ -235,8 +238,9 @@ mod tests {
                 state.insert(name.to_owned(), (uuid, revision, index));
             }
             self.states.push(state);
-            let (kind, name, (size, added, replaced)) =
-                (kind.into(), name.into(), Default::default());
+            let kind = kind.into();
+            let name = name.into();
+            let (size, added, replaced) = Default::default();
             let change = Change { index, kind, uuid, name, revision, size, added, from, replaced };
             self.changes.push(change);
         }
@@ -245,7 +249,10 @@ mod tests {
             let files =
                 self.states[self.changes.len()].range::<str, _>((Excluded(after), Unbounded));
             let details = |(name, &(uuid, revision, index)): (&String, &(Uuid, u64, u64))| {
-                let (name, size, hash, replaced) = (name.clone(), 0, None, None);
+                let name = name.clone();
+                let size = 0;
+                let hash = None;
+                let replaced = None;
                 let file = FileInfo { uuid, name, size, hash, revision, index, replaced };
                 FileDetails::new(file, None, Attributes::default())
             };
@@ -254,7 +261,8 @@ mod tests {
 
         /// Tells a mirror of up to `most` more changes.
         fn tell(&self, mirror: &mut Mirror, most: u64) {
-            let (from, to) = (mirror.position, self.index().min(mirror.position + most));
+            let from = mirror.position;
+            let to = self.index().min(mirror.position + most);
             mirror.follow(self.changes[from as usize..to as usize].to_vec(), to);
             // A second watch is behind.
             mirror.follow(self.changes[..from as usize].to_vec(), from);
@@ -277,7 +285,8 @@ mod tests {
                 changes.iter().for_each(|(kind, name, other)| store.change(kind, name, other));
             };
             make(&mut store, &at_first);
-            let (mut mirror, mut after) = (Mirror::new(store.index()), String::new());
+            let mut mirror = Mirror::new(store.index());
+            let mut after = String::new();
             for (before_the_page, while_it_travels, told) in &between_pages {
                 make(&mut store, before_the_page);
                 let page = store.page(&after);
@@ -292,7 +301,8 @@ mod tests {
             make(&mut store, &during_the_pass);
             store.tell(&mut mirror, 1000);
 
-            let (mut found, now) = (State::new(), &store.states[store.changes.len()]);
+            let mut found = State::new();
+            let now = &store.states[store.changes.len()];
             for only_urgent in [true, false] {
                 while let Some((name, version)) = mirror.next_file(only_urgent) {
                     let version = (version.uuid, version.revision, version.index);
@@ -308,7 +318,8 @@ mod tests {
 
     #[test]
     fn files_that_come_and_go_take_no_memory() {
-        let (mut store, mut mirror) = (Store::new(), Mirror::new(0));
+        let mut store = Store::new();
+        let mut mirror = Mirror::new(0);
         mirror.begin_pass();
         for number in 0..100 {
             store.change("created", &number.to_string(), "");
@@ -320,7 +331,8 @@ mod tests {
 
     #[test]
     fn a_file_that_is_renamed_stays_done() {
-        let (mut store, mut mirror) = (Store::new(), Mirror::new(0));
+        let mut store = Store::new();
+        let mut mirror = Mirror::new(0);
         store.change("created", "a", "");
         store.tell(&mut mirror, 1);
         assert_eq!(mirror.begin_pass(), (0, 1));

@@ -52,7 +52,8 @@ pub(super) async fn finish(
     file: &FileInfo,
     attributes: &Attributes,
 ) -> Result<(), Error> {
-    let (name, mut version) = (&file.name, Precondition::Version(file.uuid, file.revision));
+    let name = &file.name;
+    let mut version = Precondition::Version(file.uuid, file.revision);
     if file.revision == UPLOADED {
         // Every file from parts gets an ETag. Below feature level 3, it was sent in one request.
         if client.details(name, None, Consistency::Linearizable).await?.attributes.etag.is_none() {

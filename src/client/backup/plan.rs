@@ -326,11 +326,13 @@ impl Client {
         let [first, last] = [names.clone().min(), names.max()].map(Option::unwrap_or_default);
         let mut folders = first.rmatch_indices('/').map(|(slash, _)| &first[..=slash]);
         let folder = folders.find(|it| last.starts_with(it)).unwrap_or_default();
-        let (mut list, mut steps) = (self.list(folder, Consistency::Linearizable), Vec::new());
+        let mut list = self.list(folder, Consistency::Linearizable);
+        let mut steps = Vec::new();
         // An undo meets a store that has gone on, and brings back what it can.
         let is_undo = !replace && matches!(place, Place::Remote(_));
         let keeps_all = is_undo && self.level().await?.level >= FeatureLevel::BUCKET_SETTINGS.get();
-        let (mut has_originals, mut survivors) = (false, BTreeSet::new());
+        let mut has_originals = false;
+        let mut survivors = BTreeSet::new();
         let mut present_sizes = BTreeMap::new();
         while let Some(page) = list.next_page().await? {
             let mut present = Vec::new();
@@ -400,7 +402,8 @@ impl Client {
         }));
         let mut others = missing.values().filter(|(_, replaced)| *replaced != Precondition::Absent);
         if let Some((first, _)) = others.next().filter(|_| !replace) {
-            let (first, count) = (&first.name, 1 + others.count());
+            let first = &first.name;
+            let count = 1 + others.count();
             return Err(Error::Conflict(format!(
                 "{count} of the files exist with other contents, such as `{first}`; nothing was \
                  restored. Use --replace to overwrite them"

@@ -179,12 +179,15 @@ impl Client {
             is_source_refused: AtomicBool::new(false),
             large_turn: AsyncMutex::default(),
         };
-        let (count, in_a_row) = (source.manifest.backup.files.len(), AtomicUsize::new(0));
+        let count = source.manifest.backup.files.len();
+        let in_a_row = AtomicUsize::new(0);
         report.not_tried = missing.len();
         // With the mutex, a closure that is `Send` need not be `Sync`.
-        let (progress, shared) = (Mutex::new(progress), Mutex::new(report));
+        let progress = Mutex::new(progress);
+        let shared = Mutex::new(report);
         let all = for_each_index(missing.len(), async |number| {
-            let ((entry, step), left) = (&missing[number], locked(&shared).not_tried);
+            let (entry, step) = &missing[number];
+            let left = locked(&shared).not_tried;
             locked(&progress)(count - left, count);
             let outcome = restoring.restore_file(entry, step).await;
             let is_general_failure = outcome.as_ref().is_err_and(|it| restoring.is_general(it));
@@ -319,8 +322,11 @@ impl<'a> Restoring<'a> {
         {
             return Ok(None);
         }
-        let (mut attributes, from, to) = (to.attributes, &original.name, &entry.name);
-        (attributes.etag, attributes.checksum) = (None, None);
+        let mut attributes = to.attributes;
+        let from = &original.name;
+        let to = &entry.name;
+        attributes.etag = None;
+        attributes.checksum = None;
         let copy =
             |version| self.client.copy_version(from, version, to, Some(&attributes), precondition);
         let copied = match copy(Some(found.file.version())).await {
@@ -344,8 +350,8 @@ impl<'a> Restoring<'a> {
         let _turn = if is_large { Some(self.large_turn.lock().await) } else { None };
         let saved = Shape::of(&self.source.manifest, entry);
         let content = self.content(entry).await?;
-        let (store, bare) =
-            (|shape| self.store(entry, &content, shape, precondition), Shape::default());
+        let store = |shape| self.store(entry, &content, shape, precondition);
+        let bare = Shape::default();
         if is_on(Bug::RestoreNeedsAttributes) {
             return store(&saved).await.map(|()| Some(Vec::new()));
         }

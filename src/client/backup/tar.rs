@@ -67,7 +67,8 @@ impl Client {
         progress: impl Fn(usize, usize),
     ) -> Result<Backup, Error> {
         let failed = |error| Error::Local { what: what.to_owned(), error };
-        let ((entries, mut queue), (done, written)) = (mpsc::channel(1), oneshot::channel());
+        let (entries, mut queue) = mpsc::channel(1);
+        let (done, written) = oneshot::channel();
         let write = move || {
             let entries = std::iter::from_fn(|| queue.blocking_recv());
             // Nobody waits for the result if the backup has failed already.
@@ -233,9 +234,11 @@ fn check(mut input: impl Read, what: &str) -> Result<(Manifest, Offsets), Error>
 fn scan(input: impl Read) -> io::Result<Found> {
     let mut input =
         Counted { from: BufReader::with_capacity(64 << 10, input), at: 0, has_ended: false };
-    let (mut found, mut sound_until) = (Found::default(), 0);
+    let mut found = Found::default();
+    let mut sound_until = 0;
     while input.at - sound_until <= Capacity::default().file_bytes {
-        let (start, entries) = (input.at, found.entries);
+        let start = input.at;
+        let entries = found.entries;
         let outcome = found.read_entries(&mut input, start);
         let is_astray = found.entries == entries && start > 0;
         sound_until = if is_astray { sound_until } else { input.at };
@@ -384,10 +387,12 @@ mod tests {
     fn all_attributes() -> Attributes {
         let mut attributes = Attributes::default();
         attributes.modified = Some(Timestamp::from_nanos(1_777_636_800_000_000_007));
-        (attributes.mode, attributes.content_type) = (Some(0o750), Some("text/plain".into()));
+        attributes.mode = Some(0o750);
+        attributes.content_type = Some("text/plain".into());
         attributes.metadata.insert("author".into(), "Zo\u{eb}".into());
         attributes.headers.insert("cache-control".into(), "no-store".into());
-        (attributes.etag, attributes.checksum) = (Some("ab-2".into()), Some("CRC32 x".into()));
+        attributes.etag = Some("ab-2".into());
+        attributes.checksum = Some("CRC32 x".into());
         attributes
     }
 
@@ -433,7 +438,8 @@ mod tests {
             .map(|path| (path, SpooledTempFile::new(IN_MEMORY)));
         entries[0].1.write_all(b"set sail\n").unwrap();
         manifest.write(&mut entries[1].1).unwrap();
-        let (mut written, path) = (Vec::new(), golden(version));
+        let mut written = Vec::new();
+        let path = golden(version);
         write_archive(&mut written, entries.into_iter()).unwrap();
         if env::var_os("JANGADA_BLESS").is_some() && !Path::new(&path).exists() {
             std::fs::write(&path, &written).unwrap();

@@ -44,7 +44,8 @@ impl Answer {
         sent: blake3::Hash,
         silence: Duration,
     ) -> Self {
-        let (status, body) = (response.status(), BytesMut::new());
+        let status = response.status();
+        let body = BytesMut::new();
         Self { endpoint, status, sent, silence, waiting_since: None, broken: None, body, response }
     }
 
@@ -114,7 +115,8 @@ impl Answer {
     ) -> Result<Option<Bytes>, String> {
         self.broken.take().map_or(Ok(()), Err)?;
         let Some(first) = self.chunk(silence).await? else { return Ok(None) };
-        let (mut length, mut all) = (first.len(), vec![first]);
+        let mut length = first.len();
+        let mut all = vec![first];
         // The next call to `chunk` leaves a waker.
         let context = &mut Context::from_waker(Waker::noop());
         while length < enough && self.broken.is_none() {

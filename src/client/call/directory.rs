@@ -62,7 +62,8 @@ impl Directory {
         let Some(new) = new.filter(|_| !self.members.contains(&self.current[server])) else {
             return false;
         };
-        (self.current[server], self.was_member[server]) = (new.clone(), true);
+        self.current[server] = new.clone();
+        self.was_member[server] = true;
         true
     }
 }

@@ -203,8 +203,11 @@ impl Client {
             rng: Mutex::new(ChaCha8Rng::seed_from_u64(environment.new_uuid().as_u64_pair().1)),
             environment,
         });
-        let (next_server, activity) = (Arc::default(), Arc::default());
-        let (page_size, fence, founding) = (PAGE, None, None);
+        let next_server = Arc::default();
+        let activity = Arc::default();
+        let page_size = PAGE;
+        let fence = None;
+        let founding = None;
         Ok(Self {
             pool,
             directory: Arc::new(Mutex::new(Directory::new(&endpoints))),
@@ -259,7 +262,8 @@ impl Client {
     /// Returns the same client for other servers, which must have the same scheme.
     pub(super) fn with_endpoints(&self, endpoints: &[Endpoint]) -> Self {
         let directory = Arc::new(Mutex::new(Directory::new(endpoints)));
-        let (endpoints, next_server) = (endpoints.into(), Arc::default());
+        let endpoints = endpoints.into();
+        let next_server = Arc::default();
         Self { endpoints, directory, next_server, waits_for_servers: false, ..self.clone() }
     }
 
@@ -513,7 +517,8 @@ impl Client {
             }
             () = self.until_silent(endpoint, request, state, deadline) => {
                 if !request.is_cut_short(state) {
-                    let (endpoint, within) = (endpoint.clone(), began.elapsed());
+                    let endpoint = endpoint.clone();
+                    let within = began.elapsed();
                     let silence = Error::Timeout { endpoint, within };
                     return Err(AttemptError::new(FailureKind::MaybeApplied, silence));
                 }
@@ -527,7 +532,8 @@ impl Client {
         };
         // A server does not apply a change with an incomplete content.
         if kind == FailureKind::MaybeApplied && request.is_cut_short(state) {
-            let (sent, size) = (state.sent(), request.size());
+            let sent = state.sent();
+            let size = request.size();
             let reason = format!("{reason}, after {sent} of {size} bytes");
             return Err(AttemptError::new(FailureKind::NotApplied, Error::Unavailable(reason)));
         }
@@ -560,7 +566,8 @@ impl Client {
         state: &AttemptState,
         deadline: Instant,
     ) {
-        let (silence, mut heard) = (self.silence(), state.last_activity());
+        let silence = self.silence();
+        let mut heard = state.last_activity();
         heard = request.waits_until.map_or(heard, |until| until.max(heard));
         let verified_by = || {
             let seconds = request.reused_bytes.load(Relaxed) / SLOWEST_DISK;

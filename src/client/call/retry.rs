@@ -245,7 +245,8 @@ mod tests {
 
     #[test]
     fn stops_retrying_when_no_attempt_can_succeed() {
-        let (read, unkeyed) = (Request::get("/"), Request::unkeyed("/"));
+        let read = Request::get("/");
+        let unkeyed = Request::unkeyed("/");
         let unreachable = attempts(&read, FailureKind::Unreachable, 0);
         let none = "none of the 2 servers";
         assert!(

@@ -127,7 +127,8 @@ fn status_of(file: &Metadata) -> Status {
 
 /// The hash of the first page and the last one among the first `size` bytes of a file.
 fn ends(file: &File, size: u64) -> io::Result<blake3::Hash> {
-    let (mut hasher, mut page) = (blake3::Hasher::new(), vec![0; PAGE as usize]);
+    let mut hasher = blake3::Hasher::new();
+    let mut page = vec![0; PAGE as usize];
     for at in [0, size - PAGE] {
         let length = file.read_at(&mut page, at)?;
         hasher.update(&page[..length]);
@@ -148,7 +149,8 @@ mod tests {
     #[test]
     fn a_small_file_is_read_until_two_passes_agree() {
         let read = |overwrites: u8| {
-            let (file, mut count) = (tempfile::NamedTempFile::new().unwrap(), 0);
+            let file = tempfile::NamedTempFile::new().unwrap();
+            let mut count = 0;
             file.as_file().set_len(PAGE).unwrap();
             let overwrite = || {
                 count = overwrites.min(count + 1);

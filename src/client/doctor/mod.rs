@@ -99,7 +99,8 @@ impl Client {
             .collect();
         let is_forbidden =
             answers.iter().all(|(_, it)| it.as_ref().is_err_and(|it| it.code() == "forbidden"));
-        let (mut findings, mut reports) = (Vec::new(), Vec::new());
+        let mut findings = Vec::new();
+        let mut reports = Vec::new();
         for member in &roster.status.members {
             match answers.extract_if(.., |(id, _)| *id == member.id).next() {
                 Some((_, Ok(report))) if report.checkup.status.id == member.id => {

@@ -214,7 +214,8 @@ pub fn layout_warnings(voters: &[(u64, &str)]) -> Vec<Finding> {
 }
 
 fn of_server(checkup: &Checkup, is_led: bool) -> Vec<Finding> {
-    let (id, mut findings) = (checkup.status.id, Vec::new());
+    let id = checkup.status.id;
+    let mut findings = Vec::new();
     if is_led && !checkup.unready.is_empty() {
         let problem = format!("S{id} is not ready: {}", checkup.unready.join("; "));
         findings.push(Finding::new(
@@ -356,13 +357,15 @@ fn of_incidents(checkups: &[&Checkup]) -> Vec<Finding> {
     let sum = |count: fn(&RecentIncidents) -> u64| {
         checkups.iter().map(|it| count(&it.incidents)).sum::<u64>()
     };
-    let (mut findings, elections) = (Vec::new(), sum(|it| it.elections));
+    let mut findings = Vec::new();
+    let elections = sum(|it| it.elections);
     if elections > MAX_ELECTIONS_PER_HOUR {
         let problem = format!("there were {elections} elections in the last hour");
         let remedy = "look for an overloaded host, disk or network, or raise `election-timeout`";
         findings.push(Finding::new("frequent_elections", &[], problem, remedy));
     }
-    let (errors, requests) = (sum(|it| it.s3_errors), sum(|it| it.s3_requests));
+    let errors = sum(|it| it.s3_errors);
+    let requests = sum(|it| it.s3_requests);
     if 100 * errors > MAX_S3_ERROR_PERCENT * requests {
         let problem =
             format!("{errors} of {requests} S3 requests have failed in the last five minutes");
@@ -373,7 +376,8 @@ fn of_incidents(checkups: &[&Checkup]) -> Vec<Finding> {
 
 /// Examines each pair of servers that have both answered.
 fn of_links(checkups: &[&Checkup]) -> Vec<Finding> {
-    let (mut findings, mut longest) = (Vec::new(), None);
+    let mut findings = Vec::new();
+    let mut longest = None;
     for (place, one) in checkups.iter().enumerate() {
         for other in &checkups[place + 1..] {
             let ids = [one.status.id, other.status.id];
@@ -423,7 +427,8 @@ fn of_clocks(reports: &[Report]) -> impl Iterator<Item = Finding> {
     sorted.sort_by_key(|report| report.clock.1);
     let middle = sorted.get(sorted.len() / 2).copied();
     reports.iter().filter_map(move |Report { checkup, clock: (least, most) }| {
-        let (id, middle) = (checkup.status.id, middle?);
+        let id = checkup.status.id;
+        let middle = middle?;
         let (offset, way) =
             (least - middle.clock.1, "ahead of").max((middle.clock.0 - most, "behind"));
         let problem = format!(

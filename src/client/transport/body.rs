@@ -100,10 +100,11 @@ impl Meter {
 
     /// Awaits a call, and tells `progress` of each new count. A call sends only while it is polled.
     pub(crate) async fn report<F: Future>(&self, progress: impl Fn(u64), call: F) -> F::Output {
-        let (mut call, mut reported) = (pin!(call), 0);
+        let mut call = pin!(call);
+        let mut reported = 0;
         poll_fn(move |context| {
-            let (outcome, total) =
-                (call.as_mut().poll(context), self.total.load(Ordering::Relaxed));
+            let outcome = call.as_mut().poll(context);
+            let total = self.total.load(Ordering::Relaxed);
             if std::mem::replace(&mut reported, total) != total {
                 progress(total);
             }

@@ -50,7 +50,8 @@ pub(super) fn tls_config(authority: Option<&Path>) -> Result<Arc<ClientConfig>, 
 
 /// Returns the authorities that the system trusts, or those of `SSL_CERT_FILE` and `SSL_CERT_DIR`.
 fn system_authorities() -> Result<RootCertStore, Error> {
-    let (found, mut roots) = (rustls_native_certs::load_native_certs(), RootCertStore::empty());
+    let found = rustls_native_certs::load_native_certs();
+    let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(found.certs);
     if roots.is_empty() {
         let why = found.errors.first().map(|error| format!(" ({error})")).unwrap_or_default();
@@ -67,7 +68,8 @@ fn authorities_in(path: &Path) -> Result<(RootCertStore, Vec<CertificateDer<'sta
     let wrong = |reason: String| Error::InvalidRequest(format!("{}: {reason}", path.display()));
     let pem = jangada_text::read(path, MAX_PEM_BYTES).map_err(|it| wrong(it.to_string()))?;
     let pem: String = pem.lines().flat_map(|line| [jangada_text::trim(line), "\n"]).collect();
-    let (mut roots, mut certificates) = (RootCertStore::empty(), Vec::new());
+    let mut roots = RootCertStore::empty();
+    let mut certificates = Vec::new();
     for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
         let certificate = certificate.map_err(|error| wrong(error.to_string()))?;
         roots.add(certificate.clone()).map_err(|error| wrong(error.to_string()))?;

@@ -150,7 +150,8 @@ impl Connections {
             };
             clients.map(|(id, client)| (id, tasks.spawn_local(fetch(client)))).collect()
         };
-        let (mut answered, mut token_refusal) = (Vec::new(), None);
+        let mut answered = Vec::new();
+        let mut token_refusal = None;
         for (id, request) in requests {
             let status = match tasks.run_until(request).await {
                 Ok(Some(Ok(status))) => status,

@@ -88,7 +88,8 @@ impl ServerFolder {
 
     /// Returns the last `count` lines that the server has logged after the byte offset `start`.
     pub fn log_tail(&self, start: u64, count: usize) -> io::Result<String> {
-        let (mut log, mut bytes) = (File::open(self.log())?, Vec::new());
+        let mut log = File::open(self.log())?;
+        let mut bytes = Vec::new();
         let start = start.max(log.metadata()?.len().saturating_sub(16 << 10));
         log.seek(SeekFrom::Start(start))?;
         log.read_to_end(&mut bytes)?;

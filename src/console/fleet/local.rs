@@ -163,7 +163,8 @@ impl LocalCluster {
             let mut orders = self.active_faults.borrow().clone();
             let timing = self.timing.get();
             if timing != Timing::default() {
-                let (min, max) = (timing.election_timeout_min, timing.election_timeout_max);
+                let min = timing.election_timeout_min;
+                let max = timing.election_timeout_max;
                 let heartbeat = Order::Heartbeat(timing.heartbeat);
                 orders.extend([heartbeat, Order::ElectionTimeout { min, max }]);
             }
@@ -224,7 +225,8 @@ impl LocalCluster {
     }
 
     fn update_voters_up(&self) {
-        let (up, processes) = (self.up(), self.processes.borrow());
+        let up = self.up();
+        let processes = self.processes.borrow();
         let voters: Vec<_> = processes.keys().filter(|id| self.connections.votes(**id)).collect();
         let voters_up = voters.iter().filter(|id| up.contains(id)).count();
         self.connections.set_voters_up(voters_up, voters.len());
@@ -396,8 +398,10 @@ impl LocalCluster {
             let active_faults = &mut *self.active_faults.borrow_mut();
             if !active_faults.is_empty() {
                 // An earlier partition does not cut the links of a new server.
-                let (new, all) = (Servers::from(*id), Servers::Only(self.connections.all()));
-                let (from, to) = (new.clone(), all.clone());
+                let new = Servers::from(*id);
+                let all = Servers::Only(self.connections.all());
+                let from = new.clone();
+                let to = all.clone();
                 active_faults.push(Order::HealLinks { from, to });
                 active_faults.push(Order::HealLinks { from: all, to: new });
             }

@@ -73,7 +73,8 @@ impl Process {
     /// status and the last line of its log.
     pub(super) fn reap(&mut self) -> Option<String> {
         let status = self.child.as_mut()?.exit_status()?;
-        (self.child, self.condition) = (None, Condition::Failed);
+        self.child = None;
+        self.condition = Condition::Failed;
         let last = self.folder.log_tail(0, 1).unwrap_or_default();
         Some(format!("{} exited with {status}: {last}", self.folder.id()))
     }
@@ -95,7 +96,8 @@ impl Process {
         if self.child.as_mut().is_some_and(ChildProcess::is_running) {
             return false;
         }
-        (self.child, self.condition) = (None, Condition::Stopped);
+        self.child = None;
+        self.condition = Condition::Stopped;
         true
     }
 }

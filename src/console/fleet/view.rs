@@ -14,7 +14,8 @@ pub fn server(id: ServerId, condition: Condition, status: Option<&Status>) -> Se
     let Some(status) = status else { return server };
     let raft = raft_status(status);
     if server.is_down() {
-        (server.term, server.last_log) = (raft.term, raft.last_log);
+        server.term = raft.term;
+        server.last_log = raft.last_log;
     } else {
         server.update(raft, Index(status.last_applied), None);
     }

@@ -95,7 +95,8 @@ impl Session {
     ) -> io::Result<Self> {
         let watching = screen.clone();
         let watcher = move || -> Watcher {
-            let (filter, screen) = (RefCell::new(NoticeFilter::default()), watching.clone());
+            let filter = RefCell::new(NoticeFilter::default());
+            let screen = watching.clone();
             Box::new(move |event, shown| {
                 let notice = filter.borrow_mut().notice(event, screen.notice_paint());
                 if let Some(notice) = notice.filter(|_| shown) {
@@ -153,7 +154,8 @@ impl Session {
     /// Answers this question or, without one, explains what has gone wrong.
     fn explain(&self, inquiry: Option<&AnyInquiry>) -> io::Result<()> {
         let given_up = || self.wall_clock.take_interrupt();
-        let (timeline, present) = (&self.debugger.shown_timeline(), self.debugger.present());
+        let timeline = &self.debugger.shown_timeline();
+        let present = self.debugger.present();
         let answer = match inquiry {
             Some(inquiry) => explain_unless(&given_up, timeline, &[], inquiry, present.now())
                 .map(|answer| answer.to_string()),
@@ -258,7 +260,8 @@ impl Session {
         let mut pacer = wall_clock.pacer(self.pace);
         loop {
             let slice = pacer.as_mut().map_or(SLICE, |wait| wait());
-            let (now, steps) = (self.debugger.now(), self.debugger.has_steps());
+            let now = self.debugger.now();
+            let steps = self.debugger.has_steps();
             let end = match until {
                 None if recorded && !steps => Some(self.debugger.timeline().end()),
                 until => until,
@@ -301,7 +304,8 @@ impl Session {
         let watching = self.screen.set_watching(false);
         let reason = self.debugger.step(arrived, count, STEP_TIMEOUT)?;
         self.screen.set_watching(watching);
-        let (mut left, paint) = (count, self.screen.output_paint());
+        let mut left = count;
+        let paint = self.screen.output_paint();
         while left > 0
             && let Some(output) = self.debugger.next_output()
         {
@@ -347,7 +351,8 @@ impl Session {
         match reason {
             StopReason::Failed { step, failure } => Err(self.debugger.placed(step, failure)),
             StopReason::Reached => {
-                let (seconds, now) = (STEP_TIMEOUT.as_secs(), self.debugger.now());
+                let seconds = STEP_TIMEOUT.as_secs();
+                let now = self.debugger.now();
                 let ahead = match self.debugger.has_steps() {
                     true => "; `play` runs the remaining lines",
                     false => "",

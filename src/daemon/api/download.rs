@@ -153,7 +153,8 @@ mod tests {
             assert!(!answer.headers().contains_key("x-jangada-body-hash"));
             to_bytes(answer.into_body()).await.unwrap()
         });
-        let (mut expected, mut hasher) = (Vec::new(), blake3::Hasher::new());
+        let mut expected = Vec::new();
+        let mut hasher = blake3::Hasher::new();
         for block in sent[1..].chunks(64 << 10) {
             expected.extend(block.iter().chain(hasher.update(block).finalize().as_bytes()));
         }
@@ -184,7 +185,8 @@ mod tests {
             client.load_bytes("a", vec![7_u8; 100 << 10]).await.unwrap();
             let api = testing::api(client);
             let request = TestRequest::get().uri("/v1/files/a").insert_header((RANGE, "bytes=5-9"));
-            let (request, name) = (request.to_http_request(), FileName::new("a").unwrap());
+            let request = request.to_http_request();
+            let name = FileName::new("a").unwrap();
             let answer = api.get(&request, None, &name).await.unwrap();
             answer.into_body().try_into_bytes().unwrap()
         });

@@ -87,7 +87,8 @@ impl FileApi {
     }
 
     async fn answer(self: Rc<Self>, request: HttpRequest, payload: Payload) -> HttpResponse {
-        let (request, query) = (&request, request.query_string());
+        let request = &request;
+        let query = request.query_string();
         let Some(found) =
             router::ROUTER.find(request.method().as_str(), request.uri().path(), query)
         else {

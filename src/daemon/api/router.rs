@@ -130,7 +130,8 @@ mod tests {
             text in "\\PC{1,60}(/(stat|append|rename)){0,2}"
         ) {
             if FileName::new(&text).is_ok() {
-                let (target, location) = (file_target(&text, ""), file_location(&text));
+                let target = file_target(&text, "");
+                let location = file_location(&text);
                 for target in [target, location.replace("%2F", "/"), location] {
                     prop_assert_eq!(parse("GET", &target), Ok(("get", file(&text))));
                 }

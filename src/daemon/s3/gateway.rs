@@ -104,7 +104,8 @@ impl S3Port {
         };
         // Browsers leave that port out of `Host`, which is signed.
         let host = endpoint.authority()?.as_str().trim_end_matches(usual_port);
-        let (path, secret) = (format!("/{}", signer::encode(&link.name)), self.secret_of(key)?);
+        let path = format!("/{}", signer::encode(&link.name));
+        let secret = self.secret_of(key)?;
         let request = signer::Request::with_key("GET", &path, (&link.key, &secret), now);
         let signed = request.header("host", host).presigned(link.seconds.into()).finish().ok()?;
         Some(format!("{scheme}://{host}{}", signed.uri()))
@@ -127,7 +128,8 @@ impl Responder for Gateway {
 
 impl Gateway {
     async fn respond(&self, request: HttpRequest, payload: Payload) -> HttpResponse {
-        let (began, shared) = (Instant::now(), &self.store.shared);
+        let began = Instant::now();
+        let shared = &self.store.shared;
         let _in_flight = shared.begin(&request);
         let mut response = match health::respond(&request, &self.port.domains, &*shared.admin) {
             Some(response) => response,
@@ -183,7 +185,8 @@ impl Gateway {
     /// Converts a request. Signatures cover its target as it was sent.
     fn request(&self, request: &HttpRequest, payload: Payload) -> http02::Request<RequestBody> {
         let body = Body::raw(request, payload, &self.store.shared.config.limits);
-        let (next, received) = (next_piece(Box::new(body)), self.port.metrics.received.clone());
+        let next = next_piece(Box::new(body));
+        let received = self.port.metrics.received.clone();
         let body: RequestBody = Box::pin(Incoming { next: Some(next), received });
         let mut converted = http02::Request::new(body);
         *converted.method_mut() = request.method().clone();
@@ -256,7 +259,8 @@ impl Host for PortHost {
     ) -> Pin<Box<dyn Future<Output = Option<Reservation>> + '_>> {
         let owner = Owner::access_key(access_key);
         Box::pin(async move {
-            let (shared, mut public) = (&self.store.shared, None);
+            let shared = &self.store.shared;
+            let mut public = None;
             if direction == Direction::PublicResponse {
                 public = Some(
                     Arc::clone(&self.port.public_memory)
@@ -303,7 +307,8 @@ impl Host for PortHost {
 
 /// The refusal of a request that has not been read.
 fn unread(code: &str, reason: &str) -> Refusal {
-    let (code, reason) = (code.to_owned(), reason.to_owned());
+    let code = code.to_owned();
+    let reason = reason.to_owned();
     Refusal { code, reason, request: String::new(), access_key: None }
 }
 

@@ -83,7 +83,8 @@ impl S3Port {
     pub(crate) fn chosen_keys(&self) -> impl Iterator<Item = AccessKey> {
         self.users.iter().map(|user| {
             let mut key = self.secret.new_key(&user.key.name);
-            (key.label, key.grants) = (key.id.clone(), user.key.grants());
+            key.label = key.id.clone();
+            key.grants = user.key.grants();
             key
         })
     }

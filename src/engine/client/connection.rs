@@ -129,8 +129,8 @@ impl Connection {
     /// than the file store. A server that does not lead refuses, and names the leader if it knows
     /// it.
     pub fn proposer(&self, server: ServerId) -> Proposer {
-        let (peers, pending_calls) =
-            (self.transport.peers.clone(), self.transport.pending_calls.clone());
+        let peers = self.transport.peers.clone();
+        let pending_calls = self.transport.pending_calls.clone();
         Proposer::new(move |call| pending_calls.send(&peers, server, call))
     }
 
@@ -172,7 +172,8 @@ impl ClientTransport for RemoteTransport {
     }
 
     fn portable(&self) -> Option<PortableTransport> {
-        let (peers, pending_calls) = (self.peers.clone(), self.pending_calls.clone());
+        let peers = self.peers.clone();
+        let pending_calls = self.pending_calls.clone();
         Some(Box::new(|| Rc::new(Self { peers, pending_calls, up: Cell::new(None) })))
     }
 

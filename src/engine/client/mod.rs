@@ -255,12 +255,15 @@ impl Requester {
         mut permit: Option<Permit<'a>>,
     ) -> Outcome {
         let Attempts { pinned, at_most_once, patience, .. } = attempts;
-        let (chunk_bytes, mut maybe_applied) = (permit.as_ref().map(|it| it.bytes), false);
+        let chunk_bytes = permit.as_ref().map(|it| it.bytes);
+        let mut maybe_applied = false;
         let began = Instant::now();
         let length = attempts.timeout.unwrap_or(self.timeout.get());
         let mut timeout = Timeout { from: began, length };
         // Refusals that say more than the last answer, which may only name the leader.
-        let (mut full, mut last_refusal, mut mismatch) = (None, None, None);
+        let mut full = None;
+        let mut last_refusal = None;
+        let mut mismatch = None;
         let mut known = None;
         let answered = loop {
             let before = std::mem::replace(&mut known, self.known_leader());
@@ -275,7 +278,8 @@ impl Requester {
             if let Some(permit) = permit.filter(|_| answer.is_ok()) {
                 permit.confirm();
             }
-            let (mut leader, mut next) = (None, None);
+            let mut leader = None;
+            let mut next = None;
             let reason = match answer {
                 Ok(answered) => {
                     self.target.set(Some(target));

@@ -30,9 +30,12 @@ impl Requester {
         timeout: &mut Timeout,
     ) -> Result<Response, CallError> {
         let mut attempt = Timeout { from: Instant::now(), length: attempts.per_server };
-        let (mut is_running, mut is_deposed, mut is_probe_due) = (false, false, false);
+        let mut is_running = false;
+        let mut is_deposed = false;
+        let mut is_probe_due = false;
         loop {
-            let (now, end) = (Instant::now(), attempt.end().min(timeout.end()));
+            let now = Instant::now();
+            let end = attempt.end().min(timeout.end());
             let follows_leader = attempts.pinned.is_none() && !is_running && !is_deposed;
             let step = async {
                 if !is_probe_due {
@@ -63,7 +66,8 @@ impl Requester {
             }
             let Some(progress) = progress else { continue };
             if progress == Progress::Running {
-                (is_running, attempt.length) = (true, attempt.length.max(PATIENCE_WHILE_RUNNING));
+                is_running = true;
+                attempt.length = attempt.length.max(PATIENCE_WHILE_RUNNING);
             }
             if progress != Progress::Absent
                 || self.known_leader() == Some(target)

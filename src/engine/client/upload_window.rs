@@ -163,7 +163,8 @@ impl UploadWindow {
         if state.in_flight > 0 && state.in_flight + bytes > state.limit() {
             return None;
         }
-        (state.in_flight, state.idle_since) = (state.in_flight + bytes, None);
+        state.in_flight = state.in_flight + bytes;
+        state.idle_since = None;
         Some(Permit { window: self, bytes, sent: Instant::now(), in_flight: state.in_flight })
     }
 
@@ -182,7 +183,8 @@ impl Permit<'_> {
 
     /// Records that the cluster has the chunk, and adjusts the window.
     pub(crate) fn confirm(self) {
-        let (now, state) = (Instant::now(), &mut *lock(&self.window.state));
+        let now = Instant::now();
+        let state = &mut *lock(&self.window.state);
         let took = now - self.sent;
         state.latest = Some((self.sent, now));
         if state.alone.is_none() && self.in_flight > self.bytes {

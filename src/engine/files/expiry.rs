@@ -72,7 +72,8 @@ impl Sweeper {
         if !due.is_empty() {
             log::info!(count = due.len(); "expiry rules delete {things}");
         }
-        (self.rest, self.next_step) = (rest, now + STEP_INTERVAL);
+        self.rest = rest;
+        self.next_step = now + STEP_INTERVAL;
         (!due.is_empty()).then(|| expire_by_rules(date, due))
     }
 }

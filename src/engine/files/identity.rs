@@ -86,7 +86,8 @@ impl Evidence {
                 _ => return Self::Of(MachineName::UNNAMED),
             }
         }
-        let (has_snapshot, mut tally) = (read > Index(0), Tally::default());
+        let has_snapshot = read > Index(0);
+        let mut tally = Tally::default();
         let last = new.map_or(Index(u64::MAX), |(after, _)| after);
         while !tally.has_request && read < last {
             let entries = storage.read(read, last, PIECE);

@@ -134,7 +134,8 @@ impl Upkeep for FileUpkeep {
             && let Some(store) = machine.file_store()
             && let Ok(Answer::Turn { place, .. }) = Answer::decode(answer)
         {
-            let (now, is_free) = (self.server.clock.now(), |name: &str| store.is_free(name));
+            let now = self.server.clock.now();
+            let is_free = |name: &str| store.is_free(name);
             let moment = Moment { now, applied: self.shared.applied(), is_free: &is_free };
             self.waiters.add(&name, place, wait, query.reply, moment);
             return None;
@@ -234,7 +235,8 @@ impl FileUpkeep {
 
     /// Tells the waiters of the names that the entries after `seen` have taken or freed.
     fn wake_waiters(&mut self, store: &FileStore, seen: Index) {
-        let (now, is_free) = (self.server.clock.now(), |name: &str| store.is_free(name));
+        let now = self.server.clock.now();
+        let is_free = |name: &str| store.is_free(name);
         let moment = Moment { now, applied: self.shared.applied(), is_free: &is_free };
         let mut names = Vec::new();
         for change in store.changes_since(seen.0) {
@@ -259,7 +261,8 @@ impl FileUpkeep {
         if self.countdown.is_empty() || self.shared.role() != Some((RoleKind::Leader, term)) {
             return None;
         }
-        let (ages, mut proposals) = (store.reported_ages(), Vec::new());
+        let ages = store.reported_ages();
+        let mut proposals = Vec::new();
         let next = self.countdown.collect_due(term, ages, self.server.local_time(), &mut proposals);
         // They queue behind the renewals that have arrived. One that is refused is made again.
         proposals.into_iter().for_each(|payload| self.server.propose(payload));

@@ -24,7 +24,8 @@ impl Network {
         resolve: impl Fn(&Servers) -> Result<Vec<ServerId>, E>,
     ) -> Result<(), E> {
         let change = |from: &Servers, to: &Servers, changed: &dyn Fn(LinkRule) -> LinkRule| {
-            let (from, to) = (resolve(from)?, resolve(to)?);
+            let from = resolve(from)?;
+            let to = resolve(to)?;
             // A single server has no links, and then there is nothing to do.
             if let [one] = from[..]
                 && from == to
@@ -58,12 +59,14 @@ impl Network {
             }
             Order::HealLinks { from, to } => {
                 change(from, to, &|_| LinkRule::default())?;
-                let (from, to) = (resolve(from)?.into(), resolve(to)?.into());
+                let from = resolve(from)?.into();
+                let to = resolve(to)?.into();
                 self.end_interventions(LinkSet { from, to, both_ways: false })?;
             }
             Order::Cut { from, to } => change(from, to, &|rule| LinkRule { cut: true, ..rule })?,
             Order::Delay { from, to, latency, jitter } => {
-                let (latency, jitter) = (*latency, *jitter);
+                let latency = *latency;
+                let jitter = *jitter;
                 change(from, to, &|rule| LinkRule { latency, jitter, ..rule })?;
             }
             Order::Loss { from, to, probability } => {

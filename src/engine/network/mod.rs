@@ -378,7 +378,8 @@ impl Network {
         let Some(due) = sent.chain(arrival).min() else { return };
         if inner.armed.is_none_or(|armed| due < armed) {
             // The task must not keep the network alive.
-            let (network, clock) = (Rc::downgrade(&self.0), inner.clock);
+            let network = Rc::downgrade(&self.0);
+            let clock = inner.clock;
             let deliver = async move {
                 clock.sleep_until(due).await;
                 if let Some(inner) = network.upgrade() {
@@ -677,7 +678,9 @@ impl Inner {
     /// applies to messages that were sent before, too.
     fn reschedule_in_flight(&mut self) {
         let now = self.clock.now();
-        let (rules, endpoints, common) = (&self.rules, &self.endpoints, self.latency);
+        let rules = &self.rules;
+        let endpoints = &self.endpoints;
+        let common = self.latency;
         let latest = |from: Option<ServerId>, to: ServerId| {
             let latency = endpoints.get(&to).map_or(Duration::ZERO, |endpoint| endpoint.latency);
             let rule = from.and_then(|from| rules.get(&(from, to)));

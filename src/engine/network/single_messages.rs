@@ -252,7 +252,10 @@ impl Inner {
             self.traffic.doubled += 1;
             self.last_number += 1;
             *number = self.last_number;
-            let (from, to, number, message) = (caught.from, caught.to, *number, *message);
+            let from = caught.from;
+            let to = caught.to;
+            let number = *number;
+            let message = *message;
             self.recorder.trace(|| TraceKind::Sent { from, to, number, message });
         }
         copy

@@ -167,7 +167,8 @@ impl Recorder {
         count: usize,
         limit: usize,
     ) {
-        let (count, limit) = (count as u64, limit as u64);
+        let count = count as u64;
+        let limit = limit as u64;
         self.report(&Fact::ResourceUsage { server, what, count, limit });
     }
 
@@ -435,7 +436,8 @@ mod tests {
     fn repeated_events_do_not_evict_older_ones() {
         let server = ServerId(3);
         let stands = |why| {
-            let (role, term) = (RoleKind::PreCandidate, Term(1));
+            let role = RoleKind::PreCandidate;
+            let term = Term(1);
             EventKind::Became { server, role, term, leader: None, why }
         };
         let takes_snapshot = |index| {

@@ -255,7 +255,8 @@ pub impl ServerStatus {
 pub impl ServerStatus {
     /// A running server in a cluster of five voters, with all 14 entries of the log.
     fn example(id: u64, role: RoleKind) -> Self {
-        let (id, term) = (ServerId(id), Term(2));
+        let id = ServerId(id);
+        let term = Term(2);
         let last_log = Position::new(term, Index(14));
         let raft = Status {
             id,
@@ -283,7 +284,8 @@ pub impl ServerStatus {
 
     /// Returns the status that the same server has when it is down.
     fn down(self, condition: Condition) -> Self {
-        let (commit_index, applied_index) = (Index(0), Index(0));
+        let commit_index = Index(0);
+        let applied_index = Index(0);
         Self { condition, role: None, timer: None, raft: None, commit_index, applied_index, ..self }
     }
 }

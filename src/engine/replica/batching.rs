@@ -63,7 +63,8 @@ impl BatchingTransport {
         let mut queued = self.queued.borrow_mut();
         queued.push((to, call));
         if queued.len() == 1 {
-            let (handle, queued) = (self.handle.clone(), self.queued.clone());
+            let handle = self.handle.clone();
+            let queued = self.queued.clone();
             actix_rt::spawn(async move {
                 let mut calls = queued.take();
                 let local = calls.extract_if(.., |(to, _)| *to == handle.0.id);

@@ -293,7 +293,9 @@ pub impl Replica {
             None => check_disk_is_unnamed(&*options.storage)?,
         }
         install_panic_hook();
-        let (clock, timing, leases) = (Clock::start(), Cell::new(raft.timing), raft.leases);
+        let clock = Clock::start();
+        let timing = Cell::new(raft.timing);
+        let leases = raft.leases;
         let recorder = Recorder::new(clock, false, None, None).with_metrics(options.metrics);
         let rng = seeded_rng(seed, &RngStream::Network);
         let network = Network::new([id], clock, rng, recorder.clone());
@@ -490,7 +492,8 @@ impl ReplicaHandle {
 
     /// Keeps the cluster view up to date.
     fn track_cluster(&self, recorder: &Recorder) {
-        let (handle, weak) = (self.clone(), Arc::downgrade(&self.0));
+        let handle = self.clone();
+        let weak = Arc::downgrade(&self.0);
         actix_rt::spawn(async move {
             if let Some(seen) = handle.observe().await {
                 let members = &mut *lock(&handle.0.members);

@@ -152,7 +152,8 @@ impl LocalClock {
     /// Returns how wrong the clock is at `now`; `None` if it is accurate.
     pub(crate) fn skew(&self, now: Time) -> Option<ClockSkew> {
         let rate = self.setting.get().rate;
-        let (shown, right) = (self.at(now), now + INITIAL_TIME);
+        let shown = self.at(now);
+        let right = now + INITIAL_TIME;
         (rate != NOMINAL_RATE || shown != right).then(|| ClockSkew {
             rate: rate as f64 / NOMINAL_RATE as f64,
             ahead: shown.since(right),
@@ -262,7 +263,8 @@ mod tests {
         fn when_returns_the_earliest_matching_time(
             rate in 0.01..=100.0, now in 0..1u64 << 50, ahead in 0..1u64 << 50, back: bool,
         ) {
-            let (clock, now) = (LocalClock::new(), Time::from_nanos(now));
+            let clock = LocalClock::new();
+            let now = Time::from_nanos(now);
             clock.jump(now, Duration::from_secs(100), back);
             clock.set_rate(now, rate);
             let moment = clock.at(now) + Duration::from_nanos(ahead);

@@ -56,7 +56,8 @@ pub(crate) fn try_quietly<T>(attempt: impl FnOnce() -> T) -> Option<T> {
 
 /// Whether tokio limits the work of the caller, as it does for every future that it polls.
 fn has_budget() -> bool {
-    let (mut context, mut borrowed) = (Context::from_waker(Waker::noop()), Vec::new());
+    let mut context = Context::from_waker(Waker::noop());
+    let mut borrowed = Vec::new();
     while has_budget_remaining()
         && borrowed.len() <= usize::from(u8::MAX)
         && let Poll::Ready(unit) = poll_proceed(&mut context)

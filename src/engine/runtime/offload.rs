@@ -73,7 +73,8 @@ impl<H: Send + 'static> OffloadedHasher<H> {
     /// Waits for the running job, and begins to hash the batch.
     async fn start_batch(&mut self) -> io::Result<()> {
         self.join().await?;
-        let (batch, update) = (mem::take(&mut self.batch), self.update);
+        let batch = mem::take(&mut self.batch);
+        let update = self.update;
         let is_large = mem::take(&mut self.batch_bytes) > INLINE_BYTES;
         let hasher = self.hasher.take();
         let hash = move || {

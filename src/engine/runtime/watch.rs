@@ -99,7 +99,8 @@ mod tests {
 
     #[tokio::test]
     async fn receivers_wake_in_order_for_a_value_and_for_the_end() {
-        let (sender, mut waiters) = (Sender::new(0), JoinSet::new());
+        let sender = Sender::new(0);
+        let mut waiters = JoinSet::new();
         for number in 0..20 {
             let mut receiver = sender.subscribe();
             let wanted = 1 + number / 10;

@@ -81,7 +81,8 @@ impl Sandbox {
         let monitor = options.monitor.then(|| Monitor::new(servers.clone()));
         let trace = options.trace.take();
         let recorder = Recorder::new(clock, options.record_commands, trace, monitor);
-        let (seed, disks) = (options.seed, options.disks);
+        let seed = options.seed;
+        let disks = options.disks;
         let snapshots = (options.snapshots.entries, options.raft.limits.kept_entries);
         let rng = seeded_rng(seed, &RngStream::Network);
         let network = Network::new(servers, clock, rng, recorder.clone());
@@ -281,7 +282,8 @@ pub impl Sandbox {
     async fn await_student_progress(&self, within: Duration) -> Result<(), String> {
         const RETRY_INTERVAL: Duration = Duration::from_millis(150);
         self.staging.borrow_mut().requests += 1;
-        let (number, deadline) = (self.staging.borrow().requests, self.clock.now() + within);
+        let number = self.staging.borrow().requests;
+        let deadline = self.clock.now() + within;
         loop {
             let done = self.supervisor.send(Probe(number)).await.map_err(|it| it.to_string())?;
             let left = deadline.since(self.clock.now());

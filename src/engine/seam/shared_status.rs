@@ -238,7 +238,8 @@ impl SharedStatus {
         let counted = freed.map_or(0, |freed| freed.wrapping_sub(removals.freed));
         let shrunk = removals.state_bytes.saturating_sub(bytes);
         removals.bytes = removals.bytes.saturating_add(counted.max(shrunk));
-        (removals.state_bytes, removals.freed) = (bytes, freed.unwrap_or(0));
+        removals.state_bytes = bytes;
+        removals.freed = freed.unwrap_or(0);
         self.0.removals.set(removals);
         self.conclude_removal(MIN_REMOVED_BYTES);
     }

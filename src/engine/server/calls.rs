@@ -57,7 +57,8 @@ impl Server {
         let lags = self.node.bytes_between(self.durable.last, last) > MAX_UNSYNCED;
         // A closed gate refuses writes only on the leader. Other servers redirect the client.
         let is_closed = self.shared.closed_gate().is_some() && self.node.role() == RoleKind::Leader;
-        let (mut date, nameless) = (None, self.network.nameless_peers());
+        let mut date = None;
+        let nameless = self.network.nameless_peers();
         for (place, Call { request, reply }) in calls.drain(..).enumerate() {
             match request {
                 Request::Write(command) if command.len() > MAX_COMMAND => {

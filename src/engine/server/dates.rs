@@ -102,7 +102,8 @@ mod tests {
         let members = Configuration::new([1, 2, 3].map(ServerId));
         let told =
             |ServerId(id)| (id < 3).then(|| (Duration::from_secs(id * 10_000), Duration::ZERO));
-        let (agreed, own) = (agree(&members, told).unwrap(), Timestamp::from_seconds(10_000));
+        let agreed = agree(&members, told).unwrap();
+        let own = Timestamp::from_seconds(10_000);
         assert!(agreed.for_expiry() < own);
         assert_eq!([false, true].map(|it| agreed.for_change(own, it).seconds()), [10_000, 20_000]);
     }

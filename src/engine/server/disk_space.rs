@@ -207,7 +207,8 @@ impl Server {
     /// If the log ends with a run of routine entries, records where that run begins.
     pub(super) fn note_routine_tail(&mut self, first: Index, entries: &Entries) {
         let after = &mut self.disk_space.routine_after;
-        let (tail, count) = (self.admission.routine_tail(entries), entries.len());
+        let tail = self.admission.routine_tail(entries);
+        let count = entries.len();
         if tail < count {
             *after = None;
         }
@@ -220,10 +221,12 @@ impl Server {
     /// While the disk is full or its reserve is partly used, reports that to the leader, and lets
     /// the log use the reserve as far as the leader allows.
     pub(super) fn poll_disk_space(&mut self, now: Time) {
-        let (full, reserve) = (self.storage.is_full(), self.storage.reserve());
+        let full = self.storage.is_full();
+        let reserve = self.storage.reserve();
         let has_space = reserve == Reserve::Whole && !full;
         if has_space && self.disk_space.full_peers.is_empty() {
-            (self.disk_space.reserve_from, self.disk_space.late) = (None, LateCommands::default());
+            self.disk_space.reserve_from = None;
+            self.disk_space.late = LateCommands::default();
         }
         let DiskSpace { reserve_until, routine_after, cleared, full_at, .. } = &mut self.disk_space;
         if reserve == Reserve::None || (has_space && full_at.is_none()) {

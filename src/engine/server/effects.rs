@@ -105,7 +105,8 @@ impl Server {
 
     fn save_vote(&mut self, term: Term, voted_for: Option<ServerId>) {
         let vote = self.storage.save_vote(term, voted_for);
-        let (server, write) = (self.id, vote.0);
+        let server = self.id;
+        let write = vote.0;
         self.recorder.report(&Fact::WroteVote { server, write, term, voted_for });
         self.record_write(vote);
         self.vote = Some(vote);
@@ -143,7 +144,9 @@ impl Server {
         let configurations: SmallVec<[_; 1]> = configurations(first, &entries).collect();
         let write = self.storage.append(first, entries);
         self.record_write(write);
-        let (server, write, entries) = (self.id, write.0, &entry_digests);
+        let server = self.id;
+        let write = write.0;
+        let entries = &entry_digests;
         self.recorder.report(&Fact::WroteEntries { server, write, first, entries });
         for (at, configuration) in configurations {
             let configuration = &configuration;
@@ -162,7 +165,8 @@ impl Server {
     fn change_role(&mut self, role: RoleKind, term: Term) {
         self.shared.set_role(role, term);
         // The outcome of pending writes is unknown: the next leader may or may not commit them.
-        let (mut lost, mut outcome) = (self.pending.len(), CallError::Unknown);
+        let mut lost = self.pending.len();
+        let mut outcome = CallError::Unknown;
         if is_on(Bug::LostLeaderSaysFailed) {
             outcome = CallError::Refused(Refusal::ElectionRunning);
         }

@@ -86,7 +86,8 @@ impl Server {
         // Most clients read from the leader.
         self.storage.expect_reads(self.node.role() == RoleKind::Leader);
         let measured = self.storage.measure_room();
-        (self.room.measured, self.room.due) = (measured, now + INTERVAL);
+        self.room.measured = measured;
+        self.room.due = now + INTERVAL;
         self.room.bytes_until_due = measured.map_or(u64::MAX, |it| GROWTH.1.max(it / GROWTH.0));
         let Some(bytes) = measured else { return };
         if bytes < LITTLE_ROOM {
@@ -110,14 +111,16 @@ impl Server {
 
     /// Returns how many bytes were removed from the state, and may still take space.
     fn freeing(&mut self, now: Time) -> u64 {
-        let (index, removed) = (self.shared.last_removal(), self.shared.removed_bytes());
+        let index = self.shared.last_removal();
+        let removed = self.shared.removed_bytes();
         let OwnRoom { freed, awaited, .. } = &mut self.room;
         if removed > *freed {
             let next = awaited.get_or_insert(AwaitedRemoval { index, removed, covered_at: None });
             if self.snapshots.all_cover(next.index)
                 && now.since(*next.covered_at.get_or_insert(now)) >= REMOVAL_TIME
             {
-                (*freed, *awaited) = (next.removed, None);
+                *freed = next.removed;
+                *awaited = None;
             }
         }
         removed - *freed
@@ -176,7 +179,8 @@ mod tests {
             let servers = too_full(&members, |server| !down.contains(&server.0), room_of, 10);
             servers.into_iter().map(|server| server.0).collect::<Vec<_>>()
         };
-        let (small, large) = (Some(9), Some(10));
+        let small = Some(9);
+        let large = Some(10);
         assert_eq!(refusing([large, small, small], &[]), [2, 3]);
         assert_eq!(refusing([large, small, large], &[3]), [2]);
         assert!(refusing([small, large, large], &[]).is_empty());

@@ -91,7 +91,8 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
         black_box.begin(now, &node, read_in_batches(&*storage, base));
     }
     let ctx = Context::<Server>::new();
-    let (shared, call_queue) = (SharedStatus::default(), CallQueue::new(ctx.address().recipient()));
+    let shared = SharedStatus::default();
+    let call_queue = CallQueue::new(ctx.address().recipient());
     shared.set_role(node.role(), node.term());
     shared.set_unapplied_start(Some(node.last_log()));
     let mut applying = Index(0);

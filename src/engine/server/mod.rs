@@ -211,7 +211,9 @@ impl Server {
     /// Tells the node what the state machine has applied.
     fn report_applied(&mut self, applied: Index, now: Time) {
         if applied > self.node.applied() {
-            let (at, rng, mut effects) = (self.local.at(now), &mut self.rng, Vec::new());
+            let at = self.local.at(now);
+            let rng = &mut self.rng;
+            let mut effects = Vec::new();
             let input = Input::Applied(applied);
             self.node.step(at, input, &mut || rng.next_u64(), &mut effects);
             debug_assert!(effects.is_empty(), "invariant: nothing follows from it at once");
@@ -223,7 +225,8 @@ impl Server {
 
     fn step_once(&mut self, now: Time, input: Input<'_>, mut data: InputData<'_>) {
         let mut effects = std::mem::take(&mut self.scratch.effects);
-        let (at, rng) = (self.local.at(now), &mut self.rng);
+        let at = self.local.at(now);
+        let rng = &mut self.rng;
         let mut rng = || rng.next_u64();
         match &mut self.black_box {
             None => self.node.step(at, input, &mut rng, &mut effects),

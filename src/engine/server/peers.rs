@@ -159,7 +159,8 @@ impl Server {
         self.recorder.report(&Fact::Sent { server: self.id, to, message });
         let attachment = match &message {
             Message::AppendEntries(append) => {
-                let (after, last) = (append.prev_log.index, append.last);
+                let after = append.prev_log.index;
+                let last = append.last;
                 let entries = self.storage.read(after, last, u64::MAX);
                 if (entries.len() as u64) < last - after {
                     // The disk read failed, and the server is about to stop.

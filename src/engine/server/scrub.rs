@@ -79,7 +79,8 @@ impl Server {
             return;
         }
 
-        let (mut earned, mut bytes) = (Duration::ZERO, 0);
+        let mut earned = Duration::ZERO;
+        let mut bytes = 0;
         for _ in 0..MAX_STEP {
             let Some((scrub, snapshot)) = self.scrub.as_mut().zip(self.snapshots.latest_chunks())
             else {

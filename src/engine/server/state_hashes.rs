@@ -63,7 +63,9 @@ struct Comparison {
 
 impl Comparison {
     fn new(leader: ServerId, index: Index, hash: u64, now: Time, patience: Duration) -> Self {
-        let (answers, behind, differences) = ([(leader, hash)].into(), [].into(), [].into());
+        let answers = [(leader, hash)].into();
+        let behind = [].into();
+        let differences = [].into();
         Self { index, hash, began: now, patience, behind, advanced: now, answers, differences }
     }
 
@@ -108,7 +110,8 @@ impl Server {
             return;
         }
         // The timer also fires for disk deadlines, so limit how often this runs.
-        let (now, pause) = (self.clock.now(), self.node.timing().heartbeat / 2);
+        let now = self.clock.now();
+        let pause = self.node.timing().heartbeat / 2;
         if self.auditor.last.is_some_and(|(at, ..)| now.since(at) < pause) {
             return;
         }
@@ -116,8 +119,10 @@ impl Server {
         let Some((_, index, hash)) = std::mem::replace(&mut self.auditor.last, latest) else {
             return;
         };
-        let (own, configuration) = (self.id, self.node.configuration());
-        let (members, voters) = (configuration.members(), configuration.voters());
+        let own = self.id;
+        let configuration = self.node.configuration();
+        let members = configuration.members();
+        let voters = configuration.voters();
         let is_up = |id: ServerId| self.node.counts_on(id, self.local.at(now));
         let Auditor { of_majority, of_all, .. } = &mut self.auditor;
         let mut questions = BTreeSet::new();
@@ -222,7 +227,8 @@ impl Server {
     /// and the first entry that differs. Servers that differ from a majority of the voters are
     /// taken out of service.
     fn count(&mut self, from: ServerId, index: Index, other: Option<(u64, Index)>) {
-        let (voters, mut outvoted) = (self.node.configuration().voters(), BTreeMap::new());
+        let voters = self.node.configuration().voters();
+        let mut outvoted = BTreeMap::new();
         let Auditor { of_majority, of_all, .. } = &mut self.auditor;
         for it in [of_majority, of_all].into_iter().flatten().filter(|it| it.index == index) {
             it.answers.insert(from, other.map_or(it.hash, |(hash, _)| hash));

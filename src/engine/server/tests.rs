@@ -73,7 +73,8 @@ impl Links for Peer {
 
 /// Starts S1 of a cluster of two.
 fn start() -> (Addr<Server>, Peer) {
-    let (clock, peer) = (Clock::start(), Peer::default());
+    let clock = Clock::start();
+    let peer = Peer::default();
     let identity = Identity { cluster: Uuid::nil(), server: S1 };
     let founding = PersistentState::founding(Configuration::new([S1, S2]));
     let rng = || seeded_rng(0, &RngStream::Disk(S1));
@@ -111,7 +112,8 @@ where
 fn votes_and_follows_by_typed_requests() {
     run(ClockKind::Virtual, async {
         let (server, peer) = start();
-        let (term, last_log) = (Term(7), Position::default());
+        let term = Term(7);
+        let last_log = Position::default();
         let forced = Some(ForcedBy::Operator);
         let status =
             receive(&server, RequestVote { term, last_log, pre_vote: false, forced }).await;
@@ -119,7 +121,8 @@ fn votes_and_follows_by_typed_requests() {
         let Some(Message::RequestVoteReply(reply)) = peer.0.take() else { panic!("no vote") };
         assert_eq!(reply.vote, Ok(()));
 
-        let (last, round) = (Index(0), Round(1));
+        let last = Index(0);
+        let round = Round(1);
         let heartbeat =
             AppendEntries { term, prev_log: last_log, last, leader_commit: last, round };
         assert_eq!(receive(&server, heartbeat).await.leader, Some(S2));

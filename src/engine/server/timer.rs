@@ -50,7 +50,8 @@ impl Handler<BacksLease> for Server {
 
 impl Server {
     fn restart_election_timer(&mut self) {
-        let (now, rng) = (self.local.at(self.clock.now()), &mut self.rng);
+        let now = self.local.at(self.clock.now());
+        let rng = &mut self.rng;
         self.node.restart_election_timer(now, &mut || rng.next_u64());
     }
 

@@ -93,7 +93,8 @@ impl Supervisor {
             ServerDiskError::Running => OrderError::MustBeDown(id),
             ServerDiskError::Sound => OrderError::NotLost(id),
         };
-        let (mut meant, mut refused) = (Vec::new(), None);
+        let mut meant = Vec::new();
+        let mut refused = None;
         for id in self.network.resolve(servers)? {
             let running = self.network.running(id);
             let Some(host) = self.hosts.get(&id) else { continue };

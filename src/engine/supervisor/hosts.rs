@@ -42,7 +42,8 @@ pub(super) struct Host {
 
 impl Host {
     fn fail(&mut self, error: StorageError) {
-        (self.ended, self.failure) = (Condition::Failed, Some(error));
+        self.ended = Condition::Failed;
+        self.failure = Some(error);
     }
 }
 
@@ -115,7 +116,8 @@ impl Supervisor {
         let incarnation = self.network.incarnation(id);
         let chosen = self.staging.borrow().machines.as_ref().map(|choose| choose(id));
         let rng = seeded_rng(self.options.seed, &RngStream::Server { id, incarnation });
-        let (network, recorder) = (self.network.clone(), self.recorder.clone());
+        let network = self.network.clone();
+        let recorder = self.recorder.clone();
         let running = if let Some(core) = host.student.clone() {
             // A third-party server can also stop without an order, when its process exits.
             host.ended = Condition::Crashed;

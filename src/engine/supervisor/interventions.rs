@@ -70,7 +70,8 @@ impl Handler<Intervene> for Supervisor {
             _ => Ok(Vec::new()),
         };
         let done = expiring.and_then(|expiring| Ok((expiring, self.intervene(order)?)));
-        let (network, recorder) = (self.network.clone(), self.recorder.clone());
+        let network = self.network.clone();
+        let recorder = self.recorder.clone();
         let work = async move {
             let (expiring, messages) = done?;
             let expiring = expiring.into_iter().filter_map(|id| Some((id, network.running(id)?)));
@@ -113,7 +114,9 @@ impl Supervisor {
             Intervention::Call { servers, call } => self.call_service(&servers, &call)?,
             Intervention::PaperRaft => {
                 let raft = &mut self.options.raft;
-                (raft.pre_vote, raft.check_quorum, raft.leases) = (false, false, false);
+                raft.pre_vote = false;
+                raft.check_quorum = false;
+                raft.leases = false;
                 raft.limits.window_messages = 0;
                 self.network.set_announces_exits(false);
                 self.staging.borrow_mut().paper = true;

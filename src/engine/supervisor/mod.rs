@@ -136,8 +136,10 @@ impl Supervisor {
         network: Network,
         recorder: Recorder,
     ) -> Self {
-        let (servers, cluster) = (network.servers(), Uuid::from_u64_pair(0, options.seed));
-        let (hosts, staging) = (BTreeMap::new(), Rc::default());
+        let servers = network.servers();
+        let cluster = Uuid::from_u64_pair(0, options.seed);
+        let hosts = BTreeMap::new();
+        let staging = Rc::default();
         let mut supervisor = Self { options, cluster, clock, network, recorder, hosts, staging };
         let founding = PersistentState::founding(Configuration::new(servers.iter().copied()));
         // Start the servers here instead of in `Actor::started`, so that clients can use them
@@ -185,7 +187,8 @@ impl Supervisor {
             | Order::Reorder { .. }
             | Order::Heal
             | Order::HealLinks { .. } => {
-                let (network, senders) = (&self.network, self.network.servers());
+                let network = &self.network;
+                let senders = self.network.servers();
                 network.change_links(order, &senders, |servers| network.resolve(servers))?;
             }
             Order::Timeout(servers) => self.campaign(servers)?,

@@ -78,7 +78,8 @@ struct Step {
 impl Step {
     fn new(at: Duration, server: ServerId, input: &str, output: &str) -> Self {
         let hash = (output.len() > MAX_KEPT_BYTES).then(|| hash_of(output));
-        let (input, output) = (prefix(input, MAX_SHOWN_BYTES), prefix(output, MAX_KEPT_BYTES));
+        let input = prefix(input, MAX_SHOWN_BYTES);
+        let output = prefix(output, MAX_KEPT_BYTES);
         Self { at, server, input, output, hash }
     }
 
@@ -105,7 +106,8 @@ impl Check {
         origin: &str,
         scenario: &Scenario,
     ) -> io::Result<Option<Failure>> {
-        let (origin, scenario) = (origin.to_owned(), scenario.clone());
+        let origin = origin.to_owned();
+        let scenario = scenario.clone();
         let trial = Trial { origin, scenario, closing: None, is_repeated: true };
         let check = Self::new(program, mode, 1);
         let mut finding = check.attempt(&trial)?;
@@ -128,7 +130,8 @@ impl Check {
     ) -> io::Result<Option<Failure>> {
         let runs = mode.stage.situations().len() as u64 + seeds;
         let check = Self::new(program, mode, runs);
-        let (shared, mut failed) = (check.clone(), Vec::new());
+        let shared = check.clone();
+        let mut failed = Vec::new();
         let attempt = move |number| shared.attempt(&mode.trial(number));
         run_seeds(0..runs, jobs, Duration::MAX, attempt, |number, finding| {
             failed.extend(finding.map(|it| (number, it)));
@@ -169,7 +172,8 @@ impl Check {
     /// program's fault only if it happens at the same event twice in a row, on a host that lets the
     /// program answer all earlier events promptly.
     fn run_despite_load(&self, scenario: &Scenario) -> io::Result<Record> {
-        let (mut record, mut stuck_at) = (self.run_once(scenario)?, None);
+        let mut record = self.run_once(scenario)?;
+        let mut stuck_at = None;
         for tries in 1.. {
             let Some(finding) = record.finding.as_mut().filter(|it| it.may_be_due_to_load()) else {
                 break;
@@ -182,10 +186,12 @@ impl Check {
                 break;
             }
             if tries == MAX_TRIES || !has_started {
-                (finding.name, finding.rule) = (rules::BUSY.name.to_owned(), rules::BUSY.text);
+                finding.name = rules::BUSY.name.to_owned();
+                finding.rule = rules::BUSY.text;
                 break;
             }
-            (record, stuck_at) = (self.anew().run_once(scenario)?, step);
+            record = self.anew().run_once(scenario)?;
+            stuck_at = step;
         }
         Ok(record)
     }
@@ -207,7 +213,8 @@ impl Check {
     }
 
     fn run_once(&self, scenario: &Scenario) -> io::Result<Record> {
-        let (record, check) = (Rc::new(RefCell::new(Record::default())), self.clone());
+        let record = Rc::new(RefCell::new(Record::default()));
+        let check = self.clone();
         let recorded = record.clone();
         let watch = move |at, server, Exchange { input, output, took, .. }: &Exchange| {
             let record = &mut *recorded.borrow_mut();

@@ -32,8 +32,10 @@ pub(crate) fn shrink(
     closing: Option<usize>,
     run: Run<'_>,
 ) -> io::Result<()> {
-    let (original, first) = (failure.scenario.clone(), violation(&failure.finding));
-    let (lacks_progress, mut steps) = (failure.finding.is(rules::PROGRESS), 0);
+    let original = failure.scenario.clone();
+    let first = violation(&failure.finding);
+    let lacks_progress = failure.finding.is(rules::PROGRESS);
+    let mut steps = 0;
     let is_storm = failure.finding.is(rules::STORM);
     let max_steps = if is_storm { 5 * MAX_STEPS } else { MAX_STEPS };
     let mut fails_alike = |candidate: &Scenario| {
@@ -46,7 +48,8 @@ pub(crate) fn shrink(
         let is_slow = |it: &Finding| it.is(rules::HANG) || it.is(rules::MEMORY);
         steps += taken + if finding.as_ref().is_some_and(is_slow) { MAX_STEPS / 2 } else { 0 };
         Ok(finding.filter(|it| it.name == failure.finding.name).map(|finding| {
-            (failure.finding, failure.scenario) = (finding, candidate.clone());
+            failure.finding = finding;
+            failure.scenario = candidate.clone();
             violation(&failure.finding)
         }))
     };

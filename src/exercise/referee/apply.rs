@@ -12,10 +12,13 @@ impl Referee {
 
     pub(super) fn check_applied(&self, step: &Step<'_>) -> Verdict {
         self.check_restore(step)?;
-        let (Step { after, answer, .. }, first) = (step, self.first_applied(step));
-        let (committed, last) = (after.commit_index, first + answer.apply.len());
+        let Step { after, answer, .. } = step;
+        let first = self.first_applied(step);
+        let committed = after.commit_index;
+        let last = first + answer.apply.len();
         for (place, command) in (first..).zip(&answer.apply) {
-            let (index, entry) = (place + 1, after.log().get(place).filter(|_| place < committed));
+            let index = place + 1;
+            let entry = after.log().get(place).filter(|_| place < committed);
             let shown = command.as_deref().unwrap_or("a no-op");
             require!(
                 entry.is_some(),
@@ -38,7 +41,8 @@ impl Referee {
     }
 
     fn check_restore(&self, Step { after, answer, .. }: &Step<'_>) -> Verdict {
-        let (base, applied) = (after.base(), self.applied);
+        let base = after.base();
+        let applied = self.applied;
         let Some(data) = &answer.restore else {
             require!(
                 applied + answer.apply.len() >= base || self.mode.is_relaxed,

@@ -32,7 +32,8 @@ impl Referee {
     }
 
     fn check_campaign(&self, step: &Step<'_>) -> Verdict {
-        let (after, next) = (step.after, step.before.current_term.saturating_add(1));
+        let after = step.after;
+        let next = step.before.current_term.saturating_add(1);
         let stands = after.role == Role::Candidate || self.is_majority(0);
         require!(
             stands && after.current_term == next,
@@ -47,8 +48,11 @@ impl Referee {
     }
 
     fn check_role(&self, step: &Step<'_>) -> Verdict {
-        let (old, new, term) = (step.before.role, step.after.role, step.before.current_term);
-        let (votes, servers) = (self.votes.len() + 1, self.peers.len() + 1);
+        let old = step.before.role;
+        let new = step.after.role;
+        let term = step.before.current_term;
+        let votes = self.votes.len() + 1;
+        let servers = self.peers.len() + 1;
         match step.current() {
             Some((_, message)) if message.term() > term => {}
             Some((from, it)) if it.is_from_leader() && old == Role::Candidate => {
@@ -94,7 +98,8 @@ impl Referee {
 }
 
 fn check_vote(step: &Step<'_>) -> Verdict {
-    let (Step { before, after, .. }, term) = (step, step.after.current_term);
+    let Step { before, after, .. } = step;
+    let term = step.after.current_term;
     let given = before.voted_for.filter(|_| before.current_term == term);
     match step.current() {
         Some((from, &Message::RequestVote { last_log_term, last_log_index, .. })) => {
@@ -124,7 +129,9 @@ fn check_request(
     from: ServerId,
     last: (Term, usize),
 ) -> Verdict {
-    let (grants, term, own) = (step.agrees(), step.after.current_term, step.before.last());
+    let grants = step.agrees();
+    let term = step.after.current_term;
+    let own = step.before.last();
     if let Some(other) = given.filter(|given| *given != from) {
         require!(
             !grants,
@@ -162,7 +169,8 @@ fn check_request(
 }
 
 fn check_timer(step: &Step<'_>) -> Verdict {
-    let (resets, Step { before, after, .. }) = (step.answer.reset_timer, step);
+    let resets = step.answer.reset_timer;
+    let Step { before, after, .. } = step;
     match step.current() {
         // A leader has no election timer, and gets a new one when it steps down.
         _ if before.role == Role::Leader => {}

@@ -6,9 +6,11 @@ use crate::protocol::Append;
 
 /// Checks the answer to the leader of the current term.
 pub(super) fn check(step: &Step<'_>, request: &Append) -> Verdict {
-    let (Step { before, after, .. }, prev, term) =
-        (step, request.prev_log_index, request.prev_log_term);
-    let (old, new) = (before.commit_index, after.commit_index);
+    let Step { before, after, .. } = step;
+    let prev = request.prev_log_index;
+    let term = request.prev_log_term;
+    let old = before.commit_index;
+    let new = after.commit_index;
     if before.term_at(prev) != Some(term) {
         require!(
             !step.agrees(),
@@ -63,7 +65,9 @@ pub(super) fn check_match_index(step: &Step<'_>, last: usize) -> Verdict {
 }
 
 fn check_log(Step { before, after, .. }: &Step<'_>, request: &Append) -> Verdict {
-    let (old, new, prev) = (before.log(), after.log(), request.prev_log_index);
+    let old = before.log();
+    let new = after.log();
+    let prev = request.prev_log_index;
     let equal =
         |one: &[_], other| one.iter().zip(other).take_while(|(one, other)| one == other).count();
     let known = prev + equal(&old[prev..], &request.entries[..]);

@@ -46,7 +46,8 @@ impl Progress {
             && let Some(Outcome { success, match_index, .. }) = reply.outcome()
             && from == peer
         {
-            (self.has_succeeded, self.has_replied) = (success, true);
+            self.has_succeeded = success;
+            self.has_replied = true;
             self.replied_at = Some(step.now);
             self.confirmed = self.confirmed.max(if success { match_index } else { 0 });
             // Figure 2 updates `matchIndex` only after an `AppendEntries`.
@@ -140,11 +141,14 @@ impl Referee {
     }
 
     fn check_commit(&self, Step { before, after, event, .. }: &Step<'_>) -> Verdict {
-        let (old, new, term) = (before.commit_index, after.commit_index, after.current_term);
+        let old = before.commit_index;
+        let new = after.commit_index;
+        let term = after.current_term;
         let copies = |index| self.progress.values().filter(|it| it.confirmed >= index).count();
         require!(new >= old, COMMIT, "takes its commit_index back from {old} to {new}");
         if new > old {
-            let (known, servers) = (copies(new) + 1, self.peers.len() + 1);
+            let known = copies(new) + 1;
+            let servers = self.peers.len() + 1;
             require!(
                 self.is_majority(copies(new)),
                 COMMIT,

@@ -115,8 +115,8 @@ impl Referee {
         answer: &Answer,
         after: State,
     ) -> Verdict {
-        let (before, starts) =
-            (std::mem::take(&mut self.state), matches!(event, Event::Start { .. }));
+        let before = std::mem::take(&mut self.state);
+        let starts = matches!(event, Event::Start { .. });
         if starts {
             self.applied = 0;
         }

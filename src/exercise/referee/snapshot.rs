@@ -30,7 +30,8 @@ impl Referee {
         starts: bool,
         committed: &[Entry],
     ) -> Result<State, Breach> {
-        let (nothing, mut state) = (State::default(), reported.clone());
+        let nothing = State::default();
+        let mut state = reported.clone();
         let before = if starts { &nothing } else { &self.state };
         state.snapshot = state.snapshot.or(before.snapshot.clone());
         state.snapshot.take_if(|it| it.last_included_index == 0);
@@ -72,7 +73,8 @@ impl Referee {
             && after.snapshot != before.snapshot
             && !self.mode.has_service()
         {
-            let (data, index) = (&snapshot.data, snapshot.last_included_index);
+            let data = &snapshot.data;
+            let index = snapshot.last_included_index;
             require!(
                 *data == state_after(&after.log()[..index]),
                 COMPACT,
@@ -80,7 +82,8 @@ impl Referee {
             );
         }
         if let Event::Snapshot { index, .. } = **event {
-            let (kept, allowed) = (index.saturating_sub(after.base()), MAX_KEPT_ENTRIES);
+            let kept = index.saturating_sub(after.base());
+            let allowed = MAX_KEPT_ENTRIES;
             require!(
                 kept <= if self.mode.is_relaxed { allowed } else { 0 },
                 COMPACT[(after.base() > 0 && kept <= allowed).then_some("delayed compaction")],
@@ -93,7 +96,9 @@ impl Referee {
 
 /// Checks that a snapshot changes only for a reason, and that a leader sends the right one.
 pub(super) fn check_change(step: &Step<'_>) -> Verdict {
-    let (Step { before, after, .. }, old, new) = (step, step.before.base(), step.after.base());
+    let Step { before, after, .. } = step;
+    let old = step.before.base();
+    let new = step.after.base();
     require!(new >= old, LATE_SNAPSHOT, "replaces its snapshot up to {old} with one up to {new}");
     match (step.event, step.current()) {
         (&Event::Snapshot { index, .. }, _) => {
@@ -129,8 +134,10 @@ pub(super) fn check_change(step: &Step<'_>) -> Verdict {
 
 /// Checks the answer to a snapshot from the leader of the current term.
 pub(super) fn check_install(step: &Step<'_>, snapshot: &Snapshot) -> Verdict {
-    let (Step { before, after, .. }, index) = (step, snapshot.last_included_index);
-    let (old, new) = (before.commit_index, after.commit_index);
+    let Step { before, after, .. } = step;
+    let index = snapshot.last_included_index;
+    let old = before.commit_index;
+    let new = after.commit_index;
     require!(step.agrees(), INSTALL, "refuses the snapshot of its leader");
     require!(new >= old, LATE_SNAPSHOT, "lowers its commit_index from {old} to {new}");
     let is_installed = after.snapshot.as_deref() == Some(snapshot);

@@ -9,7 +9,8 @@ use crate::protocol::{Event, Message, Role};
 
 pub(super) fn check(step: &Step<'_>) -> Verdict {
     check_replies(step)?;
-    let (old, new) = (step.before.current_term, step.after.current_term);
+    let old = step.before.current_term;
+    let new = step.after.current_term;
     match step.received() {
         Some((from, message)) if message.term() > old => check_higher(step, from, message)?,
         Some((_, message)) if message.term() < old => check_stale(step, message)?,
@@ -17,7 +18,9 @@ pub(super) fn check(step: &Step<'_>) -> Verdict {
         _ => require!(new == old, OWN_TERM, "goes from term {old} to term {new} without a reason"),
     }
     for (_, message) in step.sent() {
-        let (name, term, role) = (message.name(), message.term(), step.after.role);
+        let name = message.name();
+        let term = message.term();
+        let role = step.after.role;
         let design = name.starts_with("RequestVote").then_some(PRE_VOTE);
         require!(
             term == new,
@@ -56,7 +59,10 @@ fn check_higher(
     from: ServerId,
     message: &Message,
 ) -> Verdict {
-    let (name, term, role, own) = (message.name(), message.term(), after.role, after.current_term);
+    let name = message.name();
+    let term = message.term();
+    let role = after.role;
+    let own = after.current_term;
     require!(
         (role, own) == (Role::Follower, term),
         HIGHER_TERM[(name == "RequestVote").then_some("pre-vote or leader stickiness")],
@@ -73,7 +79,9 @@ fn check_higher(
 }
 
 fn check_stale(step: &Step<'_>, message: &Message) -> Verdict {
-    let (Step { before, after, .. }, name, term) = (step, message.name(), message.term());
+    let Step { before, after, .. } = step;
+    let name = message.name();
+    let term = message.term();
     let is_unchanged = before.persistent() == after.persistent()
         && (before.role, before.commit_index) == (after.role, after.commit_index)
         && (&before.next_index, &before.match_index) == (&after.next_index, &after.match_index);

@@ -162,7 +162,8 @@ impl Mode {
 
     /// Returns one run of the stage: first the situations, and then the seeds from 1 on.
     pub(crate) fn trial(self, number: u64) -> Trial {
-        let (situations, closing) = (self.stage.situations(), self.closing());
+        let situations = self.stage.situations();
+        let closing = self.closing();
         let seed = (number + 1).saturating_sub(situations.len() as u64);
         let (origin, text, fixed) = match situations.get(number as usize) {
             Some((name, text)) => (format!("the situation {name}"), (*text).to_owned(), None),
@@ -196,7 +197,8 @@ impl Mode {
 pub fn situation(name: &str, is_relaxed: bool) -> Option<String> {
     Stage::ALL.into_iter().find_map(|stage| {
         let (_, text) = stage.situations().iter().find(|(known, _)| *known == name)?;
-        let (name, closing) = (stage.name(), Mode { stage, is_relaxed }.closing());
+        let name = stage.name();
+        let closing = Mode { stage, is_relaxed }.closing();
         Some(format!("# This is of the stage `{name}`.\n{text}\n# All faults end.\n{closing}"))
     })
 }

@@ -338,7 +338,8 @@ mod tests {
 
     /// Returns a store whose file of three pieces has been evicted from memory.
     fn harness() -> (Harness, MemoryChunkStore, Vec<u8>) {
-        let (mut harness, chunk_store) = (Harness::new(), MemoryChunkStore::default());
+        let mut harness = Harness::new();
+        let chunk_store = MemoryChunkStore::default();
         harness.store.set_chunk_store(Box::new(chunk_store.clone()));
         harness.create(1 << 100, "large", &pattern(100_000, 1)).unwrap();
         for seed in [2, 3] {
@@ -378,7 +379,8 @@ mod tests {
     #[test]
     fn only_the_first_range_of_a_large_piece_reads_all_of_it() {
         let bytes = Bytes::from(pattern(1008 << 10, 1));
-        let (piece, disk) = (Piece::new(bytes.clone()), Unhashed::new(&bytes));
+        let piece = Piece::new(bytes.clone());
+        let disk = Unhashed::new(&bytes);
         piece.evict();
         let cache = ChunkCache::new(Box::new(Rc::clone(&disk)));
         let kib_read = |range: Range<usize>| {
@@ -394,7 +396,8 @@ mod tests {
 
     #[test]
     fn the_hash_of_a_small_file_follows_its_appends() {
-        let (mut harness, content) = (Harness::new(), pattern(4000, 1));
+        let mut harness = Harness::new();
+        let content = pattern(4000, 1);
         harness.create(1, "small", &content[..2000]).unwrap();
         assert_eq!(harness.stat("small").unwrap().hash, blake3::hash(&content[..2000]).into());
         harness.append("small", &content[2000..]).unwrap();

@@ -109,7 +109,8 @@ pub(crate) struct Piece {
 
 impl Piece {
     pub(crate) fn new(bytes: Bytes) -> Self {
-        let (length, checksum) = (bytes.len(), checksum::of(&bytes));
+        let length = bytes.len();
+        let checksum = checksum::of(&bytes);
         Self { length, checksum, hash: OnceCell::new(), bytes: RefCell::new(Some(bytes)) }
     }
 
@@ -192,7 +193,8 @@ impl Content {
     /// Sets the hash of the first pieces.
     pub(crate) fn resume_hash(&mut self, hash: TreeHash, pieces: usize) {
         let frozen = self.frozen_mut();
-        (frozen.hash, frozen.hashed) = (hash, pieces);
+        frozen.hash = hash;
+        frozen.hashed = pieces;
     }
 
     /// Adds a piece of other content, without reading or hashing it. There must be no tail.
@@ -208,7 +210,8 @@ impl Content {
     /// Returns the content in a range that this one has, without a hash. It shares all pieces but
     /// those at its ends.
     pub(crate) fn slice(&self, range: Range<u64>, cache: &ChunkCache) -> Self {
-        let (mut slice, mut offset) = (Self::default(), range.start);
+        let mut slice = Self::default();
+        let mut offset = range.start;
         let mut pieces = self.pieces_at(offset);
         while offset < range.end {
             let next = pieces.next();
@@ -234,7 +237,8 @@ impl Content {
     /// [hashed](Self::hash_some) again.
     pub(crate) fn rebase(&mut self, base: &Self, cache: &ChunkCache) {
         let frozen = self.frozen_mut();
-        (frozen.hash, frozen.hashed) = (base.tree_hash(cache), 0);
+        frozen.hash = base.tree_hash(cache);
+        frozen.hashed = 0;
     }
 
     /// Hashes some of the pieces that are not hashed yet. Returns whether there are more.
@@ -400,8 +404,11 @@ impl Content {
 
     /// Evicts the tail from memory; a block contains it from `start` on.
     pub(crate) fn evict_tail(&mut self, block: &Rc<DurableBlock>, start: usize) {
-        let (start, length) = (start as u32, self.tail_len() as u32);
-        let (block, checksum, hash) = (Rc::clone(block), self.checksum(), self.hash());
+        let start = start as u32;
+        let length = self.tail_len() as u32;
+        let block = Rc::clone(block);
+        let checksum = self.checksum();
+        let hash = self.hash();
         self.tail = Tail::OnDisk(StoredTail { block, start, length, checksum, hash });
     }
 
@@ -502,7 +509,8 @@ impl Content {
         } else {
             added.pieces.from(0).for_each(|placed| frozen.push(placed.piece));
         }
-        (frozen.hash, frozen.hashed) = (added.hash.clone(), frozen.pieces.len());
+        frozen.hash = added.hash.clone();
+        frozen.hashed = frozen.pieces.len();
         self.tail = other.tail;
     }
 
@@ -533,7 +541,8 @@ impl Content {
             read.extend_from_slice(&bytes);
         }
         if read.len() < wanted {
-            let (tail, left) = (self.tail(cache)?, wanted - read.len());
+            let tail = self.tail(cache)?;
+            let left = wanted - read.len();
             let from = offset.saturating_sub(self.frozen().1) as usize;
             read.extend_from_slice(&tail[from..][..left]);
         }
@@ -739,7 +748,8 @@ mod tests {
     fn checksum_is_independent_of_append_sizes() {
         let whole = pattern(1000);
         for step in [1, 7, 255, 256, 257, 1000] {
-            let (mut one, mut other) = (Content::default(), Content::default());
+            let mut one = Content::default();
+            let mut other = Content::default();
             one.append(&whole);
             for start in (0..whole.len()).step_by(step) {
                 other.append(&whole.slice(start..whole.len().min(start + step)));
@@ -789,7 +799,8 @@ mod tests {
                 content.append(&pattern(length));
                 plain.extend_from_slice(&pattern(length));
             }
-            let (mut staged, cache) = (Content::default(), ChunkCache::default());
+            let mut staged = Content::default();
+            let cache = ChunkCache::default();
             if follows {
                 staged.rebase(&content, &cache);
             }

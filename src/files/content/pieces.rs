@@ -189,7 +189,9 @@ mod tests {
 
     #[test]
     fn pieces_are_found_in_runs_of_both_kinds_and_after_them() {
-        let (mut pieces, mut all, mut start) = (Pieces::default(), Vec::new(), 0);
+        let mut pieces = Pieces::default();
+        let mut all = Vec::new();
+        let mut start = 0;
         for number in 0..2 * RUN_PIECES + 10 {
             let piece = Rc::new(Piece::new(vec![number as u8; 1 + number % 5].into()));
             if number < RUN_PIECES + 3 {

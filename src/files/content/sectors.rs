@@ -48,7 +48,8 @@ impl Sectors {
         read: impl FnOnce(Range<usize>) -> Option<Bytes>,
     ) -> Option<Bytes> {
         let sectors = wanted.start / SECTOR_BYTES..wanted.end.div_ceil(SECTOR_BYTES);
-        let (start, end) = (sectors.start * SECTOR_BYTES, length.min(sectors.end * SECTOR_BYTES));
+        let start = sectors.start * SECTOR_BYTES;
+        let end = length.min(sectors.end * SECTOR_BYTES);
         let expected = self.checksums.get(&id)?.get(sectors)?;
         let bytes = read(start..end).filter(|bytes| bytes.len() == end - start)?;
         let is_sound = bytes.chunks(SECTOR_BYTES).map(checksum::of).eq(expected.iter().copied());

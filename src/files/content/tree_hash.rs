@@ -225,7 +225,8 @@ mod tests {
 
     #[test]
     fn a_large_file_takes_little_memory() {
-        let (mut tree, piece) = (TreeHash::default(), pattern(256 * CHUNK_LEN, 0));
+        let mut tree = TreeHash::default();
+        let piece = pattern(256 * CHUNK_LEN, 0);
         for _ in 0..255 {
             tree.update(&piece);
         }
@@ -242,7 +243,8 @@ mod tests {
         ) {
             let sizes: Vec<_> = chunks.iter().map(|it| it * CHUNK_LEN).chain([last]).collect();
             let bytes = pattern(sizes.iter().sum(), 0);
-            let (mut whole, mut at) = (TreeHash::default(), 0);
+            let mut whole = TreeHash::default();
+            let mut at = 0;
             for size in sizes {
                 let mut part = TreeHash::at(at as u64);
                 bytes[at..at + size].chunks(5000).for_each(|piece| part.update(piece));
@@ -263,7 +265,8 @@ mod tests {
                 prop_oneof![0..3000_usize, Just(1024), Just(4096), 10_000..70_000_usize], 0..9),
         ) {
             let bytes = pattern(lengths.iter().sum(), 0);
-            let (mut tree, mut at) = (TreeHash::default(), 0);
+            let mut tree = TreeHash::default();
+            let mut at = 0;
             for length in lengths {
                 tree.update(&bytes[at..at + length]);
                 at += length;

@@ -74,7 +74,8 @@ impl Attributes {
         let size = |map: &BTreeMap<String, String>| -> usize {
             map.iter().map(|(name, value)| name.len() + value.len()).sum()
         };
-        let (bytes, limit) = (size(&self.metadata) as u64, MAX_METADATA as u64);
+        let bytes = size(&self.metadata) as u64;
+        let limit = MAX_METADATA as u64;
         if bytes > limit {
             return Err(Refusal::MetadataTooLarge { bytes, limit });
         }

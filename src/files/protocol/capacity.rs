@@ -44,13 +44,16 @@ impl Limits {
     }
 
     pub(crate) fn set_capacity(&mut self, Capacity { file_bytes, store_bytes, files }: Capacity) {
-        (self.file_bytes, self.store_bytes) = (file_bytes, store_bytes);
+        self.file_bytes = file_bytes;
+        self.store_bytes = store_bytes;
         self.files = usize::try_from(files).unwrap_or(usize::MAX);
     }
 
     /// Raises what was left at its default to that of a [`Capacity`].
     pub(crate) fn raise_defaults(&mut self) {
-        let (own, old, new) = (self.capacity(), Self::default().capacity(), Capacity::default());
+        let own = self.capacity();
+        let old = Self::default().capacity();
+        let new = Capacity::default();
         let raised = |of: fn(Capacity) -> u64| if of(own) == of(old) { of(new) } else { of(own) };
         self.set_capacity(Capacity {
             file_bytes: raised(|it| it.file_bytes),

@@ -683,7 +683,8 @@ impl Command {
             }
             Self::Append { file } => format!("append {} +{added}", printable(file)),
             Self::AppendStaged { file, upload, size } => {
-                let (file, size) = (printable(file), ByteSize(*size));
+                let file = printable(file);
+                let size = ByteSize(*size);
                 format!("append {file} +{size} from {}", short_uuid(*upload))
             }
             Self::Delete { file } => format!("delete {}", printable(file)),
@@ -692,7 +693,8 @@ impl Command {
             }
             Self::Discard { upload } => format!("discard {}", short_uuid(*upload)),
             Self::If { file, revision, command } => {
-                let (file, command) = (printable(file), command.describe(data));
+                let file = printable(file);
+                let command = command.describe(data);
                 match revision {
                     0 => format!("unless {file} exists: {command}"),
                     _ => format!("if {file} is at revision {revision}: {command}"),

@@ -95,7 +95,8 @@ impl Scope<'_> {
         let Envelope { author, end, .. } = Envelope::of(payload);
         let author = author.unwrap_or_default();
         let mut start = [0; TIME_END + 1];
-        (start[0], start[TIME_END]) = (SCOPED, author.len() as u8);
+        start[0] = SCOPED;
+        start[TIME_END] = author.len() as u8;
         let scope = postcard::to_stdvec(&self).expect("invariant: a scope serializes");
         [&start, author, &scope, &payload[end..]].concat().into()
     }
@@ -107,7 +108,8 @@ impl Author<'_> {
         let mut bytes = [0; 256];
         let author = postcard::to_slice(self, &mut bytes[TIME_END + 1..]);
         let length = author.expect("invariant: the name has been cut").len();
-        (bytes[0], bytes[TIME_END]) = (ATTRIBUTED, length as u8);
+        bytes[0] = ATTRIBUTED;
+        bytes[TIME_END] = length as u8;
         bytes[..=TIME_END + length].into()
     }
 

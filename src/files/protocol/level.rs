@@ -133,7 +133,8 @@ mod tests {
             [put.clone(), append("a").when(Vec::new()), Command::batch([(put, &b""[..])]).0];
         let requests = commands.map(|command| harness.request(command, b""));
         for payload in requests.into_iter().chain([expire_multiparts(Timestamp::from_nanos(1))]) {
-            let (needed, level) = (FeatureLevel::ATTRIBUTES, FeatureLevel::LOCKS);
+            let needed = FeatureLevel::ATTRIBUTES;
+            let level = FeatureLevel::LOCKS;
             assert_eq!(harness.apply(payload), Err(Refusal::NeedsLevel { needed, level }));
             assert_eq!((harness.store.state_hash(), snapshot(&harness)), before);
         }
@@ -162,9 +163,11 @@ mod tests {
 
     #[test]
     fn the_level_only_rises_and_survives_a_snapshot() {
-        let (mut harness, newest) = (Harness::new(), FeatureLevel::NEWEST);
+        let mut harness = Harness::new();
+        let newest = FeatureLevel::NEWEST;
         assert_eq!(harness.query(&Query::Level), Ok(Answer::Level(FeatureLevel::FIRST)));
-        let (hash, level) = (harness.store.state_hash(), FeatureLevel::new(newest.get() + 1));
+        let hash = harness.store.state_hash();
+        let level = FeatureLevel::new(newest.get() + 1);
         assert_eq!(harness.apply(raise_level(level)), Err(Refusal::UnknownLevel { level, newest }));
         for level in [newest, newest, FeatureLevel::FIRST, FeatureLevel::new(0)] {
             assert_eq!(raised_level(&raise_level(level)), Some(level));
@@ -177,7 +180,8 @@ mod tests {
 
     #[test]
     fn the_entry_that_opens_a_session_can_raise_the_level() {
-        let (mut harness, payload) = (Harness::new(), open_session_at(FeatureLevel::LOCKS));
+        let mut harness = Harness::new();
+        let payload = open_session_at(FeatureLevel::LOCKS);
         assert_eq!(raised_level(&payload), Some(FeatureLevel::LOCKS));
         assert_eq!(harness.apply(payload), Ok(Answer::SessionOpened { session: 2 }));
         harness.session = 2;

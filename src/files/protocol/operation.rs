@@ -307,7 +307,8 @@ impl Operation {
         }
         let data = payload.slice(start + header..);
         if data.len() > MAX_DATA {
-            let (bytes, limit) = (data.len() as u64, MAX_DATA as u64);
+            let bytes = data.len() as u64;
+            let limit = MAX_DATA as u64;
             return Err(Refusal::DataTooLarge { bytes, limit });
         }
         if data.is_empty() || operation.takes_data() {
@@ -491,7 +492,8 @@ mod tests {
     #[test]
     fn data_and_header_sizes_are_limited() {
         assert!(Operation::decode(&append("a").encode(&vec![0; MAX_DATA])).is_ok());
-        let (bytes, limit) = (MAX_DATA as u64 + 1, MAX_DATA as u64);
+        let bytes = MAX_DATA as u64 + 1;
+        let limit = MAX_DATA as u64;
         let too_much = Operation::decode(&append("a").encode(&vec![0; MAX_DATA + 1]));
         assert_eq!(too_much.unwrap_err(), Refusal::DataTooLarge { bytes, limit });
         let long_name = Operation::decode(&append(&"x".repeat(MAX_HEADER)).encode(b""));

@@ -77,7 +77,8 @@ mod tests {
 
     #[test]
     fn only_chunks_are_bulk_and_the_rest_of_an_upload_is_incidental() {
-        let (upload, file) = (Uuid::from_u128(1), || "a".to_owned());
+        let upload = Uuid::from_u128(1);
+        let file = || "a".to_owned();
         let declined = Refusal::Declined { code: String::new(), detail: String::new() };
         for (command, expected) in [
             (Command::Stage { upload, offset: 0, onto: None }, Traffic::Bulk),

@@ -177,14 +177,18 @@ impl BlockBuilder {
     fn push_item(&mut self, item: &Item) -> bool {
         match *item {
             Item::Upload(id, ref upload) => {
-                let (name, attributes) = (upload.name.clone(), (*upload.attributes).clone().into());
+                let name = upload.name.clone();
+                let attributes = (*upload.attributes).clone().into();
                 let OpenMultipart { began, touched, .. } = **upload;
                 self.push(&[Record::Multipart { id, name, attributes, began, touched }])
             }
             Item::Part(upload, ref part) => {
-                let (info, content) = (part.info.clone(), ContentSummary::of(&part.content, &[]));
-                let (hash, list) = (part.content.hash_of_pieces(), last_list(&part.content));
-                let (at, hash) = (hash.offset(), hash.to_bytes());
+                let info = part.info.clone();
+                let content = ContentSummary::of(&part.content, &[]);
+                let hash = part.content.hash_of_pieces();
+                let list = last_list(&part.content);
+                let at = hash.offset();
+                let hash = hash.to_bytes();
                 let records = [
                     Record::Part { upload, info, at, hash: &hash, content },
                     Record::Pieces { list: &list, hash: &[] },
@@ -204,7 +208,8 @@ impl FrozenStore {
     pub(super) fn new(store: &FileStore, format: Option<ListFormat>) -> Self {
         let FileStore { files, sessions, keys, durable_blocks, .. } = store;
         let Files { catalogue, uploads, locks, cache, .. } = files;
-        let (mut sessions, mut uploads) = (sessions.clone(), uploads.clone());
+        let mut sessions = sessions.clone();
+        let mut uploads = uploads.clone();
         if is_on(Bug::SnapshotWithoutSessions) {
             sessions = Sessions::default();
         }
@@ -213,7 +218,8 @@ impl FrozenStore {
         }
         let version = store.level.snapshot_format();
         let unsaved_losses = cache.lost().and_then(LostChunks::unsaved_changes);
-        let (mut lists, mut previous) = (None, None);
+        let mut lists = None;
+        let mut previous = None;
         if let Some(format) = format.filter(|it| version >= TREE_VERSION && needs_lists(store, it))
         {
             let (changes, last) = catalogue.layout.begin(version);
@@ -221,10 +227,12 @@ impl FrozenStore {
             if let Some((Contents { groups, parts, .. }, changes)) =
                 last.filter(|_| unsaved_losses.is_none())
             {
-                (previous, previous_parts) = (Some((groups, changes)), parts);
+                previous = Some((groups, changes));
+                previous_parts = parts;
             }
             let contents = Contents { version, ..Contents::default() };
-            let (tree, layout) = (Tree::new(format), (catalogue.layout.clone(), changes));
+            let tree = Tree::new(format);
+            let layout = (catalogue.layout.clone(), changes);
             lists = Some(Lists { tree, open: None, previous_parts, contents, layout });
         }
         Self {
@@ -338,7 +346,8 @@ impl FrozenStore {
             }
         }
         if block.bytes.is_empty() {
-            let (checksum, totals) = (self.piece_hashes.checksum, self.totals.take()?);
+            let checksum = self.piece_hashes.checksum;
+            let totals = self.totals.take()?;
             block.push(self.level.as_slice());
             block.push(self.capacity.as_slice());
             block.push(self.settings_count.as_slice());
@@ -432,7 +441,8 @@ impl FrozenStore {
         }) else {
             return false;
         };
-        let (subtree, contents) = (lists.tree.end(self.piece_hashes), &mut lists.contents);
+        let subtree = lists.tree.end(self.piece_hashes);
+        let contents = &mut lists.contents;
         match open {
             OpenSubtree::Files(keys, is_complete) => {
                 let files = keys.iter().map(|(_, uuid)| *uuid).collect();
@@ -462,7 +472,8 @@ impl FrozenStore {
         let pieces = self.pending.iter().map(|source| source.content().frozen().0 as usize);
         let visits =
             block.len() + pieces.map(|it| it / RUN_PIECES + it % RUN_PIECES).sum::<usize>();
-        let (average, (high, low)) = (2 + self.list_length.pow(2) / 8, last.as_u64_pair());
+        let average = 2 + self.list_length.pow(2) / 8;
+        let (high, low) = last.as_u64_pair();
         let draw = checksum::of_words(&[low, high, 1]) % average as u64;
         *is_complete = may_end && draw < visits as u64;
     }
@@ -480,7 +491,8 @@ impl FrozenStore {
     /// Skips the next uploads and parts if they are a block of the previous snapshot, and returns
     /// the ID of its subtree.
     fn reuse_parts(&mut self) -> Option<ContentHash> {
-        let (lists, first) = (self.lists.as_mut()?, self.multiparts.front()?.key());
+        let lists = self.lists.as_mut()?;
+        let first = self.multiparts.front()?.key();
         let block =
             lists.previous_parts.remove(&first).filter(|it| it.describes(&self.multiparts))?;
         let Subtree { id, pieces } = block.subtree;
@@ -503,7 +515,8 @@ impl FrozenStore {
             let described = file.content().block().is_some_and(|it| Rc::ptr_eq(it, &block));
             described && file.index() <= block.last_change
         };
-        let (mut pending, mut keys) = (Vec::new(), Vec::with_capacity(block.files));
+        let mut pending = Vec::new();
+        let mut keys = Vec::with_capacity(block.files);
         for place in 0..block.files {
             let (uuid, file) = self.files.peek(place).filter(|(_, file)| is_as_described(file))?;
             let ends_here = || block.version >= TREE_VERSION && self.ends_block(uuid, &file);
@@ -534,10 +547,13 @@ impl FrozenStore {
                 Err(_) => (Cow::default(), file.content().lost_tail()),
             };
             let content = ContentSummary::of(file.content(), &tail);
-            let (name, revision, index) = (file.name.clone(), file.revision(), file.index());
-            let (list, hash) = (last_list(file.content()), file.content().tree_hash_bytes());
-            let (modified, (others, layout)) =
-                (file.attributes.modified, file.attributes.encoded());
+            let name = file.name.clone();
+            let revision = file.revision();
+            let index = file.index();
+            let list = last_list(file.content());
+            let hash = file.content().tree_hash_bytes();
+            let modified = file.attributes.modified;
+            let (others, layout) = file.attributes.encoded();
             let has_pieces = file.content().has_pieces();
             let records = [
                 Some(Record::File { uuid, name, revision, index, content }),
@@ -569,7 +585,8 @@ impl FrozenStore {
 
     fn write_sessions(&mut self, block: &mut BlockBuilder) {
         while let Some((id, session)) = self.sessions.first() {
-            let (last_used, acknowledged) = (session.last_used, session.acknowledged);
+            let last_used = session.last_used;
+            let acknowledged = session.acknowledged;
             let itself = Record::Session { id, last_used, acknowledged };
             let replies = session.replies().iter();
             let replies = replies.map(|it| Record::Reply { serial: it.serial, reply: &it.reply });
@@ -595,8 +612,11 @@ impl FrozenStore {
             let ahead = upload.ahead.keys().copied().collect();
             let (session, uuid) = key;
             let list = last_list(&upload.content);
-            let (hashed, after) = (upload.content.hash_of_pieces(), upload.hashed_after);
-            let (at, size, hash) = (hashed.offset(), hashed.size(), hashed.to_bytes());
+            let hashed = upload.content.hash_of_pieces();
+            let after = upload.hashed_after;
+            let at = hashed.offset();
+            let size = hashed.size();
+            let hash = hashed.to_bytes();
             let pieces = upload.content.hashed_pieces() as u64;
             let records = [
                 Record::Upload { session, upload: uuid, onto, base, content, ahead },
@@ -621,7 +641,8 @@ impl FrozenStore {
         while let Some((client, known)) = self.keys.first() {
             let itself = Record::Client { client, last_used: known.last_used, first: known.first };
             let replies = known.replies.iter().map(|it| {
-                let (serial, fingerprint) = (it.serial, it.fingerprint);
+                let serial = it.serial;
+                let fingerprint = it.fingerprint;
                 Record::KeyedReply { serial, fingerprint, reply: &it.reply }
             });
             for record in iter::once(itself).chain(replies).skip(self.records_written) {
@@ -651,7 +672,8 @@ impl FrozenStore {
 
     fn write_multiparts(&mut self, block: &mut BlockBuilder) {
         let Some(first) = self.multiparts.front().map(Item::key) else { return };
-        let (mut items, mut is_complete) = (Vec::new(), false);
+        let mut items = Vec::new();
+        let mut is_complete = false;
         while !is_complete
             && self.multiparts.front().is_some_and(|item| block.push_item(item))
             && let Some(item) = self.multiparts.pop_front()

@@ -62,7 +62,8 @@ fn valid_chunks() -> Vec<Bytes> {
         let payload = if keyed { request.encode_keyed(key, data) } else { request.encode(data) };
         store.apply(index, &timed(payload, Timestamp::from_seconds(1 << 30)));
     };
-    let (first, second) = (Uuid::from_u128(1), Uuid::from_u128(2));
+    let first = Uuid::from_u128(1);
+    let second = Uuid::from_u128(2);
     for (uuid, name) in [(first, "a"), (second, "b/c")] {
         let create =
             Command::Create { uuid, name: name.to_owned(), size: 3, upload: None, replace: false };
@@ -75,7 +76,8 @@ fn valid_chunks() -> Vec<Bytes> {
         ask(Command::Stage { upload: Uuid::from_u128(3), offset, onto: None }, &[9; 50]);
     }
     for number in [4, 5] {
-        let (uuid, ttl) = (Uuid::from_u128(number), Duration::from_secs(10));
+        let uuid = Uuid::from_u128(number);
+        let ttl = Duration::from_secs(10);
         ask(Command::Acquire { uuid, name: format!("lock{number}"), ttl, replace: false }, b"me");
     }
     let attributes = Box::new(Attributes { mode: Some(0o600), ..Attributes::default() });
@@ -86,7 +88,8 @@ fn valid_chunks() -> Vec<Bytes> {
             b"",
         );
         for (number, at) in [(1, 0), (2, 2048)] {
-            let (upload, label) = (upload.clone(), PartLabel::new(number, "e"));
+            let upload = upload.clone();
+            let label = PartLabel::new(number, "e");
             ask(Command::PutPart { upload, label, at, size: 2048, staged: None }, &[5; 2048]);
         }
     }

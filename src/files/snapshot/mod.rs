@@ -89,7 +89,8 @@ impl FileStore {
         let Some(block) = self.durable_blocks.borrow_mut().pop_front() else { return false };
         let Files { catalogue, cache, .. } = &mut self.files;
         // If the block cannot be read, its files keep their tails where they are.
-        let (chunk, block) = (cache.read_uncached(block.id).unwrap_or_default(), Rc::new(block));
+        let chunk = cache.read_uncached(block.id).unwrap_or_default();
+        let block = Rc::new(block);
         for (record, end) in records(&chunk).map_while(Result::ok) {
             if let Record::File { uuid, content, .. } = record {
                 catalogue.evict_tail(uuid, content.tail, &block, end - content.tail.len());

@@ -161,7 +161,8 @@ mod tests {
 
     #[test]
     fn many_files_are_sorted_in_steps() {
-        let (mut shards, mut keys) = (Shards::default(), Vec::new());
+        let mut shards = Shards::default();
+        let mut keys = Vec::new();
         for number in 0..3 * SORT_STEP as u64 {
             let uuid = Uuid::from_u64_pair(number.wrapping_mul(0x9e37_79b9_7f4a_7c15), 0);
             let file = File::new(FileName::new("a").unwrap(), Content::default(), number % 1000);

@@ -20,7 +20,8 @@ pub struct DescribedPieces {
 /// Returns the pieces that a block describes of its contents with at least `large` bytes. Returns
 /// `None` if there are none, or if the chunk is no block.
 pub fn pieces_of_large_contents(block: &[u8], large: u64) -> Option<DescribedPieces> {
-    let (mut size, mut pieces) = (None, BTreeMap::new());
+    let mut size = None;
+    let mut pieces = BTreeMap::new();
     for read in records(block) {
         match read.ok()?.0 {
             Record::File { content, .. }
@@ -40,7 +41,8 @@ pub fn pieces_of_large_contents(block: &[u8], large: u64) -> Option<DescribedPie
 /// Returns the names in a block of files, and the number of chunks between it and the next block.
 /// Returns `None` for any other chunk.
 pub fn files_of_block(block: &[u8]) -> Option<(Vec<FileName>, u64)> {
-    let (mut names, mut chunks) = (Vec::new(), 0_u64);
+    let mut names = Vec::new();
+    let mut chunks = 0_u64;
     for read in records(block) {
         match read.ok()?.0 {
             Record::File { name, content: ContentSummary { pieces, .. }, .. } => {

@@ -400,7 +400,8 @@ pub(super) fn ends_block(uuid: Uuid, file: &File, list_length: usize) -> bool {
     let tail = (file.size() - in_pieces) as usize;
     let list = pieces as usize % RUN_PIECES * PieceSummary::BYTES;
     let bytes = FILE_BYTES + file.name.as_str().len() + file.attributes.bytes() + tail + list;
-    let (average, (high, low)) = (BLOCK_BYTES_PER_ID * list_length, uuid.as_u64_pair());
+    let average = BLOCK_BYTES_PER_ID * list_length;
+    let (high, low) = uuid.as_u64_pair();
     // Each block takes memory, so on average it has two files at least.
     checksum::of_words(&[high, low]) % (average as u64) < bytes.min(average / 2) as u64
 }

@@ -424,7 +424,8 @@ impl Restore {
         if self.has_lost && !self.is_next_block(chunk) {
             return Ok(());
         }
-        let (mut only_files, mut files) = (true, (0, 0));
+        let mut only_files = true;
+        let mut files = (0, 0);
         for read in records(chunk) {
             let (record, end) = read.map_err(|_| bad("it is not a block of records"))?;
             match record {
@@ -484,7 +485,8 @@ impl Restore {
 
     /// Ends the snapshot with the right totals, whatever was fed.
     pub(super) fn set_valid_end(&mut self) {
-        (self.end, self.has_unconfirmed) = (Some(self.totals()), false);
+        self.end = Some(self.totals());
+        self.has_unconfirmed = false;
     }
 
     /// Whether a chunk is a block that can come next, and not a piece of content.
@@ -571,7 +573,8 @@ impl Restore {
                 if !(FeatureLevel::LOCKS..=FeatureLevel::NEWEST).contains(&level) {
                     return Err("it has an unknown feature level");
                 }
-                (self.store.level, self.lacks_locks) = (level, locks != self.locks);
+                self.store.level = level;
+                self.lacks_locks = locks != self.locks;
                 self.store.files.locks.set_ages(ages);
             }
             Record::Attributes { modified, others, layout } => {
@@ -601,7 +604,8 @@ impl Restore {
             }
             Record::Capacity { capacity, counts } => {
                 self.store.files.limits.set_capacity(capacity);
-                let ([uploads, parts, keys], found) = (counts, counts_of(&self.store));
+                let [uploads, parts, keys] = counts;
+                let found = counts_of(&self.store);
                 self.damage.missing_uploads = uploads.saturating_sub(found[0]);
                 self.damage.missing_parts = parts.saturating_sub(found[1]);
                 self.lacks_settings = keys != found[2];

@@ -29,12 +29,15 @@ pub impl FileStore {
     /// Returns the number of files, their size, and a checksum of all that a restore brings back.
     /// Locks, sessions and unfinished uploads do not count.
     fn restorable(&self) -> (u64, u64, u64) {
-        let (all, catalogue) = (&self.files, &self.files.catalogue);
-        let (mut count, mut bytes, mut sum) =
-            (catalogue.len() as u64, catalogue.bytes(), catalogue.checksum());
+        let all = &self.files;
+        let catalogue = &self.files.catalogue;
+        let mut count = catalogue.len() as u64;
+        let mut bytes = catalogue.bytes();
+        let mut sum = catalogue.checksum();
         for lock in all.locks.iter().filter_map(|lock| catalogue.get(lock.info.uuid)) {
-            (count, bytes, sum) =
-                (count - 1, bytes - lock.size(), sum.wrapping_sub(lock.checksum()));
+            count = count - 1;
+            bytes = bytes - lock.size();
+            sum = sum.wrapping_sub(lock.checksum());
         }
         let Capacity { file_bytes, store_bytes, files } = all.limits.capacity();
         let keys = all.access_keys.checksum().wrapping_add(all.revocations.checksum());

@@ -121,8 +121,8 @@ mod tests {
     #[test]
     fn a_client_can_neither_choose_its_author_nor_hide() {
         let mut harness = Harness::new();
-        let (request, eve) =
-            (harness.request(create(1, "a", 0), b""), Author::new(Via::Native, "eve", None));
+        let request = harness.request(create(1, "a", 0), b"");
+        let eve = Author::new(Via::Native, "eve", None);
         let honest = eve.attribute(request.clone());
         assert_eq!(
             eve.attribute(Author::new(Via::Http, "admin", None).attribute(request.clone())),

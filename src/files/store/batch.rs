@@ -36,7 +36,8 @@ impl Files {
         versions: &[(Uuid, u64)],
         is: bool,
     ) -> Result<(), Refusal> {
-        let (count, limit) = (versions.len() as u64, MAX_VERSIONS as u64);
+        let count = versions.len() as u64;
+        let limit = MAX_VERSIONS as u64;
         if count > limit {
             return Err(Refusal::TooManyVersions { count, limit });
         }
@@ -54,12 +55,13 @@ impl Files {
 
     /// Executes all commands or none.
     pub(crate) fn batch(&mut self, entry: Entry<'_>, parts: Vec<BatchPart>) -> Reply {
-        let (commands, limit) = (parts.len() as u64, MAX_BATCH as u64);
+        let commands = parts.len() as u64;
+        let limit = MAX_BATCH as u64;
         if commands > limit {
             return Err(Refusal::BatchTooLong { commands, limit });
         }
-        let (size, received) =
-            (parts.iter().map(|part| u64::from(part.bytes)).sum(), entry.data.len() as u64);
+        let size = parts.iter().map(|part| u64::from(part.bytes)).sum();
+        let received = entry.data.len() as u64;
         if size != received {
             return Err(Refusal::SizeMismatch { size, received });
         }
@@ -229,7 +231,8 @@ mod tests {
             twin.serial = harness.serial;
             twin
         };
-        let (mut with, mut without) = (twin(), twin());
+        let mut with = twin();
+        let mut without = twin();
         let staged = Command::AppendStaged { file: "a".into(), upload: uuid(9), size: 4 };
         let commands: &[(Command, &[u8])] = &[
             (append("a"), &[1; 20_000]),
@@ -286,7 +289,8 @@ mod tests {
                 true
             }
         }
-        let (mut harness, chunk_store) = (Harness::new(), MemoryChunkStore::default());
+        let mut harness = Harness::new();
+        let chunk_store = MemoryChunkStore::default();
         harness.store.set_chunk_store(Box::new(chunk_store.clone()));
         let parts = [1_u8, 2, 3].map(|byte| vec![byte; 20_000]);
         for (place, part) in (0..).zip(&parts) {
@@ -327,7 +331,8 @@ mod tests {
         harness.create(1, "a", b"").unwrap();
         let one = (append("a"), &b"x"[..]);
         batch(&mut harness, &vec![one.clone(); MAX_BATCH]).unwrap();
-        let (commands, limit) = (MAX_BATCH as u64 + 1, MAX_BATCH as u64);
+        let commands = MAX_BATCH as u64 + 1;
+        let limit = MAX_BATCH as u64;
         let too_long = batch(&mut harness, &vec![one.clone(); MAX_BATCH + 1]);
         assert_eq!(too_long, Err(Refusal::BatchTooLong { commands, limit }));
 

@@ -91,7 +91,8 @@ mod tests {
     #[test]
     fn whatever_drops_contents_counts_as_freed() {
         const SIZE: u64 = 10_000;
-        let (mut harness, data) = (Harness::with_attributes(), [7; SIZE as usize]);
+        let mut harness = Harness::with_attributes();
+        let data = [7; SIZE as usize];
         for name in ["a", "b", "c"] {
             harness.put(name, &data, Attributes::default()).unwrap();
         }
@@ -103,7 +104,8 @@ mod tests {
         harness.stage(10, 0, &data).unwrap();
         harness.rename("c", "d").unwrap();
         assert_eq!(harness.store.freed_bytes(), 0);
-        let (upload, file) = (aborted.clone(), "a".to_owned());
+        let upload = aborted.clone();
+        let file = "a".to_owned();
         let commands = [
             delete("d"),
             copy("a", 99, "b", None),

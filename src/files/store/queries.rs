@@ -71,7 +71,8 @@ impl FileStore {
         if let Some(scope) = scope {
             self.confine(scope, &mut query)?;
         }
-        let (catalogue, visible) = (&self.files.catalogue, scope.unwrap_or(Scope::ALL));
+        let catalogue = &self.files.catalogue;
+        let visible = scope.unwrap_or(Scope::ALL);
         match query {
             Query::Stat { file } => {
                 let (uuid, file) = catalogue.resolve(&file)?;
@@ -286,7 +287,8 @@ impl FileStore {
     /// Reads part of a version. If its file was removed, the content may no longer be stored.
     fn page(&self, uuid: Uuid, version: &Version<'_>, offset: u64, limit: u64) -> Reply {
         let Version { name, content, size, .. } = *version;
-        let (start, limit) = (offset.min(size), limit.min(size.saturating_sub(offset)));
+        let start = offset.min(size);
+        let limit = limit.min(size.saturating_sub(offset));
         let is_current = self.files.catalogue.get(uuid).is_some();
         if !is_current && !content.is_available(start, bounded(limit, MAX_READ), &self.files.cache)
         {

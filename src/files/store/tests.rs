@@ -101,12 +101,14 @@ fn prepare_rehashes_large_uploads_incrementally() {
         (batch, data, "a", "before and after, too"),
         (create, Bytes::new(), "b", ""),
     ] {
-        let (mut harness, chunk_store) = (Harness::new(), MemoryChunkStore::default());
+        let mut harness = Harness::new();
+        let chunk_store = MemoryChunkStore::default();
         harness.store.set_chunk_store(Box::new(chunk_store.clone()));
         harness.create(1, "a", b"before").unwrap();
         let chunks = [1, 2, 3, 4, 5].map(|byte| vec![byte; MAX_DATA]);
         for (place, chunk) in (0..).zip(&chunks) {
-            let (offset, onto) = (place * MAX_DATA as u64, Some(uuid(1)));
+            let offset = place * MAX_DATA as u64;
+            let onto = Some(uuid(1));
             harness.run(Command::Stage { upload: uuid(9), offset, onto }, chunk).unwrap();
         }
         harness.append("a", b" and after").unwrap();
@@ -271,7 +273,8 @@ fn apply_without_reply_reaches_the_same_state() {
     }
     assert_eq!(follower.state_hash(), harness.store.state_hash());
     assert_eq!(follower.last_executed(), harness.store.last_executed());
-    let (index, last) = (harness.log.len() as u64 + 1, &harness.log[harness.log.len() - 1]);
+    let index = harness.log.len() as u64 + 1;
+    let last = &harness.log[harness.log.len() - 1];
     assert_eq!(follower.apply(index, last), harness.store.apply(index, last));
 }
 

@@ -84,7 +84,9 @@ impl ActiveReads {
 
     /// Drops files that are no longer read, and returns the chunks of the removed ones that remain.
     pub(crate) fn removed_chunks(&mut self, now: Duration) -> BTreeSet<ContentHash> {
-        let (mut chunks, mut disk, mut memory) = (BTreeSet::new(), MAX_BYTES, MAX_MEMORY);
+        let mut chunks = BTreeSet::new();
+        let mut disk = MAX_BYTES;
+        let mut memory = MAX_MEMORY;
         self.files.retain_mut(|ActiveRead { readers, removed, idle_since, .. }| {
             let idle = now.saturating_sub(*idle_since.get_or_insert(now));
             if readers.is_empty() || idle >= IDLE_TIMEOUT {
@@ -103,7 +105,8 @@ impl ActiveReads {
             if bytes > disk || in_memory > memory {
                 return false;
             }
-            (disk, memory) = (disk - bytes, memory - in_memory);
+            disk = disk - bytes;
+            memory = memory - in_memory;
             chunks.extend(on_disk.iter().map(|piece| piece.hash()));
             chunks.extend(content.block().map(|block| block.id));
             true
@@ -133,7 +136,8 @@ mod tests {
 
     /// Returns a store with a file that is in a snapshot.
     fn harness() -> (Harness, MemoryChunkStore) {
-        let (mut harness, chunk_store) = (Harness::new(), MemoryChunkStore::default());
+        let mut harness = Harness::new();
+        let chunk_store = MemoryChunkStore::default();
         harness.store.set_chunk_store(Box::new(chunk_store.clone()));
         harness.create(1, "a", &plain()).unwrap();
         chunk_store.take_snapshot(&mut harness.store);
@@ -242,7 +246,8 @@ mod tests {
             Some(Rc::new(File::new(FileName::new("f").unwrap(), content, 1)))
         };
         let piece = || Rc::new(Piece::new(vec![7; 1 << 20].into()));
-        let (memory, disk) = (piece(), piece());
+        let memory = piece();
+        let disk = piece();
         let mut active_reads = ActiveReads::default();
         for number in 0..=MAX_FILES as u128 {
             active_reads.expect(uuid(number), 1, file(&memory, 0));

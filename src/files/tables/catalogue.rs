@@ -177,7 +177,8 @@ impl Catalogue {
     ) -> Result<&File, Refusal> {
         self.record(uuid);
         let file = self.files.get_mut(uuid).ok_or(Refusal::Gone { uuid })?;
-        let (bytes, checksum) = (file.size(), file.checksum());
+        let bytes = file.size();
+        let checksum = file.checksum();
         self.contents.remove(uuid, file);
         change(file);
         file.stamp.clone_from(&self.stamp);
@@ -321,7 +322,8 @@ pub(crate) fn resolve<T, Files: Iterator<Item = T>>(
 /// Returns the first and the last uuid that begin with these digits; `None` if the text is not a
 /// prefix.
 fn uuids_beginning_with(text: &str) -> Option<(Uuid, Uuid)> {
-    let (mut value, mut digits) = (0_u128, 0);
+    let mut value = 0_u128;
+    let mut digits = 0;
     for character in text.chars().filter(|&character| character != '-') {
         value = value << 4 | u128::from(character.to_digit(16)?);
         digits += 1;
@@ -446,7 +448,8 @@ mod tests {
         files.remove(Uuid::from_u128(A));
         files.rename(Uuid::from_u128(B), name("a"), 2).unwrap();
         files.insert(Uuid::from_u128(A), File::new(name("b"), Content::default(), 2));
-        let (b, cache) = (Uuid::from_u128(B), ChunkCache::default());
+        let b = Uuid::from_u128(B);
+        let cache = ChunkCache::default();
         files.change(b, |file| file.grow(2, None, &cache, |it| it.append(&"x".into()))).unwrap();
         files.insert(Uuid::from_u128(C), File::new(name("c"), Content::default(), 2));
         files.rollback();

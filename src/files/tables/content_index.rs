@@ -106,7 +106,8 @@ mod tests {
     fn a_restored_store_finds_the_same_files_after_appends_and_deletions() {
         let content = pattern(400_010, 1);
         let state_hash = |restarts| {
-            let (mut harness, disk) = (at(FeatureLevel::NEWEST), MemoryChunkStore::default());
+            let mut harness = at(FeatureLevel::NEWEST);
+            let disk = MemoryChunkStore::default();
             harness.store.set_chunk_store(Box::new(disk.clone()));
             for number in 1..=3 {
                 upload(&mut harness, number, &content[..400_000], 200_000);

@@ -91,7 +91,8 @@ impl ChangeRecord {
         kind: ChangeKind,
         before: Before,
     ) -> Self {
-        let (name, revision) = (file.name.clone(), file.revision());
+        let name = file.name.clone();
+        let revision = file.revision();
         let change = Change { index, uuid, name, revision, kind };
         Self { change, size: file.size(), before, ended_lock: None }
     }

@@ -129,7 +129,10 @@ impl IdempotencyKeys {
 
     /// Adds a client that does not exist, without its answers.
     pub(crate) fn restore(&mut self, client: u64, last_used: u64, first: u64) {
-        self.change(client, |known| (known.last_used, known.first) = (last_used, first));
+        self.change(client, |known| {
+            known.last_used = last_used;
+            known.first = first;
+        });
     }
 
     pub(crate) fn first(&self) -> Option<(u64, &KeyedClient)> {
@@ -281,7 +284,8 @@ mod tests {
 
     #[test]
     fn forgotten_answers_free_their_memory() {
-        let (mut keys, limits) = (IdempotencyKeys::default(), Limits::default());
+        let mut keys = IdempotencyKeys::default();
+        let limits = Limits::default();
         for (index, serial) in (1..).zip((1..=KEY_WINDOW).chain([2 * KEY_WINDOW])) {
             keys.admit(index, key(5, serial), &limits);
             keys.record(key(5, serial), EncodedReply::new());
@@ -354,7 +358,9 @@ mod tests {
         }
         let index = harness.log.len() as u64 + 1;
         let mut prepare = |key| {
-            let (file, upload, size) = ("a".to_owned(), uuid(9), 2 * MAX_DATA as u64);
+            let file = "a".to_owned();
+            let upload = uuid(9);
+            let size = 2 * MAX_DATA as u64;
             let command = Command::AppendStaged { file, upload, size };
             let request = harness.keyed_request(key, command, b"");
             harness.store.prepare(index, &request)

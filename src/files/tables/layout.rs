@@ -104,7 +104,8 @@ impl Layout {
             && let Some(included) = changes.checked_sub(recorded.earlier)
         {
             recorded.changes = recorded.changes.split_off(included as usize);
-            (recorded.contents, recorded.earlier) = (Some(contents), changes);
+            recorded.contents = Some(contents);
+            recorded.earlier = changes;
         }
     }
 }

@@ -36,8 +36,10 @@ pub(crate) struct Locks {
 impl Lock {
     fn checksum(&self) -> u64 {
         let LockInfo { uuid, token, ttl, renewed } = self.info;
-        let ((a, b), (c, d)) = (uuid.as_u64_pair(), token.cluster().as_u64_pair());
-        let (ttl, is_revoked) = (ttl.as_nanos() as u64, u64::from(self.is_revoked));
+        let (a, b) = uuid.as_u64_pair();
+        let (c, d) = token.cluster().as_u64_pair();
+        let ttl = ttl.as_nanos() as u64;
+        let is_revoked = u64::from(self.is_revoked);
         checksum::of_words(&[a, b, c, d, token.index(), ttl, renewed, is_revoked])
     }
 }

@@ -70,7 +70,8 @@ impl Part {
 impl OpenMultipart {
     pub(crate) fn new(name: FileName, attributes: Attributes, began: Option<Timestamp>) -> Self {
         let checksum = checksum::of(&encode(&(&name, &attributes, began)));
-        let (attributes, parts) = (Rc::new(attributes), BTreeMap::new());
+        let attributes = Rc::new(attributes);
+        let parts = BTreeMap::new();
         Self {
             name,
             attributes,
@@ -233,8 +234,10 @@ impl Multiparts {
         selection: &Selection,
         after_id: Option<Uuid>,
     ) -> MultipartListing {
-        let (prefix, after) = (selection.prefix.as_str(), selection.after.as_deref());
-        let (limit, mut bytes) = (bounded(selection.limit, MAX_LISTING), 0);
+        let prefix = selection.prefix.as_str();
+        let after = selection.after.as_deref();
+        let limit = bounded(selection.limit, MAX_LISTING);
+        let mut bytes = 0;
         let mut listing = MultipartListing::default();
         for (name, id) in self.below(prefix, after.map_or(prefix, |after| after.max(prefix))) {
             let folder = selection.folder_of(name);

@@ -99,7 +99,8 @@ impl StoredReply {
 impl Session {
     /// Creates a session without stored answers.
     pub fn new(last_used: u64, acknowledged: u64) -> Self {
-        let (kept, total) = (Total::default(), Total::default());
+        let kept = Total::default();
+        let total = Total::default();
         Self { last_used, acknowledged, replies: VecDeque::new(), kept, total }
     }
 

@@ -43,7 +43,8 @@ impl Shards {
     }
 
     pub(crate) fn get(&self, uuid: Uuid) -> Option<&Rc<File>> {
-        let (mut node, mut depth) = (self.root.as_deref()?, 0);
+        let mut node = self.root.as_deref()?;
+        let mut depth = 0;
         loop {
             match node {
                 Node::Shard(shard) => return Some(&shard[search(shard, uuid).ok()?].1),
@@ -54,7 +55,8 @@ impl Shards {
     }
 
     pub(crate) fn get_mut(&mut self, uuid: Uuid) -> Option<&mut File> {
-        let (mut node, mut depth) = (self.root.as_mut()?, 0);
+        let mut node = self.root.as_mut()?;
+        let mut depth = 0;
         loop {
             match Rc::make_mut(node) {
                 Node::Shard(shard) => {
@@ -197,7 +199,8 @@ mod tests {
             let uuid = |number: u128, kind: usize| {
                 [uuid(number), Uuid::from_u128(number), Uuid::from_u128(!number)][kind]
             };
-            let (mut files, mut model) = (Shards::default(), BTreeSet::new());
+            let mut files = Shards::default();
+            let mut model = BTreeSet::new();
             for (number, kind, action) in changes {
                 let uuid = uuid(number, kind);
                 prop_assert_eq!(files.get(uuid).is_some(), model.contains(&uuid));
@@ -209,7 +212,8 @@ mod tests {
                 }
             }
             prop_assert_eq!(files.len(), model.len());
-            let (one, other) = (uuid(bounds.0, bounds.2), uuid(bounds.1, bounds.2));
+            let one = uuid(bounds.0, bounds.2);
+            let other = uuid(bounds.1, bounds.2);
             for (from, to) in [(one.min(other), one.max(other)), (Uuid::nil(), Uuid::max())] {
                 let found = files.range(from, to).map(|(uuid, _)| uuid);
                 prop_assert!(found.eq(model.range(from..=to).copied()));

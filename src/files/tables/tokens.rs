@@ -54,7 +54,8 @@ impl Tokens {
         token: BearerToken,
         now: Option<Timestamp>,
     ) -> Result<(), Refusal> {
-        let (name, valid) = (printable(&token.name), || self.iter().filter(|it| !it.is_revoked));
+        let name = printable(&token.name);
+        let valid = || self.iter().filter(|it| !it.is_revoked);
         match self.tokens.get(&token.hash) {
             Some(known) if known.is_revoked => {
                 return Err(declined("refused", format!("the token `{name}` has been revoked")));

@@ -239,9 +239,11 @@ impl Uploads {
         free_bytes: u64,
         limits: &Limits,
     ) -> Result<u64, Refusal> {
-        let ((session, upload), bytes) = (key, data.len() as u64);
+        let (session, upload) = key;
+        let bytes = data.len() as u64;
         if offset.checked_add(bytes).is_none_or(|size| size > limits.file_bytes) {
-            let (file, size) = (format!("upload {upload}"), offset.saturating_add(bytes));
+            let file = format!("upload {upload}");
+            let size = offset.saturating_add(bytes);
             return Err(Refusal::FileTooLarge { file, size, limit: limits.file_bytes });
         }
         let staged = self.uploads.get(&key);
@@ -340,7 +342,8 @@ impl Uploads {
 
     /// Undoes the changes that the undo log has, and ends the dry run if it was one.
     pub(crate) fn rollback(&mut self) {
-        (self.is_dry_run, self.unhashed) = (false, None);
+        self.is_dry_run = false;
+        self.unhashed = None;
         for (key, before) in self.undo_log.end() {
             self.remove(key);
             if let Some(upload) = before {
@@ -486,7 +489,8 @@ mod tests {
     /// The limits count only the bytes of the chunk.
     #[test]
     fn out_of_order_chunk_does_not_keep_its_log_entry() {
-        let (mut uploads, data) = (Uploads::default(), Bytes::from(vec![7; 20_000]));
+        let mut uploads = Uploads::default();
+        let data = Bytes::from(vec![7; 20_000]);
         uploads.stage(KEY, (1, &data), || None, 20_000, &Limits::default()).unwrap();
         assert!(data.is_unique());
     }
@@ -530,12 +534,15 @@ mod tests {
             content.append(&Bytes::from_static(text.as_bytes()));
             content
         };
-        let (limits, cache) = (Limits::default(), ChunkCache::default());
-        let (chunk, before) = (Bytes::from(vec![7; 20_000]), content("abc"));
+        let limits = Limits::default();
+        let cache = ChunkCache::default();
+        let chunk = Bytes::from(vec![7; 20_000]);
+        let before = content("abc");
         // A file that was deleted may be created again with its uuid, and other content of the same
         // size.
         for now in ["abc", "abcd", "abd", ""] {
-            let (mut uploads, mut file) = (Uploads::default(), content(now));
+            let mut uploads = Uploads::default();
+            let mut file = content(now);
             let following = Content::based_on(&before, &cache);
             let began = || Some((Uuid::from_u128(1), following));
             uploads.stage(KEY, (0, &chunk), began, 20_000, &limits).unwrap();

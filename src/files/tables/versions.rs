@@ -47,7 +47,9 @@ pub(crate) struct Versions<'a> {
 
 impl<'a> Version<'a> {
     fn of(file: &'a File) -> Self {
-        let (size, revision, index) = (file.size(), file.revision(), file.index());
+        let size = file.size();
+        let revision = file.revision();
+        let index = file.index();
         Self {
             name: &file.name,
             content: file.content(),
@@ -148,7 +150,8 @@ impl<'a> Versions<'a> {
             state = state.undo(uuid, record);
         }
         let file = self.catalogue.get(uuid).ok_or(Refusal::Gone { uuid })?;
-        let (name, found) = (file.name.to_string(), file.revision());
+        let name = file.name.to_string();
+        let found = file.revision();
         Err(Refusal::RevisionChanged { file: name, expected: revision, found })
     }
 
@@ -242,7 +245,8 @@ mod tests {
     }
 
     fn read(harness: &Harness, number: u128, revision: u64, offset: u64) -> Result<Bytes, Refusal> {
-        let (uuid, limit) = (uuid(number), 2);
+        let uuid = uuid(number);
+        let limit = 2;
         content(harness.query(&Query::ReadRevision { uuid, revision, offset, limit }))
     }
 
@@ -261,7 +265,9 @@ mod tests {
             .collect();
         assert_eq!(found, ["/", "one/", "one!/", "/one!", "two/one!", "two/"]);
         let name = FileName::new("a").unwrap();
-        let (uuid, size, revision) = (uuid(1 << 100), 4, 2);
+        let uuid = uuid(1 << 100);
+        let size = 4;
+        let revision = 2;
         let info = VersionInfo { uuid, name, size, revision, index: 3 };
         assert_eq!(stat_at(&harness, "a", 3), Ok(info.clone()));
         assert_eq!(stat_at(&harness, "/a", 3), Ok(info));

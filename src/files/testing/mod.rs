@@ -59,7 +59,8 @@ impl Harness {
 
     /// Replaces the store with one that is restored from a snapshot of it.
     pub(super) fn restart_from_snapshot(&mut self) {
-        let (mut frozen, mut restore) = (self.store.freeze(), self.store.restore());
+        let mut frozen = self.store.freeze();
+        let mut restore = self.store.restore();
         while let Some((id, chunk)) = frozen.next_chunk() {
             restore.feed(id, &chunk.unwrap()).unwrap();
         }
@@ -152,7 +153,9 @@ impl MemoryChunkStore {
     /// Takes a snapshot of a store that uses this chunk store, and drops all other chunks. Returns
     /// how many chunks came with their bytes.
     pub(super) fn take_snapshot(&self, store: &mut FileStore) -> usize {
-        let (mut frozen, mut names, mut fresh) = (store.freeze(), Vec::new(), 0);
+        let mut frozen = store.freeze();
+        let mut names = Vec::new();
+        let mut fresh = 0;
         while let Some((id, bytes)) = frozen.next_chunk() {
             names.push(id);
             fresh += usize::from(bytes.is_some());
@@ -179,7 +182,8 @@ impl MemoryChunkStore {
         by: &FileStore,
         index: u64,
     ) -> Result<(FileStore, usize), RestoreError> {
-        let (mut restore, mut read) = (by.restore(), 0);
+        let mut restore = by.restore();
+        let mut read = 0;
         for id in &*self.snapshot.borrow() {
             if !restore.skip(*id)? {
                 restore.feed(*id, &self.chunk(id).unwrap())?;
@@ -229,7 +233,8 @@ pub(super) fn command() -> impl Strategy<Value = (Command, Vec<u8>)> {
         }),
         2 => (number(), name(), number(), 1..4_u64, any::<bool>()).prop_map(
             |(uuid, name, upload, places, replace)| {
-                let (upload, size) = (Some(upload), places * 9000);
+                let upload = Some(upload);
+                let size = places * 9000;
                 (Command::Create { uuid, name, size, upload, replace }, Vec::new())
             }
         ),
@@ -264,24 +269,30 @@ pub(super) fn uuid(number: u128) -> Uuid {
 }
 
 pub(super) fn create(number: u128, name: &str, size: usize) -> Command {
-    let (uuid, name, size) = (uuid(number), name.to_owned(), size as u64);
+    let uuid = uuid(number);
+    let name = name.to_owned();
+    let size = size as u64;
     Command::Create { uuid, name, size, upload: None, replace: false }
 }
 
 /// Creates a file in place of the one that has the name, if there is one.
 pub(super) fn replace(number: u128, name: &str, size: usize) -> Command {
-    let (uuid, name, size) = (uuid(number), name.to_owned(), size as u64);
+    let uuid = uuid(number);
+    let name = name.to_owned();
+    let size = size as u64;
     Command::Create { uuid, name, size, upload: None, replace: true }
 }
 
 pub(super) fn create_from(number: u128, name: &str, size: u64, upload: u128) -> Command {
-    let (upload, name) = (Some(uuid(upload)), name.to_owned());
+    let upload = Some(uuid(upload));
+    let name = name.to_owned();
     Command::Create { uuid: uuid(number), name, size, upload, replace: false }
 }
 
 /// Acquires a lock for ten seconds.
 pub(super) fn acquire(number: u128, name: &str) -> Command {
-    let (name, ttl) = (name.to_owned(), Duration::from_secs(10));
+    let name = name.to_owned();
+    let ttl = Duration::from_secs(10);
     Command::Acquire { uuid: uuid(number), name, ttl, replace: false }
 }
 

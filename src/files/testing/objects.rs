@@ -72,7 +72,8 @@ impl Harness {
                 self.run_timed(Command::StagePart { upload, offset, at }, chunk)?;
             }
         }
-        let (upload, size) = (upload.clone(), data.len() as u64);
+        let upload = upload.clone();
+        let size = data.len() as u64;
         let put = Command::PutPart { upload, label: label(number), at, size, staged };
         self.run_timed(put, if staged.is_some() { b"" } else { data })
     }
@@ -86,7 +87,9 @@ impl Harness {
 }
 
 pub(crate) fn put(number: u128, name: &str, size: usize, attributes: Attributes) -> Command {
-    let (uuid, name, size) = (uuid(number), name.to_owned(), size as u64);
+    let uuid = uuid(number);
+    let name = name.to_owned();
+    let size = size as u64;
     Command::Put { uuid, name, size, upload: None, replace: true, attributes: Box::new(attributes) }
 }
 
@@ -96,7 +99,9 @@ pub(crate) fn copy(
     name: &str,
     attributes: Option<Attributes>,
 ) -> Command {
-    let (file, name, attributes) = (file.to_owned(), name.to_owned(), attributes.map(Box::new));
+    let file = file.to_owned();
+    let name = name.to_owned();
+    let attributes = attributes.map(Box::new);
     Command::Copy { file, uuid: uuid(number), name, replace: true, attributes }
 }
 

@@ -42,7 +42,8 @@ fn trap_64_late_retry_is_never_applied() {
     let mut harness = Harness::new();
     harness.create(1, "notes.txt", b"a").unwrap();
     let payload = harness.request(append("notes.txt"), b"b");
-    let (session, serial) = (harness.session, harness.serial);
+    let session = harness.session;
+    let serial = harness.serial;
     harness.apply(payload.clone()).unwrap();
     harness.append("notes.txt", b"c").unwrap();
     let acknowledged = serial + 1;
@@ -76,7 +77,9 @@ fn trap_66_apply_depends_on_the_log_alone() {
     }
     harness.stage(9, 1000, &[3; 20_000]).unwrap();
     harness.stage(9, 0, &[3; 1000]).unwrap();
-    let (file, upload, size) = ("a".into(), uuid(9), 21_000);
+    let file = "a".into();
+    let upload = uuid(9);
+    let size = 21_000;
     let append_staged = Command::AppendStaged { file, upload, size };
     harness.run(append_staged, b"").unwrap();
     harness.create(1, "b", b"").unwrap_err();

@@ -226,7 +226,8 @@ impl Admin for AdminService {
     fn raise_level(&self, to: u32) -> AdminFuture<'_, ()> {
         Box::pin(async move {
             let seen = self.handle.observe().await.ok_or_else(unanswered)?;
-            let (levels, own) = (self.links.peers.levels(), seen.raft.id);
+            let levels = self.links.peers.levels();
+            let own = seen.raft.id;
             let checked = level::check(&level::report(&seen, &self.links.peers), to);
             let is_behind = |id| levels.understood_by(id).is_some_and(|it| it < to);
             match seen.raft.leader {
@@ -252,8 +253,9 @@ impl Admin for AdminService {
     fn checkup(&self) -> AdminFuture<'_, Checkup> {
         Box::pin(async {
             self.services.refresh().await;
-            let (status, peers, mut setup) =
-                (self.status().await?, &self.links.peers, (self.examine_setup)());
+            let status = self.status().await?;
+            let peers = &self.links.peers;
+            let mut setup = (self.examine_setup)();
             setup.warnings.extend(self.audit_log.as_ref().and_then(AuditLog::error));
             let archive_error = self.archive.as_ref().and_then(ArchiveProgress::follower_error);
             setup.warnings.extend(
@@ -389,7 +391,8 @@ impl Admin for AdminService {
         match self.health.latest() {
             None => reasons.push("the server has just started".to_owned()),
             Some(sample) => {
-                let (raft, applied) = (&sample.seen.raft, sample.seen.applied);
+                let raft = &sample.seen.raft;
+                let applied = sample.seen.applied;
                 let behind = raft.commit_index - applied;
                 let members = raft.configuration.members();
                 if !members.is_empty() && !members.contains(&raft.id) {
@@ -532,7 +535,8 @@ mod tests {
     #[test]
     fn only_changes_have_an_unknown_outcome_when_the_server_ends() {
         run(ClockKind::Virtual, async {
-            let (cluster, id) = (Uuid::from_u128(7), ServerId(1));
+            let cluster = Uuid::from_u128(7);
+            let id = ServerId(1);
             let founding = PersistentState::founding(Configuration::new([id]));
             let disk = Box::new(MemoryDisk::new(&founding));
             let identity = Identity { cluster, server: id };

@@ -65,7 +65,9 @@ pub(crate) async fn answer(
 
 /// Explains whether the server knows this entry to be committed, and what the entry waits for.
 fn explain_uncommitted(index: Index, raft: &Status) -> String {
-    let (own, committed, last) = (raft.id, raft.commit_index, raft.last_log.index);
+    let own = raft.id;
+    let committed = raft.commit_index;
+    let last = raft.last_log.index;
     if index <= committed {
         return format!("{index} is committed: {own} knows it.\n");
     }

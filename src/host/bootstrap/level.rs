@@ -29,7 +29,8 @@ const _: () = assert!(NEWEST_LEVEL == FeatureLevel::NEWEST.get());
 /// Makes a server that has just been started keep its level in its directory. Only the state of one
 /// that `has_files` follows it: that takes commands of the file store.
 pub(crate) fn track(server: &Replica, directory: &DataDir, has_files: bool) -> Arc<Levels> {
-    let (id, write) = (server.id(), directory.level_writer());
+    let id = server.id();
+    let write = directory.level_writer();
     let levels = Levels::new(directory.level(), move |level| {
         write(level).map_err(|error| error.to_string())?;
         log::info!(server = id.0; "{id} is at feature level {level}");
@@ -40,7 +41,8 @@ pub(crate) fn track(server: &Replica, directory: &DataDir, has_files: bool) -> A
         server.follow_level(move || FeatureLevel::new(recorded.current()));
     }
     if let Some(level) = directory.founding_level() {
-        let (levels, founders) = (levels.clone(), directory.founders());
+        let levels = levels.clone();
+        let founders = directory.founders();
         server.events().watch(move |event| {
             // An older founder may be needed for the majority. One that is down is not.
             let is_behind = |id| levels.understood_by(id).is_some_and(|it| it < level);
@@ -73,7 +75,8 @@ pub(crate) fn report(seen: &Observation, peers: &Peers) -> ClusterLevel {
 /// whatever has become of the members since. A level that it has passed is fine, so that a script
 /// that raises to it keeps working; but nobody rises to the first one.
 pub(crate) fn check(cluster: &ClusterLevel, level: u32) -> Result<(), Problem> {
-    let (current, obstacles) = (cluster.level, cluster.obstacles(level).join(", "));
+    let current = cluster.level;
+    let obstacles = cluster.obstacles(level).join(", ");
     let detail = if level < current && level <= FeatureLevel::FIRST.get() {
         format!("the cluster is at feature level {current}, which cannot be lowered")
     } else if level > current && !obstacles.is_empty() {

@@ -117,7 +117,8 @@ pub(crate) fn of_directory(
     environment: &Environment,
     directory: &DataDir,
 ) -> Result<Arc<Founding>, ServerError> {
-    let (id, write) = (directory.identity().server, directory.charter_writer());
+    let id = directory.identity().server;
+    let write = directory.charter_writer();
     let keep = move |record: &str| write(record).map_err(|error| error.to_string());
     let storage = directory.storage();
     let empty = is_empty(directory).then(|| storage.load().persistent);
@@ -163,7 +164,8 @@ pub(crate) async fn ask_whether_empty(
     while let Some(seen) = server.observe().await
         && seen.raft.recovering
     {
-        let (term, last_log) = (seen.raft.term.next(), Position::default());
+        let term = seen.raft.term.next();
+        let last_log = Position::default();
         for id in later.iter().filter(|_| seen.raft.leader.is_none()) {
             let request = RequestVote { term, last_log, pre_vote: true, forced: None };
             peers.send(*id, request.into(), Attachment::Empty);
@@ -260,7 +262,8 @@ impl PreVoteGate {
             }
             if Instant::now() >= reminder && seen.raft.leader.is_none() {
                 reminder = Instant::now() + REMINDER;
-                let (id, this) = (server.id(), lock(&this));
+                let id = server.id();
+                let this = lock(&this);
                 let others = this.others.iter().chain(this.later.keys());
                 let others: Vec<_> = others.map(ToString::to_string).collect();
                 // Finding: no_leader
@@ -291,7 +294,8 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     fn from(server: u64, message: impl Into<Message>) -> Delivery {
-        let (from, message) = (ServerId(server), message.into());
+        let from = ServerId(server);
+        let message = message.into();
         Delivery::Message { from, message, attachment: Attachment::Empty }
     }
 
@@ -323,8 +327,8 @@ mod tests {
 
     #[test]
     fn nothing_is_founded_after_a_later_member_has_shown_a_log() {
-        let (mut unanimity, now) =
-            (PreVoteGate::new(vec![ServerId(2)], &[], SECOND), Instant::now());
+        let mut unanimity = PreVoteGate::new(vec![ServerId(2)], &[], SECOND);
+        let now = Instant::now();
         let last_log = Position::new(Term(1), Index(1));
         let request = RequestVote { term: Term(2), last_log, pre_vote: true, forced: None };
         assert_eq!(unanimity.pass(from(4, request), now).len(), 1);

@@ -22,7 +22,8 @@ impl Standalone {
         environment: &Environment,
         settings: &Settings,
     ) -> Result<Option<Uuid>, ServerError> {
-        let (id, data) = (settings.id, environment.files.locate(&settings.data));
+        let id = settings.id;
+        let data = environment.files.locate(&settings.data);
         environment.files.check_writable(&settings.data).map_err(|error| {
             ConfigError(format!(
                 "`data` cannot be written: {error}. Give the user that runs the server write \
@@ -42,7 +43,8 @@ impl Standalone {
         settings: &Settings,
         cluster: Uuid,
     ) -> Result<(), ServerError> {
-        let (id, data) = (settings.id, environment.files.locate(&settings.data));
+        let id = settings.id;
+        let data = environment.files.locate(&settings.data);
         log::info!(server = id.0; "{id} has no data: it will bootstrap a new cluster of one");
         Ok(create_founder(&data, &Identity { cluster, server: id }, &[id], NEWEST_FORMAT, true)?)
     }
@@ -56,7 +58,8 @@ impl Standalone {
         directory: &DataDir,
         derived_secret: Option<String>,
     ) -> Result<bool, ServerError> {
-        let (id, state) = (directory.identity().server, directory.storage().load().persistent);
+        let id = directory.identity().server;
+        let state = directory.storage().load().persistent;
         let latest = state.log.iter().rev().find_map(|entry| entry.configuration.as_deref());
         let members = latest.unwrap_or(&state.snapshot.configuration).members();
         if !members.iter().eq([&id]) {

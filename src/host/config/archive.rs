@@ -52,7 +52,9 @@ pub struct OpenArchive {
 impl ArchiveSettings {
     /// An archive at this URL, with the key in this file.
     pub fn new(url: impl Into<String>, key: impl Into<PathBuf>) -> Self {
-        let (url, key, keep) = (url.into(), key.into(), DEFAULT_KEEP.to_owned());
+        let url = url.into();
+        let key = key.into();
+        let keep = DEFAULT_KEEP.to_owned();
         Self { url, key, credentials: None, interval: Duration::from_secs(60), keep, grace: DAY }
     }
 
@@ -91,8 +93,8 @@ pub impl ArchiveSettings {
         {
             return Err(wrong("`archive-key` takes the path of a file, not the key".to_owned()));
         }
-        let (location, key): (Location, Key) =
-            (self.url.parse().map_err(wrong)?, parse_file(environment, &self.key)?);
+        let location: Location = self.url.parse().map_err(wrong)?;
+        let key: Key = parse_file(environment, &self.key)?;
         let beside = Some(self.key.with_file_name(Credentials::FILE));
         let file =
             self.credentials.clone().or(beside.filter(|it| environment.files.status(it).is_some()));
@@ -184,7 +186,8 @@ pub(super) fn months_warnings(layers: &Layers) -> Vec<String> {
     let times =
         [("archive-keep", span), ("archive-grace", plan.map(|it| it.grace)), ("scrub", scrub)];
     let warning = |(key, time): (&'static str, Option<Duration>)| {
-        let (text, time) = (&layers.0.get(key)?.0, time?);
+        let text = &layers.0.get(key)?.0;
+        let time = time?;
         // Other programs take a small `m` for months, too. Few people mean so short a time.
         let spelled =
             if time <= Duration::from_secs(24 * 60) { text.to_uppercase() } else { text.clone() };

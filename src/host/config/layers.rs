@@ -135,9 +135,11 @@ impl Layers {
         let settings = self.basic_settings()?;
         let replicas_file = self.get("replicas-file", path)?;
         let founders = self.get("founders", server_ids)?.unwrap_or_default();
-        let (audit_log, archive) = (self.get("audit-log", path)?, self.archive()?);
+        let audit_log = self.get("audit-log", path)?;
+        let archive = self.archive()?;
         self.required("portable", boolean)?;
-        let (secure, s3) = (settings.http_settings.secure, self.s3(standalone.is_some())?);
+        let secure = settings.http_settings.secure;
+        let s3 = self.s3(standalone.is_some())?;
         let invalid = |why: &str| Err(ConfigError(why.to_owned()));
         let https = match (self.get("https-cert", path)?, self.get("https-key", path)?) {
             (None, None) if secure && settings.tls.is_none() => {

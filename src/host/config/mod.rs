@@ -200,7 +200,8 @@ impl Settings {
     /// # Errors
     /// If no server has this number, or the path is empty.
     pub fn new(id: ServerId, data: &Path, tls: Option<TlsFiles>) -> Result<Self, ConfigError> {
-        let (id, path) = (id.0.to_string(), data.display().to_string());
+        let id = id.0.to_string();
+        let path = data.display().to_string();
         let given = [("id", id), ("data", path), ("insecure", "true".to_owned())];
         let settings = Layers::new(&BTreeMap::from(given), |_| None, None)?.settings()?;
         Ok(Self { data: data.to_owned(), tls, ..settings })

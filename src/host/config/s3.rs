@@ -41,7 +41,8 @@ pub struct S3Settings {
 impl S3Settings {
     /// A port at this address, on which buckets are named in the path.
     pub fn new(address: impl Into<String>, secret: impl Into<PathBuf>) -> Self {
-        let (address, secret) = (address.into(), secret.into());
+        let address = address.into();
+        let secret = secret.into();
         Self {
             address,
             secret,
@@ -75,8 +76,10 @@ impl Layers {
     pub(super) fn s3(&self, is_standalone: bool) -> Result<Option<S3Settings>, ConfigError> {
         let domains = self.required("s3-domains", domains)?;
         let anonymous_rate = self.required("s3-anonymous-rate", positive_u32)?;
-        let (users, buckets) = (self.s3_users()?, self.required("buckets", buckets)?);
-        let (certificate, key) = (self.get("s3-cert", path)?, self.get("s3-key", path)?);
+        let users = self.s3_users()?;
+        let buckets = self.required("buckets", buckets)?;
+        let certificate = self.get("s3-cert", path)?;
+        let key = self.get("s3-key", path)?;
         let is_plain = key.is_none() && self.is_off("s3-cert");
         let certificate = match (certificate.filter(|_| !is_plain), key) {
             (Some(certificate), Some(key)) => Some(IdentityFiles { certificate, key }),

@@ -96,7 +96,9 @@ fn check_id(text: &str) -> Result<String, String> {
 }
 
 fn check_secret(text: &str) -> Result<String, String> {
-    let (secret, least, most) = (trim(text), SECRET_LENGTH.start(), SECRET_LENGTH.end());
+    let secret = trim(text);
+    let least = SECRET_LENGTH.start();
+    let most = SECRET_LENGTH.end();
     match SECRET_LENGTH.contains(&secret.chars().count()) && !secret.contains(char::is_control) {
         true => Ok(secret.to_owned()),
         false => Err(format!(

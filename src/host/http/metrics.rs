@@ -131,7 +131,8 @@ fn prefers_open_metrics(request: &HttpRequest) -> bool {
 /// Converts OpenMetrics to the text format 0.0.4. The samples are the same, but a family is named
 /// like its samples, and there is no type `info`.
 fn as_prometheus_text(open_metrics: &str) -> String {
-    let (mut text, mut help) = (String::with_capacity(open_metrics.len()), "");
+    let mut text = String::with_capacity(open_metrics.len());
+    let mut help = "";
     for line in open_metrics.lines() {
         match line.splitn(4, ' ').collect::<Vec<_>>()[..] {
             ["#", "HELP", _, words] => help = words,

@@ -47,7 +47,8 @@ impl AddressBook {
         peers: Peers,
         configured: Vec<ServerId>,
     ) -> Self {
-        let (path, files) = (data.join(FILE), &environment.files);
+        let path = data.join(FILE);
+        let files = &environment.files;
         let read = files.status(&path).map(|_| decode(&files.read_text(&path, MAX_FILE_BYTES)?));
         let stored = read.unwrap_or(Ok(Addresses::new())).unwrap_or_else(|why| {
             // Finding: no_link

@@ -131,7 +131,8 @@ impl Relay {
 
     async fn order_until_reached(&self, goal: &Goal) -> Result<Report, Missed> {
         let mut deadline = Instant::now() + PATIENCE;
-        let (mut has_begun, mut was_committed) = (false, false);
+        let mut has_begun = false;
+        let mut was_committed = false;
         let why = loop {
             let no_leader = || {
                 "no leader can be reached: a majority of the servers must be running and connected"
@@ -143,7 +144,8 @@ impl Relay {
                     return Ok(it);
                 }
                 Some(it) if goal.is_planned(&it.configuration) => {
-                    (has_begun, was_committed) = (true, was_committed || it.is_committed);
+                    has_begun = true;
+                    was_committed = was_committed || it.is_committed;
                     // A new member may need long to fetch a large state.
                     if matches!(goal, Goal::Voter(id, _) if self.is_catching_up(*id, &it)) {
                         deadline = Instant::now() + PATIENCE;

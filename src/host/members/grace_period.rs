@@ -25,7 +25,8 @@ mod tests {
 
     #[test]
     fn interruption_restarts_the_grace_period() {
-        let (start, mut since) = (Instant::now(), BTreeMap::new());
+        let start = Instant::now();
+        let mut since = BTreeMap::new();
         let mut at = |seconds, affected: &[u64]| {
             let now = start + Duration::from_secs(seconds);
             expired(&mut since, Duration::from_secs(5), affected.iter().copied(), now)

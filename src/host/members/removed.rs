@@ -53,7 +53,8 @@ struct State {
 impl RemovedServers {
     /// Reads the file, and records each removal that the server commits from now on.
     pub(crate) fn open(environment: Environment, data: &Path, events: &Recorder) -> Self {
-        let (path, files) = (data.join(FILE), &environment.files);
+        let path = data.join(FILE);
+        let files = &environment.files;
         let mut state = State::default();
         match files.status(&path).map(|_| decode(&files.read_text(&path, MAX_FILE_BYTES)?)) {
             Some(Ok(stored)) => (state.own.removed, state.tickets) = stored,
@@ -192,7 +193,8 @@ fn decode(text: &str) -> Result<(Servers, Tickets), String> {
     if !matches!(lines.next(), Some("format 1" | FORMAT)) {
         return Err(format!("the first line is not `{FORMAT}`"));
     }
-    let (mut removed, mut tickets) = (Servers::new(), Tickets::default());
+    let mut removed = Servers::new();
+    let mut tickets = Tickets::default();
     let number = |text: &str| text.parse().map_err(|_| "a ticket is not valid");
     for line in lines {
         if let ["ticket", issuer, since, secret] = Vec::from_iter(line.split(' '))[..] {
@@ -222,8 +224,8 @@ mod tests {
     fn the_formats_stay_as_they_are() {
         let golden = include_str!("../../../tests/golden/removed-1");
         assert_eq!(decode(golden), Ok((ids(&[3, 12]), Tickets::default())));
-        let (golden, mut state) =
-            (include_str!("../../../tests/golden/removed-2"), State::default());
+        let golden = include_str!("../../../tests/golden/removed-2");
+        let mut state = State::default();
         state.own.removed = ids(&[3, 12]);
         state.tickets.issue(ServerId(1), Index(40), 987);
         assert_eq!(state.stored(), golden);
@@ -244,8 +246,10 @@ mod tests {
 
     #[test]
     fn a_ticket_admits_a_server_from_its_return_until_its_next_removal() {
-        let ([s1, s2, s3], all) = ([1, 2, 3].map(ServerId), || ids(&[1, 2, 3]));
-        let (mut issuer, mut relay) = (State::default(), State::default());
+        let [s1, s2, s3] = [1, 2, 3].map(ServerId);
+        let all = || ids(&[1, 2, 3]);
+        let mut issuer = State::default();
+        let mut relay = State::default();
         issuer.record(Index(1), all());
         issuer.record(Index(5), ids(&[1, 2]));
         issuer.merge(s1, &[], || 111);

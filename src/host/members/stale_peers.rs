@@ -24,7 +24,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Forgets servers that are neither members nor reachable. Runs until it is dropped.
 pub(crate) async fn prune_absent_peers(handle: ReplicaHandle, peers: Peers) {
-    let (mut absent, mut unknown) = (BTreeMap::new(), BTreeMap::new());
+    let mut absent = BTreeMap::new();
+    let mut unknown = BTreeMap::new();
     let mut warned = BTreeSet::new();
     loop {
         tokio::time::sleep(INTERVAL).await;

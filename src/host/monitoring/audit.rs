@@ -77,7 +77,8 @@ impl AuditLog {
         path: &Path,
         data: &Path,
     ) -> Result<Self, ConfigError> {
-        let (files, position_path) = (&environment.files, data.join(POSITION_FILE));
+        let files = &environment.files;
+        let position_path = data.join(POSITION_FILE);
         files.append(path, "").map_err(|error| {
             ConfigError::in_file(path, format!("`audit-log` cannot be written: {error}"))
         })?;
@@ -86,10 +87,8 @@ impl AuditLog {
             .ok()
             .and_then(|text| text.strip_prefix(POSITION_FORMAT)?.trim().parse().ok())
             .unwrap_or(0);
-        let (queue, saved) = (
-            Arc::new(Mutex::new(Queue { position, ..Queue::default() })),
-            Arc::new(Mutex::new(position)),
-        );
+        let queue = Arc::new(Mutex::new(Queue { position, ..Queue::default() }));
+        let saved = Arc::new(Mutex::new(position));
         Ok(Self {
             environment: environment.clone(),
             path: path.to_owned(),
@@ -124,7 +123,8 @@ impl AuditLog {
     /// Counts a request that gets no line.
     pub(crate) fn drop_request(&self) {
         let queue = &mut lock(&self.queue);
-        (queue.lost_requests, queue.is_dirty) = (queue.lost_requests + 1, true);
+        queue.lost_requests = queue.lost_requests + 1;
+        queue.is_dirty = true;
     }
 
     /// Keeps the file current. Runs until it is dropped.
@@ -167,7 +167,8 @@ impl AuditLog {
     }
 
     fn write(&self) {
-        let (mut saved, files) = (lock(&self.saved), &self.environment.files);
+        let mut saved = lock(&self.saved);
+        let files = &self.environment.files;
         let (lines, position) = {
             let queue = lock(&self.queue);
             (queue.lines.clone(), queue.position)
@@ -175,10 +176,8 @@ impl AuditLog {
         if !lines.is_empty()
             && let Err(error) = files.append(&self.path, &lines)
         {
-            let (error, queue) = (
-                format!("the audit log {} cannot be written: {error}", self.path.display()),
-                &mut lock(&self.queue),
-            );
+            let error = format!("the audit log {} cannot be written: {error}", self.path.display());
+            let queue = &mut lock(&self.queue);
             if queue.error.replace(error.clone()).is_none() {
                 // Finding: setup
                 log::error!("{error}");
@@ -196,7 +195,8 @@ impl AuditLog {
             *saved = position;
         }
         let queue = &mut lock(&self.queue);
-        (queue.lines, queue.error) = (queue.lines.split_off(lines.len()), None);
+        queue.lines = queue.lines.split_off(lines.len());
+        queue.error = None;
         if let requests @ 1.. = mem::take(&mut queue.lost_requests) {
             queue.push(&json!({ "kind": "gap", "time": self.now(), "requests": requests }));
         }

@@ -31,7 +31,8 @@ impl DiskTrend {
             self.0.push_front(now);
         }
         let (count, seconds) = self.0.get(SYNC_MINUTES).map_or((0, 0.0), |it| it.syncs);
-        let (count, seconds) = (now.syncs.0 - count, now.syncs.1 - seconds);
+        let count = now.syncs.0 - count;
+        let seconds = now.syncs.1 - seconds;
         let sync_ms = (count >= MIN_SYNCS).then(|| (1000.0 * seconds / count as f64) as u64);
         DiskHealth { free_bytes: now.free_bytes, full_in_hours: self.hours_until_full(), sync_ms }
     }
@@ -50,7 +51,8 @@ mod tests {
     use super::*;
 
     fn after(minutes: u64, free_bytes: fn(u64) -> u64) -> DiskHealth {
-        let (mut trend, start) = (DiskTrend::default(), Instant::now());
+        let mut trend = DiskTrend::default();
+        let start = Instant::now();
         (0..=minutes).fold(DiskHealth::default(), |_, minute| {
             // Each minute has four syncs, which are slow only in the first hour.
             let syncs = (4 * minute, (minute + minute.min(60)) as f64);

@@ -62,20 +62,24 @@ impl HealthMonitor {
     ) {
         let mut turns = tokio::time::interval(INTERVAL);
         turns.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let (mut disk_full, mut no_leader) = (Notice::disk_full(), Notice::no_leader());
-        let (mut trend, syncs) = (DiskTrend::default(), directory.metrics().sync_seconds);
+        let mut disk_full = Notice::disk_full();
+        let mut no_leader = Notice::no_leader();
+        let mut trend = DiskTrend::default();
+        let syncs = directory.metrics().sync_seconds;
         let mut leaderless_since = None;
         loop {
             turns.tick().await;
             let Some(seen) = handle.observe().await else { return };
-            let (sizes, full) = (directory.sizes(), directory.is_full());
+            let sizes = directory.sizes();
+            let full = directory.is_full();
             if let Some(full) = disk_full.update(full, Instant::now()) {
                 log_disk_full(full, directory.path());
             }
             if let Some(lacking) = no_leader.update(lacks_leader(&seen.raft), Instant::now()) {
                 log_no_leader(lacking, &seen.raft, peers);
             }
-            let (at, free_bytes) = (Instant::now(), data.space().map(|(free, _)| free));
+            let at = Instant::now();
+            let free_bytes = data.space().map(|(free, _)| free);
             let disk =
                 trend.update(Measurement { at, free_bytes, syncs: (syncs.count(), syncs.sum()) });
             leaderless_since = leaderless_since.or(Some(at)).filter(|_| seen.raft.leader.is_none());
@@ -123,7 +127,8 @@ impl Notice {
         if now - *self.since.get_or_insert(now) < delay {
             return None;
         }
-        (self.logged, self.since) = (problem, None);
+        self.logged = problem;
+        self.since = None;
         Some(problem)
     }
 }
@@ -199,7 +204,8 @@ mod tests {
 
     #[test]
     fn logs_a_missing_leader_once_and_no_election() {
-        let (began, mut notice) = (Instant::now(), Notice::no_leader());
+        let began = Instant::now();
+        let mut notice = Notice::no_leader();
         let mut news = |after, lacking| notice.update(lacking, began + Duration::from_secs(after));
         assert_eq!([news(0, true), news(9, true), news(10, false)], [None; 3]);
         assert_eq!([news(20, true), news(29, true)], [None; 2]);
@@ -226,7 +232,8 @@ mod tests {
 
     #[test]
     fn logs_a_nearly_full_disk_once() {
-        let (began, mut notice) = (Instant::now(), Notice::disk_full());
+        let began = Instant::now();
+        let mut notice = Notice::disk_full();
         let mut news = |after, full| notice.update(full, began + Duration::from_millis(after));
         assert_eq!(news(0, false), None);
         assert_eq!(news(200, true), Some(true));

@@ -85,7 +85,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn s3_errors_count_for_five_minutes() {
-        let (incidents, mut errors) = (Incidents::default(), Vec::new());
+        let incidents = Incidents::default();
+        let mut errors = Vec::new();
         for minute in 0..8 {
             incidents.note_s3([10 * minute, 3 * minute.min(1)]);
             errors.push(incidents.recent().s3_errors);

@@ -125,7 +125,8 @@ fn builder(filter: &str, format: LogFormat) -> env_logger::Builder {
 
 fn text(out: &mut Formatter, record: &Record<'_>) -> io::Result<()> {
     let style = out.default_level_style(record.level());
-    let (time, level) = (out.timestamp_millis(), record.level());
+    let time = out.timestamp_millis();
+    let level = record.level();
     writeln!(
         out,
         "{time} {style}{level:<5}{style:#} {}{}",
@@ -162,7 +163,8 @@ impl<'kvs> VisitSource<'kvs> for Members<'_> {
 
 /// Logs all further events of a server.
 pub(crate) fn log_events(recorder: &Recorder) {
-    let (mut last_pre_vote, mut last_snapshot) = (None, None);
+    let mut last_pre_vote = None;
+    let mut last_snapshot = None;
     recorder.watch(move |event| {
         if repeats_pre_vote(&event.kind, &mut last_pre_vote)
             || repeats_snapshot(event, &mut last_snapshot)
@@ -263,7 +265,9 @@ mod tests {
     fn a_server_without_a_quorum_does_not_fill_the_log() {
         let mut last_pre_vote = None;
         let mut again = |role, term| {
-            let (server, term, why) = (ServerId(1), Term(term), RoleChangeReason::ElectionTimeout);
+            let server = ServerId(1);
+            let term = Term(term);
+            let why = RoleChangeReason::ElectionTimeout;
             let kind = EventKind::Became { server, role, term, leader: None, why };
             repeats_pre_vote(&kind, &mut last_pre_vote)
         };

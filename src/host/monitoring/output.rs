@@ -110,7 +110,8 @@ mod tests {
     #[test]
     fn a_stopped_reader_blocks_nobody_and_learns_how_many_lines_it_has_missed() {
         const LINES: u64 = 4000;
-        let ((reader, writer), (report, reported)) = (io::pipe().unwrap(), channel());
+        let (reader, writer) = io::pipe().unwrap();
+        let (report, reported) = channel();
         let mut same_pipe = writer.try_clone().unwrap();
         let on_dropped = move |count| report.send(count).unwrap();
         let output = QueuedOutput::start(writer, on_dropped).unwrap();

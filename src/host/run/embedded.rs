@@ -33,7 +33,8 @@ pub fn spawn<T: Send + 'static>(
 ) -> Result<(oneshot::Sender<()>, JoinHandle<T>), ServerError> {
     let (stop, stopped) = oneshot::channel();
     let server = move || {
-        let (on_role, on_start) = (Box::new(on_role), Box::new(on_start));
+        let on_role = Box::new(on_role);
+        let on_start = Box::new(on_start);
         run_in_system(run_server(environment, config, machine, &|_| {}, on_role, on_start, stopped))
     };
     let thread = Builder::new().name("jangada-server".to_owned()).spawn(move || {

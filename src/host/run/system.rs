@@ -21,7 +21,8 @@ use crate::monitoring::logging::print_after_log;
 /// Replaces the panic hook, whose write to standard error could block the thread for ever.
 pub fn print_panics_after_log() {
     std::panic::set_hook(Box::new(|panic| {
-        let (thread, trace) = (std::thread::current(), Backtrace::capture());
+        let thread = std::thread::current();
+        let trace = Backtrace::capture();
         let message = format!("thread '{}' {panic}", thread.name().unwrap_or("<unnamed>"));
         print_after_log(&match trace.status() {
             BacktraceStatus::Captured => format!("{message}\nstack backtrace:\n{trace}"),

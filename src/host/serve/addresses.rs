@@ -59,7 +59,8 @@ async fn wait_for_name<T>(
     address: &str,
     look_up: impl Fn(&str) -> io::Result<T>,
 ) -> Result<T, ServerError> {
-    let (deadline, mut said) = (Instant::now() + NAME_PATIENCE, false);
+    let deadline = Instant::now() + NAME_PATIENCE;
+    let mut said = false;
     loop {
         match look_up(address) {
             Ok(found) => return Ok(found),
@@ -68,7 +69,8 @@ async fn wait_for_name<T>(
             }
             Err(_) if said => {}
             Err(error) => {
-                let (name, seconds) = (host(address), NAME_PATIENCE.as_secs());
+                let name = host(address);
+                let seconds = NAME_PATIENCE.as_secs();
                 // Finding: down
                 log::warn!("waiting up to {seconds} s for {name} to resolve to this host: {error}");
                 said = true;
@@ -265,9 +267,11 @@ mod tests {
     /// The warnings of a server that has a peer on another machine.
     fn warnings(source: &str, change: impl Fn(&mut Settings)) -> Vec<String> {
         let mut settings = Settings::new(ServerId(1), Path::new("d"), None).unwrap();
-        (settings.listen, settings.http) = ("0.0.0.0:1".into(), "0.0.0.0:2".into());
+        settings.listen = "0.0.0.0:1".into();
+        settings.http = "0.0.0.0:2".into();
         change(&mut settings);
-        let (remote, sources) = ("192.0.2.2:1".parse().ok(), vec![source.parse().unwrap()]);
+        let remote = "192.0.2.2:1".parse().ok();
+        let sources = vec![source.parse().unwrap()];
         let network = &*Environment::system().network;
         Reachability { network, settings: &settings, remote, sources }.warnings()
     }

@@ -76,7 +76,8 @@ impl Archiving {
         // The variables of a program that embeds a node are its own.
         let OpenArchive { archive, key, .. } =
             settings.open(environment, machine.own_name().is_none())?;
-        let (url, keep) = (&settings.url, &settings.keep);
+        let url = &settings.url;
+        let keep = &settings.keep;
         let record = format!("{CHECKED_PREFIX}{}", key.mark(url));
         let progress = Progress::default();
         if let Some(warning) = check_location(environment, url, &config.settings.data, &record)? {
@@ -148,7 +149,8 @@ impl Archiving {
         if environment.threads.spawner().is_none() {
             return Ok(());
         }
-        let ((done, checked), unique) = (sync_channel(1), environment.new_uuid());
+        let (done, checked) = sync_channel(1);
+        let unique = environment.new_uuid();
         run_beside(environment, move || async move {
             drop(done.send(self.archive.check(unique).await));
         })?;
@@ -175,7 +177,8 @@ impl Archiving {
                 Box::new(move || machine.export(&server, Consistency::Linearizable));
             (name.to_string(), export)
         });
-        let (archive, random) = (self.archive.clone(), environment.random.clone());
+        let archive = self.archive.clone();
+        let random = environment.random.clone();
         let progress = self.progress.clone();
         // The check creates the archive. Until then, a leader reports the error of the check.
         let recheck = async move {

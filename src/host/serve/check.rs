@@ -23,7 +23,8 @@ impl Config {
     /// # Errors
     /// Why the server would not start.
     pub fn check(&self, environment: &Environment, machine: &Hosted) -> Result<(), ServerError> {
-        let (settings, files) = (&self.settings, &*environment.files);
+        let settings = &self.settings;
+        let files = &*environment.files;
         let expected = ExpectedIdentity { cluster: settings.cluster, server: Some(settings.id) };
         let cluster = match files.locate(&settings.data).identify(expected) {
             Ok(identity) => {
@@ -85,7 +86,8 @@ impl Config {
             _ => cluster,
         };
         let credentials = Credentials::load(files, self, cluster.unwrap_or_default())?;
-        let (data, s3_tls) = (&self.settings.data, credentials.s3.clone());
+        let data = &self.settings.data;
+        let s3_tls = credentials.s3.clone();
         // A standalone server generates its `s3-secret` only when it starts.
         let mut loaded = self.clone();
         let is_generated = self.standalone.as_ref().is_some_and(|it| it.generates_secret);

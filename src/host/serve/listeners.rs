@@ -30,7 +30,8 @@ pub(super) fn peers_config(
 ) -> PeersConfig {
     let Credentials { tls, tokens, .. } = credentials.clone();
     let security = tls.map_or(Security::Insecure, Security::Tls);
-    let (cluster, role) = (directory.identity().cluster, Role::Server(settings.id));
+    let cluster = directory.identity().cluster;
+    let role = Role::Server(settings.id);
     let mut config = PeersConfig::new(cluster, role, security);
     config.transport = network.transport();
     config.listen = Some(settings.listen.clone());
@@ -120,7 +121,8 @@ pub(super) fn listen_for_http(
     wanted: HttpAddresses,
 ) -> Result<(Box<dyn Acceptor>, HttpAddresses), ServerError> {
     check_access(settings, &wanted.api)?;
-    let (mut acceptor, silence) = (network.acceptor(), settings.http_settings.limits.silence);
+    let mut acceptor = network.acceptor();
+    let silence = settings.http_settings.limits.silence;
     let mut listen = |mut addresses: Vec<SocketAddr>, failure: fn(SocketAddr, io::Error) -> _| {
         if addresses.first().is_some_and(|first| first.port() == 0) {
             // The system would choose a different port for each address.

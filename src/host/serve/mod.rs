@@ -114,10 +114,12 @@ impl Process {
         observe: &dyn Fn(&Recorder),
     ) -> Result<(Self, Receivers), ServerError> {
         let settings = config.settings.clone();
-        let (files, network) = (&*environment.files, &*environment.network);
+        let files = &*environment.files;
+        let network = &*environment.network;
         let began = Instant::now();
         let seed = environment.new_uuid().as_u64_pair().0;
-        let (own_machine, machine_admin) = (machine.own_name(), machine.admin.clone());
+        let own_machine = machine.own_name();
+        let machine_admin = machine.admin.clone();
         if let Some(name) = own_machine.filter(|_| config.s3.is_some()) {
             let why = format!(
                 "`s3` serves files, but the custom state machine `{name}` has none: remove the \
@@ -160,7 +162,8 @@ impl Process {
         let cluster = directory.identity().cluster;
         let watched = WatchedFiles::of(&environment, &config);
         let credentials = Credentials::load(files, &config, cluster)?;
-        let (tokens, s3_tls) = (credentials.tokens.clone(), credentials.s3.clone());
+        let tokens = credentials.tokens.clone();
+        let s3_tls = credentials.s3.clone();
         let services =
             (machine.load_services)(&environment, &config, directory.path(), tokens, s3_tls)?;
         let audit_log = config
@@ -220,7 +223,8 @@ impl Process {
         of_peers.advertise.http = Some(own_http.clone());
         of_peers.seed = seed;
         of_peers.listen.take_if(|_| standalone.as_ref().is_some_and(|it| !it.has_native_port));
-        let (later, timing) = (bootstrap::later_replicas(&config, &directory), settings.timing);
+        let later = bootstrap::later_replicas(&config, &directory);
+        let timing = settings.timing;
         let inbound = PreVoteGate::guard(server.handle(), &directory, &later, timing);
         let inbound = native_clients::guard(
             own_machine.is_none(),
@@ -268,7 +272,8 @@ impl Process {
             relay
         });
         if !later.is_empty() {
-            let (handle, peers) = (server.handle(), peers.clone());
+            let handle = server.handle();
+            let peers = peers.clone();
             actix_rt::spawn(bootstrap::ask_whether_empty(later, handle, peers, timing));
         }
         server.connect(Arc::new(peers.clone()));
@@ -382,7 +387,8 @@ impl Process {
             tokio::time::sleep(STARTUP_INTERVAL).await;
         }
         let id = self.settings.id;
-        let (peers, http) = (&self.admin.links.peer, &self.admin.links.http);
+        let peers = &self.admin.links.peer;
+        let http = &self.admin.links.http;
         log::info!(server = id.0, peers, http; "{id} serves");
         let mut line = serde_json::json!({
             "event": "serving",
@@ -410,9 +416,10 @@ impl Process {
         on_sample: &dyn Fn(),
     ) -> ServerError {
         let Receivers { failed, jobs, archiver } = receivers;
-        let (handle, peers) = (self.server.handle(), &self.admin.links.peers);
-        let (files, replicas_file) =
-            (&*self.environment.files, self.config.replicas_file.as_deref());
+        let handle = self.server.handle();
+        let peers = &self.admin.links.peers;
+        let files = &*self.environment.files;
+        let replicas_file = self.config.replicas_file.as_deref();
         let data = files.locate(self.directory.path());
         let on_sample = || {
             self.admin.incidents.note_s3(self.services.s3_totals());
@@ -501,7 +508,8 @@ impl Process {
     pub(crate) async fn stop(self) -> Result<(), ServerError> {
         // Ends open watches.
         self.stopping.send_replace(true);
-        let (patience, began) = (self.settings.shutdown_timeout, Instant::now());
+        let patience = self.settings.shutdown_timeout;
+        let began = Instant::now();
         self.server.step_down(patience.saturating_sub(SHUTDOWN_RESERVE)).await;
         let rest = patience.saturating_sub(began.elapsed() + DISK_RESERVE);
         if tokio::time::timeout(rest, self.stop_http).await.is_err() {

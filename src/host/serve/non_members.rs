@@ -69,7 +69,8 @@ impl MemberGate {
         if self.sample_shows(|it| it.seen.raft.configuration.is_member(from)) {
             return true;
         }
-        let (view, is_removed) = (self.server.cluster_view(), self.removed.contains(from));
+        let view = self.server.cluster_view();
+        let is_removed = self.removed.contains(from);
         // A server that has just joined knows no members.
         let may_be_member = view.members.is_empty() || view.members.contains(&from);
         if view.leader == Some(from) || may_be_member && !is_removed {

@@ -168,7 +168,8 @@ impl Reloader {
         count: Gauge,
     ) -> Result<Self, ServerError> {
         let Environment { files, network, .. } = environment.clone();
-        let (mut logged, mut looks) = (Vec::new(), 0_u64);
+        let mut logged = Vec::new();
+        let mut looks = 0_u64;
         let current = Arc::<Mutex<Vec<String>>>::default();
         let warnings = Arc::clone(&current);
         let mut of_services = Vec::new();

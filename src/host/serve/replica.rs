@@ -34,7 +34,8 @@ pub(super) fn open_directory(
     seed: u64,
 ) -> Result<DataDir, ServerError> {
     let expected = ExpectedIdentity { cluster: settings.cluster, server: Some(settings.id) };
-    let (id, data) = (settings.id, settings.data.display().to_string());
+    let id = settings.id;
+    let data = settings.data.display().to_string();
     // This may take minutes, in which the server answers nobody.
     log::info!(server = id.0, data; "{id} is reading its data directory");
     // Opening may repair the log, so a directory that names another machine is refused before that.
@@ -154,11 +155,13 @@ pub(super) fn watch_failures(
 ) -> oneshot::Receiver<ServerError> {
     let (fail, failed) = oneshot::channel();
     let mut fail = Some(fail);
-    let (data, identity) = (directory.path().to_owned(), directory.identity());
+    let data = directory.path().to_owned();
+    let identity = directory.identity();
     recorder.watch(move |event| {
         let failure = match &event.kind {
             EventKind::Failed { error, .. } => {
-                let (data, error) = (data.clone(), Box::new(error.clone()));
+                let data = data.clone();
+                let error = Box::new(error.clone());
                 ServerError::Storage { data, identity, error }
             }
             EventKind::Violated(violation) => ServerError::Assertion(violation.text.clone()),

@@ -23,8 +23,8 @@ pub(super) fn examiner(
     warnings: Arc<Mutex<Vec<String>>>,
     clocks: Option<ClockFile>,
 ) -> Box<dyn Fn() -> Checkup + Send + Sync> {
-    let (shortest, longest) =
-        (settings.timing.election_timeout_min, settings.timing.election_timeout_max);
+    let shortest = settings.timing.election_timeout_min;
+    let longest = settings.timing.election_timeout_max;
     let mut fixed = vec![
         ("election-timeout", format!("{shortest:?}..{longest:?}")),
         ("heartbeat", format!("{:?}", settings.timing.heartbeat)),

@@ -49,7 +49,8 @@ pub(super) async fn is_called(
     machine: MachineName,
     cluster: Uuid,
 ) -> Result<bool, ServerError> {
-    let (settings, id) = (&config.settings, config.settings.id);
+    let settings = &config.settings;
+    let id = config.settings.id;
     let security = credentials.tls.clone().map_or(Security::Insecure, Security::Tls);
     let mut of_peers = PeersConfig::new(cluster, Role::Server(id), security);
     to_listen_at(&*environment.network, &settings.listen).await?;

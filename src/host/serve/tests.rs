@@ -37,10 +37,12 @@ use crate::run::run_in_system;
 #[test]
 fn a_failed_server_releases_its_disk_before_the_process_ends() {
     let folder = tempfile::tempdir().unwrap();
-    let (id, data) = (ServerId(1), folder.path().join("S1"));
+    let id = ServerId(1);
+    let data = folder.path().join("S1");
     bootstrap(&data, &Identity { cluster: Uuid::from_u128(7), server: id }, &[id]).unwrap();
     let mut settings = Settings::new(id, &data, None).unwrap();
-    (settings.http, settings.listen) = ("127.0.0.1:0".to_owned(), "127.0.0.1:0".to_owned());
+    settings.http = "127.0.0.1:0".to_owned();
+    settings.listen = "127.0.0.1:0".to_owned();
     let ended = run_in_system(Box::pin(async move {
         let machine = Hosted::new(MachineName::FILES, || Box::new(FileStore::default()));
         let (process, _receivers) =
@@ -62,7 +64,8 @@ fn a_process_uses_the_environment_that_it_is_given() {
 /// Runs a server in virtual time, in a [`Fake`] environment whose uuids end in this number. Returns
 /// the id of its founding.
 fn found_a_cluster(random: u64) -> Uuid {
-    let (folder, fake) = (tempfile::tempdir().unwrap(), Fake::default());
+    let folder = tempfile::tempdir().unwrap();
+    let fake = Fake::default();
     let environment = Environment {
         network: Arc::new(fake.clone()),
         files: Arc::new(fake.clone()),
@@ -73,8 +76,10 @@ fn found_a_cluster(random: u64) -> Uuid {
     };
     let data = folder.path().join("S1");
     let mut settings = Settings::new(ServerId(1), &data, None).unwrap();
-    (settings.cluster, settings.tokens) = (Some(Uuid::from_u128(7)), Some(data.join("tokens")));
-    (settings.listen, settings.http) = ("localhost:0".to_owned(), "localhost:0".to_owned());
+    settings.cluster = Some(Uuid::from_u128(7));
+    settings.tokens = Some(data.join("tokens"));
+    settings.listen = "localhost:0".to_owned();
+    settings.http = "localhost:0".to_owned();
     let config = Config { founders: vec![settings.id], ..settings.into() };
     let machine = Hosted::new(MachineName::FILES, || Box::new(FileStore::default()));
 

@@ -136,7 +136,8 @@ impl<'a> ClusterView<'a> {
             self.tell(&Fact::Unobserved { server: *server });
         }
         for (replayer, seen) in replayers {
-            let (node, server) = (&replayer.node, replayer.node.id());
+            let node = &replayer.node;
+            let server = replayer.node.id();
             // A recovering server has lost something that nobody here has seen.
             if node.is_recovering() {
                 self.tell(&Fact::Unobserved { server });
@@ -167,7 +168,8 @@ impl<'a> ClusterView<'a> {
     /// Tells the monitor the current state of a server.
     fn report_current_state(&mut self, replayer: &NodeReplayer) {
         self.started(replayer);
-        let (node, server) = (&replayer.node, replayer.node.id());
+        let node = &replayer.node;
+        let server = replayer.node.id();
         self.under_way.extend(replayer.under_way().map(|write| (server, write)));
         self.tell(&Fact::Committed { server, index: node.commit_index() });
         // A snapshot may be on the disk, but not in the state machine yet.
@@ -179,7 +181,8 @@ impl<'a> ClusterView<'a> {
 
     /// Tells the monitor that a server has started from what is on its disk.
     pub(super) fn started(&mut self, replayer: &NodeReplayer) {
-        let (node, server) = (&replayer.node, replayer.node.id());
+        let node = &replayer.node;
+        let server = replayer.node.id();
         self.muted.remove(&server);
         let snapshot = node.snapshot();
         let disk = DiskState {
@@ -206,7 +209,8 @@ impl<'a> ClusterView<'a> {
         if self.under_way.contains_key(&replayer.node.id()) {
             return false;
         }
-        let (base, snapshot) = (replayer.node.log_base().index, replayer.node.snapshot());
+        let base = replayer.node.log_base().index;
+        let snapshot = replayer.node.snapshot();
         let commit = self.monitor.as_ref().map_or(Index(0), Monitor::commit_index);
         let grounded = base.0 > self.origin || (self.origin == 0 && base.0 == 0);
         let empty = replayer.node.last_log().index == Index(0);
@@ -315,7 +319,8 @@ impl<'a> ClusterView<'a> {
         if let Some(trace) = &mut self.trace
             && let Err(error) = writeln!(trace, "{at} {line}")
         {
-            (self.trace, self.trace_failed) = (None, Some(error));
+            self.trace = None;
+            self.trace_failed = Some(error);
         }
     }
 }
@@ -337,7 +342,8 @@ fn committed(replayers: &[(&NodeReplayer, bool)]) -> (BTreeMap<Index, EntryDiges
         let indexes = (replayer.node.log_base().index.0 + 1..=last).map(Index);
         committed.extend(indexes.zip(replayer.entry_digests()));
     }
-    let (mut before, mut gap) = (Index(0), Index(0));
+    let mut before = Index(0);
+    let mut gap = Index(0);
     for index in committed.keys().copied() {
         if index > before.next() {
             gap = index.previous();

@@ -254,7 +254,8 @@ impl Records {
     /// If the file has no valid header.
     pub(super) fn of(bytes: Vec<u8>) -> Result<(Header, Self), FileError> {
         let (header, seal) = Header::decode(&bytes)?;
-        let (at, end) = (HEADER_BYTES, HEADER_BYTES);
+        let at = HEADER_BYTES;
+        let end = HEADER_BYTES;
         let links_watched = header.links_watched;
         Ok((header, Self { bytes, at, end, block: 0, number: 0, seal, links_watched }))
     }
@@ -310,7 +311,8 @@ impl Records {
             return Err(FileError::Torn(number));
         };
         let length = head.get_u32_le();
-        let (of_length, of_records) = (head.get_u32_le(), head.get_u32_le());
+        let of_length = head.get_u32_le();
+        let of_records = head.get_u32_le();
         let records = rest.get(..length as usize);
         let sums = self.seal.sums(self.block, length, records.unwrap_or_default());
         if sums[0] != of_length {

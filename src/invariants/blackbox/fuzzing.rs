@@ -44,7 +44,8 @@ fn replay_after_checkpoint(mut bytes: &[u8]) {
     let founding = PersistentState::founding(Configuration::new([1, 2, 3].map(ServerId)));
     let node = Node::new(header.server, Options::default(), founding, header.local, &mut || 0);
     let checkpoint = Checkpoint { node, hashes: Hashes::default(), writes: 0, durable: 0 };
-    let (mut replayer, mut now) = (NodeReplayer::new(&header, checkpoint), header.local);
+    let mut replayer = NodeReplayer::new(&header, checkpoint);
+    let mut now = header.local;
     while let Ok((mut record, rest)) = postcard::take_from_bytes::<Record>(bytes) {
         bytes = rest;
         if let Record::Step(step) = &mut record {
@@ -62,13 +63,15 @@ fn replay_after_checkpoint(mut bytes: &[u8]) {
 
 /// Sets the draws and the digest of a step to those of the core.
 fn sign(step: &mut Step, mut node: Node, now: Time) {
-    let (mut draws, mut effects) = (Vec::new(), Vec::new());
+    let mut draws = Vec::new();
+    let mut effects = Vec::new();
     let mut rng = || {
         draws.push(step.draws.get(draws.len()).copied().unwrap_or_default());
         draws[draws.len() - 1]
     };
     step.input.with(|input| node.step(now, input, &mut rng, &mut effects));
-    (step.draws, step.digest) = (draws, Some(Digest(digest(&effects))));
+    step.draws = draws;
+    step.digest = Some(Digest(digest(&effects)));
 }
 
 fn play(bytes: Vec<u8>) {

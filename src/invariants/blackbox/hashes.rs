@@ -27,7 +27,8 @@ impl Hashes {
 
     /// Drops the hashes of entries that are no longer in the node's log.
     pub(super) fn follow(&mut self, node: &Node) {
-        let (base, last) = (node.log_base().index, node.last_log().index);
+        let base = node.log_base().index;
+        let last = node.last_log().index;
         if base > self.base {
             let gone = (base - self.base) as usize;
             self.hashes.drain(..gone.min(self.hashes.len()));
@@ -39,7 +40,8 @@ impl Hashes {
 
     /// Whether there is a hash for every entry of the node's log.
     pub(super) fn fit(&self, node: &Node) -> bool {
-        let (base, last) = (node.log_base().index, node.last_log().index);
+        let base = node.log_base().index;
+        let last = node.last_log().index;
         self.base == base && self.hashes.len() as u64 == last - base
     }
 

@@ -282,7 +282,8 @@ impl Join<'_> {
                 if participant.server_report.began(&header) {
                     self.cluster_view.line(format_args!("{} started", participant.server));
                 }
-                (participant.file, participant.record) = (header.number, 0);
+                participant.file = header.number;
+                participant.record = 0;
                 if continues && !participant.lost {
                     participant.server_report.checkpoints += 1;
                     let met = match &mut participant.replayer {

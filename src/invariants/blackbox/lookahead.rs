@@ -24,7 +24,8 @@ pub(super) struct Lookahead {
 
 impl Lookahead {
     pub(super) fn new(recording: &Recording) -> Self {
-        let (server, stream) = (recording.server(), recording.stream());
+        let server = recording.server();
+        let stream = recording.stream();
         Self { server, stream, replayer: None, reached: 0, view: ClusterView::default() }
     }
 

@@ -117,7 +117,9 @@ impl Recording {
         if all.is_empty() {
             return Err(RecordingError::None(path.to_owned()));
         }
-        let (mut files, mut unusable, mut whose) = (VecDeque::new(), Vec::new(), None);
+        let mut files = VecDeque::new();
+        let mut unusable = Vec::new();
+        let mut whose = None;
         for (_, file) in all {
             match header_of(&file).map_err(|error| io(&file, error))? {
                 Ok(Header { server, cluster, .. }) => {
@@ -156,7 +158,8 @@ impl Recording {
     }
 
     pub(super) fn stream(&self) -> Stream {
-        let (files, unusable) = (self.files.clone(), self.unusable.clone());
+        let files = self.files.clone();
+        let unusable = self.unusable.clone();
         Stream { files, open: None, latest: None, broken: true, unusable }
     }
 }

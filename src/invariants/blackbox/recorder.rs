@@ -83,7 +83,8 @@ impl BlackBox {
     /// If the folder cannot be created or read.
     pub fn open(folder: &Path, cluster: Uuid, life: u64, bytes: u64) -> io::Result<Self> {
         let ring = Ring::open(Box::new(folder.to_owned()), folder, bytes)?;
-        let (next_file, writer) = (ring.next_number(), WriterHandle::inline(ring).spawn()?);
+        let next_file = ring.next_number();
+        let writer = WriterHandle::inline(ring).spawn()?;
         Ok(Self::new(writer, next_file, cluster, life, bytes))
     }
 
@@ -187,8 +188,11 @@ impl BlackBox {
             durable: self.durable,
         });
         self.writer.begin(&mut self.block, Start { header, checkpoint });
-        (self.number, self.bytes) = (1, 0);
-        (self.broken, self.lost, self.before) = (false, 0, now);
+        self.number = 1;
+        self.bytes = 0;
+        self.broken = false;
+        self.lost = 0;
+        self.before = now;
         self.next_file += 1;
         self.part += 1;
     }
@@ -206,7 +210,8 @@ pub impl BlackBox {
         bytes: u64,
     ) -> io::Result<BlackBox> {
         let ring = Ring::open(folder, path, bytes)?;
-        let (next_file, writer) = (ring.next_number(), WriterHandle::inline(ring));
+        let next_file = ring.next_number();
+        let writer = WriterHandle::inline(ring);
         let mut black_box = Self::new(writer, next_file, cluster, life, bytes);
         black_box.wall = Time::as_nanos;
         Ok(black_box)

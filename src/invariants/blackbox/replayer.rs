@@ -48,8 +48,11 @@ impl NodeReplayer {
     pub(super) fn new(header: &Header, checkpoint: Checkpoint) -> Self {
         let Checkpoint { node, hashes, writes, durable } = checkpoint;
         let applied = node.applied();
-        let (gate, outbox, restoring) = (None, Vec::new(), None);
-        let (now, wall) = (header.local, (header.wall, header.local));
+        let gate = None;
+        let outbox = Vec::new();
+        let restoring = None;
+        let now = header.local;
+        let wall = (header.wall, header.local);
         Self { node, hashes, writes, durable, gate, outbox, applied, restoring, now, wall }
     }
 
@@ -57,16 +60,19 @@ impl NodeReplayer {
     #[cfg(test)]
     pub(super) fn checkpoint(&self) -> Checkpoint {
         let Self { node, hashes, writes, durable, .. } = self;
-        let (node, hashes) = (node.clone(), hashes.clone());
+        let node = node.clone();
+        let hashes = hashes.clone();
         Checkpoint { node, hashes, writes: *writes, durable: *durable }
     }
 
     /// Adds to the trace which members and which leader the server knows. It may have learnt of
     /// them long before its recording begins.
     pub(super) fn trace_state(&self, cluster: &mut ClusterView<'_>) {
-        let (role, term) = (self.node.role(), self.node.term());
+        let role = self.node.role();
+        let term = self.node.term();
         if let Some(known) = self.node.snapshot_at(self.node.commit_index()) {
-            let (at, configuration) = (known.configured_at, Arc::new(known.configuration));
+            let at = known.configured_at;
+            let configuration = Arc::new(known.configuration);
             self.trace(&Effect::Configured { at, configuration }, cluster);
         }
         if let leader @ Some(_) = self.node.leader() {
@@ -115,9 +121,10 @@ impl NodeReplayer {
         header: &Header,
         checkpoint: &Checkpoint,
     ) -> Result<(), Divergence> {
-        (self.now, self.wall) = (header.local, (header.wall, header.local));
-        let (replayed, recorded) =
-            (StateSummary::of(&self.node), StateSummary::of(&checkpoint.node));
+        self.now = header.local;
+        self.wall = (header.wall, header.local);
+        let replayed = StateSummary::of(&self.node);
+        let recorded = StateSummary::of(&checkpoint.node);
         same(&replayed, &recorded)?;
         if let Some(index) = self.hashes.difference(&checkpoint.hashes) {
             return Err(Divergence(format!("entry {index} differs from the recorded one")));
@@ -183,7 +190,8 @@ impl NodeReplayer {
             let next = self.applied.next();
             match self.entry_digest_at(next) {
                 Some(entry) => {
-                    let (answer, request) = (&[][..], None);
+                    let answer = &[][..];
+                    let request = None;
                     cluster.tell(&Fact::Applied { server, index: next, entry, answer, request });
                     self.applied = next;
                 }
@@ -215,14 +223,17 @@ impl NodeReplayer {
         if let RecordedInput::Message { from, message, .. } = &step.input {
             cluster.received(server, *from, message);
         }
-        let (mut draws, mut missing) = (step.draws.iter().copied(), false);
+        let mut draws = step.draws.iter().copied();
+        let mut missing = false;
         let mut rng = || {
             draws.next().unwrap_or_else(|| {
                 missing = true;
                 0
             })
         };
-        let (node, now, mut effects) = (&mut self.node, self.now, Vec::new());
+        let node = &mut self.node;
+        let now = self.now;
+        let mut effects = Vec::new();
         let stepped = catch_unwind(AssertUnwindSafe(|| {
             step.input.with(|input| node.step(now, input, &mut rng, &mut effects));
         }));
@@ -266,7 +277,8 @@ impl NodeReplayer {
         match effect {
             Effect::SaveVote { term, voted_for } => {
                 let write = self.write();
-                let (term, voted_for) = (*term, *voted_for);
+                let term = *term;
+                let voted_for = *voted_for;
                 cluster.tell(&Fact::WroteVote { server, write, term, voted_for });
                 self.gate = Some(write);
             }
@@ -322,7 +334,8 @@ impl NodeReplayer {
     }
 
     fn save_recovered(&mut self, cluster: &mut ClusterView<'_>) {
-        let (server, write) = (self.node.id(), self.write());
+        let server = self.node.id();
+        let write = self.write();
         cluster.tell(&Fact::WroteRecovered { server, write });
         match self.node.has_bootstrapped() {
             true => cluster.line(format_args!("{server} founds a new cluster")),
@@ -332,7 +345,8 @@ impl NodeReplayer {
     }
 
     fn install(&mut self, meta: &SnapshotMeta, cluster: &mut ClusterView<'_>) {
-        let (server, write) = (self.node.id(), self.write());
+        let server = self.node.id();
+        let write = self.write();
         let last_included = meta.last_included;
         let configuration = (meta.configured_at, &meta.configuration);
         let fact = Fact::WroteSnapshot { server, write, last_included, configuration };
@@ -364,7 +378,8 @@ impl NodeReplayer {
                 (entry_digests.collect(), configurations.collect())
             }
             RecordedInput::Propose(commands) => {
-                let (term, new) = (self.node.term(), commands.get(range).unwrap_or_default());
+                let term = self.node.term();
+                let new = commands.get(range).unwrap_or_default();
                 (new.iter().map(|command| entry_digest(term, command.hash)).collect(), Vec::new())
             }
             _ => (Vec::new(), Vec::new()),
@@ -383,7 +398,8 @@ impl NodeReplayer {
         configurations: &[(Index, Arc<Configuration>)],
         cluster: &mut ClusterView<'_>,
     ) {
-        let (server, write) = (self.node.id(), self.write());
+        let server = self.node.id();
+        let write = self.write();
         cluster.tell(&Fact::WroteEntries { server, write, first, entries });
         for (at, configuration) in configurations {
             cluster.tell(&Fact::AppendedConfiguration { server, at: *at, configuration });

@@ -176,7 +176,8 @@ impl fmt::Display for Report {
         if let Some(violation) = &self.violation {
             writeln!(f, "violated: {violation}")?;
         }
-        let (seconds, messages) = (Seconds(self.elapsed), self.messages);
+        let seconds = Seconds(self.elapsed);
+        let messages = self.messages;
         let verdict = match () {
             () if self.violation.is_some() => "a property is violated",
             () if !self.differences.is_empty() => "different from the recording",

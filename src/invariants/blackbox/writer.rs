@@ -215,7 +215,8 @@ impl Writer {
 impl Ring {
     /// Opens the ring in this folder, with the files that it has.
     pub(super) fn open(folder: Box<dyn RingFolder>, path: &Path, limit: u64) -> io::Result<Self> {
-        let (files, path) = (folder.open()?.into(), path.to_owned());
+        let files = folder.open()?.into();
+        let path = path.to_owned();
         Ok(Self { folder, path, limit, files, current: None, pauses: false, lost: 0 })
     }
 
@@ -234,13 +235,15 @@ impl Ring {
         start.header.lost = self.lost;
         self.start(start)?;
         if self.lost > 0 {
-            let (folder, lost) = (self.path.display(), self.lost);
+            let folder = self.path.display();
+            let lost = self.lost;
             // No finding: the black box has no data that a recovery needs.
             log::warn!(
                 "the black box recording in {folder} continues; {lost} records were left out"
             );
         }
-        (self.pauses, self.lost) = (false, 0);
+        self.pauses = false;
+        self.lost = 0;
         Ok(())
     }
 

@@ -76,7 +76,8 @@ impl History {
     }
 
     fn read_within(lines: Lines<impl Read>, max_calls: usize) -> io::Result<Self> {
-        let (mut history, mut bytes) = (Self::new(), 0);
+        let mut history = Self::new();
+        let mut bytes = 0;
         for line in lines {
             let line = line?;
             let failed = |why: String| io::Error::other(format!("line {}: {why}", line.number));

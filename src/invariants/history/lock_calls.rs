@@ -129,7 +129,8 @@ impl LockCall {
                 (Operation::Read { name }, Outcome::Observed(token_text(*token)))
             }
             (Renew { token, .. } | Release { token, .. } | Fenced { token, .. }, _) => {
-                let (holds, content) = (token_text(*token), Content::default());
+                let holds = token_text(*token);
+                let content = Content::default();
                 (Operation::AppendIf { name, holds, content }, Outcome::NotDone)
             }
         };

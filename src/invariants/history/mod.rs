@@ -361,7 +361,8 @@ impl fmt::Display for Outcome {
 impl fmt::Display for Call {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ms = |nanoseconds: u64| nanoseconds as f64 / 1e6;
-        let (client, invoked) = (self.client, ms(self.invoked));
+        let client = self.client;
+        let invoked = ms(self.invoked);
         write!(f, "client {client}: {}: {}, {invoked:.6} ms", self.operation, self.outcome())?;
         match &self.answer {
             Some(answer) => write!(f, " to {:.6} ms", ms(answer.at)),

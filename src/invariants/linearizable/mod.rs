@@ -210,7 +210,8 @@ impl<'h> Groups<'h> {
     }
 
     fn join(&mut self, one: &'h str, other: &'h str) {
-        let (one, other) = (self.of(one), self.of(other));
+        let one = self.of(one);
+        let other = self.of(other);
         self.parents[one.max(other)] = one.min(other);
     }
 }
@@ -247,7 +248,8 @@ impl fmt::Display for NotLinearizable {
             self.placed.iter().chain(&self.unplaced).flat_map(touched).collect();
         let names = Vec::from_iter(names).join(", ");
         let known = |call: &&Call| *call.outcome() != Outcome::Unknown;
-        let (placed, answered) = (self.placed.iter().filter(known).count(), self.answered);
+        let placed = self.placed.iter().filter(known).count();
+        let answered = self.answered;
         writeln!(f, "not linearizable: no order of the calls on {names} explains their answers.")?;
         writeln!(
             f,

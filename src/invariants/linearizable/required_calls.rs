@@ -56,7 +56,8 @@ impl RequiredCalls {
         let mut required =
             Self { of_step: vec![Vec::new(); steps.len()], first: vec![None; observed.len()] };
         let mut pieces: Vec<Piece> = Vec::new();
-        let (mut before, mut lookups): (&[u8], usize) = (&[], 0);
+        let mut before: &[u8] = &[];
+        let mut lookups: usize = 0;
         for (rank, content) in observed.iter().enumerate() {
             // The prefix shared with the previous content can be split in the same ways.
             let shared = content.iter().zip(before).take_while(|(a, b)| a == b).count();

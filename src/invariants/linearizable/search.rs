@@ -135,7 +135,8 @@ struct Reads {
 impl<'m, 'h> Search<'m, 'h> {
     pub(super) fn new(model: &'m Model<'h>, multiplicity: Multiplicity) -> Self {
         let steps: Vec<_> = model.answered.iter().chain(&model.unknown).copied().collect();
-        let (answered, names) = (model.answered.len(), model.names.len());
+        let answered = model.answered.len();
+        let names = model.names.len();
         let mut reads: Vec<Reads> = model.names.iter().map(|_| Reads::default()).collect();
         for (place, step) in model.answered.iter().enumerate() {
             if let Some((name, _)) = step.effect.demanded() {
@@ -203,7 +204,8 @@ impl<'m, 'h> Search<'m, 'h> {
             let focus = self.focus(since);
             if self.is_feasible(since, &focus) && self.is_new(unused, &focus) {
                 let scope = self.scope(unused);
-                let (depth, choices) = (self.trail.len(), self.answered_choices(&scope));
+                let depth = self.trail.len();
+                let choices = self.answered_choices(&scope);
                 forks.push(Fork { depth, scope, choices, with_unknown: false });
             } else {
                 self.keep_longest();
@@ -415,7 +417,8 @@ impl<'m, 'h> Search<'m, 'h> {
         let ties: Vec<_> = open.map(|step| &self.steps[step]).filter(|it| it.ties()).collect();
         loop {
             let tied = ties.iter().filter(|tie| tie.names().any(|name| scope.contains(&name)));
-            let (tied, size): (Vec<_>, _) = (tied.flat_map(|it| it.names()).collect(), scope.len());
+            let tied: Vec<_> = tied.flat_map(|it| it.names()).collect();
+            let size = scope.len();
             scope.extend(tied);
             if unused.is_some() || scope.len() == size {
                 return scope.into_iter().collect();

@@ -29,7 +29,8 @@ impl Events {
         let mut previous = next.clone();
         let mut last = Self::HEAD;
         for event in order {
-            (next[last], previous[event]) = (event, last);
+            next[last] = event;
+            previous[event] = last;
             last = event;
         }
         previous[Self::HEAD] = last;
@@ -63,16 +64,20 @@ impl Events {
 
     pub(super) fn unlink(&mut self, step: usize) {
         for event in [Self::invocation(step), Self::invocation(step) + 1] {
-            let (previous, next) = (self.previous[event], self.next[event]);
-            (self.next[previous], self.previous[next]) = (next, previous);
+            let previous = self.previous[event];
+            let next = self.next[event];
+            self.next[previous] = next;
+            self.previous[next] = previous;
         }
     }
 
     /// Reverts the latest [`Events::unlink`] that has not been reverted.
     pub(super) fn relink(&mut self, step: usize) {
         for event in [Self::invocation(step) + 1, Self::invocation(step)] {
-            let (previous, next) = (self.previous[event], self.next[event]);
-            (self.next[previous], self.previous[next]) = (event, event);
+            let previous = self.previous[event];
+            let next = self.next[event];
+            self.next[previous] = event;
+            self.previous[next] = event;
         }
     }
 }
@@ -170,7 +175,8 @@ impl Visited {
             return false;
         }
         if self.count == Self::MOST {
-            (self.by_fingerprint, self.count) = (BTreeMap::new(), 0);
+            self.by_fingerprint = BTreeMap::new();
+            self.count = 0;
         }
         self.count += 1;
         self.by_fingerprint.entry(fingerprint).or_default().push(self.path.last().copied());

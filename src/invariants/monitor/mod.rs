@@ -127,12 +127,14 @@ impl Monitor {
             Fact::Started { ref disk, .. } => self.start(place, disk),
             Fact::Salvaged { .. } => Ok(()),
             Fact::Unobserved { .. } => {
-                (server.role, server.unobserved) = (RoleKind::Follower, true);
+                server.role = RoleKind::Follower;
+                server.unobserved = true;
                 self.election_safety.stepped_down(server.id);
                 Ok(())
             }
             Fact::Ended { .. } => {
-                (server.role, server.runs) = (RoleKind::Follower, false);
+                server.role = RoleKind::Follower;
+                server.runs = false;
                 self.election_safety.stepped_down(server.id);
                 self.fresh_reads.forget(server.id);
                 Ok(())
@@ -254,7 +256,8 @@ impl Monitor {
     ) -> Check {
         let cluster = &mut self.cluster;
         let server = &cluster.servers[place];
-        let (id, index) = (server.id, last_included.index);
+        let id = server.id;
+        let index = last_included.index;
         monotonic::installs(server, index)?;
         leader_append_only::installs(server)?;
         committed_is_fixed::installs(cluster, id, last_included)?;
@@ -266,7 +269,8 @@ impl Monitor {
     fn take_role(&mut self, place: usize, role: RoleKind, term: Term) -> Check {
         let server = &mut self.cluster.servers[place];
         monotonic::term(server, term)?;
-        (server.role, server.vote.term) = (role, term);
+        server.role = role;
+        server.vote.term = term;
         if role != RoleKind::Leader {
             self.election_safety.stepped_down(server.id);
             return Ok(());

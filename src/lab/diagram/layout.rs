@@ -242,7 +242,8 @@ impl<'s> Layout<'s> {
 
     fn names(&mut self, y: i32) {
         for id in &self.timeline.servers {
-            let (x, kind) = (self.x(*id), MarkKind::Name { text: id.to_string() });
+            let x = self.x(*id);
+            let kind = MarkKind::Name { text: id.to_string() };
             self.scene.marks.push(Mark { x, y, kind, title: String::new() });
         }
         self.named_at = y;
@@ -275,7 +276,8 @@ impl<'s> Layout<'s> {
         }
         self.top = top;
         self.skyline.fill(top);
-        let (texts, rules) = (self.scene.texts.len(), self.scene.rules.len());
+        let texts = self.scene.texts.len();
+        let rules = self.scene.rules.len();
         let mut first = None;
         for step in &moment.steps {
             let y = self.step(step);
@@ -368,7 +370,8 @@ impl<'s> Layout<'s> {
     /// with this much room `below`.
     fn line(&mut self, hub: ServerId, others: &[ServerId], numbers: &[u64], below: i32) -> i32 {
         let Some((_, transmission)) = self.transmissions(numbers).next() else { return self.top };
-        let (x, label) = (self.x(hub), &transmission.message.label);
+        let x = self.x(hub);
+        let label = &transmission.message.label;
         let ends = others.iter().map(|id| self.x(*id));
         let left = ends.clone().min().unwrap_or(x).min(x);
         let right = ends.max().unwrap_or(x).max(x);
@@ -551,7 +554,8 @@ impl<'s> Layout<'s> {
     fn finish(mut self, view: &View, cut: Option<Time>) -> Scene {
         let mut bottom = self.bottom() + 16;
         for number in std::mem::take(&mut self.on_their_way) {
-            let (transmission, from) = (&self.timeline.messages[&number], self.departures[&number]);
+            let transmission = &self.timeline.messages[&number];
+            let from = self.departures[&number];
             self.arrow(transmission, from, (self.x(transmission.to), bottom), Head::Open);
         }
         for id in &self.timeline.servers {

@@ -240,7 +240,8 @@ mod tests {
                      2.000000 order: crash 1\n3.000000 S1 crashed\n";
         let part = |from: u64, to: Option<u64>, servers: &[u64]| {
             let servers = servers.iter().copied().map(ServerId).collect();
-            let (from, to) = (Duration::from_secs(from), to.map(Duration::from_secs));
+            let from = Duration::from_secs(from);
+            let to = to.map(Duration::from_secs);
             draw(trace.as_bytes(), &View { from, to, servers, title: String::new() })
         };
         let svg = part(2, Some(2), &[]).unwrap().svg;

@@ -133,7 +133,8 @@ fn rule(rule: &Rule, width: i32, out: &mut String) -> fmt::Result {
 
 fn lifeline(lifeline: &Lifeline, out: &mut String) -> fmt::Result {
     let Lifeline { x, top, bottom, state } = lifeline;
-    let (height, color) = (bottom - top, color(state.term));
+    let height = bottom - top;
+    let color = color(state.term);
     let line = |stroke: &str, more: &str| {
         format!("<path d=\"M{x} {top}V{bottom}\" stroke=\"{stroke}\"{more}/>")
     };
@@ -166,7 +167,8 @@ fn arrow(arrow: &Arrow, out: &mut String) -> fmt::Result {
         (_, false) => "",
     };
     // A point relative to the arrow's end, in pixels along the line and across it.
-    let (dx, dy) = (f64::from(to.0 - from.0), f64::from(to.1 - from.1));
+    let dx = f64::from(to.0 - from.0);
+    let dy = f64::from(to.1 - from.1);
     let length = dx.hypot(dy).max(1.0);
     let at = |along: f64, across: f64| {
         let x = f64::from(to.0) - (along * dx - across * dy) / length;

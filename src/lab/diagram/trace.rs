@@ -196,7 +196,9 @@ impl Message {
             Raft::InstallSnapshotReply(_) | Raft::RejoinReply(_) => (true, false, false),
             _ => (false, false, false),
         };
-        let (text, label, term) = (message.to_string(), label(message), message.term());
+        let text = message.to_string();
+        let label = label(message);
+        let term = message.term();
         Self { text, label, term, is_reply, is_pre_vote, is_refusal, reported_index, is_heartbeat }
     }
 }
@@ -215,8 +217,9 @@ fn label(message: &Raft) -> String {
             }
         }
         Raft::AppendEntries(request) => {
-            let (prev, last, commit) =
-                (request.prev_log.index, request.last, request.leader_commit);
+            let prev = request.prev_log.index;
+            let last = request.last;
+            let commit = request.leader_commit;
             match last.0.saturating_sub(prev.0) {
                 0 => format!("AppendEntries, commit {commit}"),
                 1 => format!("AppendEntries {last}, commit {commit}"),

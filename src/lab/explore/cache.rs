@@ -151,7 +151,8 @@ impl TransitionCache {
                     }
                     None => Default::default(),
                 };
-                let (server, next) = (self.servers[image.0].id, nexts[permutation]);
+                let server = self.servers[image.0].id;
+                let next = nexts[permutation];
                 let failed = failed.clone();
                 self.outcomes.push(Outcome { server, next, sent, facts, failed, label });
             }

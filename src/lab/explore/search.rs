@@ -58,8 +58,10 @@ struct Search {
 
 impl Search {
     fn new(bounds: &Bounds, setup: Setup, order: Order) -> Self {
-        let (world, visited) = (World::new(bounds, setup), VisitedStates::new());
-        let (bounds, frontier) = (bounds.clone(), BTreeMap::new());
+        let world = World::new(bounds, setup);
+        let visited = VisitedStates::new();
+        let bounds = bounds.clone();
+        let frontier = BTreeMap::new();
         Self { bounds, order, world, visited, frontier, transitions: 0, depth: 0 }
     }
 

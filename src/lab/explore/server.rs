@@ -246,7 +246,8 @@ impl Server {
 
     pub(crate) fn started(&self) -> ServerFact {
         let Disk { term, voted_for, recovering, .. } = self.disk;
-        let (founding, log) = (self.disk.founding.clone(), &self.disk.log);
+        let founding = self.disk.founding.clone();
+        let log = &self.disk.log;
         let log = log.iter().map(EntryDigest::of).collect();
         ServerFact::Started { term, voted_for, founding, log, recovering }
     }
@@ -279,7 +280,8 @@ impl Step {
             Action::Deliver(number) => {
                 let packet = &packets[number];
                 let metas: Vec<_> = packet.entries.iter().map(Entry::meta).collect();
-                let (from, message) = (packet.from, packet.message);
+                let from = packet.from;
+                let message = packet.message;
                 let input = Input::Message { from, message, entries: &metas };
                 self.input(input, &packet.entries, setup);
             }
@@ -321,7 +323,8 @@ impl Step {
                     let write = self.server.disk.next_number();
                     self.facts.push(ServerFact::WroteVote { write, term, voted_for });
                     synced = self.server.disk.sync(write).or(synced);
-                    (self.server.disk.term, self.server.disk.voted_for) = (term, voted_for);
+                    self.server.disk.term = term;
+                    self.server.disk.voted_for = voted_for;
                     self.facts.push(ServerFact::Durable { write });
                 }
                 Effect::Append { first, entries: range } => {
@@ -361,7 +364,8 @@ impl Step {
 
     fn write(&mut self, first: Index, entries: Vec<Entry>) {
         let server = &mut self.server;
-        let (number, asked_in) = (server.disk.next_number(), server.node.term());
+        let number = server.disk.next_number();
+        let asked_in = server.node.term();
         let write = Write { number, asked_in, first, entries };
         write.put(&mut server.log);
         let entries = write.entries.clone();
@@ -373,7 +377,8 @@ impl Step {
         let id = self.server.id;
         let entries = match &message {
             Message::AppendEntries(append) => {
-                let (prev, last) = (append.prev_log.index.0, append.last.0);
+                let prev = append.prev_log.index.0;
+                let last = append.last.0;
                 self.server.log[prev as usize..last as usize].to_vec()
             }
             _ => Vec::new(),

@@ -144,7 +144,8 @@ impl World {
         if let Some(text) = &outcome.failed {
             return Err(Violation { property: Property::Assertion, text: text.clone() });
         }
-        let (next, label) = (outcome.next, outcome.label as usize);
+        let next = outcome.next;
+        let label = outcome.label as usize;
         let monitor = self.cache.observe(state.monitor, number)?;
         let outcome = &self.cache.outcomes[number as usize];
         if next == server && monitor == state.monitor {

@@ -70,7 +70,8 @@ impl SymmetryGroup {
         };
         let products =
             all.iter().map(|one| all.iter().map(|two| index_of(one.then(two))).collect());
-        let (origins, products) = (all.iter().map(origins).collect(), products.collect());
+        let origins = all.iter().map(origins).collect();
+        let products = products.collect();
         Self { neighbours, origins, products, all }
     }
 }

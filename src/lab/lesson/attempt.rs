@@ -92,10 +92,12 @@ impl Attempt {
         }
         match (self.lesson.grade(text), self.lesson.run_of(text)) {
             (Ok(verdict), _) if prediction.is_some() => {
-                (self.prediction, self.settled) = (prediction, Some(verdict));
+                self.prediction = prediction;
+                self.settled = Some(verdict);
             }
             (Ok(verdict), Ok(run)) if verdict.passed && self.solution.is_none() => {
-                (self.solution, self.settled) = (Some(run.to_string()), Some(verdict));
+                self.solution = Some(run.to_string());
+                self.settled = Some(verdict);
             }
             _ => {}
         }
@@ -221,7 +223,8 @@ impl Attempt {
             _ => grade(self.whole_run(debugger)?)?,
         };
         if verdict.passed {
-            (self.solution, self.settled) = (Some(run), Some(verdict.clone()));
+            self.solution = Some(run);
+            self.settled = Some(verdict.clone());
         }
         Ok(verdict)
     }
@@ -242,7 +245,8 @@ impl Attempt {
     /// Keeps a verdict as the latest, and says what it means for the grade.
     fn announce(&mut self, verdict: Verdict) -> String {
         let Lesson { kind, moral, .. } = &self.lesson;
-        let (at, counts) = (verdict.at, self.settled.as_ref().unwrap_or(&verdict));
+        let at = verdict.at;
+        let counts = self.settled.as_ref().unwrap_or(&verdict);
         let meaning = match (self.prediction(), counts.passed, verdict.passed) {
             (Some(_), true, true) => format!("Solved.\n{moral}"),
             (Some(first), true, false) => {
@@ -321,7 +325,8 @@ impl Attempt {
     }
 
     fn again(&mut self, debugger: &mut Debugger) -> Result<(), Failure> {
-        (self.latest, self.before_mending) = (None, None);
+        self.latest = None;
+        self.before_mending = None;
         debugger.restart(timeline(&self.setup)).map_err(other)?;
         debugger.finish_unseen(self.setup.steps.len()).map_or(Ok(()), Err)
     }

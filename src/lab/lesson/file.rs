@@ -56,7 +56,8 @@ impl Lesson {
     /// Returns the file of a lesson without what may give its answer away: the solution, the hints,
     /// the moral and the comments.
     pub fn for_exam(text: &str) -> String {
-        let (mut exam, mut part) = (String::new(), String::new());
+        let mut exam = String::new();
+        let mut part = String::new();
         for line in plain(text).lines() {
             if let Some(heading) = line.strip_prefix("==") {
                 part = heading.split_whitespace().next().unwrap_or_default().to_ascii_lowercase();
@@ -143,7 +144,8 @@ fn plain(text: &str) -> String {
 /// Cuts a command at its comment. In a text without quotes, which is the rest of its line, `#` is a
 /// letter.
 fn without_comment(line: &str) -> &str {
-    let (mut is_quoted, mut is_escaped) = (false, false);
+    let mut is_quoted = false;
+    let mut is_escaped = false;
     for (place, letter) in line.char_indices() {
         let before = &line[..place];
         if letter == '#' && !is_quoted && before.ends_with(char::is_whitespace) {

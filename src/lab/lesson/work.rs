@@ -46,11 +46,13 @@ impl Lesson {
         self.check_name(text)?;
         let mut work = Work::default();
         // These map line numbers to the lines that count, and to the mistakes.
-        let (mut lines, mut mistakes) = (BTreeMap::new(), BTreeMap::new());
-        let (mut rest, is_of_terminal) =
-            (commands(text), text.lines().any(|it| after_prompt(it).is_some()));
+        let mut lines = BTreeMap::new();
+        let mut mistakes = BTreeMap::new();
+        let mut rest = commands(text);
+        let is_of_terminal = text.lines().any(|it| after_prompt(it).is_some());
         for (number, line) in (1..).zip(&mut rest) {
-            let (is_comment, lower) = (line.starts_with('#'), line.to_lowercase());
+            let is_comment = line.starts_with('#');
+            let lower = line.to_lowercase();
             let bare = lower.trim_start_matches('#').split('#').next().unwrap_or_default();
             match jangada_text::words(bare).collect::<Vec<_>>()[..] {
                 ["predict", choice] => match self.choice(choice) {
@@ -99,7 +101,8 @@ impl Lesson {
         let given = given.map_err(|error| error.to_string())?;
         let repeated = self.setup_steps_in(&given)?.max(bound.len());
         for (step, statement) in given.statements().into_iter().skip(repeated) {
-            let (it, number) = (Move::of(&statement), step.number - bound.len());
+            let it = Move::of(&statement);
+            let number = step.number - bound.len();
             match (statement, self.permit(&it)) {
                 (Statement::Quit, _) => {
                     lines.retain(|other, _| *other < number);
@@ -119,7 +122,8 @@ impl Lesson {
         work.mistake = mistakes.pop_first().map(|(number, why)| format!("line {number}: {why}"));
         if self.kind == Kind::Predict {
             // Nothing but the prediction counts.
-            let (prediction, mistake) = (work.prediction, work.mistake);
+            let prediction = work.prediction;
+            let mistake = work.mistake;
             let mistake = mistake.filter(|_| prediction.is_none());
             return Ok(Work { prediction, mistake, ..Work::default() });
         }
@@ -158,7 +162,8 @@ impl Lesson {
     /// Returns how many steps of a scenario repeat the set-up: all of those, or none.
     fn setup_steps_in(&self, given: &Scenario) -> Result<usize, String> {
         let setup = scenario(&[&self.setup])?;
-        let (mut own, sandbox) = (setup.settings(), setup.sandbox());
+        let mut own = setup.settings();
+        let sandbox = setup.sandbox();
         own.extend([Setting::Servers(sandbox.servers), Setting::Seed(sandbox.seed)]);
         if let Some(other) = given.settings().iter().find(|it| !own.contains(it)) {
             return Err(format!("`{other}` is not a setting of this lesson"));

@@ -41,7 +41,8 @@ fn with_predecessors<'a>(calls: &'a [MachineCall], executions: &[Execution<'_>])
     let ended = calls.iter().filter_map(|call| Some((call.ended?, sighting(call, executions)?)));
     let mut ended: Vec<_> = ended.collect();
     ended.sort_by_key(|(at, _)| *at);
-    let (mut ended, mut most) = (ended.into_iter().peekable(), None::<Sighting<'_>>);
+    let mut ended = ended.into_iter().peekable();
+    let mut most = None::<Sighting<'_>>;
     let timed = calls.iter().map(|call| {
         while let Some((_, seen)) = ended.next_if(|(at, _)| *at < call.began) {
             most = most.filter(|most| most.commands >= seen.commands).or(Some(seen));

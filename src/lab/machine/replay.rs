@@ -48,7 +48,8 @@ pub(super) fn replay<'a>(
     states: &[ServerState],
 ) -> Result<Vec<Execution<'a>>, String> {
     let mut seen = by_index(calls, states);
-    let (machine, executions) = (blueprint.fresh(), Vec::new());
+    let machine = blueprint.fresh();
+    let executions = Vec::new();
     let earlier = blueprint.earlier().map(Blueprint::fresh);
     let mut reference = Reference { blueprint, machine, earlier, index: Index(0), executions };
     let mut compare = |reference: &Reference<'_>| {
@@ -62,7 +63,8 @@ pub(super) fn replay<'a>(
         })
     }));
     replayed.unwrap_or_else(|panic| {
-        let (name, message) = (blueprint.name(), panic_message(&*panic).unwrap_or_default());
+        let name = blueprint.name();
+        let message = panic_message(&*panic).unwrap_or_default();
         Err(format!("a new `{name}` panics at entry {}: {message}", reference.index))
     })?;
     match seen.first_key_value() {
@@ -133,7 +135,8 @@ impl<'a> Reference<'a> {
     }
 
     fn compare(&self, seen: &Seen<'_>) -> Result<(), String> {
-        let (blueprint, index) = (self.blueprint, self.index);
+        let blueprint = self.blueprint;
+        let index = self.index;
         let copy = || format!("a new `{}` that applies the same commands", blueprint.name());
         let differs = |call: &MachineCall,
                        got,

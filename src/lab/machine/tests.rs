@@ -46,13 +46,16 @@ fn answered(index: u64, reply: u8) -> MachineOutcome {
 }
 
 fn propose(amount: u8, [began, ended]: [u64; 2], outcome: MachineOutcome) -> MachineCall {
-    let (text, request) = (format!("propose {amount}"), vec![amount].into());
-    let (ended, at) = (Some(ended), Time::default());
+    let text = format!("propose {amount}");
+    let request = vec![amount].into();
+    let ended = Some(ended);
+    let at = Time::default();
     MachineCall { client: began, text, request, read: None, began, ended, at, outcome }
 }
 
 fn query(consistency: Consistency, time: [u64; 2], outcome: MachineOutcome) -> MachineCall {
-    let (text, request) = ("query".to_owned(), Bytes::new());
+    let text = "query".to_owned();
+    let request = Bytes::new();
     MachineCall { text, request, read: Some(consistency), ..propose(0, time, outcome) }
 }
 
@@ -85,7 +88,8 @@ fn replies_and_answers_are_those_of_the_machine() {
 #[test]
 fn servers_have_the_state_of_the_machine() {
     let blueprint = Blueprint::of::<Sum>();
-    let (committed_log, calls) = (log(&[(1, 5)]), [propose(5, [0, 1], answered(2, 5))]);
+    let committed_log = log(&[(1, 5)]);
+    let calls = [propose(5, [0, 1], answered(2, 5))];
     let empty_at = |index| [(ServerId(3), Index(index), blueprint.fresh().digest())];
     committed_log.check(&blueprint, &calls, &empty_at(0)).unwrap();
     assert_wrong(committed_log.check(&blueprint, &calls, &empty_at(2)), "S3 has another state");

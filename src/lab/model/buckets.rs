@@ -38,7 +38,8 @@ impl State {
         let FolderSize { files, bytes, .. } = self.folder_size(&format!("{name}/"), None);
         let uploads = self.uploads.values().filter(|it| split(&it.name).0 == name);
         let mut bucket = Bucket::default();
-        (bucket.name, bucket.files) = (name.to_owned(), files);
+        bucket.name = name.to_owned();
+        bucket.files = files;
         bucket.bytes = bytes + uploads.map(|it| it.bytes()).sum::<u64>();
         bucket.settings = self.buckets.get(name).map(|it| (**it).clone()).unwrap_or_default();
         bucket
@@ -112,7 +113,8 @@ impl State {
     }
 
     fn is_due(&self, file: &File, now: Timestamp) -> bool {
-        let (size, tags) = (file.size(), file.attributes.tags());
+        let size = file.size();
+        let tags = file.attributes.tags();
         self.rules_for(file.name.as_str()).any(|rule| {
             let is_old = rule.date.is_some_and(|date| date <= now.seconds())
                 || have_passed(rule.days, file.attributes.modified, now);

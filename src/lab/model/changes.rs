@@ -52,7 +52,8 @@ impl State {
                 self.execute(entry, command)
             }
             Command::Batch { parts } => {
-                let (mut rest, mut answers) = (entry.data.clone(), Vec::new());
+                let mut rest = entry.data.clone();
+                let mut answers = Vec::new();
                 for (place, part) in (1..).zip(parts) {
                     let data = &rest.split_to(part.bytes as usize);
                     let answer = self.execute(Entry { data, ..entry }, &part.command);
@@ -104,7 +105,9 @@ impl State {
                 let mut attributes = attributes.clone().unwrap_or_else(|| Box::new(original));
                 set_tags(&mut attributes, &tags);
                 attributes.set_public_acl(*is_public);
-                let (file, name, attributes) = (file.clone(), name.clone(), Some(attributes));
+                let file = file.clone();
+                let name = name.clone();
+                let attributes = Some(attributes);
                 let copy = Command::Copy { file, uuid: *uuid, name, replace: true, attributes };
                 self.execute(entry, &copy)
             }
@@ -238,7 +241,8 @@ impl State {
         attributes: Attributes,
         layout: Layout,
     ) -> Option<Uuid> {
-        let (index, replaced) = (self.index, self.files.get(name).map(|old| old.uuid));
+        let index = self.index;
+        let replaced = self.files.get(name).map(|old| old.uuid);
         let name = file_name(name);
         let file = File { uuid, name, revision: 0, index, content, attributes, layout };
         let kind = ChangeKind::Created { size: file.size(), replaced };
@@ -263,7 +267,8 @@ impl State {
     }
 
     fn announce(&mut self, file: &File, kind: ChangeKind) {
-        let (index, File { uuid, revision, .. }) = (self.index, file);
+        let index = self.index;
+        let File { uuid, revision, .. } = file;
         let name = file.name.clone();
         self.changes.push(Change { index, uuid: *uuid, name, revision: *revision, kind });
     }
@@ -281,10 +286,14 @@ impl State {
         self.check_quota(file.name.as_str(), added, 0)?;
         file.content = joined(&file.content, &self.content(entry, upload, added, 0)?);
         let attributes = &mut file.attributes;
-        (attributes.modified, attributes.etag, attributes.checksum) = (entry.time, None, None);
+        attributes.modified = entry.time;
+        attributes.etag = None;
+        attributes.checksum = None;
         file.layout.clear();
         let file = self.revise(file, ChangeKind::Appended { added, size });
-        let (uuid, name, revision) = (file.uuid, file.name.clone(), file.revision);
+        let uuid = file.uuid;
+        let name = file.name.clone();
+        let revision = file.revision;
         Ok(Seen::Plain(Answer::Appended { uuid, name, size, revision, added }))
     }
 
@@ -306,7 +315,9 @@ impl State {
 
     fn rename(&mut self, file: &str, to: &str, replace: bool) -> Verdict {
         let file = self.file(file)?.clone();
-        let (uuid, from, name) = (file.uuid, file.name.clone(), file_name(to));
+        let uuid = file.uuid;
+        let from = file.name.clone();
+        let name = file_name(to);
         let mut revision = file.revision;
         require(replace || !self.files.contains_key(to), "NameExists")?;
         if split(from.as_str()).0 != split(to).0 {

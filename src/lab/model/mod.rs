@@ -211,7 +211,8 @@ impl Model {
                 _ => return self.follow_others(store),
             },
         };
-        let (found, usage) = (Seen::of_reply(&Answer::decode(answer)), store.usage());
+        let found = Seen::of_reply(&Answer::decode(answer));
+        let usage = store.usage();
         let entry = || match request_of(payload) {
             Some(logged) => format!("entry {index}, {:?},", logged.request.command),
             None => format!("the expiry in entry {index}"),
@@ -226,7 +227,8 @@ impl Model {
     }
 
     fn follow_others(&mut self, store: &FileStore) {
-        let (state, usage) = (self.state(0), store.usage());
+        let state = self.state(0);
+        let usage = store.usage();
         let (files, bytes) = state.usage((0, 0));
         self.others = (usage.files.saturating_sub(files), usage.bytes.saturating_sub(bytes));
         if state.capacity != usage.capacity {
@@ -339,7 +341,8 @@ impl Model {
 
     fn expire_by_rules(&mut self, now: Timestamp, due: &[Uuid]) -> Verdict {
         if self.clocks.as_ref().is_some_and(|clocks| !clocks.majority_has_reached(now)) {
-            let (index, seconds) = (self.applied, now.seconds() - FIRST_DATE);
+            let index = self.applied;
+            let seconds = now.seconds() - FIRST_DATE;
             self.fail(format!(
                 "entry {index} expires files as of {seconds} s after the start, a date that the \
                  clocks of a majority have not reached"

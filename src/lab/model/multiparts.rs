@@ -18,8 +18,10 @@ impl State {
     pub(super) fn change_upload(&mut self, entry: Entry<'_>, command: &Command) -> Verdict {
         match command {
             Command::BeginMultipart { upload, attributes } => {
-                let (name, attributes) = (upload.name.clone(), (**attributes).clone());
-                let (began, parts) = (entry.time, BTreeMap::new());
+                let name = upload.name.clone();
+                let attributes = (**attributes).clone();
+                let began = entry.time;
+                let parts = BTreeMap::new();
                 let open = Upload { name, attributes, began, touched: began, parts };
                 self.uploads.insert(upload.id, Rc::new(open));
                 Ok(Seen::Plain(Answer::Begun(upload.clone())))
@@ -94,7 +96,8 @@ impl State {
         content: Bytes,
     ) -> Verdict {
         let part = Part { label: label.clone(), content, modified: entry.time };
-        let (mut open, seen) = (self.upload(upload)?.clone(), part.seen());
+        let mut open = self.upload(upload)?.clone();
+        let seen = part.seen();
         open.touched = entry.time;
         open.parts.insert(label.number, part);
         self.uploads.insert(upload.id, Rc::new(open));
@@ -105,7 +108,8 @@ impl State {
         let open = self.upload(upload)?;
         let ascends = wanted.parts.windows(2).all(|pair| pair[0].0 < pair[1].0);
         require(ascends && !wanted.parts.is_empty(), "PartsOutOfOrder")?;
-        let (mut content, mut layout) = (Vec::new(), Vec::new());
+        let mut content = Vec::new();
+        let mut layout = Vec::new();
         for (number, etag) in &wanted.parts {
             let part = open.parts.get(number).filter(|part| part.label.etag == *etag);
             let part = part.ok_or("NoSuchPart")?;

@@ -61,7 +61,8 @@ impl Model {
     /// Returns the changes that a page should have had, if it has others. It moves its watcher from
     /// one index to the next, and has to include an entry.
     fn fault_of_page(&self, moves: Range<u64>, includes: u64, page: &[Change]) -> Option<String> {
-        let (after, until) = (moves.start, moves.end.max(includes));
+        let after = moves.start;
+        let until = moves.end.max(includes);
         let states = self.states.range(self.place_of(after)? + 1..);
         let expected = states.take_while(|it| it.index <= until).flat_map(|it| &it.changes);
         let expected: Vec<&Change> = expected.collect();
@@ -146,7 +147,8 @@ impl State {
             }
             Query::Stat { file } => Ok(Seen::Plain(Answer::Stat(self.file(file)?.info()))),
             Query::Fetch { file, offset, limit } => {
-                let (file, offset) = (self.file(file)?, *offset);
+                let file = self.file(file)?;
+                let offset = *offset;
                 let bytes = file.bytes(offset, *limit);
                 Ok(Seen::Plain(Answer::Fetched { file: file.info(), offset, bytes }))
             }
@@ -193,7 +195,9 @@ impl State {
             rows.entry(folder.unwrap_or(file.name.as_str())).or_insert((folder.is_some(), file));
         }
         rows.retain(|name, _| Some(*name) > selection.after.as_deref());
-        let (mut files, mut folders, mut last) = (Vec::new(), Vec::new(), None);
+        let mut files = Vec::new();
+        let mut folders = Vec::new();
+        let mut last = None;
         for (name, (is_folder, file)) in rows.iter().take(selection.limit as usize) {
             match is_folder {
                 true => folders.push(((*name).to_owned(), file.attributes.modified)),
@@ -219,7 +223,8 @@ impl State {
         });
         rows.sort_unstable();
         rows.dedup();
-        let (mut uploads, mut folders) = (Vec::new(), Vec::new());
+        let mut uploads = Vec::new();
+        let mut folders = Vec::new();
         for (name, id) in rows.iter().take(selection.limit as usize) {
             match id {
                 Some(id) => uploads.push(self.uploads[id].seen(*id)),

@@ -29,7 +29,8 @@ impl Pair {
         let answer = pair.store.apply(SESSION, &open_session());
         pair.model.follow(SESSION, &open_session(), &answer, &pair.store);
         let create = |number, name: &str| {
-            let (uuid, name) = (Uuid::from_u128(number), name.to_owned());
+            let uuid = Uuid::from_u128(number);
+            let name = name.to_owned();
             (Command::Create { uuid, name, size: 0, upload: None, replace: false }, &[][..])
         };
         let call = pair.begin(Command::batch([create(1, "model-a"), create(2, "model-b")]).0);
@@ -46,12 +47,14 @@ impl Pair {
     }
 
     fn payload(&self, call: &Call) -> Bytes {
-        let (serial, command) = (self.model.applied(), call.command.clone());
+        let serial = self.model.applied();
+        let command = call.command.clone();
         Request { session: SESSION, serial, acknowledged: serial, command }.encode(&call.data)
     }
 
     fn apply(&mut self, call: &Call) -> Told {
-        let (index, payload) = (self.model.applied() + 1, self.payload(call));
+        let index = self.model.applied() + 1;
+        let payload = self.payload(call);
         let answer = self.store.apply(index, &payload);
         self.model.follow(index, &payload, &answer, &self.store);
         Ok(ClientResponse { index: Index(index), answer: Answer::decode(&answer)? })
@@ -77,8 +80,8 @@ fn a_refusal_that_is_not_predicted_is_a_violation() {
     let mut pair = Pair::new();
     let call = pair.begin(Command::batch([(delete(), &[][..])]).0);
     let refusal = Refusal::NeedsLevel { needed: FeatureLevel::LOCKS, level: FeatureLevel::FIRST };
-    let (payload, answer) =
-        (pair.payload(&call), jangada_files::internal::encode_reply(&Err(refusal)));
+    let payload = pair.payload(&call);
+    let answer = jangada_files::internal::encode_reply(&Err(refusal));
     pair.model.follow(3, &payload, &answer, &pair.store);
     pair.assert_violated("is answered Err(\"NeedsLevel\"); the model says Ok(Batch(");
 }
@@ -95,7 +98,8 @@ fn a_client_must_be_told_what_the_log_has() {
 #[test]
 fn what_is_not_done_is_never_applied() {
     let not_done = || Err(ClientError::NotDone(NotDone::Timeout(Default::default())));
-    let (mut early, mut late) = (Pair::new(), Pair::new());
+    let mut early = Pair::new();
+    let mut late = Pair::new();
     let call = early.begin(delete());
     early.apply(&call).unwrap();
     early.model.end(SESSION, &call, &not_done());
@@ -120,7 +124,8 @@ fn a_command_that_was_refused_for_the_level_may_be_reported_as_not_done() {
 
 #[test]
 fn a_query_must_include_what_was_applied_before_it_began() {
-    let (mut pair, query) = (Pair::new(), Query::Stat { file: "model-a".to_owned() });
+    let mut pair = Pair::new();
+    let query = Query::Stat { file: "model-a".to_owned() };
     let old = pair.ask(&query);
     let call = pair.begin(delete());
     pair.apply(&call).unwrap();
@@ -138,7 +143,10 @@ fn a_page_of_changes_has_all_of_them_in_order() {
         |changes, _| changes.reverse(),
         |changes, _| changes.truncate(1),
         |changes, _| changes[0].revision += 1,
-        |changes, next| (*changes, *next) = (Vec::new(), 1),
+        |changes, next| {
+            *changes = Vec::new();
+            *next = 1;
+        },
     ];
     for lie in lies {
         let mut pair = Pair::new();

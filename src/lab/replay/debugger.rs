@@ -83,7 +83,8 @@ impl Debugger {
         self.replayer.show(false);
         // At a horizon, the trace is not that of the whole run.
         let checkpoints = self.horizon.is_none().then(|| self.timeline.checkpoints.clone());
-        let (screen, watcher) = (self.screen.clone(), (self.watcher)());
+        let screen = self.screen.clone();
+        let watcher = (self.watcher)();
         self.replayer = Replayer::new(&self.timeline, checkpoints, None, screen, watcher)?;
         if let Some(observer) = &self.observer {
             observer(self.replayer.sandbox());
@@ -93,7 +94,8 @@ impl Debugger {
 
     /// Replaces the run by another, at its beginning.
     pub(crate) fn restart(&mut self, timeline: Timeline) -> io::Result<()> {
-        (self.timeline, self.horizon) = (timeline, None);
+        self.timeline = timeline;
+        self.horizon = None;
         self.begin_anew()?;
         self.replayer.show(true);
         Ok(())
@@ -322,7 +324,8 @@ impl Debugger {
         count: usize,
         patience: Duration,
     ) -> io::Result<StopReason> {
-        let (before, end) = (self.now(), self.timeline.end);
+        let before = self.now();
+        let end = self.timeline.end;
         self.pass_horizon(before + patience)?;
         let trace_sink = self.replayer.trace_sink.clone();
         let queue = trace_sink.replace_queue(None).unwrap_or_default();
@@ -457,7 +460,8 @@ impl Debugger {
     pub fn placed(&self, step: usize, failure: Failure) -> Failure {
         let Some(step) = self.timeline.steps.get(step) else { return failure };
         let Some(line) = step.line else { return failure };
-        let (file, text) = (step.file.to_path_buf(), step.text.clone());
+        let file = step.file.to_path_buf();
+        let text = step.text.clone();
         Failure::AtLine { file, line, text, cause: Box::new(failure) }
     }
 
@@ -470,8 +474,8 @@ impl Debugger {
     /// of this moment that has not begun does not begin there, either.
     fn scratch_copy(&self) -> io::Result<Replayer> {
         let mut copy = Replayer::new(&self.timeline, None, None, self.screen.clone(), |_, _| {})?;
-        let (begun, until) =
-            (&self.timeline.steps[..self.replayer.next()], Until::time(self.now()));
+        let begun = &self.timeline.steps[..self.replayer.next()];
+        let until = Until::time(self.now());
         // Earlier failures were reported when they happened.
         copy.follow_past_failures(begun, &BTreeSet::new(), until);
         copy.show(true);

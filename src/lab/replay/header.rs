@@ -42,7 +42,8 @@ impl Header {
         match (number.parse(), jangada_script::internal::parse(text, &Variables::new())) {
             (Ok(0_usize), Ok(Some(Statement::Setting(setting)))) => self.settings.push(setting),
             (Ok(number), _) => {
-                let (text, comment) = (text.to_owned(), String::new());
+                let text = text.to_owned();
+                let comment = String::new();
                 self.steps.push(jangada_script::Step { number, text, comment });
             }
             (Err(_), _) => self.path = text.into(),

@@ -364,7 +364,8 @@ impl Replayer {
             Some(Statement::Let { .. } | Statement::Submit(_) | Statement::TryFor { .. })
         );
         self.observer.sync_from(&runner, may_bind);
-        (self.runner, self.under_way) = (Some(runner), None);
+        self.runner = Some(runner);
+        self.under_way = None;
         match flow {
             Ok(Flow::Next) => {}
             // The scenario is done, but not what a person has added to it.
@@ -393,7 +394,8 @@ impl Replayer {
         self.played.push(Played { began: self.clock.now(), statement, end: None });
         runner.set_working_dir(step.file.parent().unwrap_or(Path::new("")));
         if let Some(number) = step.line {
-            let (text, comment) = (step.text.clone(), step.comment.clone());
+            let text = step.text.clone();
+            let comment = step.comment.clone();
             self.replay_screen.step(&jangada_script::Step { number, text, comment });
         }
         let (interrupt, mut interrupted) = oneshot::channel();
@@ -429,7 +431,8 @@ impl Replayer {
 
     /// Waits for the end of the running step, for this moment, or for a condition.
     async fn wait(&mut self, at: Time, seen: Option<&dyn Fn() -> bool>) -> WakeReason {
-        let (clock, time) = (self.clock, self.time.clone());
+        let clock = self.clock;
+        let time = self.time.clone();
         let done = async {
             match &mut self.under_way {
                 Some(step) => (&mut step.work).await,

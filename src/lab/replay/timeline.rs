@@ -253,7 +253,8 @@ pub impl Timeline {
     fn without(&self, steps: &BTreeSet<usize>) -> Self {
         let kept = self.steps.iter().enumerate().filter(|(place, _)| !steps.contains(place));
         let steps = kept.map(|(_, step)| Step { began: None, ..step.clone() }).collect();
-        let (settings, machine) = (self.settings.clone(), self.machine.clone());
+        let settings = self.settings.clone();
+        let machine = self.machine.clone();
         Self { steps, checkpoints: Rc::default(), settings, machine, narrows_orders: true, ..*self }
     }
 }

@@ -94,7 +94,8 @@ impl TraceSink {
     /// Starts a queue for the lines of the trace alone, until it is replaced.
     pub(super) fn keep_lines(&self) {
         let state = &mut *self.0.borrow_mut();
-        (state.queue, state.keeps) = (Some(VecDeque::new()), true);
+        state.queue = Some(VecDeque::new());
+        state.keeps = true;
     }
 
     /// Whether the results of steps must wait in the queue.
@@ -120,7 +121,8 @@ impl TraceSink {
     /// Returns a function that counts the items of this kind in a queue that only grows. It looks
     /// at each of them once.
     pub(super) fn counter(&self, kind: fn(&ReplayOutput) -> bool) -> impl Fn() -> usize {
-        let (looked_at, found) = (Cell::new(0), Cell::new(0));
+        let looked_at = Cell::new(0);
+        let found = Cell::new(0);
         move || {
             if let Some(queue) = &self.0.borrow().queue {
                 let new = queue.range(looked_at.replace(queue.len()).min(queue.len())..);

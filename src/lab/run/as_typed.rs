@@ -22,8 +22,9 @@ impl<C: Cluster> Runner<C> {
     /// Executes a statement until it ends, or until this time has passed. Either way, nothing is
     /// left to do at that moment.
     pub(super) async fn try_for(&mut self, time: Duration, line: &Statement) {
-        let (clock, depth, outcome) =
-            (self.cluster.clock(), self.scenario_dirs.len(), Rc::default());
+        let clock = self.cluster.clock();
+        let depth = self.scenario_dirs.len();
+        let outcome = Rc::default();
         let submitted = self.submitted.len();
         let give_up = async {
             clock.sleep(time).await;

@@ -99,7 +99,8 @@ impl Caller {
             (_, None) => drop(attributes.metadata.remove(key)),
         }
         attributes.check().map_err(ClientError::from)?;
-        let (uuid, attributes) = (file.uuid.to_string(), Box::new(attributes));
+        let uuid = file.uuid.to_string();
+        let attributes = Box::new(attributes);
         let client = self.client.if_revision(&uuid, file.revision);
         client.change(Command::SetAttributes { file: uuid, attributes }, &[]).await?;
         Ok(format!("`{}` has revision {} now", file.name, file.revision + 1))
@@ -124,7 +125,8 @@ impl Caller {
         let query = Query::Get { file: file.to_owned(), span: Span::From(0), limit: 0 };
         match self.client.with(how).query(query).await {
             Ok(ClientResponse { answer: Answer::Excerpt(excerpt), index }) => {
-                let (info, attributes) = (excerpt.file.info, excerpt.file.attributes);
+                let info = excerpt.file.info;
+                let attributes = excerpt.file.attributes;
                 if how != Consistency::Stale {
                     self.calls.borrow_mut().record_name(info.uuid, info.name.as_str());
                 }
@@ -141,8 +143,10 @@ impl Caller {
 
     /// Returns every file with its attributes, and an index that every page includes.
     async fn all_described(&self, how: Consistency) -> Result<(Vec<Described>, Index), Failure> {
-        let (client, mut selection) = (self.client.with(how), Selection::new(""));
-        let (mut files, mut first) = (Vec::new(), None);
+        let client = self.client.with(how);
+        let mut selection = Selection::new("");
+        let mut files = Vec::new();
+        let mut first = None;
         loop {
             match client.query(Query::Browse(selection.clone())).await {
                 Ok(ClientResponse { answer: Answer::Listing(page), index }) => {

@@ -241,7 +241,8 @@ impl Caller {
     /// Renames a folder: all files whose names begin with its name and `/`.
     async fn rename_folder(&self, folder: &str, name: &str) -> Result<String, Failure> {
         let [folder, name] = [folder, name].map(|it| it.trim_end_matches('/').to_owned());
-        let (from, to) = (format!("{folder}/"), format!("{name}/"));
+        let from = format!("{folder}/");
+        let to = format!("{name}/");
         let command = Command::RenameFolder { folder, name };
         self.unmodelled_change(command, &[], vec![from.clone(), to.clone()]).await?;
         self.calls.borrow_mut().record_folder(&from, &to);
@@ -281,15 +282,19 @@ impl Caller {
         let (command, data, file, revision) = match part {
             FileCommand::Load(load) => {
                 let path = self.host_path(&load.path);
-                let (data, name) = (whole(self.host_data(&path)?)?, name_of(load, &path)?);
-                let (uuid, size) = (self.client.new_uuid(), data.len() as u64);
-                let (replace, file) = (load.replace, name.clone());
+                let data = whole(self.host_data(&path)?)?;
+                let name = name_of(load, &path)?;
+                let uuid = self.client.new_uuid();
+                let size = data.len() as u64;
+                let replace = load.replace;
+                let file = name.clone();
                 let command = Command::Create { uuid, name, size, upload: None, replace };
                 (command, data, file, load.revision)
             }
             FileCommand::Write { name, content, revision } => {
                 let data = whole(self.data(content)?.0)?;
-                let (uuid, size) = (self.client.new_uuid(), data.len() as u64);
+                let uuid = self.client.new_uuid();
+                let size = data.len() as u64;
                 let command =
                     Command::Create { uuid, name: name.clone(), size, upload: None, replace: true };
                 (command, data, name.clone(), *revision)
@@ -309,7 +314,9 @@ impl Caller {
                 (command, Bytes::new(), file.clone(), *revision)
             }
             FileCommand::Copy { file, name, revision } => {
-                let (uuid, name, attributes) = (self.client.new_uuid(), name.clone(), None);
+                let uuid = self.client.new_uuid();
+                let name = name.clone();
+                let attributes = None;
                 let command =
                     Command::Copy { file: file.clone(), uuid, name, replace: true, attributes };
                 (command, Bytes::new(), file.clone(), *revision)
@@ -348,7 +355,8 @@ impl Caller {
         let Some(holds) = seen.content.clone() else {
             return self.append_data(seen.file.name.as_str(), line.into()).await;
         };
-        let (file, name) = (&seen.file, seen.file.name.as_str());
+        let file = &seen.file;
+        let name = seen.file.name.as_str();
         let pending = self.begin(Some(&line), |content| Operation::AppendIf {
             name: name.to_owned(),
             holds: jangada_invariants::Content(holds),
@@ -472,13 +480,15 @@ impl Caller {
             FileView::At(at) => {
                 let done = client.read_at(file, *at, count).await?;
                 let Answer::Version(version) = done.answer else { return Err(unknown_answer()) };
-                let (name, revision) = (version.name, version.revision);
+                let name = version.name;
+                let revision = version.revision;
                 (format!("`{name}` at entry {at}, revision {revision}"), done.index)
             }
             FileView::Bytes { range, revision } => {
                 let done = client.read_range(file, range.clone(), *revision, count).await?;
                 let Answer::Stat(info) = done.answer else { return Err(unknown_answer()) };
-                let (from, to) = (range.start, range.start + bytes);
+                let from = range.start;
+                let to = range.start + bytes;
                 let what =
                     format!("bytes {from}..{to} of `{}`, revision {}", info.name, info.revision);
                 (what, done.index)
@@ -554,7 +564,8 @@ impl Caller {
             then.extend_from_slice(bytes);
             Ok(())
         };
-        let (name, index) = (seen.file.name.as_str(), seen.index);
+        let name = seen.file.name.as_str();
+        let index = seen.index;
         let uuid = seen.file.uuid.to_string();
         let found = match self.client.read_at(&uuid, index, keep).await {
             Ok(_) if seen.content.as_ref().is_none_or(|content| *content == then) => return,

@@ -56,7 +56,8 @@ impl Confinement {
 /// # Errors
 /// If they are too large.
 pub fn files_of(scenario: &Scenario, folder: &Path) -> Result<BTreeMap<PathBuf, Bytes>, String> {
-    let (mut files, mut left) = (BTreeMap::new(), MAX_BYTES);
+    let mut files = BTreeMap::new();
+    let mut left = MAX_BYTES;
     let mut scenarios = vec![(scenario.clone(), PathBuf::new())];
     while let Some((scenario, inner)) = scenarios.pop() {
         for (_, statement) in scenario.statements() {
@@ -68,7 +69,8 @@ pub fn files_of(scenario: &Scenario, folder: &Path) -> Result<BTreeMap<PathBuf, 
                     host.metadata().ok().filter(std::fs::Metadata::is_file).map(|it| it.len());
                 let Some(size) = size.filter(|_| !files.contains_key(&path)) else { continue };
                 left = left.checked_sub(size.max(MIN_BYTES)).ok_or_else(|| {
-                    let (host, most) = (host.display(), ByteSize(MAX_BYTES));
+                    let host = host.display();
+                    let most = ByteSize(MAX_BYTES);
                     format!(
                         "with {host}, the scenario reads more than the {most} that the page takes"
                     )

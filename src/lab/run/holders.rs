@@ -85,7 +85,8 @@ impl Holders {
     }
 
     fn check_new(&self, claim: &Claim) -> Result<(), Failure> {
-        let (all, (holder, lock)) = (self.all(), names(claim));
+        let all = self.all();
+        let (holder, lock) = names(claim);
         let is_open = |it: &Standing| it.claim == *claim && (it.waits || it.believes_it_holds());
         Err(Failure::Holder(
             if all.iter().any(|it| it.stalled && it.claim.holder == claim.holder) {
@@ -228,7 +229,10 @@ impl Claimant {
             if let Some((token, tenure)) = held {
                 let loss = self.client().keep(token, tenure, |tenure| self.note(tenure)).await;
                 let waits = *manner == Manner::Elect;
-                self.standing.send_modify(|it| (it.loss, it.waits) = (Some(loss), waits));
+                self.standing.send_modify(|it| {
+                    it.loss = Some(loss);
+                    it.waits = waits;
+                });
                 self.caller.screen.info(&format!("{holder} has lost `{lock}`: {loss}"));
                 if !waits {
                     return;
@@ -257,11 +261,16 @@ impl Claimant {
     /// Waits for the lock. Also returns what to say about it.
     async fn acquire(&self, wait: Duration) -> Result<((LockToken, Tenure), String), ClientError> {
         let Take { claim, ttl, manner } = &self.take;
-        let (name, value) = (&claim.lock, claim.holder.as_bytes());
+        let name = &claim.lock;
+        let value = claim.holder.as_bytes();
         let request = LockRequest { name, value, ttl: *ttl, replace: *manner == Manner::Announce };
         let (LockInfo { uuid, token, .. }, tenure) = self.client().acquire(request, wait).await?;
         self.caller.calls.borrow_mut().record_name(uuid, name);
-        self.standing.send_modify(|it| (it.token, it.waits, it.loss) = (Some(token), false, None));
+        self.standing.send_modify(|it| {
+            it.token = Some(token);
+            it.waits = false;
+            it.loss = None;
+        });
         self.note(tenure);
         let (holder, lock) = names(claim);
         Ok(((token, tenure), format!("{holder} holds `{lock}`, with token {}", token.index())))

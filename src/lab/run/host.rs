@@ -31,7 +31,8 @@ impl HostError {
     }
 
     pub(super) fn too_large(path: &Path, size: u64, limit: u64) -> Self {
-        let (path, readable) = (path.display(), ByteSize(limit));
+        let path = path.display();
+        let readable = ByteSize(limit);
         Self(format!("{path} has {size} bytes; the limit of a file is {limit} ({readable})"))
     }
 }

@@ -91,7 +91,8 @@ impl Jobs {
     /// Runs a registered job that has no result to report.
     pub(super) fn spawn(&self, job: impl Future<Output = ()> + 'static) {
         // The future of a client is large, and spawning would copy it several times.
-        let (state, job) = (self.state.clone(), Box::pin(job));
+        let state = self.state.clone();
+        let job = Box::pin(job);
         actix_rt::spawn(async move {
             job.await;
             state.borrow_mut().running -= 1;

@@ -84,7 +84,8 @@ impl KnownNames {
     pub(super) fn possible(&self, reference: &str) -> Vec<String> {
         let mut possible = BTreeSet::from([reference]);
         for Seen { names, since } in self.meant_by(reference) {
-            let (mut open, mut reached) = (Vec::from_iter(names), BTreeSet::new());
+            let mut open = Vec::from_iter(names);
+            let mut reached = BTreeSet::new();
             while let Some(name) = open.pop() {
                 if reached.insert(name.as_str()) {
                     let renames = self.renames.get(name).into_iter().flatten();
@@ -142,7 +143,8 @@ mod tests {
             let mut known = KnownNames::default();
             LOOKS.set(0);
             for file in 0..files {
-                let (uuid, name) = (Uuid::from_u128(file << 96), format!("name {}", file % 5));
+                let uuid = Uuid::from_u128(file << 96);
+                let name = format!("name {}", file % 5);
                 known.record(uuid, &name);
                 known.add_possible(&name, &format!("name {}", (file + 1) % 5));
                 assert_eq!(known.latest(&uuid.to_string()[..8]), name);

@@ -193,7 +193,8 @@ impl MachineClients {
 
     /// Adds a call to the history. Returns its place there.
     fn begin(&self, client: u64, command: &FileCommand, request: &Bytes) -> Option<usize> {
-        let (text, history) = (command.to_string(), &mut *self.history.borrow_mut());
+        let text = command.to_string();
+        let history = &mut *self.history.borrow_mut();
         self.has_room(size_of::<MachineCall>() + text.len() + request.len()).then(|| {
             history.push(MachineCall {
                 client,
@@ -216,7 +217,8 @@ impl MachineClients {
             return;
         }
         let call = &mut self.history.borrow_mut()[place];
-        (call.ended, call.outcome) = (Some(self.tick()), outcome);
+        call.ended = Some(self.tick());
+        call.outcome = outcome;
     }
 
     async fn carry_out(&self, line: &FileCommand, caller: &Caller) -> Result<Reply, Failure> {
@@ -257,7 +259,8 @@ impl MachineClients {
         }
         let done = done.map_err(Failure::Machine)?;
         if let Some(drawer) = self.drawer.get().filter(|_| command.is_write()) {
-            let (reply, index) = (done.answer.clone(), done.index);
+            let reply = done.answer.clone();
+            let index = done.index;
             let logged =
                 self.blueprint.uses_time().then(|| self.committed_log.borrow().time_at(index));
             let time = logged.unwrap_or_else(|| self.time());
@@ -282,7 +285,8 @@ impl OwnMachine for MachineClients {
 
     fn progress(&self, within: Duration) -> Pending<'_, ()> {
         Box::pin(async move {
-            let (client, clock) = (self.new_client(), self.sandbox.clock());
+            let client = self.new_client();
+            let clock = self.sandbox.clock();
             let deadline = clock.now() + within;
             client.set_timeout(within);
             client.check_writable().await.map_err(Failure::Machine)?;
@@ -316,7 +320,8 @@ impl OwnMachine for MachineClients {
 
     fn woken(&self) -> Pending<'_, Result<(), String>> {
         Box::pin(async move {
-            let (mut copy, mut applied) = (self.blueprint.fresh(), Index(0));
+            let mut copy = self.blueprint.fresh();
+            let mut applied = Index(0);
             let clock = self.sandbox.clock();
             let deadline = clock.now() + WOKEN_WITHIN;
             loop {

@@ -296,7 +296,8 @@ impl<C: Cluster> Runner<C> {
             Ok(None) => Ok(Flow::Next),
             Ok(Some(statement)) => {
                 check_line(&statement, text, self.blueprint())?;
-                let (flow, now) = (self.execute(&statement).await?, self.cluster.clock().now());
+                let flow = self.execute(&statement).await?;
+                let now = self.cluster.clock().now();
                 self.recording.borrow_mut().note_typed(text, &statement, &self.variables, now);
                 Ok(flow)
             }

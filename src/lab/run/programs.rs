@@ -92,7 +92,8 @@ impl Programs {
                 .into());
         }
         installed.is_upgrade = true;
-        let (programs, new) = (self.clone(), blueprint.clone());
+        let programs = self.clone();
+        let new = blueprint.clone();
         sandbox.choose_machines(move |server| match programs.0.borrow().on(server) {
             Program::Old => old.fresh(),
             Program::New => new.successor(),
@@ -102,12 +103,14 @@ impl Programs {
 
     /// Checks that the version may be raised. From then on, no server gets the old program.
     pub(super) fn admit_raise(&self, sandbox: &Sandbox) -> Result<(), OrderError> {
-        let (servers, installed) = (sandbox.resolve(&Servers::All)?, &mut *self.0.borrow_mut());
+        let servers = sandbox.resolve(&Servers::All)?;
+        let installed = &mut *self.0.borrow_mut();
         if let Some(server) = servers.into_iter().find(|it| installed.on(*it) == Program::Old) {
             let advice = format!("{server} has the old program; `install new` comes first");
             return Err(OrderError::Process(advice));
         }
-        (installed.on_all, installed.is_final) = (Some(Program::New), true);
+        installed.on_all = Some(Program::New);
+        installed.is_final = true;
         Ok(())
     }
 }

@@ -138,7 +138,8 @@ impl Recording {
 
     /// Returns the statements and when they started, or `None` if the recording is incomplete.
     pub(super) fn lines(&self) -> Option<Vec<(Time, String)>> {
-        let (mut lines, mut bindings) = (Vec::new(), self.bindings.iter().peekable());
+        let mut lines = Vec::new();
+        let mut bindings = self.bindings.iter().peekable();
         for (place, entry) in self.entries.iter().enumerate() {
             while let Some((_, at, text)) = bindings.next_if(|(before, ..)| *before == place) {
                 lines.push((*at, text.clone()));

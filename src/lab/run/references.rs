@@ -16,7 +16,8 @@ pub(super) const NOWHERE: &str = "/dev/null";
 /// Because that writes only there, what was written elsewhere is read and not kept.
 pub(crate) fn relocate(statement: &mut Statement, from: &Path, to: &Path) {
     let absolute = |path: PathBuf| std::path::absolute(Path::new(".").join(&path)).unwrap_or(path);
-    let (from, to) = (absolute(from.to_owned()), absolute(to.to_owned()));
+    let from = absolute(from.to_owned());
+    let to = absolute(to.to_owned());
     let moved = |path: &mut String| {
         if from != to {
             *path = resolve(&from, path).to_string_lossy().into_owned();

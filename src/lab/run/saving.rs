@@ -20,7 +20,8 @@ impl<C: Cluster> Runner<C> {
         let written = output.write_with(|out| history.write_lines(out));
         written.map_err(|error| HostError::io("write", &path, &error))?;
         output.persist()?;
-        let (calls, path) = (pluralize(history.count(), "call"), path.display());
+        let calls = pluralize(history.count(), "call");
+        let path = path.display();
         self.screen
             .info(&format!("{calls} written to {path}: `jangada check-history` checks them"));
         if let Some(gaps) = gaps {
@@ -53,7 +54,8 @@ pub impl<C: Cluster> Runner<C> {
         let machine = self.blueprint().map(|it| Statement::Machine(it.name().to_owned()));
         let settings: Vec<_> =
             settings.into_iter().map(Statement::Setting).chain(machine).collect();
-        let (now, running) = (self.cluster.clock().now(), self.jobs.running() > 0);
+        let now = self.cluster.clock().now();
+        let running = self.jobs.running() > 0;
         self.recording.borrow().scenario(&settings, folder, now, running)
     }
 

@@ -56,7 +56,9 @@ impl ShownCalls {
         if all.len() == MAX_CALLS {
             all.pop_front();
         }
-        let (command, began, text) = (command.clone(), clock.now(), String::new());
+        let command = command.clone();
+        let began = clock.now();
+        let text = String::new();
         all.push_back(ShownCall { number, command, server, began, ended: None, done: None, text });
         OpenCall { calls, number, clock, outcome: (None, "interrupted".to_owned()) }
     }

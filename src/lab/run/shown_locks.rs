@@ -17,7 +17,8 @@ impl Caller {
         let mut standings = self.holders.borrow().all();
         let mut lines = Vec::new();
         for holder in &held {
-            let (token, ttl) = (holder.token.index(), Time(holder.ttl));
+            let token = holder.token.index();
+            let ttl = Time(holder.ttl);
             let mut line = format!("{}: token {token}, ttl {ttl}", held_by(holder));
             let is_own = |it: &Standing| it.token == Some(holder.token) && it.loss.is_none();
             if let Some(place) = standings.iter().position(is_own) {

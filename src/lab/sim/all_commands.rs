@@ -36,7 +36,8 @@ pub(super) fn add_clients(
         let to = if stays_behind { FeatureLevel::ATTRIBUTES } else { FeatureLevel::NEWEST };
         script.raise_level(from, to, time, rng);
     }
-    let (count, every) = (rng.within(2, 4), ms(*rng.choose(&[40, 80, 160])));
+    let count = rng.within(2, 4);
+    let every = ms(*rng.choose(&[40, 80, 160]));
     let leases = leases_hold(faults);
     let reading =
         if leases && rng.below(2) == 0 { Consistency::Lease } else { Consistency::Linearizable };
@@ -46,10 +47,12 @@ pub(super) fn add_clients(
         let at = rng.duration_around(time / 2);
         // It takes more than the week, because expiry allows for clocks that are a little off.
         for _ in 0..=MULTIPART_LIFETIME.as_secs().div_ceil(MAX_DURATION.as_secs()) {
-            let (servers, by) = (Servers::All, MAX_DURATION);
+            let servers = Servers::All;
+            let by = MAX_DURATION;
             script.order(at, Order::ClockJump { servers, by, back: false });
         }
-        let (at, back) = (rng.duration_around(time / 4), rng.below(2) == 0);
+        let at = rng.duration_around(time / 4);
+        let back = rng.below(2) == 0;
         // A leader outlasts a jump back, but not one ahead.
         let servers = if back { Servers::Leader } else { vec![ServerId(rng.within(1, 3))].into() };
         script.order(at, Order::ClockJump { servers, by: MAX_DURATION, back });

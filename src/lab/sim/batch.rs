@@ -134,7 +134,8 @@ impl Batch {
     /// # Errors
     /// If a runtime or a thread cannot be created.
     pub fn run(&self, mut progress: impl FnMut(&Report)) -> io::Result<Report> {
-        let (expand, run) = (Arc::new(World::expand), Arc::new(run_counting_calls));
+        let expand = Arc::new(World::expand);
+        let run = Arc::new(run_counting_calls);
         self.run_with(expand, run, self.patience(), &mut progress)
     }
 
@@ -151,7 +152,9 @@ impl Batch {
         patience: Duration,
         progress: &mut dyn FnMut(&Report),
     ) -> io::Result<Report> {
-        let (options, mut report, expand_here) = (self.options, Report::new(), expand.clone());
+        let options = self.options;
+        let mut report = Report::new();
+        let expand_here = expand.clone();
         let run = move |seed| run(&expand(seed, options));
         let take = |seed, (outcome, calls)| {
             report.add(seed, outcome, &calls, || expand_here(seed, options));

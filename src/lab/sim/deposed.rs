@@ -64,7 +64,8 @@ impl FaultInjector<'_> {
         self.script.order(at, Order::Transfer(Some(old)));
         let leads = at + self.rng.millis(50, 200);
         let mut lost = leads + self.rng.millis(20, 150);
-        let (mut deaf, mut mute) = (true, self.rng.below(2) == 0);
+        let mut deaf = true;
+        let mut mute = self.rng.below(2) == 0;
         if fault == Fault::LateAnswers {
             // The late answers reach it in the same term, or after the servers that answer in time
             // have elected it again.
@@ -77,7 +78,8 @@ impl FaultInjector<'_> {
                 }
                 false => (Servers::All, self.rng.millis(150, 320)),
             };
-            let (to, jitter) = (old.into(), Duration::ZERO);
+            let to = old.into();
+            let jitter = Duration::ZERO;
             self.script.add_fault(leads, fault, Order::Delay { from, to, latency, jitter });
             if deaf {
                 lost += self.rng.millis(100, 300);
@@ -133,7 +135,8 @@ impl FaultInjector<'_> {
             0 => self.script.order(at, Order::Timeout(server.into())),
             1 => {
                 let probability = self.rng.within(20, 60) as f64 / 100.0;
-                let (from, to) = (Servers::All, server.into());
+                let from = Servers::All;
+                let to = server.into();
                 self.script.order(at, Order::Loss { from, to, probability });
                 self.script.order(at + self.rng.millis(100, 400), Order::Heal);
             }
@@ -150,7 +153,8 @@ impl FaultInjector<'_> {
     /// many requests both times.
     pub(super) fn restart_before_answers(&mut self, at: Duration, until: Duration) {
         let asks = self.server();
-        let (latency, jitter) = (self.rng.millis(120, 250), Duration::ZERO);
+        let latency = self.rng.millis(120, 250);
+        let jitter = Duration::ZERO;
         for (from, to) in [(asks.into(), Servers::Leader), (Servers::Leader, asks.into())] {
             self.script.order(at, Order::Delay { from, to, latency, jitter });
         }

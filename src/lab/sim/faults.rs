@@ -75,7 +75,8 @@ impl ScenarioBuilder {
         self.add(Duration::ZERO, Statement::Level(from));
         // An attempt may fail, or take effect much later.
         for _ in 0..3 {
-            let (at, line) = (rng.duration_around(time / 3), Box::new(Statement::Level(to)));
+            let at = rng.duration_around(time / 3);
+            let line = Box::new(Statement::Level(to));
             self.add(at, Statement::TryFor { time: rng.millis(1, 50), line });
         }
     }
@@ -99,7 +100,8 @@ impl ScenarioBuilder {
     /// Returns the statements before `end`, with waits between them, and the indexes of those that
     /// begin a fault.
     pub(super) fn finish(self, end: Duration) -> (Vec<Statement>, Vec<(usize, Fault)>) {
-        let (mut statements, mut faults_by_step) = (Vec::new(), Vec::new());
+        let mut statements = Vec::new();
+        let mut faults_by_step = Vec::new();
         let mut now = Duration::ZERO;
         let wait = |statements: &mut Vec<_>, now: &mut Duration, until: Duration| {
             if until > *now {
@@ -139,7 +141,8 @@ impl<'a> FaultInjector<'a> {
         let losses = founders > 2 && kinds.iter().any(|fault| fault.loses_data());
         let changes = kinds.iter().any(|fault| fault.changes_members());
         let leases = leases_hold(kinds);
-        let (servers, bursts) = (founders, Vec::new());
+        let servers = founders;
+        let bursts = Vec::new();
         Self { founders, servers, losses, changes, leases, bursts, rng, script }
     }
 
@@ -219,7 +222,8 @@ impl<'a> FaultInjector<'a> {
         };
         let (from, to) = self.link();
         let order = |latency, jitter| {
-            let (from, to) = (from.clone(), to.clone());
+            let from = from.clone();
+            let to = to.clone();
             Order::Delay { from, to, latency, jitter }
         };
         self.script.add_fault(at, fault, order(latency, jitter));
@@ -231,7 +235,8 @@ impl<'a> FaultInjector<'a> {
         let (from, to) = self.link();
         let probability = self.rng.within(1, 50) as f64 / 100.0;
         let order = |probability| {
-            let (from, to) = (from.clone(), to.clone());
+            let from = from.clone();
+            let to = to.clone();
             match fault {
                 Fault::Loss => Order::Loss { from, to, probability },
                 Fault::Duplicate => Order::Duplicate { from, to, probability },
@@ -259,8 +264,8 @@ impl<'a> FaultInjector<'a> {
         use MessageAction::{Drop, Duplicate, Hold, Release};
         let kind = *self.rng.choose(&MESSAGE_KINDS);
         let filter = MessageFilter { kind, ..MessageFilter::any(LinkSet::ALL) };
-        let (action, choice) =
-            (*self.rng.choose(&[Drop, Duplicate, Hold]), MessageChoice::Next(filter.clone()));
+        let action = *self.rng.choose(&[Drop, Duplicate, Hold]);
+        let choice = MessageChoice::Next(filter.clone());
         let order = Intervention::Messages { action, choice };
         self.script.add_intervention(at, Fault::SingleMessage, order);
         let release =
@@ -384,7 +389,8 @@ impl<'a> FaultInjector<'a> {
         }
         let rate = *self.rng.choose(&[0.5, 0.8, 0.9, 1.1, 1.25, 2.0, 5.0]);
         self.script.add_fault(at, fault, Order::ClockRate { servers, rate });
-        let (servers, rate) = (Servers::All, 1.0);
+        let servers = Servers::All;
+        let rate = 1.0;
         self.script.order(until, Order::ClockRate { servers, rate });
     }
 
@@ -459,7 +465,8 @@ impl<'a> FaultInjector<'a> {
     fn constrained(&mut self, at: Duration, until: Duration) {
         let hub = self.server();
         let later = at + (until - at) / 2;
-        let (from, all) = (Servers::from(hub), Servers::All);
+        let from = Servers::from(hub);
+        let all = Servers::All;
         self.script.order(at, Order::Cut { from: from.clone(), to: all.clone() });
         self.script.order(at, Order::Cut { from: all, to: from });
         self.script.order(later, Order::Heal);

@@ -78,7 +78,8 @@ impl LivenessCheck<'_> {
     }
 
     fn mend(&mut self) {
-        let (all, none) = (|| Servers::All, Duration::ZERO);
+        let all = || Servers::All;
+        let none = Duration::ZERO;
         self.order(Order::Heal);
         self.order(Order::Speed { servers: all(), latency: none });
         self.order(Order::DiskFault { servers: all(), fault: DiskFault::Mend });
@@ -183,7 +184,8 @@ impl LivenessCheck<'_> {
     fn stall(&mut self, order: Order) {
         self.attempt(order);
         self.expect(Expectation::Progress { within: WITHIN });
-        let (servers, latency) = (Servers::All, Duration::ZERO);
+        let servers = Servers::All;
+        let latency = Duration::ZERO;
         self.order(Order::DiskLatency { servers: servers.clone(), latency });
         self.order(Order::ApplyLatency { servers, latency });
     }
@@ -191,7 +193,9 @@ impl LivenessCheck<'_> {
     /// Leadership must move where it is ordered, even under a heavy load of writes.
     fn hand_over(&mut self) {
         let (from, to) = self.two_voters();
-        let (side, latency, jitter) = (|| Servers::All, ms(5), Duration::ZERO);
+        let side = || Servers::All;
+        let latency = ms(5);
+        let jitter = Duration::ZERO;
         self.order(Order::Delay { from: side(), to: side(), latency, jitter });
         let reading = Consistency::Linearizable;
         let clients = Clients {

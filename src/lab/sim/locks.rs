@@ -35,7 +35,8 @@ pub(super) fn add_contenders(seed: u64, script: &mut ScenarioBuilder, time: Dura
     if rng.below(4) == 0 {
         script.raise_level(FeatureLevel::FIRST, FeatureLevel::LOCKS, time, rng);
     }
-    let (count, every) = (rng.within(2, 4), ms(*rng.choose(&[50, 100, 200])));
+    let count = rng.within(2, 4);
+    let every = ms(*rng.choose(&[50, 100, 200]));
     let workload = Workload::Locks(ms(*rng.choose(&[1000, 1000, 1500, 2500])));
     let reading = Consistency::Linearizable;
     let clients = Clients { count, time, every, at: None, reading, workload };

@@ -22,7 +22,8 @@ impl FaultInjector<'_> {
                 self.script.add_fault(at, fault, Order::Snapshot(servers));
             }
             Fault::Priority => {
-                let (server, priority) = (self.server(), self.rng.within(1, 3) as u8);
+                let server = self.server();
+                let priority = self.rng.within(1, 3) as u8;
                 // A server that never leads may have entries that the others lack. If one more
                 // server is lost, or there are only a few, nobody could be elected.
                 let barred = self.founders > 2 && self.rng.below(2) == 0 && !self.losses;
@@ -100,7 +101,8 @@ impl FaultInjector<'_> {
                 _ => self.server().into(),
             };
         }
-        let (minority, added) = (self.minority(), self.servers - self.founders);
+        let minority = self.minority();
+        let added = self.servers - self.founders;
         let nth = self.rng.within(1, (minority + added).max(1));
         let id = if nth <= minority { nth } else { self.founders + nth - minority };
         ServerId(id).into()
@@ -112,7 +114,8 @@ impl FaultInjector<'_> {
             self.servers = (self.servers + 1).min(self.founders + MAX_ADDED_SERVERS);
         }
         let kept = self.minority() + 1..=self.founders;
-        let (one, most) = (self.server().0, self.rng.within(1, VOTERS));
+        let one = self.server().0;
+        let most = self.rng.within(1, VOTERS);
         let mut voters = Vec::new();
         for id in 1..=self.servers {
             let must = if self.losses { kept.contains(&id) } else { id == one };
@@ -134,7 +137,8 @@ impl FaultInjector<'_> {
         match kind {
             0 => self.script.order(at, Order::Cut { from: heir.into(), to: Servers::All }),
             1 => {
-                let (latency, jitter) = (self.rng.millis(20, 200), Duration::ZERO);
+                let latency = self.rng.millis(20, 200);
+                let jitter = Duration::ZERO;
                 let delay = Order::Delay { from: leader(), to: heir.into(), latency, jitter };
                 self.script.order(at, delay);
             }
@@ -162,14 +166,18 @@ impl FaultInjector<'_> {
     /// another change, and usually compacts its log into a snapshot. Then the links are healed.
     fn rival_members(&mut self, at: Duration) {
         let kinds = [Fault::Add, Fault::Remove, Fault::Members];
-        let (first, second) = (*self.rng.choose(&kinds), *self.rng.choose(&kinds));
-        let (first, second) = (self.change(first), self.change(second));
-        let (leader, all) = (|| Servers::Leader, || Servers::All);
+        let first = *self.rng.choose(&kinds);
+        let second = *self.rng.choose(&kinds);
+        let first = self.change(first);
+        let second = self.change(second);
+        let leader = || Servers::Leader;
+        let all = || Servers::All;
         let mut cut = at;
         let kind = self.rng.below(4);
         if kind == 0 {
             // Some servers hear of the change.
-            let (latency, jitter) = (self.rng.millis(1, 20), Duration::ZERO);
+            let latency = self.rng.millis(1, 20);
+            let jitter = Duration::ZERO;
             self.script.order(at, Order::Delay { from: leader(), to: all(), latency, jitter });
             self.script.add_fault(at, Fault::RivalMembers, first.clone());
             cut += self.rng.millis(0, 30);

@@ -26,12 +26,15 @@ pub fn run_seeds<T: Send + 'static>(
     run: impl Fn(u64) -> io::Result<T> + Clone + Send + 'static,
     mut take: impl FnMut(u64, T) -> bool,
 ) -> io::Result<BTreeSet<u64>> {
-    let (next, end) = (Arc::new(AtomicU64::new(seeds.start)), seeds.end);
+    let next = Arc::new(AtomicU64::new(seeds.start));
+    let end = seeds.end;
     // Few results are queued, so that a slow receiver holds the threads up.
     let (sender, news) = mpsc::sync_channel(2 * jobs);
     let mut threads = Vec::new();
     for _ in 0..jobs {
-        let (sender, next, run) = (sender.clone(), next.clone(), run.clone());
+        let sender = sender.clone();
+        let next = next.clone();
+        let run = run.clone();
         let work = move || {
             loop {
                 let seed = next.fetch_add(1, Ordering::Relaxed);

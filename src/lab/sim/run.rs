@@ -120,10 +120,13 @@ pub(super) fn run_and_inspect<T>(
         let done = runner.run_scenario(scenario, Path::new("world.jangada")).await;
         let at = Duration::from_nanos(clock.now().as_nanos());
         let mut tally = watch.tally.take();
-        (tally.seeds, tally.virtual_time) = (1, at);
+        tally.seeds = 1;
+        tally.virtual_time = at;
         tally.add_traffic(&runner.cluster().traffic());
         let calls = runner.tally_calls();
-        (tally.writes, tally.reads, tally.unknown) = (calls.writes, calls.reads, calls.unknown);
+        tally.writes = calls.writes;
+        tally.reads = calls.reads;
+        tally.unknown = calls.unknown;
         tally.unchecked = u64::from(calls.unchecked);
         tally.undecided = u64::from(done.as_ref().err().is_some_and(Failure::is_undecided));
         let seen = watch.violation.take();

@@ -230,7 +230,8 @@ impl<'a> Shrinker<'a> {
             };
             let candidate = Candidate { seed, ..candidate.clone() };
             if let Some(violation) = self.fails_alike(&candidate.scenario())? {
-                (self.best, self.violation) = (candidate, violation);
+                self.best = candidate;
+                self.violation = violation;
                 return Ok(true);
             }
         }
@@ -258,8 +259,8 @@ impl<'a> Shrinker<'a> {
                 let world = expand(seed, options);
                 if let Some(violation) = self.fails_alike(&world.scenario)? {
                     let fixed = if self.best.fixed > 0 { world.closing } else { 0 };
-                    (self.best, self.violation) =
-                        (Candidate::of(&world.scenario, fixed), violation);
+                    self.best = Candidate::of(&world.scenario, fixed);
+                    self.violation = violation;
                     return Ok(());
                 }
             }
@@ -376,7 +377,8 @@ impl<'a> Shrinker<'a> {
                 let mut candidate = self.best.clone();
                 candidate.statements[place] = Statement::Order(order.clone());
                 if let Some(violation) = self.fails_alike(&candidate.scenario())? {
-                    (self.best, self.violation) = (candidate, violation);
+                    self.best = candidate;
+                    self.violation = violation;
                 }
             }
         }

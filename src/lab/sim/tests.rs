@@ -77,7 +77,8 @@ fn disk_faults_are_softer_in_some_worlds() {
 #[test]
 fn crash_tears_what_was_written_during_a_slow_sync() {
     for seed in 0..20 {
-        let (rng, script) = (&mut SimRng::new(seed), ScenarioBuilder::default());
+        let rng = &mut SimRng::new(seed);
+        let script = ScenarioBuilder::default();
         let mut injector = FaultInjector::new(3, &[Fault::TornWrite], rng, script);
         injector.inject(Fault::TornWrite, Duration::ZERO);
         let (statements, _) = injector.script.finish(Duration::from_secs(9));
@@ -208,7 +209,8 @@ fn a_world_that_never_ends_is_reported_and_not_run_again() {
     let hang = |_: &World| loop {
         std::thread::park();
     };
-    let (expand, hang) = (Arc::new(World::expand), Arc::new(hang));
+    let expand = Arc::new(World::expand);
+    let hang = Arc::new(hang);
     let report = batch.run_with(expand, hang, Duration::from_millis(10), &mut |_| {}).unwrap();
     let [FailedWorld { world, violation }] = &report.failed[..] else { panic!("{report:?}") };
     assert_eq!((world.seed, violation.property.as_str(), report.violations), (6, "termination", 1));
@@ -254,7 +256,8 @@ fn shrinking_keeps_the_end_if_files_differ() {
     let text = "servers 3\nclients 3 for 2s every 50ms\nwait 500ms\ntry apply 3 stall\nwait 2s\n\
                 heal\nexpect files equal within 100ms";
     let mut world = world(1, Profile::Everything);
-    (world.scenario, world.closing) = (Scenario::parse(text.as_bytes()).unwrap(), 2);
+    world.scenario = Scenario::parse(text.as_bytes()).unwrap();
+    world.closing = 2;
     let violation = run_scenario(&world.scenario).unwrap().violation.unwrap();
     assert_eq!(violation.property, "equal_files");
     let shrunk = shrink(&world, &violation, 60, None).unwrap().scenario.to_string();

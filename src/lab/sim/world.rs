@@ -158,9 +158,11 @@ impl World {
         if rng.below(2) == 0 {
             // Without latency, all work would end in the moment in which it begins, and no crash
             // could interrupt it.
-            let (servers, latency) = (Servers::All, rng.millis(1, 5));
+            let servers = Servers::All;
+            let latency = rng.millis(1, 5);
             script.order(Duration::ZERO, Order::Speed { servers, latency });
-            let (servers, latency) = (Servers::All, rng.millis(1, 10));
+            let servers = Servers::All;
+            let latency = rng.millis(1, 10);
             script.order(Duration::ZERO, Order::DiskLatency { servers, latency });
         }
         let (mut statements, faults_by_step) = script.finish(fault_duration);

@@ -43,7 +43,8 @@ pub fn explain_unless(
         return Ok(Answer::not_yet(at, now));
     }
     let question = inquiry.question;
-    let (mut timeline, watched) = (timeline.clone(), question.overwritten_index());
+    let mut timeline = timeline.clone();
+    let watched = question.overwritten_index();
     timeline.needs_facts = watched.is_some();
     let timeline = &timeline;
     let observe = |at, thorough| -> io::Result<Result<(Trial, Symptom), Answer>> {
@@ -97,7 +98,8 @@ pub fn explain_unless(
     let never = refused.into_iter().collect();
     let mut trials = Trials::new(&pinned, &symptom, timing, never, given_up);
     let (verdict, given) = cause::find(timeline, &suspects, &symptom, &mut trials)?;
-    let (replays, examined) = (trials.count(), trials.examined(suspects.len(), given));
+    let replays = trials.count();
+    let examined = trials.examined(suspects.len(), given);
     let causes: BTreeSet<usize> = verdict.causes().iter().map(|cause| cause.step).collect();
     let named: Vec<&Suspect> = suspects.iter().filter(|it| causes.contains(&it.step)).collect();
     let chain = symptom.chain(&named, &observation, timing);

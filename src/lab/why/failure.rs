@@ -30,7 +30,8 @@ pub fn explain_failure(
     timeline: &Timeline,
     present: &Replayer,
 ) -> io::Result<String> {
-    let (now, played) = (present.now(), present.played());
+    let now = present.now();
+    let played = present.played();
     let run = Run { given_up, timeline, played };
     if let Some((at, violation)) = present.sandbox().events().timed_violations().first() {
         let begun = played.partition_point(|step| step.began <= *at);
@@ -81,7 +82,8 @@ struct Run<'a> {
 impl Run<'_> {
     /// Says what became of a call, and what kept the cluster from answering it.
     fn explain_call(&self, call: &ShownCall, now: Time) -> io::Result<String> {
-        let (command, at) = (&call.command, call.ended.unwrap_or(now));
+        let command = &call.command;
+        let at = call.ended.unwrap_or(now);
         let what = match call.ended {
             None => format!("`{command}` has waited for an answer since {} s.", call.began),
             Some(ended) => format!("At {ended} s, `{command}` ended with: {}", call.text),
@@ -125,7 +127,8 @@ impl Run<'_> {
             }
             let without = (0..optional).filter(|step| kept.binary_search(step).is_err()).collect();
             let mut replayer = pinned.replayer(None)?;
-            let (until, mut unmet) = (Until::time(at + PATIENCE), Vec::new());
+            let until = Until::time(at + PATIENCE);
+            let mut unmet = Vec::new();
             while let StopReason::Failed { step, failure } =
                 replayer.follow(pinned.steps(), &without, until)
             {
@@ -141,7 +144,8 @@ impl Run<'_> {
                     .to_owned(),
             );
         }
-        let (mut replays, mut before) = (1, Vec::new());
+        let mut replays = 1;
+        let mut before = Vec::new();
         while kept != before {
             before.clone_from(&kept);
             let mut groups = vec![&before[..]];
@@ -168,7 +172,8 @@ impl Run<'_> {
         text.push_str(&format!(" ({})", pluralize(replays, "replay")));
         text.push(if kept.is_empty() { '.' } else { ':' });
         for place in kept {
-            let (step, began) = (&self.timeline.steps()[place], self.played[place].began);
+            let step = &self.timeline.steps()[place];
+            let began = self.played[place].began;
             let line = step.line.map(|line| format!("  (line {line})")).unwrap_or_default();
             text.push_str(&format!("\n{began:>8} s  {}{line}", step.text.trim_end()));
         }

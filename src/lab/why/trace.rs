@@ -61,9 +61,12 @@ struct ParsedTrace {
 
 impl ParsedTrace {
     fn read(trace: impl BufRead, inquiry: &AnyInquiry) -> io::Result<Self> {
-        let (mut header, mut run_log) = (Header::default(), RunLog::new(true));
-        let (mut latest, mut settled) = (Time::default(), None);
-        let (mut whole, mut lines) = (Fingerprint::default(), TraceLines::new(trace));
+        let mut header = Header::default();
+        let mut run_log = RunLog::new(true);
+        let mut latest = Time::default();
+        let mut settled = None;
+        let mut whole = Fingerprint::default();
+        let mut lines = TraceLines::new(trace);
         while let Some(line) = lines.next()? {
             let at = line.at;
             if header.take(&line) {

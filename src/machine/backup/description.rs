@@ -43,14 +43,17 @@ fn is_zero(number: &u64) -> bool {
 impl Description {
     pub(crate) fn of<M: AnyMachine>(on_disk: bool, setting: Setting, examples: &Examples) -> Self {
         let shapes = Shapes::traced_with::<M>(setting.version, examples.all());
-        let (machine, offset, continues_at) = (M::NAME.to_owned(), setting.offset, None);
+        let machine = M::NAME.to_owned();
+        let offset = setting.offset;
+        let continues_at = None;
         Self { machine, on_disk, index: 0, unused: false, offset, continues_at, setting, shapes }
     }
 
     /// Returns the JSON of a backup's description for an import at this time, after which
     /// `Context::index` repeats no number.
     pub(super) fn for_import(json: &[u8], now: Duration) -> Result<Vec<u8>, String> {
-        let (description, unusable) = (Self::parse(json)?, |it: serde_json::Error| it.to_string());
+        let description = Self::parse(json)?;
+        let unusable = |it: serde_json::Error| it.to_string();
         let next = description.index.saturating_add(description.offset).saturating_add(1);
         // The members may know fields that this binary does not.
         let mut fields: serde_json::Map<_, _> = serde_json::from_slice(json).map_err(unusable)?;
@@ -81,14 +84,17 @@ impl Description {
     /// Checks that this program reads the state as it was meant. The types of commands and queries
     /// do not matter, because a backup has none.
     pub(super) fn check<M: AnyMachine>(&self, on_disk: bool) -> Result<(), String> {
-        let (name, own, version) = (M::NAME, M::VERSION, self.setting.version);
+        let name = M::NAME;
+        let own = M::VERSION;
+        let version = self.setting.version;
         let kind = |on_disk| if on_disk { "a `DiskMachine`" } else { "a `Machine`" };
         if self.machine != name {
             let found = self.machine.escape_debug();
             return Err(format!("it is a backup of the state machine `{found}`, not of `{name}`"));
         }
         if self.on_disk != on_disk {
-            let (found, own) = (kind(self.on_disk), kind(on_disk));
+            let found = kind(self.on_disk);
+            let own = kind(on_disk);
             return Err(format!("it is a backup of {found}, and in this binary `{name}` is {own}"));
         }
         if version > own {

@@ -135,7 +135,8 @@ async fn write(
     entry: Bytes,
     timeout: Duration,
 ) -> (Result<Response, NotDone>, bool) {
-    let (deadline, mut maybe_applied) = (Instant::now() + timeout, false);
+    let deadline = Instant::now() + timeout;
+    let mut maybe_applied = false;
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
         let (done, is_in_doubt) = servers.repeat(Request::Write(entry.clone()), None, left).await;
@@ -190,7 +191,8 @@ impl Sender<'_> {
         mut next: impl AsyncFnMut() -> Result<Option<Bytes>, String>,
     ) -> Result<(), String> {
         while let Some(bytes) = next().await? {
-            let (offset, length) = (self.length, bytes.len() as u64);
+            let offset = self.length;
+            let length = bytes.len() as u64;
             self.send(Step::Part { offset, bytes }, PATIENCE).await?;
             self.length += length;
         }
@@ -200,7 +202,8 @@ impl Sender<'_> {
     /// Waits until a member has built the state.
     async fn await_candidate(&self, member: ServerId) -> Result<(), String> {
         let began = Instant::now();
-        let (mut seen, mut logged) = (began, began);
+        let mut seen = began;
+        let mut logged = began;
         loop {
             let asked = Instant::now();
             match ask(self.servers, member, &Question::IsReady(self.id)).await? {
@@ -241,7 +244,8 @@ pub async fn abandon_stalled_imports(
     own: ServerId,
     leads: impl Fn() -> bool,
 ) {
-    let (mut last, mut looks) = (None, 0);
+    let mut last = None;
+    let mut looks = 0;
     loop {
         sleep(LOOK_EVERY).await;
         let progress: Option<(u64, u64)> = match leads() {

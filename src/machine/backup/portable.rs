@@ -224,8 +224,11 @@ impl<R: Replaceable> Portable<R> {
         Description::check_size(&description)?;
         self.check_unused(replace)?;
         let instance = self.machine_mut().instance();
-        let (Setting { version, time, .. }, recipe) = (instance.setting(), instance.recipe.clone());
-        let (length, is_sealed, last_entry) = (0, false, index.0);
+        let Setting { version, time, .. } = instance.setting();
+        let recipe = instance.recipe.clone();
+        let length = 0;
+        let is_sealed = false;
+        let last_entry = index.0;
         let progress =
             Progress { id, description, replace, version, time, length, is_sealed, last_entry };
         // Drop the earlier import first, because both candidates would use the same directory.
@@ -237,7 +240,8 @@ impl<R: Replaceable> Portable<R> {
     /// Replaces the state, unless that is refused or has been done.
     fn finish(&mut self, index: Index, id: u64) -> Result<Bytes, String> {
         let instance = self.machine_mut().instance();
-        let (in_force, is_finished) = (instance.setting().version, instance.sessions.is_used(id));
+        let in_force = instance.setting().version;
+        let is_finished = instance.sessions.is_used(id);
         let verdict = match self.staging.take_if(|it| it.progress.id == id && it.progress.is_sealed)
         {
             Some(staging) if staging.progress.version != in_force => {
@@ -338,7 +342,8 @@ impl<R: Replaceable> Portable<R> {
         machine.instance().sessions = sessions;
         self.backup.replace(Some(chunks?.peekable()));
         let instance = machine.instance();
-        let (setting, examples) = (instance.setting(), &instance.recipe.controls.examples);
+        let setting = instance.setting();
+        let examples = &instance.recipe.controls.examples;
         let mut description = Description::of::<R::Machine>(R::IS_ON_DISK, setting, examples);
         description.unused = instance.sessions.are_unused();
         Ok(description.to_json().into())
@@ -427,8 +432,8 @@ impl<R: Replaceable> OpenMachine for Portable<R> {
     fn export(&self) -> Result<ExportedChunks, String> {
         let mut chunks = self.machine().export()?;
         if R::IS_ON_DISK {
-            let (shared, mut snapshots) =
-                (Rc::new(RefCell::new(chunks)), self.snapshots.borrow_mut());
+            let shared = Rc::new(RefCell::new(chunks));
+            let mut snapshots = self.snapshots.borrow_mut();
             snapshots.retain(|it| it.strong_count() > 0);
             snapshots.push(Rc::downgrade(&shared));
             chunks = Box::new(iter::from_fn(move || shared.borrow_mut().next()));
@@ -455,7 +460,8 @@ impl<R: Replaceable> OpenMachine for Portable<R> {
             (None, _) => {
                 let recipe = self.machine_mut().instance().recipe.clone();
                 let (staging, left) = Staging::resume(chunk, &self.home, &recipe)?.unzip();
-                (self.staging, self.restoring) = (staging, Some(left.unwrap_or(0)));
+                self.staging = staging;
+                self.restoring = Some(left.unwrap_or(0));
                 if left.is_some() { Ok(()) } else { self.machine_mut().import(chunk) }
             }
             (Some(left @ 1..), Some(staging)) => {

@@ -34,7 +34,8 @@ impl Spool {
     }
 
     fn read(&self, offset: u64, length: usize) -> Result<Bytes, String> {
-        let (mut file, mut bytes) = (self.file.borrow_mut(), vec![0; length]);
+        let mut file = self.file.borrow_mut();
+        let mut bytes = vec![0; length];
         let read = file.seek(SeekFrom::Start(offset)).and_then(|_| file.read_exact(&mut bytes));
         read.map(|()| bytes.into()).map_err(failed)
     }
@@ -51,7 +52,8 @@ impl Spool {
         home: &Home,
         chunks: &mut ExportedChunks,
     ) -> Result<ExportedChunks, String> {
-        let (mut spool, mut places) = (Self::new(home)?, Vec::new());
+        let mut spool = Self::new(home)?;
+        let mut places = Vec::new();
         for chunk in chunks {
             let chunk = chunk?;
             places.push((spool.length, chunk.len()));

@@ -114,7 +114,8 @@ impl<const VERSION: u32> DiskMachine for InFiles<VERSION> {
     }
 
     fn commit(&mut self, checkpoint: &[u8]) -> DiskResult {
-        (self.commits, self.checkpoint) = (self.commits + 1, Some(checkpoint.to_vec()));
+        self.commits = self.commits + 1;
+        self.checkpoint = Some(checkpoint.to_vec());
         let path = self.directory.join(self.commits.to_string());
         Ok(fs::write(path, encode(&(&self.checkpoint, &self.words))?)?)
     }
@@ -124,7 +125,8 @@ impl<const VERSION: u32> DiskMachine for InFiles<VERSION> {
     }
 
     fn export(&self) -> DiskResult<impl Iterator<Item = DiskResult<String>> + 'static> {
-        let (directory, number) = (self.directory.clone(), self.commits);
+        let directory = self.directory.clone();
+        let number = self.commits;
         Ok(iter::once_with(move || read_commit(&directory, number).unwrap().1).flatten().map(Ok))
     }
 
@@ -201,7 +203,8 @@ impl<M: Words> Cluster<M> {
 
     /// Imports a backup in small parts, ten in a second.
     async fn import(&self, backup: &Backup, replace: bool) -> Result<Imported, ImportError> {
-        let (servers, mut parts) = (self.sandbox.state_machine_client(), backup.state.chunks(40));
+        let servers = self.sandbox.state_machine_client();
+        let mut parts = backup.state.chunks(40);
         let next = async || {
             sleep(Duration::from_millis(100)).await;
             Ok(parts.next().map(Bytes::copy_from_slice))
@@ -283,7 +286,8 @@ fn an_import_wakes_a_waiter_and_no_watch_passes_it<Old: Words, New: Words>() {
             tokio::join!(timeout(MINUTE, waiter), cluster.import(&backup, true));
         woken.unwrap().unwrap();
         cluster.add("wind").await;
-        let (stopped, after) = (watch.recv().await, imported.unwrap().index + 1);
+        let stopped = watch.recv().await;
+        let after = imported.unwrap().index + 1;
         assert!(matches!(stopped, Err(crate::Error::Behind { oldest, .. }) if oldest == after));
     });
 }
@@ -330,7 +334,8 @@ fn a_backup_is_migrated_and_no_version_is_lowered<Old: Words, New: Words>() {
 }
 
 fn a_state_that_cannot_be_built_stops_no_server<Old: Words, New: Words>() {
-    let (poisoned, mut cut) = (backup_of::<Old>("poison"), backup_of::<Old>("sea sail"));
+    let poisoned = backup_of::<Old>("poison");
+    let mut cut = backup_of::<Old>("sea sail");
     let mut garbled = cut.clone();
     *garbled.state.last_mut().unwrap() = 0xff;
     cut.state.pop();
@@ -347,12 +352,13 @@ fn a_state_that_cannot_be_built_stops_no_server<Old: Words, New: Words>() {
 }
 
 fn an_import_outlasts_crashes_and_snapshots<Old: Words, New: Words>() {
-    let (words, backup) = (many_words(), backup_of::<Old>(&many_words()));
+    let words = many_words();
+    let backup = backup_of::<Old>(&many_words());
     for seed in 0..12 {
         with_cluster::<New, _>(seed, async |cluster| {
             cluster.add("before").await;
-            let (is_done, order) =
-                (Cell::new(false), async |order| drop(cluster.sandbox.order(order).await));
+            let is_done = Cell::new(false);
+            let order = async |order| drop(cluster.sandbox.order(order).await);
             let faults = async {
                 for draw in (0..).map(|round| mix(seed, round)).take_while(|_| !is_done.get()) {
                     let victim = match draw % 5 {
@@ -508,7 +514,8 @@ fn the_steps_are_as_in_their_golden_files_and_each_can_come_twice() {
     }
 
     // The import ends while a snapshot of the old state is being read.
-    let (snapshot, index) = (copy.snapshot(), copy.1);
+    let snapshot = copy.snapshot();
+    let index = copy.1;
     let imported = Some(Ok(Imported { index: 10, version: 1 }));
     assert_eq!(parse_answer(&copy.apply(&entries[3])), imported);
     let chunks: Vec<_> = snapshot.map(Result::unwrap).collect();

@@ -90,7 +90,8 @@ struct Driver {
 }
 
 pub(super) fn channel(machine_thread: Arc<OnceLock<ThreadId>>) -> (Handle, Inbox) {
-    let ((sender, receiver), thread) = (mpsc::channel(MAX_QUEUED), Arc::<OnceLock<_>>::default());
+    let (sender, receiver) = mpsc::channel(MAX_QUEUED);
+    let thread = Arc::<OnceLock<_>>::default();
     (
         Handle { calls: sender, thread: thread.clone(), machine_thread },
         Inbox { calls: receiver, thread },
@@ -141,7 +142,8 @@ impl Inbox {
         let waiters = Waiters::new(client.clone(), Box::new(has_ended));
         let driver = Rc::new(Driver { client, waiters, unsent, entries, held_bytes });
         async move {
-            let (mut calls, mut next_look) = (Vec::new(), Instant::now());
+            let mut calls = Vec::new();
+            let mut next_look = Instant::now();
             loop {
                 let has_space = driver.held_bytes.get() < MAX_HELD_BYTES;
                 let received = self.calls.recv_many(&mut calls, MAX_QUEUED);
@@ -245,14 +247,17 @@ impl Driver {
         let unsent = &mut *self.unsent.borrow_mut();
         loop {
             let (first, _) = *unsent.front()?;
-            let (mut count, mut bytes, mut last) = (0, 0, first);
+            let mut count = 0;
+            let mut bytes = 0;
+            let mut last = first;
             for (deadline, call) in unsent.iter().take(MAX_BATCH) {
                 bytes += call.value.len();
                 let is_near = *deadline == last || (first..=first + PRECISION).contains(deadline);
                 if count > 0 && (bytes > MAX_BATCH_BYTES || !is_near) {
                     break;
                 }
-                (count, last) = (count + 1, last.max(*deadline));
+                count = count + 1;
+                last = last.max(*deadline);
             }
             let mut batch = Vec::with_capacity(count);
             for (_, call) in unsent.drain(..count) {

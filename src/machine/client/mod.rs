@@ -138,7 +138,8 @@ impl<M: AnyMachine> Client<M> {
         let value = encode_request(&command, self.checks_commands)?;
         drop(command);
         let (result, received) = oneshot::channel();
-        let (check, timeout) = (check_readable::<M::Command>, self.timeout);
+        let check = check_readable::<M::Command>;
+        let timeout = self.timeout;
         // This repeats `send` instead of calling it, because each future that is nested in this one
         // makes a write about 2 % more expensive.
         let call = Call { value, check, kind: Kind::Write, timeout, result };
@@ -193,8 +194,8 @@ impl<M: AnyMachine> Client<M> {
         query: M::Query,
         consistency: Consistency,
     ) -> Result<(M::Answer, u64), Error> {
-        let (value, kind) =
-            (encode_request(&query, self.checks_queries)?, Kind::Read(consistency, self.reads_at));
+        let value = encode_request(&query, self.checks_queries)?;
+        let kind = Kind::Read(consistency, self.reads_at);
         drop(query);
         let response = self.send(value, check_readable::<M::Query>, kind).await?;
         Ok((read_result(&response)?, response.index.0))
@@ -230,7 +231,8 @@ impl<M: AnyMachine> Client<M> {
         query: M::Query,
         mut is_wanted: impl FnMut(&M::Answer) -> bool,
     ) -> Result<M::Answer, Error> {
-        let (value, mut seen) = (encode_request(&query, self.checks_queries)?, None);
+        let value = encode_request(&query, self.checks_queries)?;
+        let mut seen = None;
         drop(query);
         loop {
             let kind = Kind::Wait(Topic::State, self.reads_at, seen);

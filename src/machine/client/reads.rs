@@ -80,8 +80,10 @@ impl Reader {
         timeout: Duration,
         is_wanted: impl Fn(&Response) -> bool,
     ) -> Vec<Response> {
-        let (request, began) = (Request::Read(query, Consistency::Linearizable), Instant::now());
-        let (mut silent, mut answers) = (self.servers.servers(), Vec::new());
+        let request = Request::Read(query, Consistency::Linearizable);
+        let began = Instant::now();
+        let mut silent = self.servers.servers();
+        let mut answers = Vec::new();
         loop {
             for server in std::mem::take(&mut silent) {
                 match self.servers.ask_once(server, &request, PATIENCE).await {
@@ -134,7 +136,8 @@ impl Reader {
         request: &Request,
         timeout: &mut Duration,
     ) -> Result<Response, NotDone> {
-        let (patience, before) = (PATIENCE.min(*timeout / 2), *timeout);
+        let patience = PATIENCE.min(*timeout / 2);
+        let before = *timeout;
         let answered = self.servers.query_once(server, request, patience, timeout).await;
         match before - *timeout >= patience / 2 && answered.is_err() {
             true => self.slow.borrow_mut().insert(server, Instant::now()),

@@ -54,7 +54,8 @@ jangada_engine::impl_debug!(SessionClient);
 impl SessionClient {
     /// Returns a client of the state machine with this name.
     pub fn new(servers: StateMachineClient, machine: &'static str) -> Self {
-        let (timeout, idle) = (Cell::new(DEFAULT_TIMEOUT), RefCell::default());
+        let timeout = Cell::new(DEFAULT_TIMEOUT);
+        let idle = RefCell::default();
         let reader = Reader::new(servers.clone());
         Self { shared: Rc::new(Shared { servers, reader, machine, timeout, idle }), pinned: None }
     }

@@ -163,7 +163,8 @@ impl Waiters {
             let done = self.client.read(Some(value), Linearizable, *server, timeout).await;
             return done.and_then(Done::only_result);
         }
-        let (reader, page) = (self.client.reader(), |it| self.client.done(it)?.only_result());
+        let reader = self.client.reader();
+        let page = |it| self.client.done(it)?.only_result();
         let first = reader.read(value.clone(), Linearizable, *server, timeout).await;
         let first = page(first.map_err(Error::NotDone)?);
         if lack(&first) == Lack::Nothing {

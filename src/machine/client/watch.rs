@@ -110,7 +110,8 @@ impl<M: AnyMachine> Watch<M> {
                 }
             }
             let fetch = self.fetch.get_or_insert_with(|| {
-                let (client, query) = (self.client.clone(), history::page_from(M::NAME, self.next));
+                let client = self.client.clone();
+                let query = history::page_from(M::NAME, self.next);
                 let kind = Kind::Wait(Topic::History, client.reads_at, self.seen);
                 Box::pin(async move { client.send(query.into(), |_| Ok(()), kind).await })
             });
@@ -129,7 +130,8 @@ impl<M: AnyMachine> Watch<M> {
             Some(Piece { at, .. }) if !is_complete => Cursor { piece: at.piece + 1, ..*at },
             _ => Cursor { index: index.0 + 1, piece: 0 },
         };
-        (self.next, self.seen) = (self.next.max(after), is_complete.then_some(*index));
+        self.next = self.next.max(after);
+        self.seen = is_complete.then_some(*index);
         self.pieces = pieces.into();
         Ok(())
     }

@@ -124,7 +124,8 @@ impl<D: DiskMachine> Open<D> {
         cluster: Uuid,
         recipe: Recipe<OnDisk<D>>,
     ) -> Result<Self, String> {
-        let (path, advised) = (&directory.path().to_owned(), |it| format!("{it}. {ADVICE}"));
+        let path = &directory.path().to_owned();
+        let advised = |it| format!("{it}. {ADVICE}");
         if !directory.is_complete() {
             directory.clear().map_err(failed::<D, _>("clear its state", path))?;
         }
@@ -172,15 +173,16 @@ impl<D: DiskMachine> Open<D> {
             let own = self.cluster;
             return Err(format!("{what} belongs to the cluster {cluster}, not to {own}"));
         }
-        (self.checkpoint, self.at) =
-            (Checkpoint { index: Index(index), fingerprint }, Index(index));
+        self.checkpoint = Checkpoint { index: Index(index), fingerprint };
+        self.at = Index(index);
         self.instance.history.begin_after(Index(index));
         self.observe();
         Ok(())
     }
 
     fn head(&self) -> Head {
-        let (machine, sessions) = (D::NAME.to_owned(), self.instance.sessions.save_all());
+        let machine = D::NAME.to_owned();
+        let sessions = self.instance.sessions.save_all();
         Head { machine, replies: self.replies, sessions }
     }
 
@@ -201,7 +203,9 @@ impl<D: DiskMachine> Open<D> {
     }
 
     fn save(&mut self, Checkpoint { index, fingerprint }: Checkpoint) -> Result<(), String> {
-        let (head, cluster, index) = (self.head(), self.cluster, index.0);
+        let head = self.head();
+        let cluster = self.cluster;
+        let index = index.0;
         let saved = SavedCheckpoint { head, cluster, index, fingerprint };
         let saved = format::encode(&saved, self.instance.setting());
         self.instance.recipe.controls.set_committing(true);
@@ -251,7 +255,8 @@ impl<D: DiskMachine> Replaceable for Open<D> {
 
     /// Closes both machines, moves the other's files into this one's directory, and opens them.
     fn with_state_of(mut self, other: Self) -> Result<Self, String> {
-        let (theirs, own) = (other.directory.state(), self.directory.state());
+        let theirs = other.directory.state();
+        let own = self.directory.state();
         drop((self.scan.take(), other, self.instance.state));
         let moved = self.directory.replace_state(&theirs);
         moved.map_err(failed::<D, _>("replace its state", self.directory.path()))?;
@@ -337,7 +342,8 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
     }
 
     fn detach_query(&self, query: &Bytes) -> Result<DetachedQuery, String> {
-        let (rest, lock) = (self.instance.detach_query(query), self.directory.share_lock());
+        let rest = self.instance.detach_query(query);
+        let lock = self.directory.share_lock();
         Ok(Box::new(move || (rest(), lock).0))
     }
 
@@ -363,7 +369,8 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
 
     fn export(&self) -> Result<ExportedChunks, String> {
         let path = self.directory.path().to_owned();
-        let (setting, records) = (self.instance.setting(), self.instance.state.export());
+        let setting = self.instance.setting();
+        let records = self.instance.state.export();
         let records = records.map_err(failed::<D, _>("begin an export", &path))?;
         let examples = &self.instance.recipe.controls.examples;
         let mut collector = examples.in_states::<OnDisk<D>>(setting.version);

@@ -101,7 +101,8 @@ mod tests {
     fn frames_of_any_size_come_back() {
         let sizes = [0, 1, MAX_CHUNK_BYTES * 5 / 2, 7, MAX_CHUNK_BYTES - LENGTH_BYTES, 0];
         let sent: Vec<_> = (1..).zip(sizes).map(|(byte, size)| vec![byte; size]).collect();
-        let (mut frames, mut received) = (Frames::default(), Vec::new());
+        let mut frames = Frames::default();
+        let mut received = Vec::new();
         for chunk in chunks(&sent) {
             assert!(chunk.len() <= MAX_CHUNK_BYTES);
             frames.feed(&chunk);

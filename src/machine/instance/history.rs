@@ -95,7 +95,8 @@ enum Event {
 
 /// Returns the query for a page.
 pub(crate) fn page_from(machine: &str, from: Cursor) -> Bytes {
-    let (mut bytes, request) = (PAGE.to_vec(), Request { machine, from });
+    let mut bytes = PAGE.to_vec();
+    let request = Request { machine, from };
     value::append(&request, &mut bytes).expect("invariant: postcard writes numbers and names");
     bytes.into()
 }
@@ -125,7 +126,8 @@ impl History {
     #[inline]
     pub(crate) fn note_request(&mut self, index: Index, time: u64, entry: &[u8], outcome: &[u8]) {
         let Half { records, bytes } = self.half_for(index);
-        let (start, middle) = (bytes.len(), bytes.len() + entry.len());
+        let start = bytes.len();
+        let middle = bytes.len() + entry.len();
         bytes.extend_from_slice(entry);
         bytes.extend_from_slice(outcome);
         let event = Event::Request([start as u32, middle as u32, bytes.len() as u32]);
@@ -170,7 +172,8 @@ impl History {
         if from.index < self.oldest {
             return Page::Behind { oldest: self.oldest };
         }
-        let (mut pieces, mut bytes) = (Vec::new(), 0);
+        let mut pieces = Vec::new();
+        let mut bytes = 0;
         let all = [&self.older, &self.newer].into_iter().flat_map(|it| it.pieces(from.index));
         for piece in all.skip_while(|piece| piece.at < from) {
             if bytes >= FULL_PAGE_BYTES {
@@ -206,7 +209,8 @@ impl Half {
             Event::Raise(version) => return vec![Content::Raise(version)],
             Event::Request(bounds) => bounds.map(|it| it as usize),
         };
-        let (entry, outcome) = (&self.bytes[start..middle], &self.bytes[middle..end]);
+        let entry = &self.bytes[start..middle];
+        let outcome = &self.bytes[middle..end];
         match (Message::parse(entry), Outcome::parse(outcome)) {
             (Some(Message::Request { commands, .. }), Some(Outcome::Done { results, .. })) => {
                 executed(commands, results).collect()

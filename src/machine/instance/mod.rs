@@ -82,7 +82,8 @@ impl<M: AnyMachine> Instance<M> {
     ) -> Result<(), String> {
         check_version::<M>(setting.version)?;
         check_edition::<M>(setting.edition)?;
-        (self.context.setting, self.sessions) = (setting, SessionTable::restore(sessions));
+        self.context.setting = setting;
+        self.sessions = SessionTable::restore(sessions);
         self.recipe.controls.publish(setting, self.sessions.is_empty());
         Ok(())
     }
@@ -106,7 +107,9 @@ impl<M: AnyMachine> Instance<M> {
     /// # Panics
     /// If the program does, with the entry and the command in the message.
     pub(crate) fn apply(&mut self, index: Index, entry: &[u8]) -> Result<u64, Stop> {
-        (self.last_executed, self.calls, self.context.index) = (None, 0, index);
+        self.last_executed = None;
+        self.calls = 0;
+        self.context.index = index;
         self.outcome.clear();
         self.outcome.shrink_to(2 * FULL_OUTCOME_BYTES);
         match catch_unwind(AssertUnwindSafe(|| self.interpret(index, entry))) {
@@ -188,7 +191,8 @@ impl<M: AnyMachine> Instance<M> {
     /// Notes which call is next, and returns whether it is to be left out.
     #[inline]
     fn is_skipped(&mut self, place: usize, entry: &[u8]) -> bool {
-        (self.place, self.context.place) = (place, place.saturating_sub(1));
+        self.place = place;
+        self.context.place = place.saturating_sub(1);
         self.recipe.controls.skips.has(self.context.index, place, entry)
     }
 
@@ -236,7 +240,8 @@ impl<M: AnyMachine> Instance<M> {
         while self.context.version() < version {
             let Self { state, context, recipe, .. } = self;
             let before = context.setting;
-            (context.setting.version, context.refusal) = (before.version + 1, None);
+            context.setting.version = before.version + 1;
+            context.refusal = None;
             let migrated = recipe.controls.pause_for(|| M::call_migrate(state, context, recipe));
             migrated.map_err(Stop::Failed)?;
             if let Some(reason) = context.refusal.take() {
@@ -263,7 +268,8 @@ impl<M: AnyMachine> Instance<M> {
     /// and what to do.
     #[cold]
     pub(crate) fn explain(&self, entry: &[u8], is_panic: bool) -> String {
-        let (index, name) = (self.context.index, M::NAME);
+        let index = self.context.index;
+        let name = M::NAME;
         let call = describe::call::<M>(entry, self.place);
         let advice =
             self.recipe.controls.skips.advice(Skip::new(index, self.place, entry), is_panic);
@@ -273,7 +279,8 @@ impl<M: AnyMachine> Instance<M> {
 
 /// Fails if the cluster is at a version that this binary does not know.
 pub fn check_version<M: AnyMachine>(in_force: u32) -> Result<(), String> {
-    let (name, own) = (M::NAME, M::VERSION);
+    let name = M::NAME;
+    let own = M::VERSION;
     (in_force <= own).then_some(()).ok_or_else(|| {
         format!(
             "version {in_force} of `{name}` is active, but this binary has version {own}. A \

@@ -230,8 +230,8 @@ impl MachineControls for Controls {
                 Bytes::new()
             };
         };
-        let (struck, needs_time) =
-            (self.strike_unreadable(&entry, message), self.needs_time(message));
+        let struck = self.strike_unreadable(&entry, message);
+        let needs_time = self.needs_time(message);
         let entry = struck.unwrap_or(entry);
         let mut now = || (date().nanos() / NANOS_PER_MILLISECOND).max(0) as u64;
         let entry = match needs_time && !entry.is_empty() {

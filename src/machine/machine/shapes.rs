@@ -80,8 +80,8 @@ impl Shapes {
             ));
         }
         let own = as_of(version, || M::stored_shape(&self.examples));
-        let (checked, next) =
-            (own.check_reads(&self.state, "the state"), version.saturating_add(1));
+        let checked = own.check_reads(&self.state, "the state");
+        let next = version.saturating_add(1);
         checked.map_err(|it| format!("{}; {}", it.text, it.advice_for_state(next)))
     }
 }

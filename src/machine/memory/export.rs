@@ -21,8 +21,10 @@ const READ_BACK_AT_ONCE: usize = 1 << 20;
 /// Returns the chunks of a snapshot. They end only when the check has passed, so the log is kept
 /// until then.
 pub(crate) fn export<M: Machine>(machine: &Replicated<M>) -> Result<ExportedChunks, String> {
-    let (recipe, version) = (&machine.instance.recipe, machine.instance.setting().version);
-    let (controls, arguments) = (recipe.controls.clone(), recipe.arguments.clone());
+    let recipe = &machine.instance.recipe;
+    let version = machine.instance.setting().version;
+    let controls = recipe.controls.clone();
+    let arguments = recipe.arguments.clone();
     let collect_examples =
         move |state: &[u8]| controls.examples.in_states::<M>(version).look_at(state);
     if let Some(cloner) = recipe.arguments.cloner {

@@ -103,11 +103,13 @@ impl<M: Machine> Replicated<M> {
     pub(crate) fn encoder(
         &self,
     ) -> impl FnOnce(&M) -> Result<(Snapshot, Bytes), String> + Send + use<M> {
-        let (hash, setting) = (self.hash, self.instance.setting());
+        let hash = self.hash;
+        let setting = self.instance.setting();
         let sessions = self.instance.sessions.save_all();
         move |state| {
             let state = Bytes::from(write(state, setting.version)?);
-            let (machine, state_bytes) = (M::NAME.to_owned(), state.len() as u64);
+            let machine = M::NAME.to_owned();
+            let state_bytes = state.len() as u64;
             let head = Head { machine, hash, sessions, state_bytes };
             Ok((Snapshot::new(&head, setting, state.clone()), state))
         }
@@ -177,7 +179,8 @@ impl<M: Machine> StateMachine for Replicated<M> {
     }
 
     fn digest(&self) -> [u8; 32] {
-        let (Instance { state, sessions, .. }, setting) = (&self.instance, self.instance.setting());
+        let Instance { state, sessions, .. } = &self.instance;
+        let setting = self.instance.setting();
         let state = as_of(setting.version, || StateHash::of(state));
         let mut digest = [0; 32];
         digest[..8].copy_from_slice(&setting.mix_into(state.value()).to_le_bytes());

@@ -100,7 +100,8 @@ impl Comparison<'_> {
         {
             return Ok(());
         }
-        let ((own, name), (earlier, _)) = (self.new.resolve(new), self.old.resolve(old));
+        let (own, name) = self.new.resolve(new);
+        let (earlier, _) = self.old.resolve(old);
         let owner = name.map_or_else(|| place.to_owned(), |name| format!("`{name}`"));
         let within = |what| format!("{what} of {owner}");
         match (own, earlier) {
@@ -133,7 +134,8 @@ impl Comparison<'_> {
                 stored(old).try_for_each(|(_, old)| self.parts(new, old, place))
             }
             _ => {
-                let (is, was) = (self.new.describe(new), self.old.describe(old));
+                let is = self.new.describe(new);
+                let was = self.old.describe(old);
                 Err(Difference {
                     text: format!("{place} was {was}, and is {is}"),
                     kind: Kind::Changed,

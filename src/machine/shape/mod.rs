@@ -84,7 +84,8 @@ impl Shape {
         for _ in 0..=self.types.len() {
             let Part::Type(place) = part else { return (part, name) };
             let Some(definition) = self.types.get(*place) else { break };
-            (part, name) = (&definition.part, Some(&*definition.name));
+            part = &definition.part;
+            name = Some(&*definition.name);
         }
         (&Part::Unknown, None)
     }

@@ -51,7 +51,8 @@ pub(super) struct Dice {
 
 impl Dice {
     fn roll(&self, sides: usize) -> usize {
-        let (rolls, at) = (&mut *self.rolls.borrow_mut(), self.used.replace(self.used.get() + 1));
+        let rolls = &mut *self.rolls.borrow_mut();
+        let at = self.used.replace(self.used.get() + 1);
         if at == rolls.len() {
             rolls.push(mix(mix(self.count.replace(self.count.get() + 1), 1), 2) >> 32);
         }
@@ -148,7 +149,8 @@ macro_rules! constant {
 macro_rules! integers {
     ($($method:ident),*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-            let (visitor, number) = (self.admit(visitor)?, self.integer((self.number != 1).into()));
+            let visitor = self.admit(visitor)?;
+            let number = self.integer((self.number != 1).into());
             match u8::try_from(number) {
                 Ok(small) => visitor.visit_u8(small),
                 Err(_) => visitor.visit_i64(number),

@@ -137,7 +137,8 @@ fn real_values_lead_past_elements_that_refuse_every_sample() {
     assert!(collector.is_done());
     let all = examples.all();
     assert_eq!(all, [b"\x02#1", b"\x02$2"]);
-    let (new, old) = (Shape::of::<Rows<swapped::Job>>(&all), Shape::of::<Rows<first::Job>>(&all));
+    let new = Shape::of::<Rows<swapped::Job>>(&all);
+    let old = Shape::of::<Rows<first::Job>>(&all);
     assert!(new.check_reads(&old, "it").unwrap_err().text.ends_with(SWAPPED));
 }
 

@@ -77,7 +77,9 @@ impl Shape {
 impl Tracer<'_> {
     /// Follows a path. Each element that is refused on the way is tried with the next value.
     fn probe(&self, path: &[usize]) -> Notes {
-        let (examples, is_cautious, mut choices) = (self.examples, self.is_cautious, Vec::new());
+        let examples = self.examples;
+        let is_cautious = self.is_cautious;
+        let mut choices = Vec::new();
         loop {
             let mut notes = Notes::default();
             let probe = Probe { path, choices: &choices, examples, is_cautious, notes: &mut notes };
@@ -131,7 +133,8 @@ impl Tracer<'_> {
     /// Traces the fields or variants with these names. serde lists the aliases of a member beside
     /// its name, so neighbours that lead to the same member are merged.
     fn members(&mut self, names: Names, path: &[usize]) -> Vec<Member> {
-        let (mut members, mut previous) = (Vec::<Member>::new(), None);
+        let mut members = Vec::<Member>::new();
+        let mut previous = None;
         for (step, name) in names.iter().enumerate() {
             let (part, member) = self.trace(&[path, &[step]].concat());
             match members.last_mut() {
@@ -186,7 +189,8 @@ impl<'de> Probe<'de> {
                 seed.deserialize(&mut example).map_err(Error::custom)?
             }
         };
-        (self.notes.accepted, self.notes.is_refused) = (self.notes.accepted + 1, false);
+        self.notes.accepted = self.notes.accepted + 1;
+        self.notes.is_refused = false;
         Ok(value)
     }
 

@@ -147,7 +147,8 @@ fn a_call_behind_stuck_ones_keeps_its_own_timeout() {
             spawn(&client, add("a"));
             sleep(MILLISECOND).await;
         }
-        let (began, short) = (Instant::now(), 100 * MILLISECOND);
+        let began = Instant::now();
+        let short = 100 * MILLISECOND;
         let result = client.with_timeout(short).propose(add("b")).await;
         assert_eq!(result, Err(Error::NotDone(NotDone::Timeout(short))));
         assert!((short..2 * short).contains(&began.elapsed()));
@@ -172,7 +173,8 @@ fn large_commands_and_replies_pass_up_to_the_limit() {
 #[test]
 fn old_servers_refuse_a_new_command_and_go_on() {
     with_cluster::<OldTally>(async |_, client| {
-        let (new, old) = (spawn(&client, Command::Pad(0)), spawn(&client, add("a")));
+        let new = spawn(&client, Command::Pad(0));
+        let old = spawn(&client, add("a"));
         assert_eq!(new.await.unwrap(), Err(Error::NotUnderstood));
         assert_each_once(vec![old]).await;
     });

@@ -53,7 +53,8 @@ fn format_2_is_as_in_its_golden_files() {
     let mut text = "# entry, outcome, state hash\n".to_owned();
     let mut apply = |copy: &mut Replica, entry: Bytes| {
         let entry = copy.rewrite(entry);
-        let (outcome, hash) = (copy.apply(&entry), copy.machine.state_hash().unwrap());
+        let outcome = copy.apply(&entry);
+        let hash = copy.machine.state_hash().unwrap();
         writeln!(text, "{} {} {hash:016x}", hex(&entry), hex(&outcome)).unwrap();
     };
     let mut raised = Replica::of::<versions::Third>();
@@ -78,7 +79,8 @@ fn format_3_is_as_in_its_golden_files() {
     let mut copy = Replica::of::<Tally>();
     let entry = wire::renumbered(1 << 40, &request(1, 1, &[add("pad")]));
     copy.apply(&entry);
-    let (hash, snapshot) = (copy.machine.state_hash().unwrap(), copy.chunks().concat());
+    let hash = copy.machine.state_hash().unwrap();
+    let snapshot = copy.chunks().concat();
     assert_golden("renumbered-v3.bin", &[&entry[..], &hash.to_le_bytes()].concat());
     assert_golden("snapshot-v3.bin", &snapshot);
     assert_eq!(copy.restored(&[snapshot.into()]).unwrap().machine.state_hash(), Some(hash));
@@ -86,7 +88,8 @@ fn format_3_is_as_in_its_golden_files() {
 
 #[test]
 fn a_snapshot_of_something_else_is_refused_with_the_reason() {
-    let (tally, loose) = (Replica::of::<Tally>(), Replica::of::<Loose>());
+    let tally = Replica::of::<Tally>();
+    let loose = Replica::of::<Loose>();
     let reason = |copy: &Replica, chunks: &[Bytes]| copy.restored(chunks).err().unwrap();
     let chunks = tally.chunks();
     assert_eq!(

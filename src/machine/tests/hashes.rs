@@ -10,7 +10,8 @@ use crate::sessions::SessionTable;
 
 #[test]
 fn the_order_of_hash_maps_and_sets_does_not_count() {
-    let (mut one, mut other) = (Replica::of::<Tally>(), Replica::of::<Tally>());
+    let mut one = Replica::of::<Tally>();
+    let mut other = Replica::of::<Tally>();
     for serial in 1..=200 {
         let entry = request(1, serial, &[add(&serial.to_string())]);
         assert_eq!(one.apply(&entry), other.apply(&entry));
@@ -25,7 +26,8 @@ fn the_order_of_hash_maps_and_sets_does_not_count() {
 
 #[test]
 fn the_order_of_json_members_counts_in_a_state_but_not_in_a_record() {
-    let (one, other) = ((7, r#"{"a":1,"b":2}"#), (7, r#"{"b":2,"a":1}"#));
+    let one = (7, r#"{"a":1,"b":2}"#);
+    let other = (7, r#"{"b":2,"a":1}"#);
     assert_ne!(StateHash::of(&one), StateHash::of(&other));
     assert_eq!(StateHash::of_record(&one), StateHash::of_record(&other));
 }
@@ -44,7 +46,8 @@ fn replies_count_but_not_the_order_of_a_hash_set_in_them() {
 
 #[test]
 fn a_difference_that_no_reply_shows_is_found() {
-    let (mut one, mut other) = (Replica::of::<Tally>(), Replica::of::<Tally>());
+    let mut one = Replica::of::<Tally>();
+    let mut other = Replica::of::<Tally>();
     assert_eq!(one.apply(&request(1, 1, &[add("a")])), other.apply(&request(1, 1, &[add("b")])));
     assert_ne!(one.machine.state_hash(), other.machine.state_hash());
     assert_ne!(one.machine.digest(), other.machine.digest());
@@ -77,7 +80,9 @@ fn different_values_have_different_hashes() {
 #[test]
 fn a_larger_state_is_hashed_less_often() {
     let times = |size: usize| {
-        let (hash, mut last, mut times) = (StateHash::of(&vec![0; size]), LastHash::default(), 0);
+        let hash = StateHash::of(&vec![0; size]);
+        let mut last = LastHash::default();
+        let mut times = 0;
         for _ in 0..10_000 {
             last.advance(1, || {
                 times += 1;

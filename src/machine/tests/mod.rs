@@ -188,8 +188,8 @@ impl Replica {
 fn a_slow_commit_is_a_pause_and_one_that_hangs_is_a_stall() {
     use jangada_engine::internal::MachineControls;
     let pauses = async {
-        let (controls, mut pauses) =
-            (crate::machine::controls::Controls::of::<Tally>(), Vec::new());
+        let controls = crate::machine::controls::Controls::of::<Tally>();
+        let mut pauses = Vec::new();
         for (is_committing, seconds) in [(true, 2), (false, 0), (true, 4)] {
             controls.set_committing(is_committing);
             tokio::time::sleep(std::time::Duration::from_secs(seconds)).await;

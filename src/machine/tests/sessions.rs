@@ -39,7 +39,8 @@ fn the_kept_replies_are_bounded() {
 
 #[test]
 fn an_old_leader_makes_all_versions_refuse_a_new_command() {
-    let (mut old, mut new) = (Replica::of::<OldTally>(), Replica::of::<Tally>());
+    let mut old = Replica::of::<OldTally>();
+    let mut new = Replica::of::<Tally>();
     let entry = old.rewrite(request(1, 1, &[add("a"), Command::Pad(0), add("a")]));
     for copy in [&mut old, &mut new] {
         assert_eq!(counts(&copy.apply(&entry)), [Some(1), None, Some(2)]);
@@ -81,7 +82,8 @@ proptest! {
     #[test]
     fn no_bytes_of_a_client_stop_a_server(kept in 0..=5_usize, rest in any::<Vec<u8>>()) {
         let bytes = Bytes::from([&request(1, 1, &[])[..kept], &rest].concat());
-        let (mut one, mut other) = (Replica::of::<Tally>(), Replica::of::<Tally>());
+        let mut one = Replica::of::<Tally>();
+        let mut other = Replica::of::<Tally>();
         let entry = one.rewrite(bytes.clone());
         assert_eq!(one.apply(&entry), other.apply(&entry));
         one.machine.describe(&bytes);

@@ -33,7 +33,8 @@ struct Server {
 
 impl Server {
     fn start() -> Self {
-        let ((tell, told), (stop, stopped)) = (mpsc::channel(), oneshot::channel());
+        let (tell, told) = mpsc::channel();
+        let (stop, stopped) = oneshot::channel();
         let serve = async move || {
             let disk = MemoryDisk::new(&PersistentState::founding(Configuration::new([ID])));
             let identity = Identity { cluster: CLUSTER, server: ID };
@@ -93,7 +94,8 @@ async fn a_handler_of_axum_proposes_and_queries() {
     let address = listener.local_addr().unwrap();
     tokio::spawn(axum::serve(listener, app).into_future());
     for expected in ["1 1", "2 2"] {
-        let (mut stream, mut answer) = (TcpStream::connect(address).await.unwrap(), String::new());
+        let mut stream = TcpStream::connect(address).await.unwrap();
+        let mut answer = String::new();
         stream.write_all(b"POST /a HTTP/1.0\r\n\r\n").await.unwrap();
         stream.read_to_string(&mut answer).await.unwrap();
         assert!(answer.ends_with(expected), "{answer}");
@@ -138,7 +140,8 @@ fn clients_of_another_machine_are_told_both_names() {
 
 #[test]
 fn the_connections_end_with_the_last_clone() {
-    let (server, (held, dropped)) = (Server::start(), mpsc::channel::<()>());
+    let server = Server::start();
+    let (held, dropped) = mpsc::channel::<()>();
     let mut config = server.config();
     // Only so that the connections hold something whose end shows.
     config.token_check = Some(Arc::new(move |_: &str| {

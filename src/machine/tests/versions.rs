@@ -58,7 +58,8 @@ pub(super) fn push(serial: u64) -> Bytes {
 
 #[test]
 fn until_the_raise_both_programs_have_the_same_hashes_and_snapshots() {
-    let (mut old, mut new) = (Replica::of::<First>(), Replica::of::<Third>());
+    let mut old = Replica::of::<First>();
+    let mut new = Replica::of::<Third>();
     for serial in 1..40 {
         assert_eq!(old.apply(&push(serial)), new.apply(&push(serial)));
         assert_eq!(old.machine.state_hash(), new.machine.state_hash());

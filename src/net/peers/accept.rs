@@ -194,7 +194,8 @@ async fn serve(
     drop(permit);
     match greeted {
         Ok((admission, stream, frames)) => {
-            let (from, lane) = (admission.hello.from.clone(), admission.hello.lane);
+            let from = admission.hello.from.clone();
+            let lane = admission.hello.lane;
             log::debug!(from:%, address:%, lane:%; "accepted a connection");
             let broken = run_connection(&shared, admission, address, stream, frames).await;
             log::debug!(from:%, address:%, lane:%, error:% = broken; "a connection has ended");
@@ -229,7 +230,8 @@ async fn handshake(
         Err(error) => {
             // An end that speaks another protocol would not understand a reply.
             if let HandshakeError::Version { .. } = error {
-                let (oldest, latest) = (OLDEST_VERSION, WIRE_VERSION);
+                let oldest = OLDEST_VERSION;
+                let latest = WIRE_VERSION;
                 refuse(&mut stream, ConnectionRefused::Version { oldest, latest }).await?;
             }
             return Err(error.into());
@@ -261,7 +263,8 @@ async fn handshake(
         }
         // Of the refusals that release 0.1.0 (2026-12-25) can decode, this one tells it what to do.
         Err(AcceptError::LevelTooLow { why, .. }) => {
-            let (oldest, latest) = (why.current as u16, NEWEST_LEVEL as u16);
+            let oldest = why.current as u16;
+            let latest = NEWEST_LEVEL as u16;
             refuse(&mut stream, ConnectionRefused::Version { oldest, latest }).await?;
         }
         Err(AcceptError::Refused { why, .. }) => refuse(&mut stream, why.clone()).await?,
@@ -325,7 +328,8 @@ fn admit(
         admitted.map_err(|why| AcceptError::Machine { from: hello.from.clone(), why })
     };
     let compare_foundings = |server| {
-        let (founding, status) = (&shared.founding, &other.status);
+        let founding = &shared.founding;
+        let status = &other.status;
         let own = founding.compare(server, status);
         let admitted = own.and_then(|own| founding.admit(server, own, status.clone()));
         admitted.map_err(|why| AcceptError::Founding { from: hello.from.clone(), why })
@@ -349,7 +353,8 @@ fn admit(
                 let name = certificate_name(&hello.from, config.cluster);
                 return refused(ConnectionRefused::Certificate(name));
             }
-            let (own, others) = (&config.founders, &hello.founders);
+            let own = &config.founders;
+            let others = &hello.founders;
             if !own.is_empty() && !others.is_empty() && own != others {
                 return refused(ConnectionRefused::Founders(own.clone(), others.clone()));
             }
@@ -363,7 +368,8 @@ fn admit(
             shared.levels.remember(id, other.level);
             let advertise = hello.advertise.clone().resolve_unspecified(address);
             shared.update_advertised(&peer, advertise);
-            let (peer, level) = (Some(peer), Some(level));
+            let peer = Some(peer);
+            let level = Some(level);
             Ok(Admission { hello, claim, peer, level, founding, permit: None })
         }
         Role::Client(_) => {

@@ -47,7 +47,8 @@ mod tests {
     fn delay_doubles_up_to_the_limit_until_reset() {
         let mut backoff = Backoff::new(Duration::from_millis(100), 7);
         for max in [20, 40, 80, 100, 100] {
-            let (wait, max) = (backoff.next_delay(), Duration::from_millis(max));
+            let wait = backoff.next_delay();
+            let max = Duration::from_millis(max);
             assert!(wait >= max / 2 && wait < max, "{wait:?} of {max:?}");
         }
         backoff.reset();

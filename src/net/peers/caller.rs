@@ -120,8 +120,8 @@ mod tests {
                 proof: Proof::Certificate,
                 is_expelled: false.into(),
             };
-            let (mut caller, flag) =
-                (Caller::new(from.into(), 7, outbox.clone()), is_revoked.clone());
+            let mut caller = Caller::new(from.into(), 7, outbox.clone());
+            let flag = is_revoked.clone();
             caller.withhold_if(Box::new(move || flag.load(Ordering::Relaxed)));
             is_revoked.store(revokes, Ordering::Relaxed);
             caller.answer(response.clone());

@@ -173,7 +173,8 @@ impl Connection {
     ) -> ConnectionError {
         let Self { stream, frames, outbox, counters, load, level, founding, large_frames } = self;
         let (reader, writer) = tokio::io::split(stream);
-        let (activity, slots) = (Activity::begin(load, level, founding), large_frames.as_deref());
+        let activity = Activity::begin(load, level, founding);
+        let slots = large_frames.as_deref();
         let reading = read_loop(reader, frames, &outbox, &counters, &activity, slots, take);
         let broken = tokio::select! {
             biased;
@@ -202,7 +203,8 @@ async fn read_loop(
     // The slot for a large frame, and when that must be complete.
     let mut slot = None;
     let mut watch = FrameWatch::default();
-    let (founding, mut told_level) = (activity.founding.as_ref(), None);
+    let founding = activity.founding.as_ref();
+    let mut told_level = None;
     loop {
         while let Some(bytes) = frames.next_frame()? {
             slot = None;
@@ -278,7 +280,8 @@ async fn write_loop(
     counters: &Counters,
     activity: &Activity,
 ) -> LoopResult {
-    let (mut batch, mut buffer) = (Vec::new(), Vec::new());
+    let mut batch = Vec::new();
+    let mut buffer = Vec::new();
     loop {
         outbox.next_batch(&mut batch).await;
         // Check the founding status and the feature level only after taking the batch: either may
@@ -331,7 +334,8 @@ const MAX_RETAINED_BUFFER: usize = 1 << 20;
 async fn keepalive_loop(outbox: &Outbox, activity: &Activity, timeout: Duration) -> LoopResult {
     let mut turns = tokio::time::interval(PING_INTERVAL);
     turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut received, mut silent) = ((false, 0), Duration::ZERO);
+    let mut received = (false, 0);
+    let mut silent = Duration::ZERO;
     loop {
         turns.tick().await;
         outbox.ping(activity.nanos());
@@ -341,7 +345,8 @@ async fn keepalive_loop(outbox: &Outbox, activity: &Activity, timeout: Duration)
         let now = (paused, now.load(Ordering::Relaxed));
         let timeout = timeout.max((4 * activity.round_trip()).min(MAX_KEEPALIVE_TIMEOUT));
         if now != received {
-            (received, silent) = (now, Duration::ZERO);
+            received = now;
+            silent = Duration::ZERO;
         } else if silent >= timeout {
             return Err(ConnectionError::Timeout(timeout));
         }
@@ -397,7 +402,8 @@ mod tests {
     /// A dozen frames with millions of addresses kept a leader busy until it was deposed.
     #[tokio::test]
     async fn only_calls_of_clients_are_decoded() {
-        let (large_frames, calls) = (Arc::new(Semaphore::new(1)), Arc::default());
+        let large_frames = Arc::new(Semaphore::new(1));
+        let calls = Arc::default();
         let (mut client, ended) = accept(&large_frames, &calls);
         let packet = Packet::PeerAddresses(vec![(ServerId(2), "one.example:4001".to_owned())]);
         let mut frame = Vec::new();
@@ -410,8 +416,10 @@ mod tests {
     /// Otherwise, unfinished ones could fill the memory, or keep others waiting for ever.
     #[tokio::test(start_paused = true)]
     async fn large_frames_of_clients_take_turns() {
-        let (large_frames, calls) = (Arc::new(Semaphore::new(1)), Arc::default());
-        let (large, chunk) = (call(1 << 20), call(256 << 10));
+        let large_frames = Arc::new(Semaphore::new(1));
+        let calls = Arc::default();
+        let large = call(1 << 20);
+        let chunk = call(256 << 10);
         let (mut slow, ended) = accept(&large_frames, &calls);
         slow.write_all(&large[..large.len() - 1]).await.unwrap();
         tokio::time::sleep(LARGE_FRAME_TIMEOUT / 2).await;

@@ -199,7 +199,8 @@ async fn handshake(
     let level = is_server.then(|| shared.levels.admit(understands)).transpose()?;
     let founding = Some(shared.founding.admit(Some(peer.id), told, status)?);
     let outgoing = peer.lane(lane);
-    let (outbox, counters) = (outgoing.outbox.clone(), outgoing.counters.clone());
+    let outbox = outgoing.outbox.clone();
+    let counters = outgoing.counters.clone();
     let load = peer.load.clone();
     Ok(Connection { stream, frames, outbox, counters, load, level, founding, large_frames: None })
 }

@@ -41,7 +41,8 @@ mod tests {
 
     /// Returns those of these times, in milliseconds, at which the detector warns.
     fn warnings(times: impl IntoIterator<Item = u64>) -> Vec<u64> {
-        let (start, mut detector) = (Instant::now(), DuplicateDetector::default());
+        let start = Instant::now();
+        let mut detector = DuplicateDetector::default();
         let warns = |at: &u64| detector.note_superseded(start + Duration::from_millis(*at));
         times.into_iter().filter(warns).collect()
     }

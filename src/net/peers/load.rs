@@ -53,7 +53,8 @@ pub(super) struct FrameWatch {
 impl LinkLoad {
     /// Forgets the load, because a connection has ended: what was on its way will not arrive.
     pub(super) fn clear(&self) {
-        (*lock(&self.incoming.0), *lock(&self.outgoing.0)) = (None, None);
+        *lock(&self.incoming.0) = None;
+        *lock(&self.outgoing.0) = None;
         *lock(&self.room) = None;
         *lock(&self.roster) = ReceivedRoster::default();
     }

@@ -26,7 +26,8 @@ impl LogLimiter {
     pub(super) fn allow(&mut self) -> Option<u64> {
         let now = Instant::now();
         if self.since.is_none_or(|since| now - since >= TIME) {
-            (self.since, self.lines) = (Some(now), 0);
+            self.since = Some(now);
+            self.lines = 0;
         }
         if self.lines == LINES {
             self.left_out += 1;

@@ -238,7 +238,8 @@ impl Outbox {
 
     pub(super) fn tell_date(&self, number: u64) {
         let queue = &mut *lock(&self.queue);
-        (queue.date, queue.has_sent_date) = (Some(number), false);
+        queue.date = Some(number);
+        queue.has_sent_date = false;
         self.wake.notify_one();
     }
 
@@ -484,7 +485,8 @@ mod tests {
             let answer = Bytes::from(vec![0; bytes]);
             outbox.push_answer(1, Ok(Response { index: Index(1), answer }));
         };
-        let (greedy, other) = (client(), client());
+        let greedy = client();
+        let other = client();
         (0..50).for_each(|_| answer(&greedy, 1 << 20));
         assert!((4 << 20..5 << 20).contains(&greedy.usage().0), "{}", greedy.usage().0);
         answer(&other, 900 << 10);

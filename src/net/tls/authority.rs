@@ -134,7 +134,8 @@ impl Authority {
                 _ => CertError::Read(failure),
             })
         };
-        let (pem, key) = (text(&certificate)?, KeyPair::from_pem(&text(&key)?)?);
+        let pem = text(&certificate)?;
+        let key = KeyPair::from_pem(&text(&key)?)?;
         let foreign = || CertError::Foreign(certificate.display().to_string());
         // While a cluster changes its authority, the file has the old and the new certificate.
         let own = files::certificate_for(&key.subject_public_key_info(), &pem);

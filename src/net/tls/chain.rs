@@ -47,7 +47,9 @@ impl Chain {
         let invalid = || TlsError::Content { path: path.to_owned(), what: "certificate" };
         let (first, sent) = identity.certificates.split_first().ok_or_else(invalid)?;
         let mut last = parse(first).ok_or_else(invalid)?;
-        let (own, mut issuers, mut flaws) = (Link::new(path, &last), Vec::new(), Vec::new());
+        let own = Link::new(path, &last);
+        let mut issuers = Vec::new();
+        let mut flaws = Vec::new();
         if last.is_ca() {
             flaws.push(format!(
                 "{path} is a CA certificate, which `jangada` and other clients refuse from a \
@@ -112,8 +114,10 @@ impl Chain {
         let is_own = !self.own.is_valid_at(now);
         let link =
             std::iter::once(&self.own).chain(&self.issuers).find(|it| !it.is_valid_at(now))?;
-        let (path, validity) = (link.path.clone(), &link.validity);
-        let (from, to) = (validity.not_before.to_string(), validity.not_after.to_string());
+        let path = link.path.clone();
+        let validity = &link.validity;
+        let from = validity.not_before.to_string();
+        let to = validity.not_after.to_string();
         Some(match make.filter(|_| is_own) {
             Some(make) => TlsError::Outdated { path, from, to, make },
             None => TlsError::Refused {

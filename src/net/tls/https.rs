@@ -153,7 +153,8 @@ impl ResolvesServerCert for Https {
 
 /// Reads a certificate, and checks what can be checked without its authority.
 fn read(files: &IdentityFiles) -> Result<Arc<Certified>, TlsError> {
-    let (identity, now) = (files.read()?, UnixTime::now());
+    let identity = files.read()?;
+    let now = UnixTime::now();
     let chain = Chain::new(&identity, ("", &[]), now)?;
     let certified = Certified::new(&identity, chain)?;
     certified.chain.outdated(now, None).map_or(Ok(()), Err)?;

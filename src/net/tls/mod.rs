@@ -304,7 +304,8 @@ impl Current {
         for authority in &authorities {
             roots.add(authority.clone()).map_err(unusable)?;
         }
-        let (roots, provider) = (Arc::new(roots), Arc::new(ring::default_provider()));
+        let roots = Arc::new(roots);
+        let provider = Arc::new(ring::default_provider());
         let no_verifier =
             |error: VerifierBuilderError| unusable(rustls::Error::General(error.to_string()));
         let verifier = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider.clone())
@@ -500,7 +501,8 @@ mod tests {
     #[tokio::test]
     async fn long_chains_are_refused_by_both_ends() {
         let directory = tempfile::tempdir().unwrap();
-        let (cluster, role) = (Uuid::from_u128(1), Role::Server(ServerId(3)));
+        let cluster = Uuid::from_u128(1);
+        let role = Role::Server(ServerId(3));
         let authority = Authority::create(directory.path(), cluster).unwrap();
         let own = authority.issue(&role, &[], Validity::default()).unwrap().certificate;
         let files = TlsFiles::in_directory(directory.path(), &role);
@@ -530,7 +532,8 @@ mod tests {
     #[test]
     fn outdated_certificate_is_reported_with_its_dates() {
         let directory = tempfile::tempdir().unwrap();
-        let (cluster, role) = (Uuid::from_u128(1), Role::Server(ServerId(3)));
+        let cluster = Uuid::from_u128(1);
+        let role = Role::Server(ServerId(3));
         let authority = Authority::create(directory.path(), cluster).unwrap();
         authority.issue(&role, &[], Validity::default()).unwrap();
         let files = TlsFiles::in_directory(directory.path(), &role);

@@ -68,10 +68,8 @@ pub impl Tls {
         peers: &[(ServerId, Partner)],
         has_https_clients: bool,
     ) -> Result<(), TlsError> {
-        let (old, new) = (
-            self.current(),
-            Current::read(&self.files, self.cluster, &self.role, UnixTime::now())?,
-        );
+        let old = self.current();
+        let new = Current::read(&self.files, self.cluster, &self.role, UnixTime::now())?;
         if let (Some(before), Some(after)) = (&old.identity, &new.identity) {
             if has_https_clients {
                 before.check_successor(after)?;

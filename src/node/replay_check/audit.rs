@@ -89,7 +89,8 @@ fn judge(
 
 /// Runs this node's scans, judges their results, and starts audits while it is the leader.
 pub(super) async fn audit(proof: Arc<Proof>, handle: ReplicaHandle, machine: &'static str) {
-    let (mut ended, mut took) = (Instant::now(), Duration::ZERO);
+    let mut ended = Instant::now();
+    let mut took = Duration::ZERO;
     loop {
         sleep(LOOK_EVERY).await;
         let began = Instant::now();
@@ -98,11 +99,13 @@ pub(super) async fn audit(proof: Arc<Proof>, handle: ReplicaHandle, machine: &'s
             if ask(&handle, handle.id(), Question::Scan).await.is_none() {
                 sleep(LOOK_EVERY).await;
             }
-            (ended, took) = (Instant::now(), began.elapsed());
+            ended = Instant::now();
+            took = began.elapsed();
             sleep(step.elapsed()).await;
         }
         let Some(seen) = handle.observe().await else { return };
-        let (cluster, leader) = (&seen.raft.configuration, seen.raft.leader);
+        let cluster = &seen.raft.configuration;
+        let leader = seen.raft.leader;
         compare(&proof, &handle, machine, cluster.voters().len(), leader);
         let can_start = leader == Some(handle.id()) && cluster.members().len() > 1;
         if can_start && proof.is_open() && is_due(&proof, ended.elapsed(), took) {
@@ -114,11 +117,10 @@ pub(super) async fn audit(proof: Arc<Proof>, handle: ReplicaHandle, machine: &'s
 
 /// Whether an audit is due, this long after one that `took` this long.
 fn is_due(proof: &Proof, since: Duration, took: Duration) -> bool {
-    let (own, others) = (*lock(&proof.audit.own), lock(&proof.audit.others));
-    let (last_command, is_over) =
-        (proof.rollout.last_command(), |(least, times): (Duration, u32)| {
-            since >= least.max(took * times)
-        });
+    let own = *lock(&proof.audit.own);
+    let others = lock(&proof.audit.others);
+    let last_command = proof.rollout.last_command();
+    let is_over = |(least, times): (Duration, u32)| since >= least.max(took * times);
     let has_changed = last_command > own.index;
     let is_urgent = has_changed && !proof.rollout.is_uniform()
         || others.values().chain([&own]).any(|it| it.index == 0);

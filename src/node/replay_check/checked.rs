@@ -46,7 +46,8 @@ impl<M: AnyMachine> MachineOpener for Opener<M> {
     fn open(&self, directory: &Path, cluster: Uuid) -> Result<Box<dyn OpenMachine>, String> {
         let records = Records::<M>::load(&self.recipe.controls, &self.proof);
         self.proof.loaded.send_replace(Some(records.as_ref().map(drop).map_err(String::clone)));
-        let (records, mut recipe) = (records?, self.recipe.clone());
+        let records = records?;
+        let mut recipe = self.recipe.clone();
         recipe.rebuilds = !records.expected.is_empty()
             && records
                 .program
@@ -95,15 +96,19 @@ impl<M: AnyMachine> Checked<M> {
 
     /// Hashes some more records for the audit.
     fn scan(&self) {
-        let (step, audit) = (self.inner.continue_scan(), &self.records.proof.audit);
+        let step = self.inner.continue_scan();
+        let audit = &self.records.proof.audit;
         *lock(&audit.scan_error) = step.clone().and_then(Result::err);
         let own = &mut *lock(&audit.own);
-        (own.is_running, own.hash) = (step == Some(Ok(None)), step.and_then(Result::ok).flatten());
+        own.is_running = step == Some(Ok(None));
+        own.hash = step.and_then(Result::ok).flatten();
     }
 
     fn restored(&mut self, index: Index) -> Result<(), String> {
         let records = &mut self.records;
-        (records.at, records.same_until, records.last_entry) = (index.0, index.0, None);
+        records.at = index.0;
+        records.same_until = index.0;
+        records.last_entry = None;
         records.marker = Marker::new();
         self.advance(index.0)
     }

@@ -63,9 +63,11 @@ pub(super) struct View {
 
 impl Inquiry {
     pub(super) fn begin(&mut self, own: Testimony, is_same_program: bool) {
-        (self.has_enough, self.is_released) = (is_same_program, is_same_program);
+        self.has_enough = is_same_program;
+        self.is_released = is_same_program;
         self.has_marks = !own.marks.is_empty();
-        (self.own, self.is_state_as_stored) = (Some(own), is_same_program);
+        self.own = Some(own);
+        self.is_state_as_stored = is_same_program;
         self.found_end = is_same_program.then_some(Index(0));
     }
 
@@ -211,7 +213,8 @@ mod tests {
     }
 
     fn is_complete(inquiry: &mut Inquiry, leader: usize) -> bool {
-        let (voters, leader) = (S[1..].to_vec(), Some(S[leader]));
+        let voters = S[1..].to_vec();
+        let leader = Some(S[leader]);
         inquiry.consider(&View {
             own: S[1],
             voters,
@@ -239,8 +242,8 @@ mod tests {
 
     #[test]
     fn without_any_hash_a_follower_waits_for_a_node_that_serves() {
-        let (mut inquiry, empty) =
-            (Inquiry::default(), Testimony { marks: Vec::new(), ..testimony(0, false) });
+        let mut inquiry = Inquiry::default();
+        let empty = Testimony { marks: Vec::new(), ..testimony(0, false) };
         inquiry.begin(empty.clone(), false);
         S[2..].iter().for_each(|id| inquiry.hear(*id, Answer::Testimony(empty.clone().into())));
         assert!(!is_complete(&mut inquiry, 2));

@@ -43,7 +43,8 @@ pub(super) struct Journal(Box<dyn VolumeFile>);
 impl Journal {
     /// Opens or creates the journal in a folder, and returns its marks by their indexes.
     pub(super) fn open(folder: &DataPath) -> io::Result<(Self, BTreeMap<u64, Mark>)> {
-        let (path, mut bytes) = (folder.join(FILE), Vec::new());
+        let path = folder.join(FILE);
+        let mut bytes = Vec::new();
         let file = match path.open_file(Access::Write) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 path.open_file(Access::CreateNew).and_then(|_| path.open_file(Access::Write))?

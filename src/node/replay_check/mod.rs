@@ -127,7 +127,8 @@ impl Proof {
             is_export_failing: AtomicBool::new(false),
             loaded: watch::Sender::default(),
         });
-        let (mut recipe, files) = (Recipe::<M>::new(arguments), environment.files.clone());
+        let mut recipe = Recipe::<M>::new(arguments);
+        let files = environment.files.clone();
         recipe.spawner = environment.threads.spawner();
         recipe.random = Some(environment.random.clone());
         recipe.temporary_files = Arc::new(move |beside| files.temporary_file(beside));

@@ -95,7 +95,8 @@ impl Types {
         examples: Vec<Vec<u8>>,
         fallback: Option<Fallback>,
     ) -> Self {
-        let (version, shapes) = (M::VERSION, Shapes::traced_with::<M>(in_force, examples));
+        let version = M::VERSION;
+        let shapes = Shapes::traced_with::<M>(in_force, examples);
         let fallback = fallback.filter(|it| (in_force..=version).contains(&it.version));
         let fallback =
             fallback.unwrap_or_else(|| Fallback { version, command: shapes.command().clone() });

@@ -54,7 +54,8 @@ pub(super) struct Records<M> {
 impl<M: AnyMachine> Records<M> {
     /// Reads the directory, and refuses a program whose types do not fit.
     pub(super) fn load(controls: &Arc<Controls>, proof: &Arc<Proof>) -> Result<Self, String> {
-        let (folder, skip_file) = (proof.folder(), proof.data.join(skip_file::FILE));
+        let folder = proof.folder();
+        let skip_file = proof.data.join(skip_file::FILE);
         controls.skips.add(&skip_file::read(&*proof.environment.files, &skip_file)?);
         controls.skips.set_file(skip_file);
         if !M::CHECKS_TYPES {
@@ -226,8 +227,8 @@ impl<M: AnyMachine> Records<M> {
             proof.rollout.fingerprints.get().cloned().unwrap_or_default();
         let first_edition = proof.rollout.first_edition.get().copied().filter(|it| *it > 1);
         let same = self.program.as_ref().filter(|it| it.fingerprint == fingerprint);
-        let (proven_up_to, skips) =
-            (same.map_or(self.at, |it| it.proven_up_to), controls.skips.all());
+        let proven_up_to = same.map_or(self.at, |it| it.proven_up_to);
+        let skips = controls.skips.all();
         let program = Program {
             fingerprint,
             predecessor,
@@ -242,7 +243,8 @@ impl<M: AnyMachine> Records<M> {
             // No finding: the next start only verifies more.
             log::warn!("cannot write to {}: {error}", proof.folder().path().display());
         }
-        (self.program, self.types) = (Some(program), Some(types));
+        self.program = Some(program);
+        self.types = Some(types);
     }
 
     pub(super) fn difference_from(&self, hash_source: HashSource) -> Difference {

@@ -184,14 +184,17 @@ pub(super) async fn follow_programs(proof: Arc<Proof>, handle: ReplicaHandle) {
     let rollout = &proof.rollout;
     let mut editions = BTreeMap::new();
     while let Some(seen) = handle.observe().await {
-        let (voters, mut asking) = (seen.raft.configuration.voters(), JoinSet::new());
+        let voters = seen.raft.configuration.voters();
+        let mut asking = JoinSet::new();
         for id in voters.iter().copied().filter(|id| *id != handle.id()) {
             let handle = handle.clone();
             asking.spawn_local(async move {
                 (id, timeout(POLL_TIMEOUT, ask(&handle, id, Question::Version)).await)
             });
         }
-        let (was_open, mut elders, mut scans) = (proof.is_open(), Vec::new(), BTreeMap::new());
+        let was_open = proof.is_open();
+        let mut elders = Vec::new();
+        let mut scans = BTreeMap::new();
         while let Some(Ok((id, answer))) = asking.join_next().await {
             // A voter that does not answer keeps its last known program, with which it may come
             // back.
@@ -266,7 +269,8 @@ fn agrees(answer: &Answer, own: Mark) -> Option<bool> {
 
 /// Has the voters confirm the entries that this node has answered as their leader, or is about to.
 pub(super) async fn confirm_replies(proof: Arc<Proof>, handle: ReplicaHandle) {
-    let (rollout, own) = (&proof.rollout, handle.id());
+    let rollout = &proof.rollout;
+    let own = handle.id();
     // The replies of a leader that has been replaced are still confirmed, and sent.
     let mut awaited = 0;
     loop {
@@ -295,13 +299,17 @@ async fn is_confirmed(
     rollout: &Rollout,
     handle: &ReplicaHandle,
 ) -> bool {
-    let (own, elders, mut asking) = (handle.id(), rollout.elders(), JoinSet::new());
+    let own = handle.id();
+    let elders = rollout.elders();
+    let mut asking = JoinSet::new();
     for id in cluster.voters().into_iter().filter(|id| *id != own) {
         let handle = handle.clone();
         asking.spawn_local(async move { (id, ask(&handle, id, Question::Hash(mark.index)).await) });
     }
     let is_elder = |id: &ServerId| rollout.is(*id, Relation::Predecessor);
-    let (mut silent, mut agree, mut differ) = (cluster.voters(), vec![own], Vec::new());
+    let mut silent = cluster.voters();
+    let mut agree = vec![own];
+    let mut differ = Vec::new();
     let deadline = Instant::now() + ELDER_TIMEOUT;
     loop {
         let awaits_elder =

@@ -67,13 +67,17 @@ pub(crate) fn start_proof_tasks<M: AnyMachine>(proof: Arc<Proof>, handle: &Repli
 }
 
 async fn prove(proof: &Arc<Proof>, handle: &ReplicaHandle) {
-    let (id, mut asked) = (handle.id(), BTreeSet::new());
-    let (mut warning, mut follows_until) = (Some(Instant::now() + WARN_AFTER), Instant::now());
+    let id = handle.id();
+    let mut asked = BTreeSet::new();
+    let mut warning = Some(Instant::now() + WARN_AFTER);
+    let mut follows_until = Instant::now();
     let mut led_until = Instant::now();
     while !proof.is_open()
         && let Some(Observation { raft, applied, catching_up }) = handle.observe().await
     {
-        let (now, voters, last) = (Instant::now(), raft.configuration.voters(), raft.last_log);
+        let now = Instant::now();
+        let voters = raft.configuration.voters();
+        let last = raft.last_log;
         let leads = raft.role == RoleKind::Leader;
         follows_until = if leads { follows_until } else { now };
         led_until = if raft.leader.is_some() { now } else { led_until };
@@ -82,8 +86,8 @@ async fn prove(proof: &Arc<Proof>, handle: &ReplicaHandle) {
             spawn_local(question(proof.clone(), handle.clone(), *peer));
         }
         let has_all = leads && last.term == raft.term && applied == last.index && !catching_up;
-        let (applied_all, has_waited) =
-            (has_all.then_some(applied), now >= follows_until + PATIENCE);
+        let applied_all = has_all.then_some(applied);
+        let has_waited = now >= follows_until + PATIENCE;
         let view = View {
             own: id,
             voters,

@@ -43,7 +43,8 @@ impl Marker {
     /// Returns the mark of the state after an entry. It has the hash of the whole state if that
     /// `is_needed`, or if there is time.
     pub(super) fn mark(&mut self, machine: &dyn OpenMachine, index: u64, is_needed: bool) -> Mark {
-        let (began, (parts, period)) = (Instant::now(), JOURNAL_SHARE);
+        let began = Instant::now();
+        let (parts, period) = JOURNAL_SHARE;
         if is_needed || began >= self.for_journal {
             self.hash(machine, index);
             let spent = began.checked_sub(period).unwrap_or(began).max(self.for_journal);
@@ -66,7 +67,8 @@ impl Marker {
 
     fn hash(&self, machine: &dyn OpenMachine, index: u64) {
         if !self.covers(index) {
-            let (running, whole) = (machine.state_hash(), machine.whole_hash());
+            let running = machine.state_hash();
+            let whole = machine.whole_hash();
             self.latest.set(Some(Mark { index, running, whole }));
         }
     }

@@ -77,7 +77,8 @@ impl GivenSettings {
     }
 
     fn layers(&self) -> Result<Layers, NodeError> {
-        let (id, mut given) = (check_id(self.id)?, self.settings.clone());
+        let id = check_id(self.id)?;
+        let mut given = self.settings.clone();
         let founders = check_nodes(self.members.iter().flatten())?;
         if self.members.is_some() && self.join.is_none() && !founders.contains_key(&id) {
             return Err(Invalid(format!(

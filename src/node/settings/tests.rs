@@ -40,7 +40,8 @@ fn the_defaults_are_for_production() {
 #[test]
 fn the_builder_overrides_the_file_and_that_the_defaults() {
     let folder = tempfile::tempdir().unwrap();
-    let (file, certs) = (folder.path().join("node.toml"), folder.path().join("certs"));
+    let file = folder.path().join("node.toml");
+    let certs = folder.path().join("certs");
     let authority = Authority::create(&certs, Uuid::from_u128(7)).unwrap();
     authority.issue(&Role::Server(ServerId(1)), &[], Validity::default()).unwrap();
     let text = "founders = [1, 2]\npeers = '1=db-1:4000,2=db-2:4000'\nhttp-workers = 2\n\

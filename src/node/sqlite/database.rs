@@ -52,7 +52,8 @@ impl<S: Schema> Database<S> {
         &self,
         statements: I,
     ) -> impl Future<Output = Result<Vec<Rows>, Error>> + Send + use<'_, S, I> {
-        let (statements, began): (Vec<_>, _) = (statements.into_iter().collect(), Instant::now());
+        let statements: Vec<_> = statements.into_iter().collect();
+        let began = Instant::now();
         let reply = self.client.propose(Statement::untried(&statements));
         async move {
             match reply.await? {

@@ -119,7 +119,8 @@ impl Rows {
     pub fn decode<T: DeserializeOwned>(&self) -> Result<Vec<T>, Error> {
         let decode = |(number, values): (usize, &Vec<Value>)| {
             T::deserialize(Row(&self.columns, values)).map_err(|error| {
-                let (columns, name) = (self.columns.join(", "), std::any::type_name::<T>());
+                let columns = self.columns.join(", ");
+                let name = std::any::type_name::<T>();
                 Error::Decode(format!("row {number} ({columns}) is not a `{name}`: {error}. Decode a row to a struct or a tuple, such as `(i64,)`"))
             })
         };

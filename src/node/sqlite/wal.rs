@@ -32,7 +32,8 @@ impl Checkpointer {
         if self.background.as_ref().is_some_and(|it| !it.is_finished()) {
             return Ok(());
         }
-        let (copied, (pages, mut backlog)) = (self.wait()?, checkpoint(db, "NOOP")?);
+        let copied = self.wait()?;
+        let (pages, mut backlog) = checkpoint(db, "NOOP")?;
         // If the thread does not gain on the commands, they must wait, or the WAL would never end.
         let is_gaining = copied == 0 || backlog < copied / 2;
         if backlog >= BACKGROUND_PAGES && is_gaining && has_noop_checkpoint() {

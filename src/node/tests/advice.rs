@@ -134,8 +134,10 @@ fn an_export_that_fails_stops_nothing_and_a_command_can_fix_the_data() {
 
 #[test]
 fn an_import_that_fails_in_a_replay_needs_only_a_restart() {
-    let (source, site) = (site_with(&[7]), Site::new());
-    let (node, backup) = (sole::<Tables<0>>(&site), site.path("backup"));
+    let source = site_with(&[7]);
+    let site = Site::new();
+    let node = sole::<Tables<0>>(&site);
+    let backup = site.path("backup");
     wait(sole::<Tables<0>>(&source).export(&backup)).unwrap();
     wait(node.import(&backup)).unwrap();
     node.stop_blocking().unwrap();
@@ -173,8 +175,10 @@ fn a_version_is_raised_only_when_a_deploy_is_complete() {
 
 #[test]
 fn an_import_succeeds_once_every_member_runs_and_has_the_version_of_the_backup() {
-    let (source, mut trio) = (Site::new(), Trio::new());
-    let (newer, backup) = (sole::<Tables<0, 2>>(&source), source.path("backup"));
+    let source = Site::new();
+    let mut trio = Trio::new();
+    let newer = sole::<Tables<0, 2>>(&source);
+    let backup = source.path("backup");
     assert_serves(&newer, &[]);
     wait(newer.export(&backup)).unwrap();
     let old = [1, 2, 3].map(|id| trio.start::<Tables<0>>(id));
@@ -215,7 +219,8 @@ fn an_entry_of_a_later_binary_needs_that_binary() {
 #[test]
 fn a_builder_starts_once_it_has_all_that_its_errors_ask_for() {
     type Fix<'a> = &'a dyn Fn(Builder<Bank>) -> Builder<Bank>;
-    let (site, listener) = (Site::new(), TcpListener::bind(ANY).unwrap());
+    let site = Site::new();
+    let listener = TcpListener::bind(ANY).unwrap();
     let fixes: [(&str, Fix<'_>); 5] = [
         ("add `.cluster(", &|it| it.cluster(site.name())),
         ("add `.members(..)`", &|it| it.members([(1, ANY)]).listen("0.0.0.0:0")),

@@ -18,7 +18,8 @@ fn refusal<M: Machine>(node: &Node<M>, backup: &Path) -> String {
 #[test]
 fn a_follower_exports_and_snapshots_all_that_was_acknowledged() {
     let site = Site::new();
-    let (nodes, file) = (site.start([1, 2, 3]), site.0.path().join("backup"));
+    let nodes = site.start([1, 2, 3]);
+    let file = site.0.path().join("backup");
     wait(nodes[0].transfer_leadership(1)).unwrap();
     let copy = Site::new();
     let new = copy.alone::<Bank>().start_blocking().unwrap();
@@ -39,8 +40,8 @@ fn a_follower_exports_and_snapshots_all_that_was_acknowledged() {
 #[test]
 fn the_past_is_proven_across_an_import() {
     let site = Site::new();
-    let (old, file) =
-        (site.alone::<Jobs<1000>>().start_blocking().unwrap(), site.0.path().join("backup"));
+    let old = site.alone::<Jobs<1000>>().start_blocking().unwrap();
+    let file = site.0.path().join("backup");
     assert_eq!(patient(&old).propose(700), Ok(true));
     wait(old.export(&file)).unwrap();
 
@@ -99,8 +100,9 @@ fn a_backup_of_format_1_is_read_and_written_as_in_its_golden_file() {
     assert_eq!(wait(node.import(golden())).unwrap().version, 1);
     assert_eq!(patient(&node).query(()), Ok((4, 3)));
 
-    let (bytes, mut reader, mut writer) =
-        (fs::read(golden()).unwrap(), FrameReader::default(), FrameWriter::default());
+    let bytes = fs::read(golden()).unwrap();
+    let mut reader = FrameReader::default();
+    let mut writer = FrameWriter::default();
     reader.feed(&bytes);
     let frames = std::iter::from_fn(|| reader.next_frame().unwrap()).chain([bytes::Bytes::new()]);
     assert_eq!(frames.flat_map(|frame| writer.frame(&frame)).collect::<Vec<_>>(), bytes);
@@ -108,11 +110,14 @@ fn a_backup_of_format_1_is_read_and_written_as_in_its_golden_file() {
 
 #[test]
 fn a_backup_that_does_not_fit_is_refused_before_anything_is_logged() {
-    let (site, other) = (Site::new(), Site::new());
+    let site = Site::new();
+    let other = Site::new();
     let node = site.alone::<Swapped>().start_blocking().unwrap();
     patient(&node).propose(1).unwrap();
     let entries = || wait(node.status()).unwrap().last_log_index;
-    let (before, own, file) = (entries(), site.0.path().join("own"), site.0.path().join("backup"));
+    let before = entries();
+    let own = site.0.path().join("own");
+    let file = site.0.path().join("backup");
 
     assert_has(&refusal(&node, golden()), &["would misread", "`left`", "`right`"]);
     wait(other.alone::<Bank>().start_blocking().unwrap().export(&file)).unwrap();

@@ -51,9 +51,11 @@ impl<const STEP: usize> Machine for Held<STEP> {
 
 /// Gives a command during an export, and one during a snapshot. Neither of those may include it.
 fn commands_go_on<const STEP: usize>(adapt: fn(Builder<Held<STEP>>) -> Builder<Held<STEP>>) {
-    let (site, copy) = (Site::new(), Site::new());
+    let site = Site::new();
+    let copy = Site::new();
     let start = |site: &Site| adapt(site.alone()).start_blocking().unwrap();
-    let (node, file) = (start(&site), site.0.path().join("backup"));
+    let node = start(&site);
+    let file = site.0.path().join("backup");
     let sum = |node: &Node<Held<STEP>>| node.client().with_timeout(PATIENCE).blocking();
     let add_during = |work: &(dyn Fn() + Sync)| {
         let barrier = &*Box::leak(Box::new(Barrier::new(2)));
@@ -139,7 +141,8 @@ users!(swapped: Admin, Guest);
 
 #[test]
 fn the_first_backup_of_a_clone_describes_the_types_that_only_its_state_shows() {
-    let (site, copy) = (Site::new(), Site::new());
+    let site = Site::new();
+    let copy = Site::new();
     let old = site.alone::<old::Users>().clone_for_snapshots().start_blocking().unwrap();
     old.client().with_timeout(PATIENCE).blocking().propose(()).unwrap();
     let file = site.0.path().join("backup");

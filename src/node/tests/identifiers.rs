@@ -13,7 +13,8 @@ fn with_new_index<const V: u32>(node: &Node<Tables<0, V>>) -> Vec<u64> {
 #[test]
 fn the_index_continues_above_all_earlier_ones_after_each_restore() {
     let first = Site::new();
-    let (node, backup) = (sole::<Tables<0>>(&first), first.path("backup"));
+    let node = sole::<Tables<0>>(&first);
+    let backup = first.path("backup");
     let saved = with_new_index(&node);
     wait(node.export(&backup)).unwrap();
     let mut highest = (0..20).flat_map(|_| with_new_index(&node)).max().unwrap();
@@ -45,7 +46,8 @@ fn the_index_continues_above_all_earlier_ones_after_each_restore() {
 
 #[test]
 fn the_index_continues_above_the_lost_entries_after_a_salvage() {
-    let (site, cluster) = (site_with(&[0]), uuid::Uuid::from_u128(7));
+    let site = site_with(&[0]);
+    let cluster = uuid::Uuid::from_u128(7);
     jangada_storage::DataDir::salvage(&site.path("1"), &site.path("new"), cluster, |_, _| Ok(()))
         .unwrap();
     // The old cluster has gone further than the directory that was salvaged.

@@ -143,7 +143,8 @@ fn a_client_of_addresses_outlives_the_leader_and_the_data_all_nodes() {
     assert_eq!(remote.propose(1), Ok(1));
 
     let first = wait(nodes[0].wait_for_leader()).unwrap();
-    let (leader, other) = (&nodes[first.0 as usize - 1], &nodes[first.0 as usize % 3]);
+    let leader = &nodes[first.0 as usize - 1];
+    let other = &nodes[first.0 as usize % 3];
     wait(leader.stop()).unwrap();
     let mut known = Some(first);
     while known.is_none_or(|it| it == first) {

@@ -52,7 +52,8 @@ fn a_command_that_panics_is_named_and_can_be_left_out_on_all_nodes() {
     let node = site.alone::<Shares>().start_blocking().unwrap();
     assert_eq!(patient(&node).propose(4), Ok(1));
     assert_eq!(patient(&node).propose(0), Err(Error::Unknown));
-    let (why, file) = (failure(&node), site.0.path().join("1/skip"));
+    let why = failure(&node);
+    let file = site.0.path().join("1/skip");
     assert_has(&why, &["divide by zero", "entry 4, the command 0.", file.to_str().unwrap()]);
     let line = why.split("the line `").nth(1).unwrap().split('`').next().unwrap();
 

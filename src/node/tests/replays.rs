@@ -70,7 +70,8 @@ fn a_restart_hashes_the_whole_state_once_and_keeps_that_hash() {
     [0, 7].into_iter().for_each(|number| patient(&node).propose(number).unwrap());
     wait(node.snapshot()).unwrap();
     node.stop_blocking().unwrap();
-    let (noted, before) = (fs::read(journal(&site, 1)).unwrap(), HASHES.load(SeqCst));
+    let noted = fs::read(journal(&site, 1)).unwrap();
+    let before = HASHES.load(SeqCst);
     let node = site.alone::<Counted>().start_blocking().unwrap();
     patient(&node).query(()).unwrap();
     assert!(fs::read(journal(&site, 1)).unwrap() == noted);
@@ -133,7 +134,8 @@ fn adding_a_member_fails_if_its_replay_differs() {
 
 #[test]
 fn a_salvaged_directory_refuses_a_changed_rule() {
-    let (site, cluster) = (Site::new(), uuid::Uuid::from_u128(7));
+    let site = Site::new();
+    let cluster = uuid::Uuid::from_u128(7);
     let old = site.alone::<Jobs<1000>>().start_blocking().unwrap();
     assert_eq!(patient(&old).propose(99), Ok(true));
     old.stop_blocking().unwrap();

@@ -93,7 +93,8 @@ fn a_command_shows_what_is_behind_a_validated_type() {
 #[test]
 fn a_snapshot_shows_it_and_so_does_a_backup() {
     type Granted<R> = List<(Account, R), Grant>;
-    let (site, other) = (Site::new(), Site::new());
+    let site = Site::new();
+    let other = Site::new();
     let old = site.alone::<Granted<Role>>().start_blocking().unwrap();
     patient(&old).propose(Grant { account: Account("acct_1".into()) }).unwrap();
     wait(old.snapshot()).unwrap();

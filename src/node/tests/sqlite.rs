@@ -37,7 +37,8 @@ fn sum<S: Schema>(node: &Node<Sqlite<S>>) -> i64 {
 
 #[test]
 fn an_edited_migration_is_refused_by_a_node_and_by_a_restore() {
-    let (site, other) = (Site::new(), Site::new());
+    let site = Site::new();
+    let other = Site::new();
     let node = sole::<Sqlite<First>>(&site);
     wait(database(&node).execute(sql("INSERT INTO t DEFAULT VALUES"))).unwrap();
     wait(node.export(site.path("backup"))).unwrap();

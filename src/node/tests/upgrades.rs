@@ -546,7 +546,8 @@ impl Machine for Second {
                 self.names.push('x');
             }
             SecondCommand::Add(number) => {
-                (self.sum, *self.count) = (self.sum + number.min(5), *self.count + 1);
+                self.sum = self.sum + number.min(5);
+                *self.count = *self.count + 1;
             }
             SecondCommand::Reset => self.sum = 0,
         }

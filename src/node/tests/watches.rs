@@ -27,7 +27,9 @@ impl<const ID: u64> Machine for Who<ID> {
 }
 
 fn start(trio: &mut Trio) -> (Node<Who<1>>, Node<Who<2>>, Node<Who<3>>, BlockingClient<Who<0>>) {
-    let (one, two, three) = (trio.start(1), trio.start(2), trio.start(3));
+    let one = trio.start(1);
+    let two = trio.start(2);
+    let three = trio.start(3);
     let nodes = [(1, one.address()), (2, two.address()), (3, three.address())];
     let remote = connect(trio.0.name(), nodes).blocking().unwrap().with_timeout(PATIENCE);
     (one, two, three, remote)
@@ -54,7 +56,8 @@ fn a_query_is_answered_by_the_own_node_or_by_the_one_that_is_named() {
     for consistency in [Consistency::Linearizable, Consistency::Lease] {
         // Another node stands in for one that is not proven yet, or slow.
         until(|| {
-            let (sum, answers) = (remote.propose(1).unwrap(), ask(consistency));
+            let sum = remote.propose(1).unwrap();
+            let answers = ask(consistency);
             assert!(answers.iter().all(|(_, seen)| *seen == sum), "{answers:?}");
             answers.iter().map(|(id, _)| *id).eq(own)
         });
@@ -66,7 +69,8 @@ fn a_watch_outlives_the_node_that_it_asks_unless_that_is_its_own() {
     let mut trio = Trio::new();
     let (one, _two, _three, remote) = start(&mut trio);
     let mut far = remote.with_reads_at(1).watch_from_now().unwrap();
-    let (mut near, waiting) = (patient(&one).watch(0), patient(&one));
+    let mut near = patient(&one).watch(0);
+    let waiting = patient(&one);
     let reply = |change: Change<u64, u64>| match change.kind {
         ChangeKind::Command { reply, .. } => (reply, change.time),
         other => panic!("{other:?}"),
@@ -124,7 +128,8 @@ fn a_raise_wakes_a_waiter_and_is_a_change() {
     old.stop_blocking().unwrap();
 
     let new = site.alone::<Doubled>().start_blocking().unwrap();
-    let (client, mut watch) = (new.client(), patient(&new).watch_from_now().unwrap());
+    let client = new.client();
+    let mut watch = patient(&new).watch_from_now().unwrap();
     let both =
         async { tokio::join!(client.wait_for((), |(_, sum)| *sum > 4), new.raise_version()) };
     assert_eq!(wait(both).0, Ok((0, 8)));

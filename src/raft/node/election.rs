@@ -76,7 +76,8 @@ impl Node {
         context: &mut Context<'_>,
     ) {
         let vote = self.reason_to_refuse(from, &request, stickiness_refusal).map_or(Ok(()), Err);
-        let (granted, pre_vote) = (vote.is_ok(), request.pre_vote);
+        let granted = vote.is_ok();
+        let pre_vote = request.pre_vote;
         let mut binds = granted && !pre_vote;
         if is_on(Bug::PreVoteIsAVote) {
             binds = granted;

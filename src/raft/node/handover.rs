@@ -146,7 +146,8 @@ impl Node {
             handover.timeout_now_sent = true;
             handover.until = context.now + self.options.timing.election_timeout_min;
         }
-        let (term, round) = (self.current_term, leader.round);
+        let term = self.current_term;
+        let round = leader.round;
         context.send(to, TimeoutNow { term, last_log, round });
         if is_on(Bug::LeavesBeforeItIsReplaced) {
             self.follow_nobody(RoleChangeReason::Removed, context);
@@ -225,8 +226,10 @@ impl Node {
     pub(super) fn maybe_hand_over(&mut self, context: &mut Context<'_>) {
         let now = context.now;
         let patience = self.options.timing.election_timeout_max;
-        let (last, durable) = (self.log.last().index, self.durable_index);
-        let (applied, committed) = (self.applied, self.commit_index);
+        let last = self.log.last().index;
+        let durable = self.durable_index;
+        let applied = self.applied;
+        let committed = self.commit_index;
         let Role::Leader(leader) = &mut self.role else { return };
         let disk_stalled = leader.disk.stalled_for(now, durable, last) > patience;
         let applied_before = leader.machine.reached;

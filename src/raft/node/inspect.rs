@@ -104,7 +104,8 @@ pub impl Node {
     /// Whether the leader has paused replication to any live peer for which `is_meant` returns
     /// true, because the peer needs a snapshot or has too many unacknowledged entries.
     fn withholds_log_from(&self, is_meant: impl Fn(ServerId) -> bool, now: Time) -> bool {
-        let (last, limits) = (self.log.last().index, &self.options.limits);
+        let last = self.log.last().index;
+        let limits = &self.options.limits;
         self.live_peers(now).any(|peer| {
             let saturated = peer.next_index <= last && peer.is_saturated(&self.log, limits);
             is_meant(peer.id) && (saturated || matches!(peer.state, ProgressState::Snapshot { .. }))
@@ -185,14 +186,18 @@ pub impl Node {
             Role::PreCandidate(campaign) | Role::Candidate(campaign) => {
                 campaign.votes.retain(|(_, granted)| *granted);
                 campaign.votes.sort_unstable();
-                (campaign.heard_before, campaign.forced, campaign.early) = (None, None, false);
+                campaign.heard_before = None;
+                campaign.forced = None;
+                campaign.early = false;
             }
             Role::Leader(leader) => {
                 let now = Time::default();
-                (leader.round, leader.last_round_without_lease) = (Round(0), Round(0));
+                leader.round = Round(0);
+                leader.last_round_without_lease = Round(0);
                 leader.rounds.clear();
                 leader.confirmed = (Round(0), now);
-                (leader.disk, leader.machine) = (StallDetector::new(now), StallDetector::new(now));
+                leader.disk = StallDetector::new(now);
+                leader.machine = StallDetector::new(now);
                 for peer in &mut leader.peers {
                     peer.heard_at = Some(now);
                     if let ProgressState::Replicate { in_flight } = &mut peer.state {
@@ -260,7 +265,8 @@ mod tests {
     #[test]
     fn leader_does_not_count_on_a_recovering_peer() {
         let [first, second, third] = [1, 2, 3].map(ServerId);
-        let (now, term) = (Time::default(), Term(1));
+        let now = Time::default();
+        let term = Term(1);
         let founding = PersistentState::founding(Configuration::new([first, second, third]));
         let mut rng = || 0_u64;
         let mut leader = Node::new(first, Options::default(), founding, now, &mut rng);
@@ -272,7 +278,8 @@ mod tests {
         let vote = RequestVoteReply { term, pre_vote: false, vote: Ok(()), early: false };
         receive(second, vote.into());
         for (from, recovering) in [(second, false), (third, true)] {
-            let (round, applied) = (Round(1), Index(0));
+            let round = Round(1);
+            let applied = Index(0);
             let outcome = AppendOutcome::Matched(Index(0));
             let reply = AppendEntriesReply { term, round, outcome, applied, recovering };
             receive(from, reply.into());

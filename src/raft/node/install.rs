@@ -59,7 +59,8 @@ impl Node {
         reply: InstallSnapshotReply,
         context: &mut Context<'_>,
     ) {
-        let (term, base) = (self.current_term, self.log.base().index);
+        let term = self.current_term;
+        let base = self.log.base().index;
         let Role::Leader(leader) = &mut self.role else { return };
         let round = leader.round;
         let Some(peer) = leader.peer_mut(from) else { return };
@@ -116,7 +117,9 @@ impl Node {
         context: &mut Context<'_>,
     ) {
         let Role::Follower(Follower { leader: Some(leader), .. }) = &self.role else { return };
-        let (term, round, recovering) = (self.current_term, leader.round, self.recovery.is_some());
+        let term = self.current_term;
+        let round = leader.round;
+        let recovering = self.recovery.is_some();
         let mut reply = |want| {
             let reply = InstallSnapshotReply { term, round, last_included, want, have, recovering };
             context.send(leader.id, reply);
@@ -140,12 +143,14 @@ impl Node {
         }
         self.log = log;
         self.snapshot = snapshot.clone();
-        (self.durable_index, self.truncated_in) = (Index(0), self.current_term);
+        self.durable_index = Index(0);
+        self.truncated_in = self.current_term;
         let before = std::mem::replace(&mut self.commit_index, last_included.index);
         context.effects.push(Effect::Install(Box::new(snapshot.clone())));
         context.effects.push(Effect::Commit(last_included.index));
         if snapshot.configured_at > before {
-            let (at, configuration) = (self.log.configured_at(), self.log.configuration().clone());
+            let at = self.log.configured_at();
+            let configuration = self.log.configuration().clone();
             context.effects.push(Effect::Configured { at, configuration });
         }
         if let Role::Follower(Follower { leader: Some(leader), .. }) = &mut self.role {
@@ -221,7 +226,8 @@ impl Node {
     /// disks may be full, and later entries may free space by deleting data. The log is not kept
     /// for them, and the next heartbeat offers the snapshot.
     fn replace_withheld_entries(&mut self, context: &mut Context<'_>) {
-        let (end, limits) = (self.snapshot.last_included.index, &self.options.limits);
+        let end = self.snapshot.last_included.index;
+        let limits = &self.options.limits;
         let mut to = Index(0);
         let Role::Leader(leader) = &mut self.role else { return };
         for peer in &mut leader.peers {

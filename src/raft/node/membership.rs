@@ -63,11 +63,13 @@ impl Node {
         let Role::Leader(leader) = &self.role else {
             return Err(ChangeRefusal::NotLeader(Refusal::ElectionRunning));
         };
-        let (at, current) = (self.log.configured_at(), self.log.configuration());
+        let at = self.log.configured_at();
+        let current = self.log.configuration();
         let mut too_early = self.commit_index < leader.no_op_index;
         let mut uncommitted = at > self.commit_index;
         if is_on(Bug::ChangesOneByOne) {
-            (too_early, uncommitted) = (false, false);
+            too_early = false;
+            uncommitted = false;
         }
         if too_early {
             return Err(ChangeRefusal::TooEarly);
@@ -198,7 +200,8 @@ impl Node {
     /// Takes the next step of a membership change once the previous one is committed.
     pub(super) fn advance_membership_change(&mut self, context: &mut Context<'_>) {
         let Role::Leader(leader) = &mut self.role else { return };
-        let (at, configuration) = (self.log.configured_at(), self.log.configuration());
+        let at = self.log.configured_at();
+        let configuration = self.log.configuration();
         if at > self.commit_index || leader.has_sent_timeout_now() {
             return;
         }

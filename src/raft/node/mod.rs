@@ -131,7 +131,8 @@ impl Node {
             (persistent.current_term, persistent.voted_for)
         };
         if is_on(Bug::ForgetsTermAtRestart) {
-            (current_term, voted_for) = (logged, None);
+            current_term = logged;
+            voted_for = None;
         }
         if is_on(Bug::ForgetsVoteAtRestart) {
             voted_for = None;
@@ -231,7 +232,8 @@ impl Node {
             return; // Treated as lost (TRAPS 21).
         }
         // Both values must be computed before a higher term makes this server forget its leader.
-        let (mut stickiness_refusal, mut early) = (None, false);
+        let mut stickiness_refusal = None;
+        let mut early = false;
         if let Message::RequestVote(request) = &message {
             stickiness_refusal = self.stickiness_refusal(from, request, context.now);
             early = self.promise_broken_by(from, context.now).is_some();
@@ -294,14 +296,16 @@ impl Node {
         let term = self.current_term;
         match message {
             Message::RequestVote(request) => {
-                let (vote, early) = (Err(VoteRefusal::StaleTerm), false);
+                let vote = Err(VoteRefusal::StaleTerm);
+                let early = false;
                 let reply = RequestVoteReply { term, pre_vote: request.pre_vote, vote, early };
                 context.send(from, reply);
             }
             // The sender is a deposed leader. Reply with round 0, which confirms nothing.
             Message::AppendEntries(AppendEntries { prev_log: refused, .. })
             | Message::InstallSnapshot(InstallSnapshot { last_included: refused, .. }) => {
-                let (prev, hint) = (refused.index, Position::default());
+                let prev = refused.index;
+                let hint = Position::default();
                 let outcome = AppendOutcome::Rejected { prev, hint };
                 context.send(from, self.append_reply(Round(0), outcome));
             }

@@ -275,8 +275,10 @@ impl Progress {
 
     /// Starts over with a peer that has lost its log.
     pub(crate) fn reset(&mut self, last: Index) {
-        (self.match_index, self.next_index) = (Index(0), last.next());
-        (self.applied, self.caught_up) = (Index(0), false);
+        self.match_index = Index(0);
+        self.next_index = last.next();
+        self.applied = Index(0);
+        self.caught_up = false;
         self.state = ProgressState::Probe { waiting: false };
     }
 

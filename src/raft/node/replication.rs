@@ -134,7 +134,8 @@ impl Node {
         }
         leader.heartbeat_due = context.now + heartbeat;
         for place in 0..leader.peers.len() {
-            let (sent, is_retry) = (context.effects.len(), self.is_retry_due(place));
+            let sent = context.effects.len();
+            let is_retry = self.is_retry_due(place);
             self.replicate_to(place, context);
             // A retry does not replace the heartbeat, because it may be lost for the same reason.
             if is_retry || context.effects.len() == sent {
@@ -188,7 +189,8 @@ impl Node {
         self.follow(from, append.round, context);
         // Rule 2: the log must contain `prev_log`.
         if !self.has_prev_log(&append) {
-            let (prev, hint) = (append.prev_log.index, self.log.last_within(append.prev_log));
+            let prev = append.prev_log.index;
+            let hint = self.log.last_within(append.prev_log);
             return self.reply_to_leader(AppendOutcome::Rejected { prev, hint }, context);
         }
         // Rules 3 and 4: replace entries that conflict, and append those that are new.
@@ -238,7 +240,8 @@ impl Node {
     ) {
         let mut durable = self.durable_index;
         if is_on(Bug::AnswersBeforeDurable) {
-            (durable, written) = (last, false);
+            durable = last;
+            written = false;
         }
         let Role::Follower(Follower { leader: Some(leader), .. }) = &mut self.role else { return };
         leader.matched = leader.matched.max(last);
@@ -288,7 +291,8 @@ impl Node {
         entries: &[EntryMeta],
         context: &mut Context<'_>,
     ) -> bool {
-        let (base, last) = (self.log.base().index, self.log.last().index);
+        let base = self.log.base().index;
+        let last = self.log.last().index;
         let at = |place: usize| Index(prev.0 + 1 + place as u64);
         let has = |place: &usize| {
             let term = self.log.term_at(at(*place));
@@ -382,7 +386,8 @@ impl Node {
         if self.detect_rollback(from, &reply, context) {
             return;
         }
-        let (last, committed) = (self.log.last().index, self.commit_index);
+        let last = self.log.last().index;
+        let committed = self.commit_index;
         if matches!(reply.outcome, AppendOutcome::Matched(index) if index > last) {
             return; // Nobody has entries of this term that its leader lacks: treated as lost.
         }
@@ -395,7 +400,8 @@ impl Node {
         }
         let late = leader.is_quorum_late(patience, context.now);
         let Some(peer) = leader.peer_mut(from) else { return };
-        let (counted, in_flight) = (peer.counts_for_quorum(), peer.bytes_in_flight());
+        let counted = peer.counts_for_quorum();
+        let in_flight = peer.bytes_in_flight();
         peer.on_reply(&reply, last, committed, context.now);
         // Whether the peer's entries begin to count towards a quorum with this reply.
         let joins = peer.counts_for_quorum() && !counted;
@@ -480,7 +486,8 @@ impl Node {
         }
         let (at, configuration) = self.log.configuration_at(index);
         if *at > before {
-            let (at, configuration) = (*at, configuration.clone());
+            let at = *at;
+            let configuration = configuration.clone();
             context.effects.push(Effect::Configured { at, configuration });
         }
     }

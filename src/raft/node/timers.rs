@@ -105,7 +105,8 @@ impl Node {
     /// Where one is not, a server must neither fall silent nor trust its leader, or its own
     /// leadership, for longer than the timings allow from now on.
     pub(super) fn clamp_timers(&mut self, context: &mut Context<'_>) {
-        let (now, timing) = (context.now, self.options.timing);
+        let now = context.now;
+        let timing = self.options.timing;
         if now >= self.latest_time {
             self.latest_time = now;
             return;
@@ -156,7 +157,8 @@ impl Node {
 
 /// A random timeout between the minimum and the maximum, both included (section 5.2).
 pub(super) fn random_election_timeout(timing: &Timing, rng: &mut dyn RandomSource) -> Duration {
-    let (min, max) = (timing.election_timeout_min, timing.election_timeout_max);
+    let min = timing.election_timeout_min;
+    let max = timing.election_timeout_max;
     let width = u64::try_from(max.saturating_sub(min).as_nanos()).unwrap_or(u64::MAX - 1);
     if is_on(Bug::TimersDrawnAlike) {
         return min;

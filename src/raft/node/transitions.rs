@@ -170,7 +170,9 @@ impl Node {
     }
 
     fn report_role(&self, why: RoleChangeReason, context: &mut Context<'_>) {
-        let (role, term, leader) = (self.role.kind(), self.current_term, self.leader());
+        let role = self.role.kind();
+        let term = self.current_term;
+        let leader = self.leader();
         context.effects.push(Effect::Became { role, term, leader, why });
     }
 

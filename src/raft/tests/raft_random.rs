@@ -136,7 +136,9 @@ impl Schedule {
             kept_entries: below(4),
             ..Limits::default()
         };
-        let (pre_vote, check_quorum, leases) = (below(4) > 0, below(4) > 0, below(2) > 0);
+        let pre_vote = below(4) > 0;
+        let check_quorum = below(4) > 0;
+        let leases = below(2) > 0;
         let options = Options { pre_vote, check_quorum, leases, limits, ..Options::default() };
         let voters: Vec<_> = (1..=3 + below(3)).map(ServerId).collect();
         let configuration = match below(4) {
@@ -187,8 +189,10 @@ impl Schedule {
     }
 
     fn random_event(&mut self) {
-        let (one, other) = (self.random_server(), self.random_server());
-        let (up, kind) = (self.cluster.is_up(one), self.below(223));
+        let one = self.random_server();
+        let other = self.random_server();
+        let up = self.cluster.is_up(one);
+        let kind = self.below(223);
         let leader = self.cluster.leader();
         match kind {
             // Most messages are delivered, and mostly in order; otherwise little would ever be
@@ -386,7 +390,8 @@ impl Schedule {
     /// Every server uses the latest configuration in its log, whatever its origin.
     fn check_configurations(&self) {
         for id in self.ids.iter().filter(|id| self.cluster.is_up(**id)) {
-            let (status, log) = (self.cluster.status(*id), self.cluster.server(*id).history());
+            let status = self.cluster.status(*id);
+            let log = self.cluster.server(*id).history();
             let latest = log.iter().enumerate().rev().find_map(|(place, entry)| {
                 configuration_of(entry).map(|it| (place as u64 + 1, it.clone()))
             });
@@ -431,7 +436,8 @@ impl Schedule {
     fn check_logs(&self) {
         for (place, one) in self.ids.iter().enumerate() {
             for other in &self.ids[place + 1..] {
-                let (a, b) = (self.cluster.server(*one), self.cluster.server(*other));
+                let a = self.cluster.server(*one);
+                let b = self.cluster.server(*other);
                 let base = a.base.index.max(b.base.index);
                 let a = &a.log[((base - a.base.index) as usize).min(a.log.len())..];
                 let b = &b.log[((base - b.base.index) as usize).min(b.log.len())..];

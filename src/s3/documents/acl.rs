@@ -65,7 +65,8 @@ pub(crate) fn parse(head: &Head, body: &[u8]) -> S3Result<bool> {
     if !root.optional("Owner").is_none_or(|owner| is_owner(&owner)) {
         return Err(other());
     }
-    let (mut list, mut is_public) = (root.optional("AccessControlList").unwrap_or_default(), false);
+    let mut list = root.optional("AccessControlList").unwrap_or_default();
+    let mut is_public = false;
     for mut grant in list.all("Grant") {
         let mut grantee = grant.required("Grantee")?;
         match grant.text_of("Permission").trim().to_ascii_uppercase().as_str() {
@@ -113,7 +114,8 @@ pub(crate) fn show(is_public: bool) -> Response {
 
 /// Sets the ACL of a bucket. An administrator who makes it public thereby lets ACLs count.
 pub(crate) fn set(change: &mut BucketChange, is_public: bool) {
-    (change.has_public_acl, change.public_acls) = (Some(is_public), is_public.then_some(true));
+    change.has_public_acl = Some(is_public);
+    change.public_acls = is_public.then_some(true);
 }
 
 pub(crate) fn set_ownership(change: &mut BucketChange, ownership: &str) -> S3Result {

@@ -26,7 +26,8 @@ fn parse_rule(mut node: Node) -> S3Result<CorsRule> {
     }
     let mut rule = CorsRule::default();
     [rule.origins, rule.methods, rule.headers, rule.expose_headers] = lists;
-    (rule.id, rule.max_age) = (node.text_of("ID"), node.value("MaxAgeSeconds", number)?);
+    rule.id = node.text_of("ID");
+    rule.max_age = node.value("MaxAgeSeconds", number)?;
     node.finish().map(|()| rule)
 }
 

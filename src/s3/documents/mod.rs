@@ -49,10 +49,14 @@ pub(crate) fn show(
 
 /// Returns the change that a `PUT` of a subresource asks for.
 pub(crate) fn parse(subresource: &str, head: &Head, body: &[u8]) -> S3Result<BucketChange> {
-    let (mut change, mut code) = (BucketChange::default(), S3ErrorCode::InvalidArgument);
+    let mut change = BucketChange::default();
+    let mut code = S3ErrorCode::InvalidArgument;
     match subresource {
         "acl" => acl::set(&mut change, acl::parse(head, body)?),
-        "cors" => (change.cors, code) = (Some(cors::parse(body)?), S3ErrorCode::InvalidRequest),
+        "cors" => {
+            change.cors = Some(cors::parse(body)?);
+            code = S3ErrorCode::InvalidRequest;
+        }
         "lifecycle" => {
             let (rules, wording) = lifecycle::parse(body)?;
             change.expiry = Some(rules);
@@ -60,7 +64,8 @@ pub(crate) fn parse(subresource: &str, head: &Head, body: &[u8]) -> S3Result<Buc
         }
         "ownershipControls" => acl::set_ownership(&mut change, &acl::parse_ownership(body)?)?,
         "policy" => {
-            (change, code) = (policy::parse(&head.bucket, body)?, S3ErrorCode::MalformedPolicy);
+            change = policy::parse(&head.bucket, body)?;
+            code = S3ErrorCode::MalformedPolicy;
         }
         "tagging" => change.tags = Some(tagging::parse(body, MAX_BUCKET_TAGS)?),
         _ => return Err(not_implemented()),
@@ -77,7 +82,10 @@ pub(crate) fn removal(subresource: &str) -> S3Result<BucketChange> {
         "cors" => change.cors = Some(Vec::new()),
         "lifecycle" => change.expiry = Some(Vec::new()),
         "ownershipControls" => acl::set_ownership(&mut change, acl::ENFORCED)?,
-        "policy" => (change.public_read, change.public_list) = (Some(Vec::new()), Some(Vec::new())),
+        "policy" => {
+            change.public_read = Some(Vec::new());
+            change.public_list = Some(Vec::new());
+        }
         "policyStatus" => {}
         "tagging" => change.tags = Some(Default::default()),
         _ => return Err(s3_error!(NotImplemented, "`{subresource}` cannot be deleted")),

@@ -43,7 +43,8 @@ pub(super) fn parse(bucket: &str, body: &[u8]) -> S3Result<BucketChange> {
         return Err(s3_error!(MalformedPolicy, "the policy grants nothing: delete it instead"));
     }
     let mut change = BucketChange::default();
-    (change.public_read, change.public_list) = (Some(grants.read), Some(grants.list));
+    change.public_read = Some(grants.read);
+    change.public_list = Some(grants.list);
     change.s3_wording.insert("policy".to_owned(), String::from_utf8_lossy(body).into());
     Ok(change)
 }
@@ -57,7 +58,8 @@ impl Grants {
             return Err(unsupported("a denial or an exception"));
         }
         object(statement, &["Sid", "Effect", "Principal", "Action", "Resource", "Condition"])?;
-        let (principal, condition) = (&statement["Principal"], &statement["Condition"]);
+        let principal = &statement["Principal"];
+        let condition = &statement["Condition"];
         if statement["Effect"] != "Allow" || principal.is_null() {
             return Err(s3_error!(
                 MalformedPolicy,
@@ -67,7 +69,8 @@ impl Grants {
         if one_or_more(principal.get("AWS").unwrap_or(principal)) != ["*"] {
             return Err(unsupported("a principal other than `*`"));
         }
-        let (mut patterns, mut names_bucket) = (Vec::new(), false);
+        let mut patterns = Vec::new();
+        let mut names_bucket = false;
         for resource in texts(statement, "Resource")? {
             match resource.strip_prefix(ARN).and_then(|rest| rest.strip_prefix(bucket)) {
                 Some("") => names_bucket = true,

@@ -53,8 +53,8 @@ fn collect(
         }
     }
     check_tags(&tags, limit).map_err(|refusal| s3_error!(InvalidTag, "{refusal}"))?;
-    let (bytes, most) =
-        (tags.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>(), limit * TAG_BYTES);
+    let bytes = tags.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
+    let most = limit * TAG_BYTES;
     if bytes > most {
         return Err(s3_error!(InvalidTag, "the tags have {bytes} bytes; the limit is {most}"));
     }

@@ -114,7 +114,8 @@ impl Chunks {
             return Err(s3_error!(IncompleteBody, "the body ends before its last chunk"));
         }
         let text = String::from_utf8(mem::take(&mut self.text)).map_err(|_| malformed())?;
-        let (mut found, mut signature) = (None, "");
+        let mut found = None;
+        let mut signature = "";
         for line in text.lines().filter(|line| !line.trim().is_empty()) {
             let (name, value) = line.split_once(':').ok_or_else(malformed)?;
             if self.signed.is_some() && name.eq_ignore_ascii_case("x-amz-trailer-signature") {

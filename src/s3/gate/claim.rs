@@ -93,7 +93,9 @@ impl<'a> Claim<'a> {
                  form ID/DAY/REGION/s3/aws4_request with the day of the request"
             )
         };
-        let (mut credential, mut headers, mut signature) = (None, None, None);
+        let mut credential = None;
+        let mut headers = None;
+        let mut signature = None;
         for field in fields.split(',').flat_map(|part| part.split(' ')) {
             match field.split_once('=') {
                 Some(("Credential", value)) => credential = credential.or(Some(value)),

@@ -97,7 +97,8 @@ impl Head {
         let is_secure = forwarded
             .map_or(self.is_over_tls, |scheme| scheme.trim().eq_ignore_ascii_case("https"));
         let scheme = if is_secure { "https" } else { "http" };
-        let (host, key) = (self.header(HOST.as_str()).unwrap_or_default(), url_encode(&self.key));
+        let host = self.header(HOST.as_str()).unwrap_or_default();
+        let key = url_encode(&self.key);
         match self.has_bucket_in_host {
             true => format!("{scheme}://{host}/{key}"),
             false => format!("{scheme}://{host}/{}/{key}", self.bucket),

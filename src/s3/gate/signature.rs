@@ -69,7 +69,8 @@ impl Verifier {
         let key = known.map_or_else(|| signing_key(v4.scope, &secret()), |it| it.key.clone());
         let chain = verify_v4(head, v4, signature, key).ok_or_else(wrong_signature)?;
         if known.is_none() {
-            let (access_key, scope) = (access_key.to_owned(), v4.scope.to_owned());
+            let access_key = access_key.to_owned();
+            let scope = v4.scope.to_owned();
             recent.truncate(MAX_SIGNING_KEYS - 1);
             recent.push_front(SigningKey { access_key, scope, key: chain.key.clone() });
         }
@@ -110,7 +111,8 @@ fn signing_key(scope: &str, secret: &str) -> hmac::Key {
 
 fn verify_v4(head: &Head, v4: &V4<'_>, signature: &str, key: hmac::Key) -> Option<Chain> {
     let mut chain = Chain { key, context: [&v4.time, "\n", v4.scope].concat(), previous: [0; 32] };
-    let (query, headers) = (canonical_query(head)?, canonical_headers(head, v4.headers));
+    let query = canonical_query(head)?;
+    let headers = canonical_headers(head, v4.headers);
     let sent = head.uri.path();
     let decoded = url_decode(sent).ok()?;
     let encoded = url_encode(&decoded);

@@ -36,7 +36,8 @@ impl Call<'_> {
             None => reader.access_key(self.access_key).await.or_s3()?.ok_or_else(unknown_key)?,
         };
         let folders = reader.buckets().await.or_s3()?;
-        let (prefix, after) = (head.parameter("prefix"), head.parameter("continuation-token"));
+        let prefix = head.parameter("prefix");
+        let after = head.parameter("continuation-token");
         let is_listed = |name: &str| {
             is_bucket_name(name)
                 && key.access(name).is_some()

@@ -71,7 +71,8 @@ impl Call<'_> {
             Some((rule.expiry_of(file.name.as_str(), file.size, modified, tags)?, &rule.id))
         });
         if let Some((date, id)) = expiries.min() {
-            let (date, id) = (http_date(seconds(Some(date))), url_encode(id));
+            let date = http_date(seconds(Some(date)));
+            let id = url_encode(id);
             response.set("x-amz-expiration", &format!(r#"expiry-date="{date}", rule-id="{id}""#));
         }
     }
@@ -104,7 +105,8 @@ impl Call<'_> {
     }
 
     pub(super) fn remember_rules(&self, rules: Vec<ExpiryRule>) -> Rules {
-        let (mut all, rules) = (self.remembered.rules.borrow_mut(), Rules::from(rules));
+        let mut all = self.remembered.rules.borrow_mut();
+        let rules = Rules::from(rules);
         if all.len() >= MAX_BUCKETS {
             all.clear();
         }

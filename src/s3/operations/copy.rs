@@ -34,7 +34,8 @@ struct Original {
 impl Call<'_> {
     pub(super) async fn copy_object(&self) -> S3Result<Response> {
         let head = self.head;
-        let (original, name) = (Original::of(head)?, self.name()?);
+        let original = Original::of(head)?;
+        let name = self.name()?;
         let directive = head.header("x-amz-metadata-directive").map(str::to_ascii_uppercase);
         let attributes = match directive.as_deref() {
             None | Some("" | "COPY") => None,
@@ -83,7 +84,8 @@ impl Call<'_> {
         let directive = self.head.header("x-amz-tagging-directive").unwrap_or_default();
         let tags =
             directive.eq_ignore_ascii_case("REPLACE").then(|| tagging::of_request(self.head));
-        let (tags, is_public) = (tags.transpose()?, acl::is_public(self.head));
+        let tags = tags.transpose()?;
+        let is_public = acl::is_public(self.head);
         self.check_tags_and_acl(&tagging::of_request(self.head)?, is_public).await?;
         let changes = attributes.is_some()
             || tags.is_some()
@@ -94,7 +96,8 @@ impl Call<'_> {
             return Err(s3_error!(InvalidRequest, "a copy onto itself must replace the metadata"));
         }
         let tests = Conditions::of(self.head, "")?.tests();
-        let (mut hashed, mut computed) = (None, None);
+        let mut hashed = None;
+        let mut computed = None;
         if algorithm.is_some() {
             let file = hashed.insert(self.details_of(original).await?);
             let (md5, checksum) = self.digests_of(file, 0..file.info.size, algorithm).await?;
@@ -104,7 +107,8 @@ impl Call<'_> {
             attributes.checksum = checksum.as_ref().map(Checksum::to_stored);
             computed = checksum.map(|checksum| (md5, checksum));
         }
-        let (file, uuid) = (format!("/{}", original.name), self.host.local().new_uuid());
+        let file = format!("/{}", original.name);
+        let uuid = self.host.local().new_uuid();
         let attributes = attributes.map(Box::new);
         let copy = match self.has_settings().await? {
             true => Command::CopyObject {
@@ -129,7 +133,8 @@ impl Call<'_> {
 
     pub(super) async fn upload_part_copy(&self) -> S3Result<Response> {
         let head = self.head;
-        let (original, number) = (Original::of(head)?, part_number(head)?);
+        let original = Original::of(head)?;
+        let number = part_number(head)?;
         let range = head.header("x-amz-copy-source-range").map(parse_range).transpose()?;
         let prepared = self.prepare_part_copy(&original, number, range).await;
         let Answer::Part(part) = self.change(number.to_string().as_bytes(), prepared).await? else {
@@ -163,7 +168,8 @@ impl Call<'_> {
         let mut label = PartLabel::new(number, md5);
         label.checksum = checksum.as_ref().map(Checksum::to_stored);
         let range = (range != (0..file.info.size)).then_some(range);
-        let (upload, source) = (info.upload, format!("/{}", original.name));
+        let upload = info.upload;
+        let source = format!("/{}", original.name);
         let copy = Command::CopyPart { upload, label, file: source, range };
         self.copying(original, Some(&file), [], copy)
     }

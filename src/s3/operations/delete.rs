@@ -40,7 +40,8 @@ impl Call<'_> {
     /// Deletes all in one step, with an answer for each.
     pub(super) async fn delete_objects(&self, body: &[u8]) -> S3Result<Response> {
         let (objects, is_quiet) = parse(body)?;
-        let (mut deletions, mut checked) = (Vec::new(), Vec::new());
+        let mut deletions = Vec::new();
+        let mut checked = Vec::new();
         for object in &objects {
             checked.push(object.deletion(&self.head.bucket).map(|it| deletions.push(it)));
         }
@@ -71,7 +72,11 @@ impl Call<'_> {
 
 impl ObjectToDelete {
     fn parse(parser: &mut Parser<'_>) -> Parsed<Self> {
-        let (mut key, mut version, mut etag, mut size, mut time) = (None, None, None, None, None);
+        let mut key = None;
+        let mut version = None;
+        let mut etag = None;
+        let mut size = None;
+        let mut time = None;
         parser.for_each_element(|parser, name| match name {
             b"Key" => xml::field(parser, &mut key, xml::any),
             b"VersionId" => xml::field(parser, &mut version, xml::any),
@@ -99,7 +104,8 @@ impl ObjectToDelete {
 
 /// Returns the objects of a `Delete` document, and whether only errors are to be reported.
 pub(super) fn parse(body: &[u8]) -> S3Result<(Vec<ObjectToDelete>, bool)> {
-    let (mut objects, mut is_quiet) = (Vec::new(), None);
+    let mut objects = Vec::new();
+    let mut is_quiet = None;
     let parsed = xml::parse(body, "Delete", |parser, name| match name {
         b"Object" if objects.len() <= MAX_DELETIONS => {
             ObjectToDelete::parse(parser).map(|object| objects.push(object))

@@ -41,7 +41,8 @@ impl Call<'_> {
         }
         let bookmark = self.bookmark(&excerpt);
         let Excerpt { file, span, bytes, .. } = excerpt;
-        let (etag, modified) = (file.etag(), seconds(file.attributes.modified));
+        let etag = file.etag();
+        let modified = seconds(file.attributes.modified);
         if !Conditions::of(head, "")?.wants(&etag, modified)? {
             return Ok(not_modified(head, &file));
         }
@@ -161,7 +162,8 @@ impl Call<'_> {
         let limit = head.number_header("x-amz-max-parts")?.unwrap_or(u64::MAX);
         let page = after..after.saturating_add(limit.min(MAX_LISTING as u64));
         let file = self.reader(Access::Read).details(&self.lookup_name()?).await.or_s3()?;
-        let (etag, modified) = (file.etag(), seconds(file.attributes.modified));
+        let etag = file.etag();
+        let modified = seconds(file.attributes.modified);
         if !Conditions::of(head, "")?.wants(&etag, modified)? {
             return Ok(not_modified(head, &file));
         }

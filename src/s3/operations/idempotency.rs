@@ -244,7 +244,8 @@ impl Call<'_> {
     /// The key for what is known of a request before its content is read.
     fn key_of_head(&self, part: &str, length: Option<u64>) -> Option<IdempotencyKey> {
         let (id, _) = self.id()?;
-        let (fingerprint, length) = (self.fingerprint(part.as_bytes()), length.unwrap_or(u64::MAX));
+        let fingerprint = self.fingerprint(part.as_bytes());
+        let length = length.unwrap_or(u64::MAX);
         let [head, length] = [fingerprint, length].map(u64::to_le_bytes);
         let who = hash([self.access_key.as_bytes(), id.as_bytes(), &head, &length]);
         Some(IdempotencyKey { client: who | IdempotencyKey::ONE_SHOT, serial: 0, fingerprint })

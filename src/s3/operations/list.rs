@@ -47,7 +47,8 @@ impl Call<'_> {
             return Err(s3_error!(InvalidArgument, "`list-type` must be 2"));
         }
         let page = Page::of(head, "max-keys")?;
-        let (token, start) = (head.parameter("continuation-token"), head.parameter("start-after"));
+        let token = head.parameter("continuation-token");
+        let start = head.parameter("start-after");
         let after = match token.filter(|token| !token.is_empty()) {
             None => start.unwrap_or_default().to_owned(),
             Some(token) => (BASE64.decode(token).ok().and_then(|key| String::from_utf8(key).ok()))

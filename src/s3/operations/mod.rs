@@ -134,8 +134,8 @@ impl Call<'_> {
 
     /// A client whose changes name the key as their author, but demand no right of it.
     fn unchecked_writer(&self) -> Option<Client> {
-        let (writer, author) =
-            (self.host.writer()?, Author::new(Via::S3, self.access_key, self.head.client));
+        let writer = self.host.writer()?;
+        let author = Author::new(Via::S3, self.access_key, self.head.client);
         Some(if self.host.keeps_authors() { writer.by(author) } else { writer })
     }
 

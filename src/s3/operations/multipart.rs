@@ -55,10 +55,12 @@ impl Call<'_> {
         };
         let mut attributes = attributes::of_request(head)?;
         attributes.checksum = plan.map(Plan::to_stored);
-        let (name, writer) = (self.name()?, self.writer()?);
+        let name = self.name()?;
+        let writer = self.writer()?;
         let allowed =
             self.check_tags_and_acl(&attributes.tags(), attributes.has_public_acl()).await;
-        let (upload, attributes) = (Multipart::new(name, writer.new_uuid()), Box::new(attributes));
+        let upload = Multipart::new(name, writer.new_uuid());
+        let attributes = Box::new(attributes);
         let command = Command::BeginMultipart { upload, attributes };
         let prepared = allowed.map(|()| Change { writer, command, pinned: None });
         let Answer::Begun(upload) = self.change(&[], prepared).await? else {
@@ -77,7 +79,8 @@ impl Call<'_> {
     }
 
     pub(super) async fn upload_part(&self, mut payload: Payload) -> S3Result<Response> {
-        let (upload, number) = (self.upload()?, part_number(self.head)?);
+        let upload = self.upload()?;
+        let number = part_number(self.head)?;
         let info = self.upload_info().await;
         let planned = info.as_ref().ok().and_then(Plan::of).map(|plan| plan.algorithm);
         planned.inspect(|&algorithm| payload.also_compute(algorithm));
@@ -109,7 +112,9 @@ impl Call<'_> {
     }
 
     pub(super) async fn complete_multipart_upload(&self, body: &[u8]) -> S3Result<Response> {
-        let (head, upload, chosen) = (self.head, self.upload()?, parse_completion(body)?);
+        let head = self.head;
+        let upload = self.upload()?;
+        let chosen = parse_completion(body)?;
         let prepared = self.prepare_completion(&upload, chosen).await;
         let computed = prepared.as_ref().ok().and_then(|(_, checksum)| checksum.clone());
         let prepared = prepared.map(|(change, _)| change);
@@ -137,7 +142,8 @@ impl Call<'_> {
         upload: &Multipart,
         chosen: Vec<Chosen>,
     ) -> S3Result<(Change, Option<Option<Checksum>>)> {
-        let (head, reader) = (self.head, self.reader(Access::Write));
+        let head = self.head;
+        let reader = self.reader(Access::Write);
         let listing = match reader.parts(upload, 0, MAX_PARTS as u64).await.or_s3() {
             // Only the command can tell whether this very request has completed it before.
             Err(error) if error.code == S3ErrorCode::NoSuchUpload => None,
@@ -255,7 +261,9 @@ pub(super) fn part_number(head: &Head) -> S3Result<u32> {
 
 impl Chosen {
     fn parse(parser: &mut Parser<'_>) -> Parsed<Self> {
-        let (mut part, mut etag, mut checksum) = (None, None, None);
+        let mut part = None;
+        let mut etag = None;
+        let mut checksum = None;
         parser.for_each_element(|parser, name| match (name, Algorithm::of_element(name)) {
             (b"PartNumber", _) => xml::field(parser, &mut part, number),
             (b"ETag", _) => xml::field(parser, &mut etag, |etag| Some(unquoted(etag))),
@@ -312,7 +320,8 @@ fn check_parts(
     chosen: &[Chosen],
 ) -> S3Result<Option<Checksum>> {
     // Clients repeat the metadata of the upload, but cannot change it any more.
-    let (repeated, kept) = (attributes::of_request(head)?, &listing.upload.attributes.metadata);
+    let repeated = attributes::of_request(head)?;
+    let kept = &listing.upload.attributes.metadata;
     if repeated.metadata.iter().any(|(name, value)| kept.get(name) != Some(value)) {
         return Err(s3_error!(InvalidArgument, "metadata can only be given when an upload begins"));
     }
@@ -332,7 +341,8 @@ fn check_parts(
     if head.number_header("x-amz-mp-object-size")?.is_some_and(|given| given != size) {
         return Err(s3_error!(InvalidRequest, "the parts have {size} bytes, not as many as given"));
     }
-    let (given, kind) = (Checksum::given(head)?, Kind::requested(head)?);
+    let given = Checksum::given(head)?;
+    let kind = Kind::requested(head)?;
     let plan = match (Plan::of(&listing.upload), &given) {
         (Some(plan), _) => plan,
         (None, Some(given)) => {

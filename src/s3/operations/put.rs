@@ -31,7 +31,8 @@ enum Mode {
 impl Call<'_> {
     /// A small object takes one command. A large one is sent in chunks before, without any lock.
     pub(super) async fn put_object(&self, mut payload: Payload) -> S3Result<Response> {
-        let (head, name) = (self.head, self.name()?);
+        let head = self.head;
+        let name = self.name()?;
         let mut attributes = attributes::of_request(head)?;
         let conditions = Conditions::of(head, "")?;
         if Kind::requested(head)? == Some(Kind::Composite) {
@@ -167,7 +168,8 @@ async fn commit(
         Mode::Replace | Mode::Create | Mode::ReplaceEmpty => {
             let sized =
                 matches!(mode, Mode::ReplaceEmpty).then(|| writer.when(&name, Test::Size(0)));
-            let (uuid, attributes) = (writer.new_uuid(), Box::new(attributes));
+            let uuid = writer.new_uuid();
+            let attributes = Box::new(attributes);
             let replace = !matches!(mode, Mode::Create);
             let put = |size, upload| Command::Put { uuid, name, size, upload, replace, attributes };
             sized.as_ref().unwrap_or(writer).commit(content, put).await

@@ -117,7 +117,8 @@ impl Call<'_> {
         if !matches!(refused.code, S3ErrorCode::AccessDenied | S3ErrorCode::NotImplemented) {
             return Err(refused);
         }
-        let (old, mut change) = (self.settings(Access::Write).await?, change);
+        let old = self.settings(Access::Write).await?;
+        let mut change = change;
         change.s3_wording.clear();
         if old.clone().changed(change) == Ok(old) { Ok(()) } else { Err(refused) }
     }
@@ -207,7 +208,8 @@ fn check_document(
     root: &str,
     allowed: &[Element],
 ) -> S3Result<Vec<&'static str>> {
-    let (mut found, mut asks_for_more) = (Vec::new(), false);
+    let mut found = Vec::new();
+    let mut asks_for_more = false;
     let parsed = xml::parse(body, root, |parser, name| {
         let read = read_element(parser, name, allowed);
         asks_for_more = matches!(read, Err(Invalid::Value));

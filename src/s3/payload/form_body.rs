@@ -60,7 +60,8 @@ impl FormBody {
 
     /// Reads up to the content of the field `file`. Returns the other fields, and the file's name.
     pub(crate) async fn fields(&mut self) -> S3Result<(Fields, String)> {
-        let (mut fields, delimiter) = (Fields::new(), self.delimiter.clone());
+        let mut fields = Fields::new();
+        let delimiter = self.delimiter.clone();
         self.read_until(&delimiter).await?;
         loop {
             while self.buffer.len() < 2 {

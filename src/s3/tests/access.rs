@@ -10,8 +10,8 @@ const WEEK: u64 = 7 * 24 * 60 * 60;
 /// A request for each operation on `box`, which has the object `a` and this upload for it, with the
 /// access that it needs.
 fn every_operation(upload: &str) -> Vec<(Access, Request)> {
-    let (new, copy) =
-        (Request::new, |line: &str| Request::new(line).header("x-amz-copy-source", "box/a"));
+    let new = Request::new;
+    let copy = |line: &str| Request::new(line).header("x-amz-copy-source", "box/a");
     let reads = [
         new("HEAD /box"),
         new("GET /box"),
@@ -114,7 +114,8 @@ fn a_server_that_has_not_heard_of_a_revocation_refuses_the_key() {
         rig.put("a", "secret").await;
         rig.add_key("LEAKED", &[("box", Access::Write)]).await;
         rig.sandbox.wait_for_agreement(Duration::from_secs(10)).await.unwrap();
-        let (behind, rest) = (rig.sandbox.followers()[0], rig.sandbox.followers()[1]);
+        let behind = rig.sandbox.followers()[0];
+        let rest = rig.sandbox.followers()[1];
         let majority = vec![rest, rig.sandbox.leader().unwrap()];
         rig.sandbox
             .order(Order::Partition(vec![behind.into(), Servers::Only(majority)]))
@@ -163,7 +164,8 @@ fn a_request_that_was_altered_after_signing_is_refused() {
             [Request::signed, Request::signed_v2, |it| it.presigned(60), |it| it.presigned_v2(60)];
         for sign in signers {
             let signed = sign(put.clone());
-            let (mut elsewhere, mut deleting) = (signed.clone(), signed.clone());
+            let mut elsewhere = signed.clone();
+            let mut deleting = signed.clone();
             elsewhere.target = signed.target.replace("/box/a", "/box/b");
             deleting.method = "DELETE".to_owned();
             let relabelled = signed.clone().header("x-amz-meta-by", "you");
@@ -227,7 +229,8 @@ fn a_wrong_signature_is_explained() {
 #[test]
 fn a_previous_root_key_signs_only_for_the_access_keys_that_it_created() {
     with_rig(async |rig| {
-        let (previous, current) = (root_key(), RootKey::new(b"after the rotation"));
+        let previous = root_key();
+        let current = RootKey::new(b"after the rotation");
         let mut new = AccessKey::new("NEW", current.check());
         new.grants.insert("box".to_owned(), Access::Write);
         rig.native.add_access_key(new).await.unwrap();

@@ -111,8 +111,10 @@ impl<'a> World<'a> {
     /// Puts an obstacle in the way, or removes it as far as that is possible. A write may have
     /// taken away what the obstacle is about.
     async fn set(&self, obstacle: &str, is_there: bool) {
-        let (rig, limit) = (self.rig, Some(if is_there { 1 } else { 1 << 30 }));
-        let (native, upload) = (&rig.native, &self.upload);
+        let rig = self.rig;
+        let limit = Some(if is_there { 1 } else { 1 << 30 });
+        let native = &rig.native;
+        let upload = &self.upload;
         let [from, to] = if is_there { ["box", "away"] } else { ["away", "box"] };
         match obstacle {
             "file limit" => drop(native.set_capacity(limit, None, None).await.unwrap()),
@@ -129,7 +131,8 @@ impl<'a> World<'a> {
                 rig.send(format!("DELETE /box/parts?uploadId={upload}")).await;
             }
             "bucket gone" => {
-                let (folder, name) = (from.to_owned(), to.to_owned());
+                let folder = from.to_owned();
+                let name = to.to_owned();
                 let rename = jangada_files::Command::RenameFolder { folder, name };
                 native.change(rename, &[]).await.unwrap();
             }
@@ -217,7 +220,8 @@ fn a_large_content_is_refused_before_it_is_read() {
         world.set("file limit", true).await;
         for _ in 0..2 {
             let mut request = world.request("large put").signed();
-            (request.body, request.failure) = (Vec::new(), Some(std::io::ErrorKind::TimedOut));
+            request.body = Vec::new();
+            request.failure = Some(std::io::ErrorKind::TimedOut);
             assert_eq!(rig.error(request).await, "400 EntityTooLarge");
         }
     });

@@ -93,7 +93,9 @@ fn reads_and_sources_heed_their_conditions() {
     with_rig(async |rig| {
         let etag = rig.put("a", "content").await;
         let time = parse_date(rig.ok("HEAD /box/a").await.header("last-modified")).unwrap();
-        let (weak, then, before) = (format!("W/{etag}"), http_date(time), http_date(time - 1));
+        let weak = format!("W/{etag}");
+        let then = http_date(time);
+        let before = http_date(time - 1);
         let cases: [(&[(&str, &str)], u16); 10] = [
             (&[("if-match", &etag)], 200),
             (&[("if-match", &weak)], 412),

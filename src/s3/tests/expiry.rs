@@ -48,7 +48,8 @@ fn an_object_says_when_it_expires() {
 #[test]
 fn invalid_rules_change_nothing() {
     with_rig(async |rig| {
-        let (malformed, invalid) = ("400 MalformedXML", "400 InvalidArgument");
+        let malformed = "400 MalformedXML";
+        let invalid = "400 InvalidArgument";
         for (from, to, outcome) in [
             ("Enabled", "enabled", malformed),
             ("Prefix", "prefix", malformed),

@@ -91,11 +91,10 @@ fn a_form_chooses_its_response() {
 fn a_form_that_its_policy_does_not_allow_stores_nothing() {
     with_rig(async |rig| {
         rig.add_key("READER", &[("box", Access::Read)]).await;
-        let (valid, unknown) = (|| form(&[KEY], &[], "x"), "400 InvalidPolicyDocument");
-        let (sizes, pictures) = (
-            r#"["content-length-range", 2, "1000000"]"#,
-            r#"["starts-with", "$Content-Type", "image/"]"#,
-        );
+        let valid = || form(&[KEY], &[], "x");
+        let unknown = "400 InvalidPolicyDocument";
+        let sizes = r#"["content-length-range", 2, "1000000"]"#;
+        let pictures = r#"["starts-with", "$Content-Type", "image/"]"#;
         let open = [any("key"), any("bucket")].join(",");
         let second_file = "boundary\r\nContent-Disposition: form-data; name=\"file\"\r\n\r\n\r\n--form-boundary--";
         for (place, (request, outcome)) in [

@@ -51,7 +51,8 @@ fn pages_of_any_size_add_up_to_the_listing() {
                 let line = format!(
                     "GET /box?{version}prefix={prefix}&delimiter={delimiter}&max-keys={size}"
                 );
-                let (mut listed, mut next) = (Vec::new(), String::new());
+                let mut listed = Vec::new();
+                let mut next = String::new();
                 loop {
                     let page =
                         rig.ok(format!("{line}&{parameter}={}", signer::encode(&next))).await;

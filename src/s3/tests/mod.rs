@@ -186,7 +186,8 @@ impl Reply {
                 (Some(length), body)
             }
         };
-        let (operation, status) = (answer.operation, parts.status.as_u16());
+        let operation = answer.operation;
+        let status = parts.status.as_u16();
         Self { operation, refusal: answer.refusal, status, headers: parts.headers, length, body }
     }
 
@@ -201,7 +202,8 @@ impl Reply {
 
     /// The contents of all elements with this name.
     fn all(&self, element: &str) -> Vec<String> {
-        let (text, close) = (self.text(), format!("</{element}>"));
+        let text = self.text();
+        let close = format!("</{element}>");
         let content = |rest: &str| rest.split_once(&close).unwrap().0.to_owned();
         text.split(&format!("<{element}>")).skip(1).map(content).collect()
     }

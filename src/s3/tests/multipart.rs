@@ -30,7 +30,8 @@ fn parts_come_in_any_order_again_and_to_any_server() {
     with_rig(async |rig| {
         let upload =
             begin(rig, Request::new("POST /box/a?uploads").header("content-type", "a/b")).await;
-        let (first, last) = (noise(PART), noise(1000));
+        let first = noise(PART);
+        let last = noise(1000);
         let (_, elsewhere) = serve(rig.sandbox.client());
         rig.ok(part(&upload, 7).body("replaced")).await;
         assert_eq!(Reply::of(&elsewhere, part(&upload, 7).body(&last)).await.status, 200);
@@ -68,7 +69,8 @@ fn parts_come_in_any_order_again_and_to_any_server() {
 fn a_wrong_completion_leaves_the_upload_as_it_is() {
     with_rig(async |rig| {
         let upload = begin(rig, "POST /box/a?uploads").await;
-        let (one, two) = (etag_of("1"), etag_of("2"));
+        let one = etag_of("1");
+        let two = etag_of("2");
         rig.ok(part(&upload, 1).body("1")).await;
         rig.ok(part(&upload, 2).body("2")).await;
         let complete = |parts: &[(u32, &str)]| completion("a", &upload, parts);
@@ -107,7 +109,8 @@ fn uploads_are_listed_until_they_are_aborted() {
             let page = rig.ok(format!("GET /box?uploads&max-uploads=1{markers}")).await;
             assert_eq!((page.one("Key"), page.one("UploadId")), *upload);
             assert_eq!(page.one("IsTruncated"), (place < 3).to_string());
-            let (key, id) = (page.one("NextKeyMarker"), page.one("NextUploadIdMarker"));
+            let key = page.one("NextKeyMarker");
+            let id = page.one("NextUploadIdMarker");
             markers = format!("&key-marker={key}&upload-id-marker={id}");
         }
         let folded = rig.ok("GET /box?uploads&delimiter=/&key-marker=a").await;
@@ -130,7 +133,8 @@ fn copied_parts_have_the_etags_and_checksums_of_their_bytes() {
     with_rig(async |rig| {
         let content = noise(PART + 1000);
         rig.put("original", &content).await;
-        let (first, last) = (&content[7..PART + 7], &content[..100]);
+        let first = &content[7..PART + 7];
+        let last = &content[..100];
         let whole = [first, last].concat();
         let sha256s = [digest("SHA256", first), digest("SHA256", last)].concat();
         for (algorithm, kind, expected) in [

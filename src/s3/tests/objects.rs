@@ -174,7 +174,8 @@ fn only_an_open_download_keeps_a_deleted_object() {
 #[test]
 fn an_error_names_its_request() {
     with_rig(async |rig| {
-        let (first, second) = (rig.send("GET /box/a").await, rig.send("GET /box/a").await);
+        let first = rig.send("GET /box/a").await;
+        let second = rig.send("GET /box/a").await;
         assert_eq!((first.operation, &*first.outcome()), ("GetObject", "404 NoSuchKey"));
         assert_eq!(first.one("RequestId"), first.header("x-amz-request-id"));
         assert_ne!(first.one("RequestId"), second.one("RequestId"));

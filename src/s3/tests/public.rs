@@ -51,7 +51,8 @@ fn a_policy_opens_its_prefix_for_reading_and_nothing_else() {
 #[test]
 fn a_policy_that_says_more_is_refused_and_changes_nothing() {
     with_rig(async |rig| {
-        let (other, malformed) = ("501 NotImplemented", "400 MalformedPolicy");
+        let other = "501 NotImplemented";
+        let malformed = "400 MalformedPolicy";
         for (from, to, outcome) in [
             ("Allow", "Deny", other),
             ("GetObject", "*", other),

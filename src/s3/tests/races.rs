@@ -82,12 +82,14 @@ impl Racer {
 
 async fn disturb(sandbox: &Sandbox, mut rng: ChaCha8Rng) {
     loop {
-        let (latency, jitter) = (Duration::from_millis(10), Duration::from_millis(10));
+        let latency = Duration::from_millis(10);
+        let jitter = Duration::from_millis(10);
         let delay = Order::Delay { from: Servers::All, to: Servers::All, latency, jitter };
         sandbox.order(delay).await.unwrap();
         let Some(leader) = sandbox.wait_for_leader(Duration::from_secs(60)).await else { continue };
         sleep(Duration::from_millis(rng.random_range(0..400))).await;
-        let (from, to) = (Servers::All, Servers::All);
+        let from = Servers::All;
+        let to = Servers::All;
         let (fault, repair) = match rng.random_range(0..4) {
             0 => (Order::Crash(leader.into()), Order::Recover(leader.into())),
             1 => (Order::Pause(leader.into()), Order::Resume(leader.into())),
@@ -156,7 +158,8 @@ fn an_election_is_waited_for_and_no_quorum_is_no_verdict() {
 fn an_outage_does_not_deny_a_writer_the_bucket_that_exists() {
     with_rig(async |rig| {
         rig.add_key("USER", &[("box", Access::Write)]).await;
-        let (latency, jitter) = (Duration::from_millis(20), Duration::ZERO);
+        let latency = Duration::from_millis(20);
+        let jitter = Duration::ZERO;
         let delay = Order::Delay { from: Servers::All, to: Servers::All, latency, jitter };
         rig.sandbox.order(delay).await.unwrap();
         rig.host.rounds.set(0);

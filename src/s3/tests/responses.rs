@@ -69,8 +69,8 @@ fn a_304_renews_a_stored_answer_without_changing_it() {
     with_rig(async |rig| {
         let etag = rig.put("a", "content").await;
         let get = Request::new("GET /box/a?response-cache-control=private");
-        let (whole, renewed) =
-            (rig.ok(get.clone()).await, rig.send(get.header("if-none-match", etag)).await);
+        let whole = rig.ok(get.clone()).await;
+        let renewed = rig.send(get.header("if-none-match", etag)).await;
         assert_eq!((renewed.status, renewed.header("cache-control")), (304, "private"));
         assert!(!renewed.headers.contains_key("content-security-policy"));
         for name in ["etag", "last-modified"] {

@@ -33,8 +33,8 @@ pub(crate) fn parse<'a>(
     if document.windows(3).any(|start| start.starts_with(b"<!") && start[2] != b'-') {
         return Err(s3_error!(MalformedXML, "CDATA and document types are not accepted"));
     }
-    let (mut parser, mut has_root) =
-        (Parser { reader: Reader::from_reader(document), has_skipped_text: false }, false);
+    let mut parser = Parser { reader: Reader::from_reader(document), has_skipped_text: false };
+    let mut has_root = false;
     parser.reader.config_mut().expand_empty_elements = true;
     let end = parser.read_elements(&mut |parser, name| {
         if std::mem::replace(&mut has_root, true) || name != root.as_bytes() {

@@ -68,7 +68,8 @@ impl<'a> Cursor<'a> {
             );
             return Err(ParseError::new(at..at + c.len_utf8(), message));
         }
-        let (semicolon_ends_word, any_blank_ends_word) = (false, false);
+        let semicolon_ends_word = false;
+        let any_blank_ends_word = false;
         let remarks = Vec::new();
         let blanks_separate_servers = false;
         Ok(Self {
@@ -274,7 +275,8 @@ impl<'a> Cursor<'a> {
             let parsed = parse(&token.text);
             // A unit belongs to its number, even if they are wrong together.
             if parsed.is_ok() || count == 2 && jangada_text::is_unit_of_time(&next.text) {
-                (best, self.at) = ((parsed, token.clone()), ahead.at);
+                best = (parsed, token.clone());
+                self.at = ahead.at;
             }
         }
         match best {

@@ -186,7 +186,8 @@ pub(crate) const EXPECTATIONS: &[Keyword] = &[
         example: "expect holder printer ada for 5s",
         arguments: "FILE HOLDER within/for",
         grammar: Grammar::Statement(|c| {
-            let (lock, holder) = (locks::name(c)?, Some(locks::holder(c)?));
+            let lock = locks::name(c)?;
+            let holder = Some(locks::holder(c)?);
             expected_state(c, ClusterState::Holder { lock, holder })
         }),
     },
@@ -292,7 +293,8 @@ fn expected(expectation: Expectation) -> Result<Statement> {
 /// Parses `[within DURATION] [for DURATION]` after a state, in any order.
 fn expected_state(c: &mut Cursor<'_>, state: ClusterState) -> Result<Statement> {
     let mut duration = |keyword| c.optional(keyword, |c| value::duration(c, None));
-    let (mut within, time) = (duration("within")?, duration("for")?);
+    let mut within = duration("within")?;
+    let time = duration("for")?;
     if within.is_none() {
         within = duration("within")?;
     }
@@ -448,7 +450,8 @@ fn no_file(c: &mut Cursor<'_>) -> Result<Statement> {
 }
 
 fn role(c: &mut Cursor<'_>) -> Result<Statement> {
-    let (servers, role) = (value::servers(c)?, value::role(c)?);
+    let servers = value::servers(c)?;
+    let role = value::role(c)?;
     expected_state(c, ClusterState::Role { servers, role })
 }
 

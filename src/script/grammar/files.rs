@@ -392,12 +392,14 @@ impl Display for FileCommand {
                 write!(f, "delete {}{}", MaybeQuoted(file), Condition(*revision))
             }
             Self::Rename { file, name, replace, revision } => {
-                let (file, name) = (MaybeQuoted(file), MaybeQuoted(name));
+                let file = MaybeQuoted(file);
+                let name = MaybeQuoted(name);
                 let replace = if *replace { " replace" } else { "" };
                 write!(f, "rename {file} {name}{replace}{}", Condition(*revision))
             }
             Self::Copy { file, name, revision } => {
-                let (file, name) = (MaybeQuoted(file), MaybeQuoted(name));
+                let file = MaybeQuoted(file);
+                let name = MaybeQuoted(name);
                 write!(f, "copy {file} {name}{}", Condition(*revision))
             }
             Self::Attribute { file, key, value } => {
@@ -470,7 +472,8 @@ fn list(c: &mut Cursor<'_>) -> Result<FileCommand> {
 }
 
 fn get(c: &mut Cursor<'_>) -> Result<FileCommand> {
-    let (file, path) = (file(c)?, path(c)?);
+    let file = file(c)?;
+    let path = path(c)?;
     Ok(FileCommand::Get { file, path, view: view(c)?, consistency: consistency(c) })
 }
 
@@ -493,7 +496,8 @@ fn delete(c: &mut Cursor<'_>) -> Result<FileCommand> {
 }
 
 fn rename(c: &mut Cursor<'_>) -> Result<FileCommand> {
-    let (file, name) = (file(c)?, name(c)?);
+    let file = file(c)?;
+    let name = name(c)?;
     let replace = !file.ends_with('/') && c.eat_keyword("replace");
     Ok(FileCommand::Rename { file, name, replace, revision: condition(c)? })
 }
@@ -513,7 +517,8 @@ fn limits(c: &mut Cursor<'_>) -> Result<FileCommand> {
     let size = |c: &mut Cursor<'_>| -> Result<u64> {
         Ok(c.value("a size, such as 1MiB", jangada_text::size)?.0)
     };
-    let (file_bytes, store_bytes) = (c.optional("file", size)?, c.optional("store", size)?);
+    let file_bytes = c.optional("file", size)?;
+    let store_bytes = c.optional("store", size)?;
     let files = c.optional("files", |c| value::number(c, "a number of files", 1, u64::MAX))?;
     Ok(FileCommand::Limits { file_bytes, store_bytes, files })
 }

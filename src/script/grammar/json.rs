@@ -139,7 +139,8 @@ impl<'a> Scanner<'a> {
     }
 
     fn value(&mut self, depth: usize) -> Result<()> {
-        let (next, word) = (self.peek(), self.word());
+        let next = self.peek();
+        let word = self.word();
         if depth > MAX_DEPTH {
             return Err(self.expected(&format!("at most {MAX_DEPTH} levels of nesting")));
         }
@@ -230,7 +231,8 @@ impl<'a> Scanner<'a> {
     }
 
     fn string(&mut self) -> Result<()> {
-        let (mut token, mut characters) = (String::from('"'), self.rest().char_indices().skip(1));
+        let mut token = String::from('"');
+        let mut characters = self.rest().char_indices().skip(1);
         while let Some((at, c)) = characters.next() {
             match c {
                 '"' => {

@@ -166,7 +166,8 @@ pub(super) fn time_to_live(c: &mut Cursor<'_>) -> Result<Duration> {
 }
 
 fn level(c: &mut Cursor<'_>) -> Result<Statement> {
-    let (first, newest) = (FeatureLevel::FIRST.get().into(), FeatureLevel::NEWEST.get().into());
+    let first = FeatureLevel::FIRST.get().into();
+    let newest = FeatureLevel::NEWEST.get().into();
     let level = value::number(c, "a feature level", first, newest)?;
     Ok(Statement::Level(FeatureLevel::new(level as u32)))
 }
@@ -177,7 +178,8 @@ fn take(c: &mut Cursor<'_>, manner: Manner) -> Result<FileCommand> {
 
 /// Parses the arguments of `lock`, among which `ttl` and `wait` may come in any order.
 fn lock(c: &mut Cursor<'_>) -> Result<FileCommand> {
-    let (claim, first) = (claim(c)?, ttl(c)?);
+    let claim = claim(c)?;
+    let first = ttl(c)?;
     let wait = c.optional("wait", |c| value::duration(c, Some("s")))?.unwrap_or_default();
     let ttl = first.map_or_else(|| ttl(c), |ttl| Ok(Some(ttl)))?.unwrap_or(DEFAULT_TTL);
     Ok(FileCommand::Take(Take { claim, ttl, manner: Manner::Lock { wait } }))
@@ -271,7 +273,8 @@ mod tests {
 
     #[test]
     fn holders_and_fenced_changes_are_completed() {
-        let (files, holders) = (vec!["notes".to_owned()], vec!["ada".to_owned()]);
+        let files = vec!["notes".to_owned()];
+        let holders = vec!["ada".to_owned()];
         let context = CompletionContext { files, holders, ..CompletionContext::default() };
         let offered = |line: &str| complete(line, line.len(), &context).candidates;
         assert_eq!(offered("if-lock p as ada ap"), ["append"]);

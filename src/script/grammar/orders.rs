@@ -92,7 +92,8 @@ fn stall_or_latency(c: &mut Cursor<'_>) -> Result<Option<Duration>> {
 }
 
 pub(super) fn partition(c: &mut Cursor<'_>) -> Result<Statement> {
-    let (mut groups, mut named) = (Vec::new(), Vec::new());
+    let mut groups = Vec::new();
+    let mut named = Vec::new();
     loop {
         let start = c.position();
         let group = value::servers(c)?;
@@ -253,7 +254,8 @@ pub(super) fn heal(c: &mut Cursor<'_>) -> Result<Statement> {
 }
 
 pub(super) fn clock_rate(c: &mut Cursor<'_>) -> Result<Statement> {
-    let (servers, rate) = (value::servers(c)?, value::rate(c)?);
+    let servers = value::servers(c)?;
+    let rate = value::rate(c)?;
     Ok(Statement::Order(Order::ClockRate { servers, rate }))
 }
 

@@ -283,7 +283,8 @@ pub(super) fn clients(c: &mut Cursor<'_>) -> Result<Statement> {
         None if c.eat_keyword("using") => c.expect_keyword("all").map(|()| Workload::All)?,
         None => Workload::Files,
     };
-    let (every, reading) = (every.unwrap_or(DEFAULT_THINK_TIME), reading.unwrap_or_default());
+    let every = every.unwrap_or(DEFAULT_THINK_TIME);
+    let reading = reading.unwrap_or_default();
     Ok(Statement::Clients(Clients { count, time, every, at, reading, workload }))
 }
 

@@ -66,7 +66,8 @@ pub fn with_remarks(line: &str, variables: &Variables) -> Option<(Statement, Vec
 
 pub(crate) fn on_time(time: Duration) -> Option<Remark> {
     let whole = Duration::from_millis(time.as_nanos().div_ceil(1_000_000) as u64);
-    let (typed, kind) = (Time(time), Kind::Rounded);
+    let typed = Time(time);
+    let kind = Kind::Rounded;
     (whole != time).then(|| Remark {
         text: format!("timers count whole milliseconds, so {typed} can become {}", Time(whole)),
         kind,

@@ -25,7 +25,8 @@ pub(super) fn pace(c: &mut Cursor<'_>) -> Result<Statement> {
         Some(factor) => Ok(Statement::TimeTravel(TimeTravel::Pace(Some(factor)))),
         None => {
             let found = quoted(&token.text);
-            let (slow, fast) = (PACES.start(), PACES.end());
+            let slow = PACES.start();
+            let fast = PACES.end();
             Err(token.error(format!(
                 "{found} is not a pace: expected {slow} to {fast} times real time, or max"
             )))

@@ -136,7 +136,8 @@ fn question(c: &mut Cursor<'_>) -> Result<AnyQuestion> {
         return Ok(AnyQuestion::NoLeader);
     }
     // The verb may come first: `why was entry 4 overwritten?`
-    let (has_verb, has_noun) = (eat_verb(c), c.eat_keyword("entry"));
+    let has_verb = eat_verb(c);
+    let has_noun = c.eat_keyword("entry");
     let token = c.next_word("`no-leader`, a server or an index")?;
     let number = |digits: &str| digits.parse::<u64>().ok().filter(|number| *number > 0);
     let numbers = match token.text.split_once('@') {

@@ -110,7 +110,8 @@ impl FileDisk {
     ) -> Result<Self, DiskError> {
         let reader = Reader::new(folder);
         reader.clean_up()?;
-        let (writer, sizes) = (Writer::open(folder)?, Arc::new(Sizes::default()));
+        let writer = Writer::open(folder)?;
+        let sizes = Arc::new(Sizes::default());
         let (done, outcomes) = sync_channel(1);
         let worker = Worker { writer, done, sizes: sizes.clone(), metrics, wake, _lock: lock };
         worker.publish_sizes();

@@ -185,7 +185,8 @@ pub(super) fn read(
     directory: &DataPath,
     expected: ExpectedIdentity,
 ) -> Result<Identity, DataDirError> {
-    let (path, text) = (directory.path.join(IDENTITY_FILE), load(directory)?);
+    let path = directory.path.join(IDENTITY_FILE);
+    let text = load(directory)?;
     let value = |name| value(&text, name);
     let unreadable = |what| DataDirError::Unreadable { path: path.clone(), what };
     // Check the format first, because the other lines may differ in another format.

@@ -49,7 +49,8 @@ impl DataPath {
         let in_use = self.volume.holder(&self.path);
         let folder = self.join(LOG);
         if !folder.is_dir() {
-            let (summary, damage) = (LogSummary::default(), Some(StorageError::NotFormatted));
+            let summary = LogSummary::default();
+            let damage = Some(StorageError::NotFormatted);
             return Ok(Inspection { identity, summary, damage, in_use });
         }
         let disk = Reader::read_only(&folder);

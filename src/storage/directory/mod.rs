@@ -318,14 +318,16 @@ impl DataPath {
         let (lock, identity) = lock_existing(self, expected)?;
         // An earlier process may have been killed after it had renamed the identity or the log.
         self.sync_dir().map_err(|error| DataDirError::within(self, "sync", &self.path, &error))?;
-        let (founders, levels) = (identity_file::founders(self)?, identity_file::levels(self)?);
+        let founders = identity_file::founders(self)?;
+        let levels = identity_file::levels(self)?;
         let label = Rc::new(DirectoryLabel::read(self)?);
         let folder = self.join(LOG);
         let failed = |error: StorageError| DataDirError::storage(&folder, identity, error);
         if !folder.is_dir() {
             return Err(failed(StorageError::NotFormatted));
         }
-        let (metrics, wake) = (DiskMetrics::default(), Arc::default());
+        let metrics = DiskMetrics::default();
+        let wake = Arc::default();
         let disk = FileDisk::open(&folder, lock, metrics.clone(), Arc::clone(&wake));
         let disk = disk.map_err(|error| failed(error.into()))?;
         let options = Options { shares_payloads: label.shares_payloads(), ..self.options };
@@ -337,7 +339,8 @@ impl DataPath {
         };
         let mut log = opened.map_err(failed)?;
         log.label = Some(label);
-        let (data, log) = (self.clone(), Rc::new(RefCell::new(log)));
+        let data = self.clone();
+        let log = Rc::new(RefCell::new(log));
         let presence = RefCell::new(Presence::of(self));
         Ok(DataDir { data, identity, founders, levels, log, metrics, wake, presence })
     }

@@ -31,7 +31,8 @@ pub(super) fn copy(old: &DataPath, new: &DataPath, last: Index) -> Result<(), Da
         copied.map_err(|error| DataDirError::io("copy", &from.path, &error))?;
     }
     if is_there(&HASHES) && !is_there(&SALVAGED) {
-        let (file, text) = (new.join(SALVAGED), format!("{last}\n"));
+        let file = new.join(SALVAGED);
+        let text = format!("{last}\n");
         create(&file, text.as_bytes())
             .map_err(|error| DataDirError::io("write", &file.path, &error))?;
     }

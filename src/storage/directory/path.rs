@@ -95,7 +95,8 @@ impl DataPath {
     }
 
     pub(super) fn with_path(&self, path: PathBuf) -> Self {
-        let (volume, simulator) = (self.volume.clone(), self.simulator.clone());
+        let volume = self.volume.clone();
+        let simulator = self.simulator.clone();
         Self { volume, path, options: self.options, simulator }
     }
 
@@ -107,7 +108,9 @@ impl DataPath {
     pub(super) fn read(&self) -> io::Result<Vec<u8>> {
         const BLOCK: usize = 64 << 10;
         // The size is not looked up by the path, because another file may have that by now.
-        let (file, mut bytes, mut block) = (self.open_file(Access::Read)?, Vec::new(), Vec::new());
+        let file = self.open_file(Access::Read)?;
+        let mut bytes = Vec::new();
+        let mut block = Vec::new();
         loop {
             file.read_at(bytes.len() as u64, BLOCK, &mut block)?;
             if block.is_empty() {

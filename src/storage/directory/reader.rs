@@ -54,7 +54,8 @@ impl<D: HasReader> DiskFiles for D {
         const BLOCK: usize = 64 << 10;
         let file = self.reader().open(id, length)?;
         let size = self.size(id)?.min(length as u64) as usize;
-        let (mut bytes, mut block) = (vec![0; size], Vec::new());
+        let mut bytes = vec![0; size];
+        let mut block = Vec::new();
         for (number, part) in bytes.chunks_mut(BLOCK).enumerate() {
             let at = (number * BLOCK) as u64;
             if let Err(error) = read_exactly(&*file, at, part.len(), &mut block) {

@@ -57,7 +57,8 @@ impl DataPath {
         let identity = Identity { cluster, ..old_identity };
         // The new cluster begins in the next term. A later one shows that a server has run.
         let charter = format!("salvaged {}", old.log.load().persistent.current_term.0 + 1);
-        let (servers, charter) = (vec![old_identity.server], Some(charter));
+        let servers = vec![old_identity.server];
+        let charter = Some(charter);
         let founders = Founders { servers, unanimous: false, charter };
         let levels = Levels { founding: None, ..identity_file::levels(self)? };
         let charter = identity_file::founders(self)?.charter;

@@ -96,7 +96,9 @@ impl Writer<LogFolder> {
 
 impl<F: Vfs> Writer<F> {
     pub(super) fn new(vfs: F, path: PathBuf, segment_bytes: u64) -> Self {
-        let (open, spare, recycled) = (BTreeMap::new(), Spare::Wanted, Vec::new());
+        let open = BTreeMap::new();
+        let spare = Spare::Wanted;
+        let recycled = Vec::new();
         Self {
             vfs,
             path,
@@ -176,7 +178,8 @@ impl<F: Vfs> Writer<F> {
             false => self.zeros_wait.saturating_sub(1),
         };
         self.streamed.clear();
-        let (mut dirty, mut renamed) = (BTreeSet::new(), false);
+        let mut dirty = BTreeSet::new();
+        let mut renamed = false;
         // A new file must not overwrite a segment that is removed in the same batch: until the
         // directory is synced, a crash may bring that back.
         let makes_files = changes.iter().any(|it| matches!(it, Change::Create { .. }));

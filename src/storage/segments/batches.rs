@@ -86,7 +86,8 @@ impl<D: Disk> SegmentLog<D> {
 
     /// Requests a batch that protects what is durable.
     fn protect(&mut self) {
-        (self.batch_requested, self.mark_at) = (true, None);
+        self.batch_requested = true;
+        self.mark_at = None;
         if self.protected < self.written.0 {
             self.write(RecordKind::SyncMark, 0, |_, _| {});
         }
@@ -105,7 +106,8 @@ impl<D: Disk> SegmentLog<D> {
             self.add_removals(&mut changes, now);
             batch.bytes = std::mem::take(&mut self.queued_bytes);
             batch.purpose = std::mem::take(&mut self.purpose);
-            (batch.sequence, batch.durable) = (self.sequence, self.all_written());
+            batch.sequence = self.sequence;
+            batch.durable = self.all_written();
             // Chunks and removals alone protect nothing.
             if self.sequence > self.synced {
                 batch.protects = self.synced;
@@ -126,7 +128,8 @@ impl<D: Disk> SegmentLog<D> {
         self.batch = Some(batch);
         self.batch_requested =
             self.packs.is_waiting() || !self.queue.is_empty() || !self.deferred_chunks.is_empty();
-        (self.retry_at, self.mark_at) = (None, None);
+        self.retry_at = None;
+        self.mark_at = None;
         self.disk.submit(changes, now);
     }
 
@@ -143,7 +146,8 @@ impl<D: Disk> SegmentLog<D> {
     }
 
     fn all_written(&self) -> Durable {
-        let (term, last) = (self.last_append_term, self.log.last.index);
+        let term = self.last_append_term;
+        let last = self.log.last.index;
         Durable { write: self.written, term, last, chunks: self.packs.durable }
     }
 
@@ -162,7 +166,8 @@ impl<D: Disk> SegmentLog<D> {
         match outcome {
             Outcome::Done => {
                 self.full &= self.chunks_alone;
-                (self.synced, self.durable) = (batch.sequence, batch.durable);
+                self.synced = batch.sequence;
+                self.durable = batch.durable;
                 self.protected = batch.protects;
                 if batch.has_chunks {
                     self.packs.on_batch_durable();

@@ -89,7 +89,8 @@ impl Segments {
         let file = SegmentFile { number, bytes, header: Some(header), wants_link: true };
         self.files.push_back(file);
         if let Some((beginning, _)) = self.planned.take_if(|(_, needs)| *needs <= synced) {
-            (self.stated, self.header) = (beginning, header);
+            self.stated = beginning;
+            self.header = header;
         }
         self.stated
     }
@@ -109,7 +110,8 @@ impl Segments {
                 && first <= synced
                 && std::mem::take(&mut file.wants_link)
             {
-                let (crc_seed, at) = (crc_seed_of(file.number), file.bytes - LINK_BYTES as u64);
+                let crc_seed = crc_seed_of(file.number);
+                let at = file.bytes - LINK_BYTES as u64;
                 let mut bytes = Vec::with_capacity(LINK_BYTES);
                 record::write(
                     &mut bytes,

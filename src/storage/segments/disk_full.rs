@@ -76,7 +76,8 @@ impl<D: Disk> SegmentLog<D> {
         self.chunks_alone = true;
         let changes = self.removals(REMOVALS_WHEN_FULL).collect();
         self.batch = Some(self.empty_batch());
-        (self.batch_requested, self.retry_at) = (true, None);
+        self.batch_requested = true;
+        self.retry_at = None;
         self.disk.submit(changes, now);
     }
 
@@ -151,7 +152,9 @@ impl<D: Disk> SegmentLog<D> {
         self.purpose = self.purpose.and(batch.purpose);
         let shorter = (self.may_shorten_log() && self.shorten(&mut log))
             | (self.may_shorten_chunks(&chunks) && self.shorten(&mut chunks));
-        (self.queue, self.deferred_chunks, self.batch_requested) = (log, chunks, true);
+        self.queue = log;
+        self.deferred_chunks = chunks;
+        self.batch_requested = true;
         self.withdraw_dropped_chunks();
         if !shorter {
             self.full = true;

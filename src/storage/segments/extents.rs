@@ -54,7 +54,8 @@ impl Extents {
         }
         match self.extents.back_mut() {
             Some(last) if follows && last.segment == segment && end - last.at <= EXTENT_BYTES => {
-                (last.end, last.sequence) = (end, sequence);
+                last.end = end;
+                last.sequence = sequence;
             }
             _ => self.extents.push_back(Extent { first, segment, at, end, sequence }),
         }
@@ -103,7 +104,9 @@ impl Extents {
         let later = self.extents.partition_point(|extent| extent.first <= after.next());
         let place = later.saturating_sub(1);
         // The last read: its segment, its offset and its bytes.
-        let (mut segment, mut start, mut part) = (0, 0, Bytes::new());
+        let mut segment = 0;
+        let mut start = 0;
+        let mut part = Bytes::new();
         for (extent, following) in self.extents.range(place..).zip(place + 1..) {
             if found.last.index >= last || found.bytes() > max_bytes {
                 break;
@@ -112,7 +115,8 @@ impl Extents {
             if extent.segment != segment || extent.end > start + part.len() as u64 {
                 // Include the extents that follow: a slow disk takes about as long for a small
                 // read.
-                (segment, start) = (extent.segment, extent.at);
+                segment = extent.segment;
+                start = extent.at;
                 let fits = |it: &&Extent| {
                     it.segment == segment && it.first <= last && it.end - start <= READ_BYTES
                 };

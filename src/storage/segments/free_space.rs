@@ -35,7 +35,8 @@ const GAIN_PART: u64 = 16;
 impl<D: Disk> SegmentLog<D> {
     /// Returns how many bytes of large entries fit, if the disk can tell.
     pub(super) fn update_room(&mut self) -> Option<u64> {
-        let ((free, size), whole) = (self.disk.space()?, self.options.segment_bytes);
+        let (free, size) = self.disk.space()?;
+        let whole = self.options.segment_bytes;
         let headroom = (size / HEADROOM_PART).clamp(whole / 16, 2 * whole);
         let free = free.saturating_sub(self.segments.bytes_to_create(self.synced));
         let (free, rest) = if self.is_out_of_space() { (0, 0) } else { (free, self.rest()) };

@@ -506,7 +506,8 @@ impl<D: Disk> Storage for SegmentLog<D> {
     }
 
     fn append(&mut self, first: Index, entries: Entries) -> WriteId {
-        let (length, count) = (payload::entries_length(&entries), entries.len());
+        let length = payload::entries_length(&entries);
+        let count = entries.len();
         if count > 1 && length > MAX_UNUSED_BYTES && record::size(length) as u64 >= self.rest() {
             self.append(first, entries.slice(0, count / 2));
             return self.append(Index(first.0 + count as u64 / 2), entries.slice(count / 2, count));

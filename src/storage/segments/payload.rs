@@ -68,7 +68,8 @@ impl Vote {
     }
 
     fn decode(payload: &mut PayloadReader<'_>) -> Option<Self> {
-        let (term, server) = (Term(payload.read_u64()?), payload.read_u64()?);
+        let term = Term(payload.read_u64()?);
+        let server = payload.read_u64()?;
         let recovering = payload.read_u64()? != 0;
         Some(Self { term, voted_for: (server != 0).then_some(ServerId(server)), recovering })
     }

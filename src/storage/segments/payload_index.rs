@@ -62,7 +62,8 @@ impl PayloadIndex {
         {
             let Payload::Command(bytes) = &entry.payload else { continue };
             if bytes.len() >= LARGE_PAYLOAD_BYTES {
-                let (index, address) = (Index(index), bytes.as_ptr() as usize);
+                let index = Index(index);
+                let address = bytes.as_ptr() as usize;
                 let location = LogLocation { at: record.at + place as u64, ..record };
                 let stored = StoredPayload { index, payload: bytes.clone(), location };
                 self.by_address.insert(address, stored);
@@ -122,8 +123,9 @@ mod tests {
 
     #[test]
     fn finds_slice_of_payload() {
-        let (one, other, small) =
-            (large(1), large(2), Bytes::from(vec![3; LARGE_PAYLOAD_BYTES - 1]));
+        let one = large(1);
+        let other = large(2);
+        let small = Bytes::from(vec![3; LARGE_PAYLOAD_BYTES - 1]);
         let mut payloads = PayloadIndex::default();
         let record = LogLocation { segment: 7, at: 1000, sequence: 5 };
         payloads.append(Index(1), &entries(&[&one, &small, &other]), record);

@@ -241,7 +241,8 @@ pub(super) fn write_with_gaps(
     numbers: (RecordKind, u64, u64),
     payload: impl FnOnce(&mut Vec<u8>, &mut Vec<Gap>),
 ) -> Vec<Gap> {
-    let (start, mut gaps) = (out.len(), Vec::new());
+    let start = out.len();
+    let mut gaps = Vec::new();
     out.resize(start + HEAD, 0);
     payload(out, &mut gaps);
     seal(out, start, &gaps, (crc_seed, at), numbers);
@@ -266,7 +267,8 @@ fn seal(
     head[16..20].copy_from_slice(&lag.to_le_bytes());
     head[20..24].copy_from_slice(&(kind as u32).to_le_bytes());
     let crc_seed = if kind == RecordKind::Header { CrcSeed::HEADER } else { crc_seed };
-    let (mut crc, mut from) = (crc_seed.hasher(at), start + 4);
+    let mut crc = crc_seed.hasher(at);
+    let mut from = start + 4;
     for gap in gaps {
         crc.update(&out[from..gap.place]);
         crc.update(&gap.bytes);
@@ -414,7 +416,8 @@ impl PrefixCrcs {
     /// Returns the same as [`CrcSeed::crc`] for a record. CRCs are linear, so the part for the
     /// preceding bytes can be replaced by the initial value for the record.
     fn of_record(&self, file: &[u8], record: &Record, crc_seed: CrcSeed) -> u32 {
-        let (at, end) = (record.at + ALIGNMENT, record.end);
+        let at = record.at + ALIGNMENT;
+        let end = record.end;
         let begins = crc_seed.crc(record.at as u64, &file[record.at + 4..at]);
         let mut crc = Hasher::new_with_initial(begins ^ self.before(file, at));
         let whole = self.before(file, end);
@@ -474,7 +477,8 @@ mod tests {
         let crc_seed = CrcSeed { crc: 7, start: 0 };
         let mut file = vec![3; 40];
         for sequence in 1..=20 {
-            let (at, inner) = (file.len() as u64, file[file.len() / 2 / 8 * 8..].to_vec());
+            let at = file.len() as u64;
+            let inner = file[file.len() / 2 / 8 * 8..].to_vec();
             write(&mut file, crc_seed, at, (RecordKind::Entries, sequence, 0), |out| {
                 out.extend(vec![0; sequence as usize]);
                 out.extend(inner);

@@ -171,7 +171,8 @@ impl LogSummary {
             RecordKind::Chunk | RecordKind::List | RecordKind::Link => return None,
             RecordKind::Vote => {
                 let vote = Vote::of(record, bytes)?;
-                (line.kind, line.text) = ("vote", vote.to_string());
+                line.kind = "vote";
+                line.text = vote.to_string();
                 self.vote = Some(vote);
             }
             RecordKind::Snapshot | RecordKind::SnapshotOnLog => {
@@ -188,7 +189,8 @@ impl LogSummary {
                     self.entries.clear();
                     self.last_entry = None;
                 }
-                (self.vote, self.snapshot) = (Some(vote), Some(snapshot));
+                self.vote = Some(vote);
+                self.snapshot = Some(snapshot);
             }
             RecordKind::Entries => {
                 let (first, entries) = decode_entries(record, bytes)?;

@@ -122,8 +122,8 @@ pub async fn plan_extraction<'a>(
     replace: bool,
 ) -> (Vec<(&'a str, bool)>, Extracted) {
     let lost = point.lost.iter().map(|(name, why)| (name.clone(), Error::Damaged(why.clone())));
-    let (mut written, mut others) =
-        (Vec::new(), Extracted { failed: lost.collect(), ..Extracted::default() });
+    let mut written = Vec::new();
+    let mut others = Extracted { failed: lost.collect(), ..Extracted::default() };
     for file in point.files.iter().filter(|it| !is_folder(name_of(it))) {
         let name = name_of(file);
         match Target::new(dir, file, replace).compare() {
@@ -233,7 +233,8 @@ impl Extraction<'_> {
                 pieces.iter().try_for_each(|it| draft.write_all(it)).map(|()| draft)
             });
             let (written, following) = futures_util::future::join(write, rest.try_next()).await;
-            (draft, next) = (written.map_err(|it| target.error(it))?, following);
+            draft = written.map_err(|it| target.error(it))?;
+            next = following;
         }
         target.finish(&draft).map(|()| true).map_err(|it| target.error(it))
     }

@@ -36,8 +36,9 @@ pub(super) struct Target {
 
 impl Target {
     pub(super) fn new(dir: &Path, file: &ArchivedFile, replace: bool) -> Self {
-        let (path, (kind, time_and_mode), info) =
-            (dir.join(name_of(file)), form_of(file), &file.details.info);
+        let path = dir.join(name_of(file));
+        let (kind, time_and_mode) = form_of(file);
+        let info = &file.details.info;
         let draft = path.with_file_name(format!("{TEMPORARY_PREFIX}{}", info.uuid));
         Self {
             path,

@@ -61,7 +61,8 @@ impl TimeAndMode {
 
     /// Returns `attributes` with this time and mode.
     pub fn added_to(self, mut attributes: Attributes) -> Attributes {
-        (attributes.modified, attributes.mode) = (self.modified, self.mode);
+        attributes.modified = self.modified;
+        attributes.mode = self.mode;
         attributes
     }
 

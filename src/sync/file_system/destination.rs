@@ -193,7 +193,8 @@ pub(super) const MODE_BITS: u32 = 0o7777;
 /// The argument that sets the modification time of a file, and keeps its access time.
 pub(crate) fn timestamps(modified: Timestamp) -> Timestamps {
     let nanos = modified.nanos();
-    let (tv_sec, tv_nsec) = (nanos.div_euclid(NANOS), nanos.rem_euclid(NANOS) as _);
+    let tv_sec = nanos.div_euclid(NANOS);
+    let tv_nsec = nanos.rem_euclid(NANOS) as _;
     let last_access = Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT };
     Timestamps { last_access, last_modification: Timespec { tv_sec, tv_nsec } }
 }

@@ -97,7 +97,8 @@ impl<'a> Run<'a> {
 
     fn finish_local_folder(&self, local: &LocalFolder<'_>, path: &str) -> Result<(), Error> {
         local.restore_mode(path)?;
-        let (time_and_mode, there) = (self.time_and_mode_for(path), self.dest.entries.get(path));
+        let time_and_mode = self.time_and_mode_for(path);
+        let there = self.dest.entries.get(path);
         // A folder that is missing, or whose name collides with another, has been reported already.
         let is_usable = self.check_way(path).is_ok() && !self.is_unusable(path);
         if time_and_mode != TimeAndMode::NONE && is_usable {

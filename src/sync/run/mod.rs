@@ -105,7 +105,8 @@ impl Route<'_> {
 impl<'a> Run<'a> {
     async fn run(mut self) {
         self.report_left_out();
-        let (steps, surplus) = (self.steps(), self.surplus());
+        let steps = self.steps();
+        let surplus = self.surplus();
         let (in_the_way, others): (Vec<&str>, Vec<&str>) = surplus
             .iter()
             .map(String::as_str)

@@ -39,7 +39,8 @@ impl Run<'_> {
     /// Reports a change. For the top folder, only a new mode is reported: that folder is not among
     /// the files that the user counts, and its time changes with them.
     pub(super) fn done(&self, action: Action, path: &str) {
-        let (entry, there) = (&self.source.entries[path], self.dest.entries.get(path));
+        let entry = &self.source.entries[path];
+        let there = self.dest.entries.get(path);
         let has_new_mode =
             there.and_then(|it| it.time_and_mode.mode()) != entry.time_and_mode.mode();
         match action {
@@ -54,7 +55,8 @@ impl Run<'_> {
         if let Some(reason) = self.check_way(path)? {
             return Ok(Outcome::Skipped(reason));
         }
-        let (entry, there) = (&self.source.entries[path], self.dest.entries.get(path));
+        let entry = &self.source.entries[path];
+        let there = self.dest.entries.get(path);
         let there = there.filter(|there| !there.is_implied());
         if self.settings.no_replace && there.is_some() {
             let reason =

@@ -108,7 +108,8 @@ impl Track {
             && let Some(span) = self.terms.iter_mut().rfind(|span| span.term == term)
             && span.leader.is_none()
         {
-            (span.leader, span.elected) = (Some(server), Some(Moment(at)));
+            span.leader = Some(server);
+            span.elected = Some(Moment(at));
         }
     }
 }
@@ -118,7 +119,8 @@ impl Chronicle {
         if let TraceKind::Committed { index, .. } = line.kind {
             self.committed = self.committed.max(index);
         }
-        (self.track.lines, self.track.end) = (self.track.lines + 1, line.at);
+        self.track.lines = self.track.lines + 1;
+        self.track.end = line.at;
         let about = match &line.kind {
             TraceKind::Delivered { number, .. } | TraceKind::Lost { number, .. } => {
                 self.sent.get(number).copied()
@@ -175,7 +177,8 @@ impl Chronicle {
                 self.track.mark(at, "down", Some(server), &line.kind);
             }
             TraceKind::Violated { ref property, ref text, .. } => {
-                let (property, text) = (property.clone(), text.clone());
+                let property = property.clone();
+                let text = text.clone();
                 self.violations.push(Violated { at: Moment(at), property, text });
                 self.track.mark(at, "violation", None, &line.kind);
             }
@@ -234,7 +237,8 @@ impl Chronicle {
     fn enter(&mut self, at: Time, server: ServerId, role: RoleKind, term: Term) {
         let past = self.past(server);
         past.set_role(Some(role));
-        (past.term, past.has_run) = (term, true);
+        past.term = term;
+        past.has_run = true;
         past.votes = Votes { granted: vec![server], refused: Vec::new() };
         self.track.enter(at, server, role, term);
     }

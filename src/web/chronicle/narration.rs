@@ -18,7 +18,9 @@ use crate::protocol::{Happening, Moment, Overwritten, Transition};
 
 /// Returns a happening of the routine, at time zero.
 fn routine(server: ServerId, rule: impl Into<Option<&'static str>>, text: String) -> Happening {
-    let (at, server, rule) = (Moment::default(), Some(server), rule.into());
+    let at = Moment::default();
+    let server = Some(server);
+    let rule = rule.into();
     Happening { at, server, text, notable: false, rule, transition: None }
 }
 
@@ -52,7 +54,8 @@ pub(crate) fn of_line(
         },
         TraceKind::Follows { server, leader, term, .. } => {
             let Past { role, term: before, .. } = *past(server);
-            let (transition, follows) = (arrow(server, "follower"), Some(RoleKind::Follower));
+            let transition = arrow(server, "follower");
+            let follows = Some(RoleKind::Follower);
             let rule = match role {
                 _ if term > before => rule::HIGHER_TERM,
                 Some(RoleKind::Candidate | RoleKind::PreCandidate) => rule::CANDIDATE_YIELD,
@@ -320,7 +323,8 @@ pub(crate) fn of_status(
     now: &ServerStatus,
 ) -> Option<Happening> {
     let state = |it: &ServerStatus| (it.role, it.term, it.leader);
-    let (server, term) = (now.id, now.term);
+    let server = now.id;
+    let term = now.term;
     let text = match (now.role, now.leader) {
         _ if before.is_some_and(|before| state(before) == state(now)) => return None,
         (None, _) => format!("{server} does not answer."),

@@ -22,7 +22,8 @@ pub(super) struct Losses {
 impl Losses {
     /// Compares the core of a server with what it was a step before.
     pub(super) fn see(&mut self, at: Time, node: &Node) {
-        let (open, last) = (self.open.entry(node.id()).or_default(), node.last_log().index);
+        let open = self.open.entry(node.id()).or_default();
+        let last = node.last_log().index;
         for Position { index, term } in open.drain(..) {
             if index > last || node.term_at(index).is_some_and(|now| now != term) {
                 let lost = Overwritten { index, term, at: Moment(at) };

@@ -108,9 +108,11 @@ pub(crate) struct RecordingEngine {
 
 impl Incident {
     pub(crate) fn open(folders: &[PathBuf]) -> Result<Self, String> {
-        let (mut chronicle, mut times, mut end) =
-            (Chronicle::default(), Vec::new(), Time::default());
-        let (mut begun, mut losses) = (BTreeMap::new(), Losses::default());
+        let mut chronicle = Chronicle::default();
+        let mut times = Vec::new();
+        let mut end = Time::default();
+        let mut begun = BTreeMap::new();
+        let mut losses = Losses::default();
         let report = replay(folders, |number, at, item| {
             end = at;
             if number % DISTANCE == 0 {
@@ -133,7 +135,9 @@ impl Incident {
             let (property, text) = text.split_once(" is violated: ").unwrap_or(("other", text));
             Violated { at: Moment(at), property: property.to_owned(), text: text.to_owned() }
         });
-        let (folders, track, report) = (folders.to_vec(), chronicle.track, report.to_string());
+        let folders = folders.to_vec();
+        let track = chronicle.track;
+        let report = report.to_string();
         Ok(Self { folders, track, times, begun, end, losses, violation, report })
     }
 
@@ -181,7 +185,8 @@ fn replay(
 ) -> Result<Report, String> {
     let recordings: Result<Vec<_>, _> = folders.iter().map(|it| Recording::open(it)).collect();
     let recordings = recordings.map_err(|error| error.to_string())?;
-    let (mut trace, mut number) = (SharedText::default(), 0);
+    let mut trace = SharedText::default();
+    let mut number = 0;
     let written = trace.clone();
     let mut next = |at, item: Item<'_>| {
         visit(number, at, item);
@@ -250,7 +255,9 @@ impl State {
         let mut status = ServerStatus::new(self.raft.id, self.condition);
         if status.is_down() {
             let Status { term, voted_for, last_log, snapshot, .. } = self.raft;
-            (status.term, status.voted_for, status.last_log) = (term, voted_for, last_log);
+            status.term = term;
+            status.voted_for = voted_for;
+            status.last_log = last_log;
             status.sizes.snapshot.index = snapshot;
         } else {
             status.update(self.raft.clone(), self.applied, Some(self.due.since(now)));
@@ -299,12 +306,14 @@ impl RecordingEngine {
             self.window = self.incident.window_at(time)?;
         }
         if moves_window || time < self.now {
-            (self.played, self.states) = (0, self.window.before.clone());
+            self.played = 0;
+            self.states = self.window.before.clone();
             self.chronicle = Chronicle::default();
             for (id, State { raft, condition, .. }) in &self.states.0 {
                 let past = self.chronicle.servers.entry(*id).or_default();
                 past.role = (*condition == Condition::Running).then_some(raft.role);
-                (past.term, past.has_run) = (raft.term, true);
+                past.term = raft.term;
+                past.has_run = true;
             }
         }
         for kept in self.window.items[self.played..].iter().take_while(|it| it.at() <= time) {
@@ -355,7 +364,8 @@ impl RecordingEngine {
         let questions = frame::questions(&status, &self.chronicle);
         let frame = Frame { questions, ..frame::frame(&status, &self.chronicle, entries) };
         let violation = self.incident.violation.clone().filter(|it| it.at.0 <= self.now);
-        let (end, lamps) = (Moment(self.incident.end), frame::lamps(violation.as_slice()));
+        let end = Moment(self.incident.end);
+        let lamps = frame::lamps(violation.as_slice());
         let happenings = self.chronicle.take_happenings();
         Ok(Answer { frame: Some(Frame { end, lamps, ..frame }), happenings, ..Answer::default() })
     }
@@ -384,7 +394,8 @@ impl RecordingEngine {
     fn look(&mut self, line: &str, columns: Option<usize>) -> Result<Answer, String> {
         let transcript = Transcript::new(|| false);
         transcript.set_columns(columns);
-        let (mut time, mut why) = (self.now, None);
+        let mut time = self.now;
+        let mut why = None;
         match jangada_script::internal::parse(line, &Variables::new())
             .map_err(|error| error.to_string())?
         {

@@ -15,7 +15,8 @@ use super::{DISTANCE, Incident, Item, RecordingEngine, WINDOW, is_routine, repla
 
 impl RecordingEngine {
     pub(super) fn explain(&mut self, inquiry: &AnyInquiry) -> Result<Answer, String> {
-        let (now, end) = (self.now, self.incident.end);
+        let now = self.now;
+        let end = self.incident.end;
         let at = inquiry.at.map_or(now, |at| Time::default() + at);
         if at > end {
             return Ok(Answer::not_true(format!("The recordings end at {end} s.")));
@@ -46,7 +47,8 @@ impl RecordingEngine {
 
 impl Incident {
     fn explain(&self, question: AnyQuestion, status: ClusterStatus) -> Result<Answer, String> {
-        let (at, timing) = (status.at, status.timing.unwrap_or_default());
+        let at = status.at;
+        let timing = status.timing.unwrap_or_default();
         let mut observation = self.observe(question, at)?;
         if !question.is_about_event() {
             observation.statuses.push(status);

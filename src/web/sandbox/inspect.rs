@@ -32,7 +32,8 @@ const MAX_CALL: usize = 200;
 
 impl Run {
     pub(super) fn frame(&self) -> Result<Frame, String> {
-        let (debugger, present) = (self.debugger(), self.debugger().present());
+        let debugger = self.debugger();
+        let present = self.debugger().present();
         let mut status =
             present.status().ok_or("the simulated cluster has stopped: reload the page")?;
         let interventions = present.sandbox().interventions();
@@ -56,7 +57,8 @@ impl Run {
         let violations = present.sandbox().events().timed_violations().into_iter();
         let mut violations: Vec<_> = violations.map(violated).collect();
         violations.extend(self.wall.clone().filter(|wall| status.at >= tick_before(wall.at)));
-        let (fingerprint, (begun, busy)) = (present.fingerprint(), debugger.progress());
+        let fingerprint = present.fingerprint();
+        let (begun, busy) = debugger.progress();
         let output = present.sandbox().events().output().into_iter();
         Ok(Frame {
             end: Moment(debugger.timeline().end().max(status.at)),
@@ -192,7 +194,8 @@ fn call(ShownCall { number, command, server, began, ended, done, text }: ShownCa
         (_, Some(false)) => "refused",
         (_, None) => "unknown",
     };
-    let (line, began, ended) =
-        (line.chars().take(MAX_CALL).collect(), Moment(began), ended.map(Moment));
+    let line = line.chars().take(MAX_CALL).collect();
+    let began = Moment(began);
+    let ended = ended.map(Moment);
     Call { id: number, line, server, began, ended, outcome, text }
 }

@@ -175,7 +175,11 @@ impl SandboxEngine {
 impl Engine for SandboxEngine {
     fn answer(&mut self, request: Request) -> Result<Answer, String> {
         self.budget.renew();
-        rescue::note(|it| (it.opening, it.line, it.moves) = (None, None, false));
+        rescue::note(|it| {
+            it.opening = None;
+            it.line = None;
+            it.moves = false;
+        });
         catch_unwind(AssertUnwindSafe(|| self.carry_out(request))).unwrap_or_else(|payload| {
             let rescue = Rescue::before(panic_message(&*payload).unwrap_or_default());
             Ok(self.rescue(rescue))

@@ -153,7 +153,8 @@ impl Rescue {
             let found = chronicle.upgrade().and_then(|chronicle| {
                 chronicle.try_borrow().ok()?.violations.iter().find(|it| it.at == at).cloned()
             });
-            let (property, text) = (Property::Assertion.name().to_owned(), panic.to_owned());
+            let property = Property::Assertion.name().to_owned();
+            let text = panic.to_owned();
             let wall = found.unwrap_or(Violated { at, property, text });
             let (title, script) = match it.opening.clone() {
                 Some((title, script)) => (title, Some(script)),

@@ -57,7 +57,8 @@ impl Run {
         wall: Option<Violated>,
         budget: Rc<Budget>,
     ) -> Result<Self, String> {
-        let (size, most) = (script.text.len(), budget.limits.script_bytes);
+        let size = script.text.len();
+        let most = budget.limits.script_bytes;
         if size > most {
             return Err(format!(
                 "the scenario has {size} bytes, but the page accepts at most {most}: run it with \
@@ -85,7 +86,8 @@ impl Run {
         stop: usize,
         budget: Rc<Budget>,
     ) -> Result<Self, String> {
-        let (name, ending) = (title.as_deref().unwrap_or("scenario"), talk.scenario_with(stop));
+        let name = title.as_deref().unwrap_or("scenario");
+        let ending = talk.scenario_with(stop);
         let scenario = Scenario::parse(ending.as_bytes());
         let scenario = scenario.map_err(|error| error.report(name).trim_end().to_owned())?;
         let run = Self::new(Timeline::new(&scenario, Path::new(name)), budget)?;
@@ -101,7 +103,8 @@ impl Run {
     /// Plays all steps, which are those of the ending with this stop, and then goes to a moment.
     fn play_through(mut self, stop: usize, at: Time) -> Result<Self, String> {
         rescue::note(|it| it.moves = true);
-        let (last, mut failed) = (self.last_moment(), None);
+        let last = self.last_moment();
+        let mut failed = None;
         while self.debugger().has_steps() && self.now() < last {
             self.check_lines()?;
             let time = last.min(self.now() + SLICE);
@@ -138,7 +141,8 @@ impl Run {
 
     fn new(timeline: Timeline, budget: Rc<Budget>) -> Result<Self, String> {
         let chronicle = Rc::<RefCell<Chronicle>>::default();
-        let (seen, limits) = (chronicle.clone(), budget.limits);
+        let seen = chronicle.clone();
+        let limits = budget.limits;
         let transcript = Rc::new(Transcript::new(move || {
             let track = &seen.borrow().track;
             track.lines > limits.lines || track.end >= limits.end()
@@ -164,14 +168,17 @@ impl Run {
 
     /// Has every replay write the chronicle.
     fn observe(&mut self) -> Result<(), String> {
-        let (chronicle, ahead) = (self.chronicle.clone(), self.ahead.clone());
+        let chronicle = self.chronicle.clone();
+        let ahead = self.ahead.clone();
         let observed = self.session.debugger.observe(move |sandbox| {
-            let (Chronicle { track, .. }, ahead) = (chronicle.take(), &mut *ahead.borrow_mut());
+            let Chronicle { track, .. } = chronicle.take();
+            let ahead = &mut *ahead.borrow_mut();
             if track.lines > ahead.lines {
                 *ahead = track;
             }
             rescue::note_sandbox(sandbox.clock(), &chronicle);
-            let (lines, facts) = (chronicle.clone(), chronicle.clone());
+            let lines = chronicle.clone();
+            let facts = chronicle.clone();
             sandbox.events().watch_trace(move |line| lines.borrow_mut().add_line(line));
             sandbox.events().watch_facts(move |at, fact| facts.borrow_mut().add_fact(at, fact));
         });
@@ -259,7 +266,8 @@ impl Run {
     pub(super) fn go_to_stop(&mut self, stop: usize, end: bool) -> Result<Answer, String> {
         self.talk.place(stop, &[])?;
         if self.changed || self.ending != self.talk.scenario_with(stop) {
-            let (title, talk) = (self.title.clone(), self.talk.clone());
+            let title = self.title.clone();
+            let talk = self.talk.clone();
             let run = Self::at_ending(title, talk, stop, self.budget.clone())?;
             *self = run.play_through(stop, Time::default())?;
             // A link to a moment must open this ending.
@@ -354,7 +362,10 @@ impl Run {
         // The words of a lesson are no statements, and start sandboxes of their own.
         let statement = jangada_script::internal::parse(line, self.debugger().variables());
         let is_step = !matches!(statement, Ok(Some(Statement::TimeTravel(_))));
-        rescue::note(|it| (it.line, it.moves) = (is_step.then(|| line.into()), statement.is_ok()));
+        rescue::note(|it| {
+            it.line = is_step.then(|| line.into());
+            it.moves = statement.is_ok();
+        });
         let steps = self.debugger().timeline().steps().to_vec();
         self.session.waits = waits;
         let done = self.session.carry_out(line).map_err(text)?;
@@ -362,7 +373,8 @@ impl Run {
             steps.iter().map(|step| (step.line, step.text.clone())).collect::<Vec<_>>()
         };
         if lines(&steps) != lines(self.debugger().timeline().steps()) {
-            (self.changed, self.wall) = (true, None);
+            self.changed = true;
+            self.wall = None;
         }
         if !self.debugger().has_future() {
             self.ahead.take();
@@ -415,7 +427,8 @@ impl Run {
 
     /// Answers with the present frame, and with the error if what led to it has failed.
     pub(super) fn show(&mut self, done: Result<(), String>) -> Result<Answer, String> {
-        let (frame, tape) = (self.frame()?, Some(self.tape()));
+        let frame = self.frame()?;
+        let tape = Some(self.tape());
         let is_new = tape != self.sent_tape;
         self.sent_tape = tape;
         rescue::note(|it| {

@@ -111,7 +111,8 @@ impl Talk {
     pub(super) fn time(&mut self, stop: usize, steps: &[Step], end: Time) {
         let moment = |line| steps.get(steps_before(line, steps)).and_then(|it| it.began);
         for Stop { caption, .. } in &mut self.stops {
-            (caption.from, caption.to) = (Moment(end), Moment(end));
+            caption.from = Moment(end);
+            caption.to = Moment(end);
         }
         for place in self.path_through(stop) {
             let Stop { caption, lines, .. } = &mut self.stops[place];

@@ -13,7 +13,8 @@ const PASSIVE: [&str; 9] =
 
 impl Run {
     pub(super) fn tape(&self) -> Tape {
-        let (chronicle, ahead) = (self.chronicle.borrow(), self.ahead.borrow());
+        let chronicle = self.chronicle.borrow();
+        let ahead = self.ahead.borrow();
         let track = if ahead.lines > chronicle.track.lines { &ahead } else { &chronicle.track };
         let steps = self.debugger().timeline().steps();
         let order = |step: &Step| Order {

@@ -22,7 +22,8 @@ pub(crate) async fn drill(original: &Cluster, rng: &mut Rng) -> Check<Cluster> {
         return restore_anew(original, rng).await;
     }
     let copy = original.copy(rng);
-    let (audit, number) = (original.lasting::<Audit>(), original.shared::<Number>());
+    let audit = original.lasting::<Audit>();
+    let number = original.shared::<Number>();
     let number = *number.0.get().expect("invariant: its servers have connected");
     copy.shared::<Number>().0.get_or_init(|| number);
     audit.histories.borrow_mut()[number].push(copy.history.clone());

@@ -30,8 +30,10 @@ struct HasMistyped(Cell<bool>);
 /// Makes the store slow, and lets some or all of its requests fail, for a while. Or its proxy loses
 /// a route, perhaps just when the leader changes.
 pub(crate) async fn disturb_store(cluster: &Cluster, rng: &mut Rng) -> Check {
-    let (failures, time) = (*rng.pick(&[0.0, 0.1, 0.1, 0.3, 1.0]), duration(rng) + KEPT);
-    let (audit, names) = (cluster.lasting::<Audit>(), *rng.pick(&["catalogues", "packs", ""]));
+    let failures = *rng.pick(&[0.0, 0.1, 0.1, 0.3, 1.0]);
+    let time = duration(rng) + KEPT;
+    let audit = cluster.lasting::<Audit>();
+    let names = *rng.pick(&["catalogues", "packs", ""]);
     if rng.chance(0.7) && audit.store.deny(names, time) {
         cluster.note(format_args!("the objects `{names}*` are denied for {time:?}"));
         cluster.count("false 404");
@@ -90,7 +92,8 @@ pub(crate) async fn misdate_point(cluster: &Cluster, rng: &mut Rng) -> Check {
     shifts.0.update(|it| it + 1);
     sleep(DATE_TOLERANCE).await;
     machine.skew.store(-60_000, Relaxed);
-    let (began, index) = (cluster.wall_clock(), cluster.history.committed());
+    let began = cluster.wall_clock();
+    let index = cluster.history.committed();
     save(cluster, rng.bytes(10), rng).await?;
     let point = take_point(cluster, rng).await;
     machine.skew.store(0, Relaxed);

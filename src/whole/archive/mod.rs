@@ -98,14 +98,16 @@ pub(crate) async fn take_points(cluster: &Cluster, rng: &mut Rng) -> Check {
 
 /// Overwrites, inserts or removes some bytes.
 fn edited(document: &[u8], rng: &mut Rng) -> Bytes {
-    let (at, length) = (rng.below(document.len() as u64) as usize, *rng.pick(&[1, 5000, 100_000]));
+    let at = rng.below(document.len() as u64) as usize;
+    let length = *rng.pick(&[1, 5000, 100_000]);
     let (added, removed) = *rng.pick(&[(length, length), (length, 0), (1, length)]);
     let rest = document.get(at + removed..).unwrap_or_default();
     [&document[..at], &rng.bytes(added), rest].concat().into()
 }
 
 async fn save(cluster: &Cluster, content: Bytes, rng: &mut Rng) -> Check {
-    let (name, client) = ("document", cluster.client(rng));
+    let name = "document";
+    let client = cluster.client(rng);
     let call = cluster.history.begin(format!("PUT {name}"));
     let put = client.put_bytes(name, content.clone(), Attributes::default()).await;
     let is_meant = move |change: &Transition| change.writes(name, &content).is_some();
@@ -119,7 +121,8 @@ async fn save(cluster: &Cluster, content: Bytes, rng: &mut Rng) -> Check {
 
 /// Asks for a point, which must have a state from the time of the call.
 async fn take_point(cluster: &Cluster, rng: &mut Rng) -> Result<Option<ArchivePoint>, Error> {
-    let (history, began) = (&cluster.history, (cluster.history.committed(), cluster.now()));
+    let history = &cluster.history;
+    let began = (cluster.history.committed(), cluster.now());
     let point = cluster.client(rng).archive_now(|_, _| {}).await?;
     let versions = |state: &State| {
         Vec::from_iter(state.files.values().filter(|it| it.lock.is_none()).map(|it| it.version()))
@@ -161,7 +164,8 @@ pub(crate) async fn check_garbage(cluster: &Cluster, rng: &mut Rng) -> Check {
             .iter()
             .rfind(|it| last.id.starts_with(it.series()))
             .ok_or("its series is gone")?;
-        let (needed, folder) = (own.packs(), format!("packs/{}", own.series()));
+        let needed = own.packs();
+        let folder = format!("packs/{}", own.series());
         let spare = copy
             .objects()
             .keys()
@@ -198,8 +202,8 @@ impl Audit {
         for point @ Point { summary, .. } in points.iter() {
             let lost = missing(&point.packs());
             ensure!(lost.is_none(), RESTORES, "{summary:?} lacks {lost:?}");
-            let (key, sighting) =
-                ((summary.id.clone(), summary.time_ms), (point.packs(), cluster.now()));
+            let key = (summary.id.clone(), summary.time_ms);
+            let sighting = (point.packs(), cluster.now());
             // A point is restored again whenever compaction has given it other packs.
             if self
                 .restored
@@ -219,7 +223,8 @@ impl Audit {
             }
         }
         for ((id, _), (packs, seen_at)) in &*self.restored.borrow() {
-            let (lost, age) = (missing(packs), cluster.now() - *seen_at);
+            let lost = missing(packs);
+            let age = cluster.now() - *seen_at;
             ensure!(
                 lost.is_none() || age >= GRACE,
                 STAYS,
@@ -256,7 +261,8 @@ impl Audit {
             let settings = settings.map(|it| (it.buckets, it.credentials.keys, it.locks));
             Ok::<_, Error>((BTreeSet::from_iter(names), settings, loss))
         };
-        let (expected, found) = (names_and_settings(intact).await, names_and_settings(point).await);
+        let expected = names_and_settings(intact).await;
+        let found = names_and_settings(point).await;
         let is_same = matches!((&expected, &found), (Ok(one), Ok(other)) if one == other);
         ensure!(
             is_same,
@@ -295,7 +301,8 @@ async fn difference(point: &Point, history: &History) -> Result<Option<String>, 
     let name = name.map_or("absent", |it| it.details.info.name.as_str());
     for name in name.split_inclusive('/').take(1).chain([name]) {
         let is_in = |it: &str| it == name || name.ends_with('/') && it.starts_with(name);
-        let (alone, among_all) = (point.files(name, &|_| {}).await?, found.only(&is_in));
+        let alone = point.files(name, &|_| {}).await?;
+        let among_all = found.only(&is_in);
         let described =
             |it: Files| Vec::from_iter(it.files.into_iter().map(|it| (it.details, it.extents)));
         if alone.loss.is_some() || described(alone) != described(among_all) {

@@ -72,7 +72,8 @@ impl ObjectStore {
     pub(crate) fn connect(&self, cluster: usize, mut rng: Rng) -> Arc<dyn Bucket> {
         let mut state = lock(&self.0.state);
         if state.has_proxy.is_none() {
-            (state.has_proxy, state.is_write_once) = (Some(rng.chance(0.3)), rng.chance(0.3));
+            state.has_proxy = Some(rng.chance(0.3));
+            state.is_write_once = rng.chance(0.3);
         }
         Arc::new(Connection(self.0.clone(), cluster, Mutex::new(rng)))
     }
@@ -95,14 +96,16 @@ impl ObjectStore {
 
     /// Corrupts one object, and returns its name and what has happened to it.
     pub(super) fn corrupt(&self, rng: &mut Rng) -> Option<String> {
-        let (mut state, objects) = (self.0.settled(), self.0.objects.objects());
+        let mut state = self.0.settled();
+        let objects = self.0.objects.objects();
         let folder = *rng.pick(&["format", "catalogues", "packs", "packs", "metadata"]);
         let candidates =
             Vec::from_iter(objects.iter().filter(|(name, _)| name.starts_with(folder)));
         // The last objects are the ones that are still in use.
         let (name, bytes) =
             candidates.iter().rev().nth(rng.below(3) as usize).or(candidates.last())?;
-        let (place, mut flipped) = (rng.below(bytes.len() as u64) as usize, bytes.to_vec());
+        let place = rng.below(bytes.len() as u64) as usize;
+        let mut flipped = bytes.to_vec();
         flipped[place] ^= 1;
         let (what, corruption) = match rng.below(4) {
             0 => ("is missing", Corruption::Missing),
@@ -122,7 +125,8 @@ impl ObjectStore {
     /// Returns what a reader would get at this moment, if an object is corrupted. An unreadable object
     /// is left out.
     pub(super) fn corrupted_copy(&self) -> Option<Arc<MemoryBucket>> {
-        let (copy, (name, corruption)) = (self.copy(), lock(&self.0.state).corrupted.clone()?);
+        let copy = self.copy();
+        let (name, corruption) = lock(&self.0.state).corrupted.clone()?;
         match corruption {
             Corruption::Replaced(bytes) => copy.objects().insert(name, bytes),
             Corruption::Missing | Corruption::Unreadable => copy.objects().remove(&name),
@@ -138,7 +142,8 @@ impl ObjectStore {
 
     /// Returns what the store has at this moment.
     pub(super) fn copy(&self) -> Arc<MemoryBucket> {
-        let (_state, copy) = (self.0.settled(), MemoryBucket::default());
+        let _state = self.0.settled();
+        let copy = MemoryBucket::default();
         copy.objects().clone_from(&self.0.objects.objects());
         Arc::new(copy)
     }
@@ -167,7 +172,8 @@ impl State {
 impl Inner {
     /// Carries out the changes that have arrived.
     fn settled(&self) -> std::sync::MutexGuard<'_, State> {
-        let (mut state, mut objects) = (lock(&self.state), self.objects.objects());
+        let mut state = lock(&self.state);
+        let mut objects = self.objects.objects();
         while let Some(due) = state.pending.first_entry().filter(|it| *it.key() <= Instant::now()) {
             let (at, changes) = due.remove_entry();
             for (name, new) in changes {
@@ -191,11 +197,13 @@ impl Connection {
     /// Sends a request, which may carry a change, and waits for its answer.
     async fn request(&self, change: Option<(&str, Option<Bytes>)>) -> Result<(), Error> {
         let (answered, fails) = {
-            let (mut state, mut rng, now) = (self.0.settled(), lock(&self.2), Instant::now());
+            let mut state = self.0.settled();
+            let mut rng = lock(&self.2);
+            let now = Instant::now();
             let trouble = state.trouble.filter(|it| it.1 > now).map(|it| it.0);
             let longest = if trouble.is_some() && rng.chance(0.1) { 1500 } else { 8 };
-            let (answered, fails) =
-                (now + rng.millis(1..longest), trouble.is_some_and(|it| rng.chance(it)));
+            let answered = now + rng.millis(1..longest);
+            let fails = trouble.is_some_and(|it| rng.chance(it));
             let is_denied =
                 change.as_ref().is_some_and(|(name, _)| state.denies(name)) && rng.chance(0.5);
             let change = change.filter(|_| !is_denied && (!fails || rng.chance(0.5)));

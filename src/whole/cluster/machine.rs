@@ -107,7 +107,9 @@ impl Machine {
             signals: RefCell::new(mpsc::unbounded_channel().0),
         });
         cluster.machines.borrow_mut().push(machine.clone());
-        let (this, cluster, rng) = (machine.clone(), cluster.clone(), rng.fork());
+        let this = machine.clone();
+        let cluster = cluster.clone();
+        let rng = rng.fork();
         spawn_local(async move { cluster.report(this.keep_running(&cluster, rng).await) });
         machine
     }
@@ -152,7 +154,8 @@ impl Machine {
 
     /// Ends the process with a signal, and waits until it is gone.
     pub(crate) async fn stop(&self, signal: Signal) -> Downtime {
-        let (downtime, signals) = (self.prevent_starts(), self.signals.borrow().clone());
+        let downtime = self.prevent_starts();
+        let signals = self.signals.borrow().clone();
         self.signal(signal);
         signals.closed().await;
         downtime
@@ -218,7 +221,8 @@ impl Machine {
         let computer = Computer::new(interface.clone(), rng.fork());
         let environment =
             computer.for_server(self.drive.files(), clock, (cluster.open_archive)(cluster, rng));
-        let (tasks, (stop, stopped)) = (LocalSet::new(), oneshot::channel::<()>());
+        let tasks = LocalSet::new();
+        let (stop, stopped) = oneshot::channel::<()>();
         let mut main = tasks.spawn_local(self.clone().serve(cluster.clone(), environment, stopped));
         let mut stop = Some(stop);
         let (ended, has_power) = loop {
@@ -263,9 +267,11 @@ impl Machine {
         environment: Environment,
         stopped: oneshot::Receiver<()>,
     ) -> Result<(), ServerError> {
-        let (files, settings) = (&*environment.files, Some(Path::new(SETTINGS)));
+        let files = &*environment.files;
+        let settings = Some(Path::new(SETTINGS));
         let config = Layers::read(files, &BTreeMap::new(), |_| None, settings)?.config()?;
-        let (id, history) = (self.id, cluster.history.clone());
+        let id = self.id;
+        let history = cluster.history.clone();
         let observe = |events: &_| history.follow(id, events);
         let on_role = move |role, term, _| {
             self.leads.set(role == RoleKind::Leader);
@@ -280,7 +286,8 @@ impl Machine {
         if id == ServerId(2) {
             config.check(&environment, &store)?;
         }
-        let (on_role, on_start) = (Box::new(on_role), Box::new(drop));
+        let on_role = Box::new(on_role);
+        let on_start = Box::new(drop);
         run_server(environment, config, store, &observe, on_role, on_start, stopped).await
     }
 }

@@ -92,7 +92,8 @@ impl Cluster {
 
     /// Begins an era with the same past on another network, without machines.
     pub(crate) fn copy(&self, rng: &mut Rng) -> Self {
-        let (setup, network) = (self.setup.clone(), Network::new(rng.fork()));
+        let setup = self.setup.clone();
+        let network = Network::new(rng.fork());
         let copy = Self::with(
             setup,
             network,
@@ -151,7 +152,8 @@ impl Cluster {
         if self.machines.borrow().iter().any(|it| it.is_unreliable.get() || it.is_retired()) {
             return;
         }
-        let (cluster, failed_at) = (self.clone(), self.now());
+        let cluster = self.clone();
+        let failed_at = self.now();
         spawn_local(async move {
             sleep(AROUND).await;
             if cluster.last_election.get() + AROUND < failed_at {
@@ -197,7 +199,8 @@ impl Cluster {
 
     /// Draws a machine. The leader's is the most likely, because its faults matter most.
     pub(crate) fn any_machine(&self, rng: &mut Rng) -> Rc<Machine> {
-        let (machines, wants_leader) = (self.machines(), rng.chance(0.3));
+        let machines = self.machines();
+        let wants_leader = rng.chance(0.3);
         let leader = machines.iter().find(|it| wants_leader && it.leads());
         leader.unwrap_or(rng.pick(&machines)).clone()
     }
@@ -227,7 +230,8 @@ impl Cluster {
         rng: &mut Rng,
     ) -> Client {
         let endpoints = machines.iter().flat_map(|it| it.address(Port::Api).to_string().parse());
-        let (endpoints, token) = (endpoints.collect(), Some(token.to_owned()));
+        let endpoints = endpoints.collect();
+        let token = Some(token.to_owned());
         let computer = Computer::new(self.network.interface(CLIENTS), rng.fork());
         client_in(computer, Options { endpoints, token, ..Options::default() })
             .expect("invariant: a cluster has machines")

@@ -126,7 +126,8 @@ pub(super) async fn restore_limits(cluster: &Cluster, rng: &mut Rng) -> Check {
 
 pub(crate) fn as_new(StoreLimits { file_bytes, store_bytes, files, .. }: StoreLimits) -> NewLimits {
     let mut new = NewLimits::default();
-    (new.file_bytes, new.store_bytes, new.files) =
-        (Some(file_bytes), Some(store_bytes), Some(files));
+    new.file_bytes = Some(file_bytes);
+    new.store_bytes = Some(store_bytes);
+    new.files = Some(files);
     new
 }

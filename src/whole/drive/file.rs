@@ -49,7 +49,8 @@ impl File {
             if self.pages.contains_key(&(at / PAGE)) || *part != ZEROS[..part.len()] {
                 self.change(at / PAGE)[at % PAGE..][..part.len()].copy_from_slice(part);
             }
-            (at, bytes) = (at + part.len(), rest);
+            at = at + part.len();
+            bytes = rest;
         }
     }
 

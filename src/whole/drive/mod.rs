@@ -91,10 +91,13 @@ impl Drive {
 
     /// Returns another drive with all that a process can read on this one.
     pub(crate) fn copy(&self, rng: Rng) -> Self {
-        let (from, copy) = (self.state(), Self::new(rng, 0));
+        let from = self.state();
+        let copy = Self::new(rng, 0);
         let mut to = copy.state();
-        (to.root, to.texts) = (from.root.copy(), from.texts.clone());
-        (to.capacity, to.segment_bytes) = (from.capacity, from.segment_bytes);
+        to.root = from.root.copy();
+        to.texts = from.texts.clone();
+        to.capacity = from.capacity;
+        to.segment_bytes = from.segment_bytes;
         drop(to);
         copy
     }

@@ -43,7 +43,8 @@ impl Drive {
 
     /// Damages many of the large contents in a data directory, and little else.
     pub(crate) fn damage_contents(&self, rng: &mut Rng, data: &Path) -> Vec<String> {
-        let (mut damages, probability) = (Vec::new(), *rng.pick(&[0.05, 0.3, 0.6]));
+        let mut damages = Vec::new();
+        let probability = *rng.pick(&[0.05, 0.3, 0.6]);
         for file in self.exposed(data).unwrap_or_default() {
             // Contents are random bytes, whereas the records around them have many zeros.
             let is_random =

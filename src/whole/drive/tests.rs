@@ -39,7 +39,8 @@ fn only_a_power_failure_tears_writes() {
 
 #[test]
 fn a_full_drive_refuses_a_directory_until_it_is_enlarged() {
-    let (drive, data) = (drive(0), Path::new("/data"));
+    let drive = drive(0);
+    let data = Path::new("/data");
     drive.set_capacity(drive.segment_bytes());
     drive.join(data, &IDENTITY).unwrap_err();
     assert_eq!(drive.used(data), 0);
@@ -65,11 +66,14 @@ fn creation_starts_over_after_any_two_power_failures() {
 
 #[test]
 fn what_a_server_starts_from_is_durable() {
-    let (data, any) = (Path::new("/data"), ExpectedIdentity::default());
+    let data = Path::new("/data");
+    let any = ExpectedIdentity::default();
     for drive in (0..20).map(drive) {
         drive.join(data, &IDENTITY).unwrap();
         // This is what a process leaves that is killed before the last call of a creation.
-        let (mount, log, new_log) = (Mount::new(&drive), data.join("log"), data.join("log.new"));
+        let mount = Mount::new(&drive);
+        let log = data.join("log");
+        let new_log = data.join("log.new");
         mount.rename(&log, &new_log).unwrap();
         mount.open(data, Access::Read).unwrap().sync_all().unwrap();
         mount.rename(&new_log, &log).unwrap();

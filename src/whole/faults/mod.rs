@@ -20,7 +20,8 @@ pub(crate) async fn cut_links(cluster: &Cluster, rng: &mut Rng) -> Check {
 }
 
 pub(crate) async fn slow_links(cluster: &Cluster, rng: &mut Rng) -> Check {
-    let (delay, bytes_per_ms) = (rng.millis(0..200), *rng.pick(&[100, 1000, 100_000]));
+    let delay = rng.millis(0..200);
+    let bytes_per_ms = *rng.pick(&[100, 1000, 100_000]);
     disturb_links(cluster, rng, Effect::Slow { delay, bytes_per_ms }).await?;
     cluster.network.drain().await;
     Ok(())
@@ -33,7 +34,8 @@ pub(crate) async fn reset_connections(cluster: &Cluster, rng: &mut Rng) -> Check
 
 async fn disturb_links(cluster: &Cluster, rng: &mut Rng, effect: Effect) -> Check {
     let servers: Hosts = cluster.machines().iter().map(|it| it.host()).collect();
-    let (one, clients) = (cluster.any_machine(rng).host(), Hosts::only(CLIENTS));
+    let one = cluster.any_machine(rng).host();
+    let clients = Hosts::only(CLIENTS);
     let some = Hosts(servers.0 & rng.seed() | one.0);
     let (mut from, mut to) = *rng.pick(&[
         (one, servers.without(one)),
@@ -45,7 +47,8 @@ async fn disturb_links(cluster: &Cluster, rng: &mut Rng, effect: Effect) -> Chec
     if rng.chance(0.5) {
         (from, to) = (to, from);
     }
-    let (time, network) = (duration(rng), &cluster.network);
+    let time = duration(rng);
+    let network = &cluster.network;
     let _forth = network.one_way(from, to, effect);
     let back = rng.chance(0.6).then(|| network.one_way(to, from, effect));
     let arrow = if back.is_some() { "<->" } else { "->" };
@@ -72,8 +75,8 @@ pub(crate) async fn power_failure(cluster: &Cluster, rng: &mut Rng) -> Check {
     let machines =
         if rng.chance(0.25) { cluster.machines() } else { vec![cluster.any_machine(rng)] };
     let hosts = machines.iter().map(|it| it.host()).collect();
-    let (_cut, mut downtimes) =
-        (cluster.network.between(hosts, Hosts::ALL, Effect::Cut), Vec::new());
+    let _cut = cluster.network.between(hosts, Hosts::ALL, Effect::Cut);
+    let mut downtimes = Vec::new();
     for machine in machines {
         downtimes.push(machine.stop(Signal::PowerOff).await);
     }
@@ -104,7 +107,8 @@ pub(crate) struct ClockShifts(pub(crate) Cell<u64>);
 
 /// Sets the wall clock of a machine forward or back for a while.
 pub(crate) async fn shift_clock(cluster: &Cluster, rng: &mut Rng) -> Check {
-    let (machine, millis) = (cluster.any_machine(rng), rng.below(120_000) as i64 - 60_000);
+    let machine = cluster.any_machine(rng);
+    let millis = rng.below(120_000) as i64 - 60_000;
     cluster.note(format_args!("the clock of {machine} is off by {millis} ms"));
     cluster.shared::<ClockShifts>().0.update(|it| it + 1);
     machine.skew.store(millis, Relaxed);

@@ -84,7 +84,9 @@ impl Call<'_> {
         if let Err(cause) = self.history.check_log() {
             return cause;
         }
-        let (what, began, ended) = (&self.what, self.began, self.history.committed());
+        let what = &self.what;
+        let began = self.began;
+        let ended = self.history.committed();
         let answer = format!("{answer:?}");
         let mut text = format!(
             "{what} got {answer:.1000}, which nothing explains from index {began} to {ended}"

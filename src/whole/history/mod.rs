@@ -69,7 +69,8 @@ impl Default for History {
 impl History {
     /// Observes what a server commits. Its actors must not have run yet.
     pub(crate) fn follow(&self, server: ServerId, events: &Recorder) {
-        let (process, committed) = (self.0.borrow().restored.len(), self.committed());
+        let process = self.0.borrow().restored.len();
+        let committed = self.committed();
         // Until it applies an entry, nothing tells from which snapshot the process has started.
         self.0.borrow_mut().restored.push(committed);
         let history = self.clone();
@@ -82,7 +83,8 @@ impl History {
             };
             history.0.borrow_mut().restored[process] = index;
         });
-        let (history, mut next) = (self.clone(), 0);
+        let history = self.clone();
+        let mut next = 0;
         events.watch_committed(move |first, entries| {
             let timeline = &mut *history.0.borrow_mut();
             if std::mem::replace(&mut next, first.0 + entries.len() as u64) != first.0 {

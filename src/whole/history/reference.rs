@@ -41,7 +41,8 @@ macro_rules! ask {
 impl Reference {
     /// Begins with a store that has applied the entries up to `index`.
     pub(super) fn new(store: FileStore, index: u64) -> Self {
-        let (mut files, mut selection) = (BTreeMap::new(), Selection::new(""));
+        let mut files = BTreeMap::new();
+        let mut selection = Selection::new("");
         loop {
             let page = ask!(store, Query::Browse(selection.clone()), Answer::Listing);
             let named = |it: FileDetails| (it.info.name.to_string(), file_of(&store, it));
@@ -81,7 +82,8 @@ impl Reference {
             expired_by: expiry_by_rules_of(command).map(|(date, _)| date),
             ..state_of(&self.store, index, files)
         };
-        let (before, after) = (self.state(), Rc::new(after));
+        let before = self.state();
+        let after = Rc::new(after);
         if Rc::ptr_eq(&before.files, &after.files)
             && (&before.uploads, &before.access_keys) == (&after.uploads, &after.access_keys)
             && before.buckets == after.buckets

@@ -75,7 +75,8 @@ impl History {
         // A salvage applies entries with the shipped limit, and so may give more files a hash.
         let unhashed = |file: &File| File { hash: None, ..file.clone() };
         for name in expected.files.keys().chain(kept.files.keys()) {
-            let (was, is) = (expected.file(name), kept.file(name));
+            let was = expected.file(name);
+            let is = kept.file(name);
             let is_comparable =
                 is_exact || is.is_some_and(|it| it.index <= index && it.lock.is_none());
             let is_reported =
@@ -117,7 +118,8 @@ fn restore(storage: &dyn Storage) -> Result<Reference, RestoreError> {
     let Some(snapshot) = storage.snapshot().filter(|it| !it.chunks.is_empty()) else {
         return Ok(Reference::new(store, 0));
     };
-    let (mut walk, mut chunks) = (ChunkWalk::new(snapshot.chunks.clone()), Vec::new());
+    let mut walk = ChunkWalk::new(snapshot.chunks.clone());
+    let mut chunks = Vec::new();
     while let Some(id) = walk.next_leaf(storage) {
         chunks.push((ContentHash(id.0), storage.chunk(&id)));
     }

@@ -130,7 +130,8 @@ impl fmt::Display for Transition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "entry {}", self.after.index)?;
         self.names.iter().try_for_each(|name| {
-            let (before, after) = (self.before.file(name), self.after.file(name));
+            let before = self.before.file(name);
+            let after = self.after.file(name);
             write!(f, ", `{name:.60}` from {before:?} to {after:?}")
         })
     }

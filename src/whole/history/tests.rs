@@ -17,7 +17,8 @@ fn commit(history: &History, index: u64, command: Bytes) {
 fn put(history: &History, content: &str) {
     let session = history.committed() + 1;
     commit(history, session, open_session());
-    let (uuid, size) = (Uuid::from_u128(session.into()), content.len() as u64);
+    let uuid = Uuid::from_u128(session.into());
+    let size = content.len() as u64;
     let command = Command::Create { uuid, name: "a".into(), size, upload: None, replace: true };
     let request = Request { session, serial: 1, acknowledged: 0, command };
     commit(history, session + 1, request.encode(content.as_bytes()));
@@ -69,7 +70,8 @@ fn two_acknowledged_calls_cannot_share_a_transition() {
 #[test]
 fn a_call_leaves_a_transition_to_one_that_fits_no_other() {
     let history = History::default();
-    let (vague, exact) = (history.begin("put anything"), history.begin("put 1"));
+    let vague = history.begin("put anything");
+    let exact = history.begin("put 1");
     put(&history, "1");
     put(&history, "2");
     vague.changed((), |_| true).and(exact.changed((), puts("1"))).unwrap();

@@ -117,7 +117,9 @@ impl End {
     fn send(&mut self, other: &mut Self, links: &mut Links, mut bytes: Bytes) {
         links.writes += 1;
         let length = bytes.len() as u64;
-        let (mut latency, mut transfer, mut risk) = (LATENCY, Duration::ZERO, 0.0);
+        let mut latency = LATENCY;
+        let mut transfer = Duration::ZERO;
+        let mut risk = 0.0;
         for effect in links.effects(self.owner.host, other.owner.host) {
             match effect {
                 Effect::Cut => {}
@@ -139,7 +141,8 @@ impl End {
             if !piece.is_empty() {
                 other.window -= piece.len();
                 other.incoming.push_back((other.arrival_after(latency) + transfer, piece));
-                (latency, transfer) = (latency + LATENCY, Duration::ZERO);
+                latency = latency + LATENCY;
+                transfer = Duration::ZERO;
             }
         }
         other.reader.wake();
@@ -233,7 +236,8 @@ impl AsyncWrite for Socket {
             if own.is_reset || other.ends_at.is_some() {
                 return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
             }
-            let (room, mut bytes) = (other.window.min(SEGMENT), Vec::new());
+            let room = other.window.min(SEGMENT);
+            let mut bytes = Vec::new();
             for slice in slices {
                 bytes.extend_from_slice(&slice[..slice.len().min(room - bytes.len())]);
             }

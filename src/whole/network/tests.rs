@@ -23,7 +23,9 @@ async fn a_slow_link_carries_all_bytes_in_order_at_its_rate() {
     let (network, _, mut client, mut server) = connected().await;
     let slow = Effect::Slow { delay: Duration::ZERO, bytes_per_ms: 100 };
     let _slow = network.one_way(Hosts::ALL, Hosts::ALL, slow);
-    let (sent, mut received, began) = (Rng::new(2).bytes(3_000_000), Vec::new(), Instant::now());
+    let sent = Rng::new(2).bytes(3_000_000);
+    let mut received = Vec::new();
+    let began = Instant::now();
     let copy = sent.clone();
     tokio::spawn(async move { client.write_all(&copy).await });
     server.read_to_end(&mut received).await.unwrap();

@@ -21,7 +21,8 @@ impl<M: AnyLedger> Service<'_, M> {
             true => self.archived(from.id().0).await,
             false => self.ask(from.id().0, "GET", "/v1/machine/backup", Bytes::new()).await,
         };
-        let (backup, later) = (eventually("tool_ends", save).await?, rng.seed());
+        let backup = eventually("tool_ends", save).await?;
+        let later = rng.seed();
         let appended = to.client().propose(later).await;
         let (_, number) = appended.map_err(command_failed)?;
         if rng.chance(0.5) {

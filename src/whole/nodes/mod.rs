@@ -111,7 +111,8 @@ impl<'a, M: AnyLedger> Service<'a, M> {
     }
 
     async fn start(cluster: &'a Cluster, rng: &mut Rng) -> Check<Self> {
-        let (founders, bucket) = (*rng.pick(&[1, 3, 3]), Arc::default());
+        let founders = *rng.pick(&[1, 3, 3]);
+        let bucket = Arc::default();
         let service = Service {
             cluster,
             network: Network::new(rng.fork()),
@@ -167,8 +168,8 @@ impl<'a, M: AnyLedger> Service<'a, M> {
     }
 
     async fn read(&self, node: &Node<M>, read: Read) -> Check {
-        let (known, client) =
-            (self.answers.borrow().length(), node.client().with_timeout(PATIENCE));
+        let known = self.answers.borrow().length();
+        let client = node.client().with_timeout(PATIENCE);
         let answer = match read {
             Read::Linearizable => client.query(()).await,
             Read::Long => client.long_query(()).await,
@@ -185,7 +186,8 @@ impl<'a, M: AnyLedger> Service<'a, M> {
     async fn watch(&self, node: &Node<M>) -> Check {
         let read = node.client().query_with_index((), Consistency::Stale).await;
         let Ok((ledger, index)) = read else { return Ok(()) };
-        let (mut changes, mut next) = (node.client().watch(index + 1), ledger.len());
+        let mut changes = node.client().watch(index + 1);
+        let mut next = ledger.len();
         while let Ok(change) = changes.recv().await {
             let ChangeKind::Command { command, reply: (reply, _), .. } = change.kind else {
                 continue;
@@ -200,7 +202,8 @@ impl<'a, M: AnyLedger> Service<'a, M> {
     async fn operator(&self, rng: &mut Rng) -> Check {
         for _ in 0..rng.range(2..8) {
             sleep(rng.millis(0..700)).await;
-            let (program, node) = (rng.pick(self.founders()), self.running_founder(rng));
+            let program = rng.pick(self.founders());
+            let node = self.running_founder(rng);
             let note = |what| self.cluster.note(format_args!("node {}: {what}", program.id));
             match rng.below(8) {
                 0 => self.restart(self.founders(), rng).await?,
@@ -243,7 +246,8 @@ impl<'a, M: AnyLedger> Service<'a, M> {
     /// Adds the last program to the cluster, or removes it if it is a member.
     async fn change_members(&self, at: &Node<M>, rng: &mut Rng) -> Check {
         let spare = &self.programs[self.founders().len()];
-        let (id, joins) = (spare.id, spare.node().is_none());
+        let id = spare.id;
+        let joins = spare.node().is_none();
         self.cluster.note(format_args!("node {id} {}", if joins { "joins" } else { "leaves" }));
         if joins {
             spare.start(self.cluster, &self.network, rng).await?;
@@ -294,7 +298,8 @@ mod tests {
     pub(super) fn simulate(seed: u64, test: impl AsyncFnOnce(&Cluster, &mut Rng) -> Check) {
         let work = async {
             let rng = &mut Rng::new(seed);
-            let (setup, network) = (Setup::draw(rng), Network::new(rng.fork()));
+            let setup = Setup::draw(rng);
+            let network = Network::new(rng.fork());
             test(
                 &Cluster::new(setup, network, Rc::new(Journal::new(None)), crate::archive::bucket),
                 rng,

@@ -85,7 +85,8 @@ impl<M: AnyLedger> Program<M> {
             computer.for_server(self.drive.files(), clock, self.bucket.clone()),
             self.builder.clone(),
         );
-        let (tasks, (done, started)) = (LocalSet::new(), oneshot::channel());
+        let tasks = LocalSet::new();
+        let (done, started) = oneshot::channel();
         tasks.spawn_local(async { drop(done.send(starting.await)) });
         let tasks = spawn_local(tasks);
         let node = started.await.expect("invariant: the start of a node does not panic");

@@ -45,8 +45,10 @@ pub(crate) async fn replace(cluster: &Cluster, rng: &mut Rng) -> Check {
 }
 
 async fn fumble(cluster: &Cluster, rng: &mut Rng) -> Result {
-    let (home, uuid) = (tempfile::tempdir()?, cluster.setup.uuid);
-    let (authority, mut holders) = (Authority::create(home.path(), uuid)?, Vec::new());
+    let home = tempfile::tempdir()?;
+    let uuid = cluster.setup.uuid;
+    let authority = Authority::create(home.path(), uuid)?;
+    let mut holders = Vec::new();
     for machine in cluster.machines() {
         let own = authority.issue(
             &Role::Server(machine.id),
@@ -62,7 +64,8 @@ async fn fumble(cluster: &Cluster, rng: &mut Rng) -> Result {
         holders.iter_mut().try_for_each(|it| it.follow_process(uuid))?;
         let written = run_command(cluster, home.path(), &holders, rng)?;
         for place in 0..holders.len() {
-            let (peers, holder) = (peers_of(&holders, place), &mut holders[place]);
+            let peers = peers_of(&holders, place);
+            let holder = &mut holders[place];
             let stems = ["ca".to_owned(), format!("server{}", holder.machine.id.0)];
             let is_its =
                 |path: &&PathBuf| stems.iter().any(|it| path.file_stem() == Some(it.as_ref()));
@@ -91,7 +94,8 @@ fn run_command(
             (it.machine.id, trusted, issuer)
         })))
     };
-    let (mut holdings, validity) = (Holdings::open(home)?, Validity::default());
+    let mut holdings = Holdings::open(home)?;
+    let validity = Validity::default();
     let (command, written) = match rng.below(4) {
         0 => ("cert renew", Ok(holdings.renew(&[], &[], validity, rng.chance(0.5))?)),
         1 => ("cert rotate begin", Ok(holdings.begin()?)),
@@ -117,7 +121,8 @@ impl Holder {
 
     /// Loads the files without any trial if the machine has started another process.
     fn follow_process(&mut self, cluster: Uuid) -> Result {
-        let (process, role) = (self.machine.process(), Role::Server(self.machine.id));
+        let process = self.machine.process();
+        let role = Role::Server(self.machine.id);
         if process != self.running.as_ref().map(|(process, _)| *process) {
             let files = TlsFiles::in_directory(self.folder.path(), &role);
             self.running = process.zip(Some(Tls::load_quietly(files, cluster, role)?));

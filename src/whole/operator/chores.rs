@@ -34,7 +34,8 @@ pub(crate) async fn monitor(cluster: &Cluster, rng: &mut Rng) -> Check {
     let client = admin_client(cluster, rng);
     note(cluster, "status", &client.status().await.map(|it| it.leader))?;
     note(cluster, "upgrade", &client.level().await.map(|it| it.level))?;
-    let (server, index) = (cluster.any_machine(rng), cluster.history.committed() + rng.below(3));
+    let server = cluster.any_machine(rng);
+    let index = cluster.history.committed() + rng.below(3);
     for question in
         ["no-leader", &format!("{server} lost leadership"), &format!("{index} is not committed")]
     {
@@ -91,7 +92,8 @@ pub(crate) async fn restart(cluster: &Cluster, rng: &mut Rng) -> Check {
 
 /// Chooses another leader, at once or by a priority.
 pub(crate) async fn transfer(cluster: &Cluster, rng: &mut Rng) -> Check {
-    let (client, id) = (admin_client(cluster, rng), cluster.any_machine(rng).id.0);
+    let client = admin_client(cluster, rng);
+    let id = cluster.any_machine(rng).id.0;
     if rng.chance(0.7) {
         let to = rng.chance(0.7).then_some(id);
         return note(cluster, &format!("transfer {to:?}"), &client.transfer(to).await);
@@ -119,7 +121,8 @@ pub(crate) async fn lower_limits(cluster: &Cluster, rng: &mut Rng) -> Check {
     let client = admin_client(cluster, rng);
     let Ok(now) = client.limits().await else { return Ok(()) };
     let usual = *cluster.shared::<UsualLimits>().0.get_or_init(|| now);
-    let (mut low, chunk) = (NewLimits::default(), CHUNK_BYTES as u64);
+    let mut low = NewLimits::default();
+    let chunk = CHUNK_BYTES as u64;
     match rng.below(3) {
         0 => low.file_bytes = Some(rng.range(1..3 * chunk)),
         1 => low.store_bytes = Some(rng.range(1..now.used_bytes + 2 * chunk)),

@@ -105,7 +105,8 @@ pub(crate) async fn found_again(old: &Cluster, rng: &mut Rng) -> Check<Cluster> 
 }
 
 pub(crate) async fn write_a_file(cluster: &Cluster, rng: &mut Rng) -> Check {
-    let (name, content) = ("hello", rng.bytes(8));
+    let name = "hello";
+    let content = rng.bytes(8);
     let call = cluster.history.begin(format!("PUT {name}"));
     let put = cluster.client(rng).put_bytes(name, content.clone(), Attributes::default()).await;
     let put =

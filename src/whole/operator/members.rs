@@ -29,7 +29,8 @@ struct Turn(Mutex<()>);
 pub(crate) async fn change(cluster: &Cluster, rng: &mut Rng) -> Check {
     let turn = cluster.shared::<Turn>();
     let _turn = turn.0.lock().await;
-    let (machines, old) = (cluster.machines(), cluster.any_machine(rng));
+    let machines = cluster.machines();
+    let old = cluster.any_machine(rng);
     if cluster.setup.has_replicas_file {
         return scale(cluster, rng).await;
     }
@@ -181,7 +182,8 @@ pub(crate) async fn delete_data(cluster: &Cluster, rng: &mut Rng) -> Check {
 /// sets the server up as on its first day.
 pub(crate) async fn wipe_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
     let Some(machine) = expendable(cluster, rng).await else { return Ok(()) };
-    let (_downtime, setup) = (machine.stop(Signal::Kill).await, &cluster.setup);
+    let _downtime = machine.stop(Signal::Kill).await;
+    let setup = &cluster.setup;
     cluster.note(format_args!("{machine} loses its disk"));
     cluster.count("disks lost");
     machine.drive.wipe(machine.data);

@@ -22,7 +22,8 @@ use crate::violation::{Check, ensure};
 
 /// Follows a token from its creation to its revocation, at all servers.
 pub(crate) async fn tokens(cluster: &Cluster, rng: &mut Rng) -> Check {
-    let (client, name) = (admin_client(cluster, rng), rng.uuid().to_string());
+    let client = admin_client(cluster, rng);
+    let name = rng.uuid().to_string();
     ensure!(
         client.revoke_token("operator").await.is_err(),
         "mistake_is_refused",
@@ -100,7 +101,8 @@ fn measure(state: &State, prefix: &str) -> (u64, u64) {
 /// Checks that an audit log has each change up to its last one, unless it admits a gap there.
 fn check_audit_log(cluster: &Cluster, machine: &Machine) -> Check {
     let text = machine.drive.files().read_text(Path::new(AUDIT_LOG), u64::MAX).unwrap_or_default();
-    let (mut logged, mut gaps) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
+    let mut logged = BTreeMap::<_, Vec<_>>::new();
+    let mut gaps = BTreeSet::new();
     for line in text.lines() {
         let line: Value = serde_json::from_str(line).expect("invariant: the lines are JSON");
         gaps.extend(
@@ -114,8 +116,8 @@ fn check_audit_log(cluster: &Cluster, machine: &Machine) -> Check {
             logged.entry(change.index).or_default().push(change);
         }
     }
-    let (first, last) =
-        (cluster.history.first_index(), logged.keys().next_back().copied().unwrap_or(0));
+    let first = cluster.history.first_index();
+    let last = logged.keys().next_back().copied().unwrap_or(0);
     for state in cluster
         .history
         .states_since(first)

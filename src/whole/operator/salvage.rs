@@ -31,7 +31,9 @@ const FROM_ROTTEN: &str = "/var/lib/salvaged-later";
 pub(crate) async fn salvage(old: &Cluster, rng: &mut Rng) -> Check<Cluster> {
     let machines: Vec<_> =
         old.machines().into_iter().filter(|it| !it.is_unreliable.get()).collect();
-    let (survivor, uuid, rots) = (rng.pick(&machines), rng.uuid(), rng.chance(0.7));
+    let survivor = rng.pick(&machines);
+    let uuid = rng.uuid();
+    let rots = rng.chance(0.7);
     // Corruption that a snapshot covers is the usual case.
     if rots && rng.chance(0.8) {
         take_snapshots(old, rng).await;
@@ -61,9 +63,12 @@ pub(crate) async fn start_salvaged(
 ) -> Check<Cluster> {
     old.note(format_args!("{survivor} {salvage}: {:?}", damage_report(damage)));
 
-    let (id, drive, mut setup) = (survivor.id, survivor.drive.clone(), old.setup.clone());
-    (setup.uuid, setup.founders, setup.init_level) =
-        (salvage.new_cluster, vec![id], Some(NEWEST_LEVEL));
+    let id = survivor.id;
+    let drive = survivor.drive.clone();
+    let mut setup = old.setup.clone();
+    setup.uuid = salvage.new_cluster;
+    setup.founders = vec![id];
+    setup.init_level = Some(NEWEST_LEVEL);
     setup.has_replicas_file = false;
     setup.has_rotated_secret = true;
     setup.install(&drive, id, data, &[id]);
@@ -77,7 +82,8 @@ pub(crate) async fn start_salvaged(
 
 /// Salvages a sound directory, which must lose nothing, even if a first attempt is interrupted.
 fn salvage_sound(survivor: &Machine, uuid: Uuid, rng: &mut Rng) -> Check<(Salvage, Damage)> {
-    let (drive, to) = (&survivor.drive, Path::new(FROM_SOUND));
+    let drive = &survivor.drive;
+    let to = Path::new(FROM_SOUND);
     if rng.chance(0.3) {
         drive.fail_after(rng.below(80));
         _ = drive.salvage(survivor.data, to, uuid);
@@ -101,10 +107,11 @@ fn salvage_rotten(
     uuid: Uuid,
     rng: &mut Rng,
 ) -> Check<Option<(Salvage, Damage)>> {
-    let (drive, to) = (&survivor.drive, Path::new(FROM_ROTTEN));
+    let drive = &survivor.drive;
+    let to = Path::new(FROM_ROTTEN);
     rot(cluster, rng, survivor);
-    let (foreseen, made) =
-        (drive.find_damage(survivor.data), drive.salvage(survivor.data, to, uuid));
+    let foreseen = drive.find_damage(survivor.data);
+    let made = drive.salvage(survivor.data, to, uuid);
     match &made {
         Ok((_, damage)) => {
             let is_same = foreseen.as_ref() == Ok(damage);

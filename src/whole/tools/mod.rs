@@ -68,7 +68,8 @@ impl<'a> Run<'a> {
 
     /// Returns the outcome of the work, or `None` if it was killed.
     async fn wait_for<T>(&self, work: impl Future<Output = T>) -> Check<Option<T>> {
-        let (Self { command, killed_after, .. }, mut work) = (self, Box::pin(work));
+        let Self { command, killed_after, .. } = self;
+        let mut work = Box::pin(work);
         for &(running, stalled) in &self.stalls {
             match timeout(running, &mut work).await {
                 Ok(outcome) => return Ok(Some(outcome)),

@@ -155,7 +155,8 @@ impl Restore<'_> {
             }
             Err(error) => return run.excuse(&error).map(|()| None),
         };
-        let (files, keeps_all) = (saved.files.clone(), keeps_attributes(&states[0]));
+        let files = saved.files.clone();
+        let keeps_all = keeps_attributes(&states[0]);
         let is_done = report
             .as_ref()
             .is_some_and(|it| it.failed.is_empty() && it.unconfigured_buckets.is_empty());
@@ -210,10 +211,8 @@ impl Restore<'_> {
             report;
         run.note(format_args!("{stored} stored, {present} present, {} failed", failed.len()));
         (0..*stored).for_each(|_| self.cluster.count("files restored"));
-        let (counted, all) = (
-            stored + present + failed.len() + not_tried + skipped_markers.len(),
-            self.saved.files.len(),
-        );
+        let counted = stored + present + failed.len() + not_tried + skipped_markers.len();
+        let all = self.saved.files.len();
         ensure!(counted == all, BRINGS_ALL_BACK, "{all} files were saved: {report:?}");
 
         for (name, saved) in &self.saved.files {
@@ -266,7 +265,8 @@ fn lacks(saved: &File, file: &File) -> impl Iterator<Item = &'static str> {
     fn is_lost<T: Default + PartialEq>(saved: &T, found: &T) -> bool {
         *saved != T::default() && saved != found
     }
-    let (old, new) = (&saved.attributes, &file.attributes);
+    let old = &saved.attributes;
+    let new = &file.attributes;
     let [old_headers, new_headers] = [old, new].map(|it| {
         Vec::from_iter(it.headers.iter().filter(|(name, _)| !name.starts_with("x-amz-")))
     });

@@ -13,7 +13,8 @@ pub(crate) async fn check_all_expire(cluster: &Cluster, rng: &mut Rng) -> Check 
     if !rng.chance(0.2) {
         return Ok(());
     }
-    let (mut change, mut rule) = (BucketChange::default(), ExpiryRule::default());
+    let mut change = BucketChange::default();
+    let mut rule = ExpiryRule::default();
     rule.date = Some(0);
     change.expiry = Some(vec![rule.clone()]);
     let call = cluster.history.begin("having everything expire");

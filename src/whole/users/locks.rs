@@ -77,7 +77,8 @@ impl Program<'_> {
 
     async fn acquire(&mut self) -> Check<Option<Lock>> {
         let Self { cluster, name, ttl, .. } = *self;
-        let (value, replaces) = (self.rng.uuid().to_string(), self.rng.chance(0.1));
+        let value = self.rng.uuid().to_string();
+        let replaces = self.rng.chance(0.1);
         let wait = self.rng.millis(0..6000) * u32::from(self.rng.chance(0.7));
         let call = cluster.history.begin(format!("locking `{name:.60}` as {value}"));
         let taken = match replaces {
@@ -109,8 +110,8 @@ impl Program<'_> {
             }
         }
         // An attempt that finds the lock of an earlier one gone asks anew, however late it is.
-        let (is_refused, name) =
-            (!matches!(outcome, Ok(_) | Err(Error::Unknown(_))), name.to_owned());
+        let is_refused = !matches!(outcome, Ok(_) | Err(Error::Unknown(_)));
+        let name = name.to_owned();
         call.may_change_many(is_refused, move |changed, before, after| {
             changed == name && (replaces || before.is_none()) && after.is_some_and(&is_own)
         });
@@ -119,7 +120,8 @@ impl Program<'_> {
 
     /// Works under a lock for a while, and then lets go of it in one of three ways.
     async fn hold(&mut self, lock: Lock) -> Check {
-        let (history, token) = (&self.cluster.history, lock.token());
+        let history = &self.cluster.history;
+        let token = lock.token();
         for _ in 0..self.rng.below(3) {
             self.write_fenced(token).await?;
             if let Ok(loss) = timeout(self.rng.millis(0..2500), lock.lost()).await {
@@ -152,7 +154,8 @@ impl Program<'_> {
     }
 
     async fn await_expiry(&self, token: LockToken) -> Check {
-        let (began, mut healed_for) = (Instant::now(), Duration::ZERO);
+        let began = Instant::now();
+        let mut healed_for = Duration::ZERO;
         while !self.has_ended(token) && began.elapsed() < 4 * STAY {
             let is_overdue = healed_for > self.ttl + LATENESS;
             ensure!(!is_overdue, "abandoned_lock_expires", "{token} outlives its {:?}", self.ttl);
@@ -163,10 +166,12 @@ impl Program<'_> {
     }
 
     async fn write_fenced(&mut self, token: LockToken) -> Check {
-        let (name, bytes) = (names::name(&mut self.rng), names::content(&mut self.rng));
-        let (client, content) = (self.client.if_lock(token), Content::from_bytes(bytes.clone()));
-        let (verb, always) =
-            (*self.rng.pick(&["put", "put", "append", "delete"]), Precondition::Always);
+        let name = names::name(&mut self.rng);
+        let bytes = names::content(&mut self.rng);
+        let client = self.client.if_lock(token);
+        let content = Content::from_bytes(bytes.clone());
+        let verb = *self.rng.pick(&["put", "put", "append", "delete"]);
+        let always = Precondition::Always;
         let call = self.cluster.history.begin(format!("{verb} `{name:.60}` if {token}"));
         let outcome = match verb {
             "put" => client.put(&name, &content, always, |_| {}).await.map(drop),
@@ -221,7 +226,8 @@ impl Program<'_> {
 
     /// Asks who holds the lock, and sometimes waits for the next one who does.
     async fn observe(&mut self) -> Check {
-        let (history, name) = (&self.cluster.history, self.name);
+        let history = &self.cluster.history;
+        let name = self.name;
         let shows = |state: &State, holder: Option<&Holder>| {
             let found = state.file(name).and_then(|file| {
                 let value = &file.content[..file.content.len().min(MAX_VALUE_BYTES)];
@@ -260,8 +266,10 @@ impl Program<'_> {
 
 /// Checks that a token is new, and is above those of earlier eras that name the same cluster.
 pub(super) fn record(cluster: &Cluster, token: LockToken) -> Check {
-    let (all, of_era) = (cluster.lasting::<Tokens>(), cluster.shared::<Tokens>());
-    let (mut all, mut of_era) = (all.0.borrow_mut(), of_era.0.borrow_mut());
+    let all = cluster.lasting::<Tokens>();
+    let of_era = cluster.shared::<Tokens>();
+    let mut all = all.0.borrow_mut();
+    let mut of_era = of_era.0.borrow_mut();
     for old in all.difference(&of_era).filter(|old| old.cluster() == token.cluster()) {
         ensure!(old.index() < token.index(), "tokens_grow", "{token} is given out after {old}");
     }

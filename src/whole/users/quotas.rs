@@ -26,7 +26,8 @@ pub(crate) async fn lift(cluster: &Cluster, rng: &mut Rng) -> Check {
 }
 
 async fn set(cluster: &Cluster, rng: &mut Rng, quota: u64) -> Check {
-    let (mut change, was_healed) = (BucketChange::default(), cluster.is_healed());
+    let mut change = BucketChange::default();
+    let was_healed = cluster.is_healed();
     change.quota = Some(quota);
     let call = cluster.history.begin(format!("setting the quota to {quota}"));
     let told = cluster.client(rng).configure_bucket(BUCKET, &change).await;

@@ -28,12 +28,13 @@ fn own_names(state: &State) -> impl Iterator<Item = &str> {
 
 pub(crate) async fn tenant(cluster: &Cluster, rng: &mut Rng) -> Check {
     let [first, second] = PREFIXES.map(|prefix| format!("prefix={prefix}"));
-    let (admin, name) = (admin_client(cluster, rng), rng.uuid().to_string());
+    let admin = admin_client(cluster, rng);
+    let name = rng.uuid().to_string();
     let roles = ["read", "write", &first, &second];
     let Ok(secret) = admin.create_token(&name, &roles, None).await else { return Ok(()) };
     let http = cluster.client_with_token(&cluster.machines(), &secret, rng);
-    let (native, leaves_at) =
-        (native::connect_as(cluster, &secret, rng).await, cluster.now() + STAY);
+    let native = native::connect_as(cluster, &secret, rng).await;
+    let leaves_at = cluster.now() + STAY;
     while cluster.now() < leaves_at {
         sleep(rng.millis(0..600)).await;
         let call = cluster.history.begin("a tenant lists its files");

@@ -15,7 +15,8 @@ impl ChainBuilder<'_> {
     /// Explains why a server became a candidate or a pre-candidate in this event.
     pub(super) fn explain_candidacy(&mut self, event: &Record<Event>) {
         let Event::Became { server, role, term, why, .. } = &event.what else { return };
-        let (server, seq) = (*server, event.seq);
+        let server = *server;
+        let seq = event.seq;
         let text = match (role, why) {
             (RoleKind::Candidate, RoleChangeReason::Forced) => {
                 format!("{server} started an election in term {term}, as it was told to")
@@ -65,7 +66,8 @@ impl ChainBuilder<'_> {
             && self.event_before(seq, led).is_none_or(|it| it.seq < heard.seq)
         {
             let leader = heard.what.from;
-            let (at, term) = (heard.at, heard.what.message.term());
+            let at = heard.at;
+            let term = heard.what.message.term();
             let text = format!(
                 "{server} heard from {leader}, the leader of term {term}, for the last time"
             );

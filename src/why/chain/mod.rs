@@ -406,7 +406,8 @@ impl<'a> ChainBuilder<'a> {
         };
         let Some(news) = self.message_before(seq, has) else { return };
         let Message::AppendEntries(append) = news.what.message else { return };
-        let (leader, term) = (news.what.from, append.term);
+        let leader = news.what.from;
+        let term = append.term;
         let text = match leader == other {
             true => format!("{other} sent entry {}, as the leader of term {term}", append.last),
             false => format!("{other} got entry {} from {leader}", append.last),
@@ -445,7 +446,8 @@ fn refusal(
         }
         VoteRefusal::LogBehind => {
             let end = last.map_or(String::new(), |last| {
-                let (index, term) = (last.index, last.term);
+                let index = last.index;
+                let term = last.term;
                 format!(", which ends with entry {index} of term {term}")
             });
             format!("its log is more up-to-date than that of {candidate}{end} (section 5.4.1)")

@@ -84,7 +84,8 @@ impl ChainBuilder<'_> {
                 if (*server, *of) == (leader, term))
         };
         let Some(won) = self.event_before(u64::MAX, won) else { return };
-        let (mut voters, mut last) = (BTreeSet::new(), None);
+        let mut voters = BTreeSet::new();
+        let mut last = None;
         let earlier = self.run_log().messages().take_while(|it| it.seq < won.seq);
         for it in earlier.map(|it| &it.what).filter(|it| it.message.term() == term) {
             match it.message {

@@ -471,7 +471,8 @@ mod tests {
         ] {
             run_log.record(TraceItem::Line(&line.parse().unwrap()));
         }
-        let (one, three) = (ServerId(1), ServerId(3));
+        let one = ServerId(1);
+        let three = ServerId(3);
         let configuration =
             Configuration::joint([1, 2].map(ServerId), [1, 2, 3].map(ServerId), [ServerId(7)]);
         let events: Vec<Event> = run_log.events().map(|event| event.what.clone()).collect();

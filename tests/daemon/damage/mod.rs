@@ -195,7 +195,8 @@ fn server_with_damaged_records_starts() {
     }
     assert!(copies > 0);
     // Without other servers, it could not start. One made from it does without these records.
-    let (old, new) = (cluster.data(victim), cluster.path("new"));
+    let old = cluster.data(victim);
+    let new = cluster.path("new");
     let [old, new] = [&old, &new].map(|path| path.to_str().expect("a path"));
     let (code, output, error) = run(&["salvage", old, new]);
     assert!(code == 0 && output.contains("\nfiles lost with their names: "), "{output}{error}");
@@ -250,7 +251,8 @@ fn server_restored_from_old_copy_catches_up() {
     let mut cluster = Cluster::steady(3);
     let leader = cluster.leader();
     let victim = leader % 3 + 1;
-    let (data, copy) = (cluster.data(victim), cluster.path("copy"));
+    let data = cluster.data(victim);
+    let copy = cluster.path("copy");
     cluster.kill(victim);
     let copied = Command::new("cp").arg("-R").args([&data, &copy]).status().expect("`cp` runs");
     assert!(copied.success());
@@ -276,7 +278,8 @@ fn server_restored_from_old_copy_catches_up() {
 fn reinitialized_server_loses_no_committed_file() {
     let mut cluster = Cluster::insecure(3);
     let leader = cluster.leader();
-    let (behind, lost) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let behind = leader % 3 + 1;
+    let lost = (leader + 1) % 3 + 1;
     until("its log is not empty", || has_all(&cluster, leader, behind));
     cluster.kill(behind);
     load(&cluster, 0..1);

@@ -191,7 +191,8 @@ fn fill_one_and_delete(count: u64, bytes: u64) {
         let client = connect(&cluster).await.client();
         // How many files fit varies from run to run. Waiting for the server after each
         // one keeps it from falling behind by more than that file.
-        let (mut files, mut is_full) = (0, false);
+        let mut files = 0;
+        let mut is_full = false;
         while !is_full {
             assert!(files < 128, "more files fit than the disk has space for");
             let content = content((files, 1 << 20));
@@ -239,7 +240,8 @@ fn fill_and_delete(cluster: &Cluster, server: u64) {
     with_runtime(async {
         let client = connect(cluster).await.client();
         client.set_timeout(Duration::from_secs(3));
-        let (mut files, mut next) = (Vec::new(), (0, 3 << 20));
+        let mut files = Vec::new();
+        let mut next = (0, 3 << 20);
         let why = loop {
             match client.load_bytes(&next.0.to_string(), content(next)).await {
                 Ok(_) => files.push(next),

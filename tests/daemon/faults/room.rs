@@ -15,7 +15,8 @@ const TOO_LARGE: usize = 100 << 20;
 
 /// Returns three servers of which S1 leads, and has a large disk. `None` if that takes a privilege.
 fn with_small_disks(small: &'static [u64]) -> Option<Cluster> {
-    let (flags, small_disks) = (&["--blackbox", "off"], (small, DISK));
+    let flags = &["--blackbox", "off"];
+    let small_disks = (small, DISK);
     let options = ClusterOptions { servers: 3, s3: true, flags, small_disks, ..Default::default() };
     let cluster = Some(Cluster::with_options(options)).filter(Cluster::has_small_disks)?;
     cluster.transfer_leadership(1, 1);
@@ -42,13 +43,16 @@ fn content_that_cannot_fit_is_refused_before_it_is_sent() {
     }
     let file = cluster.path("large");
     File::create(&file).unwrap().set_len(TOO_LARGE as u64).unwrap();
-    let (file, endpoint) = (file.to_str().unwrap(), format!("http://{}", cluster.http(2)));
+    let file = file.to_str().unwrap();
+    let endpoint = format!("http://{}", cluster.http(2));
     let (code, _, error) = run(&["put", file, "--endpoints", &endpoint]);
     assert!(code == 4 && names(&error, &[2, 3]), "{error}");
 
-    let (key, address) = (Key::create(&cluster, 1, "all --admin *"), cluster.s3(3));
+    let key = Key::create(&cluster, 1, "all --admin *");
+    let address = cluster.s3(3);
     assert_eq!(key.ask(&address, "PUT", "/notes", "").outcome(), (200, ""));
-    let (headers, body) = (&[("expect", "100-continue")], &vec![0; TOO_LARGE]);
+    let headers = &[("expect", "100-continue")];
+    let body = &vec![0; TOO_LARGE];
     let head = key.head(&address, Request { method: "PUT", target: "/notes/a", headers, body });
     let mut stream = signer::connect(&address, PATIENCE).unwrap();
     stream.write_all(head.as_bytes()).unwrap();

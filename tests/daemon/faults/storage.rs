@@ -29,7 +29,8 @@ fn the_log_resumes_when_a_full_disk_has_space_again() {
     });
     let mut storage = directory.storage();
     disk.fill(true);
-    let (mut next, mut moment) = (1, 0);
+    let mut next = 1;
+    let mut moment = 0;
     let mut write = storage.append(Index(next), vec![entry(next)].into());
     while !storage.is_full() {
         moment += 1;

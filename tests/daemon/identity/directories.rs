@@ -92,7 +92,8 @@ fn an_old_bank_is_recognised_by_its_data_and_named_only_on_request() {
 
 #[test]
 fn a_directory_without_a_name_is_judged_by_its_commands() {
-    let (open, deposit) = (open_session(), Bytes::from("deposit 100"));
+    let open = open_session();
+    let deposit = Bytes::from("deposit 100");
     let command = Command::Delete { file: "a".to_owned() };
     let request = |session| {
         Request { session, serial: 1, acknowledged: 1, command: command.clone() }.encode(&[])

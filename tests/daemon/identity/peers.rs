@@ -106,7 +106,8 @@ fn an_unnamed_bank_joins_an_old_one_but_no_old_file_store() {
         let (cluster, data) = founded("1");
         cluster.make("join", 2, &[]);
         let old = Program::start(&data, if is_bank { Kind::Old } else { Kind::Wrapped(false) });
-        let (old, new) = (old.unwrap(), Program::start(&cluster.data(2), Kind::Unnamed).unwrap());
+        let old = old.unwrap();
+        let new = Program::start(&cluster.data(2), Kind::Unnamed).unwrap();
         new.peers.set_address(S1, old.address());
         until("it leads", || old.handle.cluster_view().leader);
         match is_bank {

@@ -148,11 +148,13 @@ pub(super) struct Program {
 
 impl Program {
     pub(super) fn start(data: &Path, kind: Kind) -> Result<Self, StartError> {
-        let (data, (report, started)) = (data.to_owned(), mpsc::channel());
+        let data = data.to_owned();
+        let (report, started) = mpsc::channel();
         let (stop, stopped) = oneshot::channel();
         let serve = async move || {
             let directory = DataDir::open(&data, ExpectedIdentity::default()).unwrap();
-            let (identity, seed) = (directory.identity(), uuid::Uuid::new_v4().as_u64_pair().0);
+            let identity = directory.identity();
+            let seed = uuid::Uuid::new_v4().as_u64_pair().0;
             let mut options = ReplicaOptions::new(identity, seed, directory.storage());
             options.machine = Rc::new(move || kind.machine());
             // A server that joins after a snapshot is sent that.
@@ -167,7 +169,8 @@ impl Program {
                 Ok(server) => server,
                 Err(error) => return report.send(Err(error)).unwrap(),
             };
-            let (woken, inbound) = (server.handle(), server.handle());
+            let woken = server.handle();
+            let inbound = server.handle();
             directory.on_progress(move || woken.wake());
             let role = Role::Server(identity.server);
             let mut config = PeersConfig::new(identity.cluster, role, Security::Insecure);

@@ -68,9 +68,13 @@ fn attributes() -> impl Strategy<Value = Attributes> {
     (prop::option::of(nanos), prop::option::of(0..=0o7777_u32), texts, map(), map()).prop_map(
         |(nanos, mode, [kind, etag, checksum], headers, metadata)| {
             let mut all = Attributes::default();
-            (all.modified, all.mode) = (nanos.map(Timestamp::from_nanos), mode);
-            (all.content_type, all.etag, all.checksum) = (kind, etag, checksum);
-            (all.headers, all.metadata) = (headers, metadata);
+            all.modified = nanos.map(Timestamp::from_nanos);
+            all.mode = mode;
+            all.content_type = kind;
+            all.etag = etag;
+            all.checksum = checksum;
+            all.headers = headers;
+            all.metadata = metadata;
             all
         },
     )
@@ -131,7 +135,8 @@ impl Store {
     }
 
     async fn call(&self, http: &Client, native: &Native, call: Call) {
-        let (always, content) = (Precondition::Always, |size| Content::from_bytes(text_of(size)));
+        let always = Precondition::Always;
+        let content = |size| Content::from_bytes(text_of(size));
         match call {
             Call::Put(Door::S3, name, size, given) if is_plain_object(&name) => {
                 let kind = given.content_type.filter(|kind| kind.len() != 9 && kind.is_ascii());
@@ -200,7 +205,8 @@ impl Store {
             let sum = part
                 .header("x-amz-checksum-crc32")
                 .map(|it| format!("<ChecksumCRC32>{it}</ChecksumCRC32>"));
-            let (etag, sum) = (part.header("etag").unwrap(), sum.unwrap_or_default());
+            let etag = part.header("etag").unwrap();
+            let sum = sum.unwrap_or_default();
             parts +=
                 &format!("<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag>{sum}</Part>");
         }
@@ -281,12 +287,14 @@ impl Store {
 
 fn files_of(cluster: &Cluster) -> BTreeMap<String, Seen> {
     with_runtime(async {
-        let (native, mut all) = (patient(cluster).await, BTreeMap::new());
+        let native = patient(cluster).await;
+        let mut all = BTreeMap::new();
         for file in native.browse(Selection::new("")).await.unwrap().files {
             let content = native.read_bytes(&format!("/{}", file.info.name)).await.unwrap();
             let layout = native.layout(file.info.uuid).await.unwrap();
             let layout = layout.into_iter().map(|part| (part.size, part.checksum)).collect();
-            let (hash, attributes) = (blake3::hash(&content), file.attributes);
+            let hash = blake3::hash(&content);
+            let attributes = file.attributes;
             all.insert(
                 file.info.name.to_string(),
                 Seen { hash, attributes, layout, s3_parts: Vec::new() },
@@ -299,7 +307,8 @@ fn files_of(cluster: &Cluster) -> BTreeMap<String, Seen> {
 /// `JANGADA_HISTORIES` sets their number.
 #[test]
 fn after_any_history_backup_and_restore_give_an_equal_store() {
-    let (old, new) = (Store::new(), Store::new());
+    let old = Store::new();
+    let new = Store::new();
     let cases = std::env::var("JANGADA_HISTORIES").map_or(5, |cases| cases.parse().unwrap());
     let config =
         Config { cases, max_shrink_iters: 50, failure_persistence: None, ..Config::default() };
@@ -331,13 +340,14 @@ fn after_any_history_backup_and_restore_give_an_equal_store() {
 /// too large for one part; and attributes that do not fit into a URL one by one.
 #[test]
 fn the_largest_of_everything_is_restored() {
-    let (old, new) = (Store::new(), Store::new());
+    let old = Store::new();
+    let new = Store::new();
     let signs = || ('0'..='9').chain('a'..='z').chain("!#$%&'*+.^_`|~-".chars());
     let names =
         || signs().flat_map(|one| signs().map(move |two| (format!("{one}{two}"), String::new())));
     let mut crowded = Attributes::default();
-    (crowded.metadata, crowded.headers) =
-        (names().take(1024).collect(), names().take(2048).collect());
+    crowded.metadata = names().take(1024).collect();
+    crowded.headers = names().take(2048).collect();
     old.make(&[
         Call::Put(Door::Native, "notes/crowded".to_owned(), 1, crowded),
         Call::Join(Door::Http, "notes/log".to_owned(), vec![1, (64 << 20) + 1], false),
@@ -360,8 +370,8 @@ fn a_backup_is_the_way_back_to_each_release() {
         Call::Put(Door::S3, "notes/typed".to_owned(), 9, typed),
         Call::Join(Door::S3, "notes/joined".to_owned(), vec![9; 4], true),
     ]);
-    let (expected, saved) =
-        (files_of(&new.cluster), new.cluster.path("saved").display().to_string());
+    let expected = files_of(&new.cluster);
+    let saved = new.cluster.path("saved").display().to_string();
     sh(&new.cluster, "jangada backup saved");
     let joined = ["modified", "s3_etag", "s3_checksum", "layout"];
     let typed = ["modified", "content_type", "metadata", "s3_headers", "s3_etag"];

@@ -170,7 +170,8 @@ fn no_secret_is_on_a_disk_in_a_backup_or_in_a_line_of_the_log() {
         output_of(shell(&format!("grep -rlF -e '{text}' . || true"), &cluster.path("")))
     };
     // What is not secret is found in such places.
-    let (of_id, of_content) = (places(&key.id), places("in plain text"));
+    let of_id = places(&key.id);
+    let of_content = places("in plain text");
     assert!(of_id.contains("./2/log/") && of_id.contains("./listed"), "{of_id}");
     assert!(of_content.contains("./saved/"), "{of_content}");
     assert!(fs::read_dir(cluster.data(1).join("blackbox")).unwrap().count() > 0);

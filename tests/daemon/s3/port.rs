@@ -11,7 +11,8 @@ use crate::signer::{Key, Request, Response, connect};
 
 /// Sends the headers of an upload with `Expect`, and waits for `100 Continue`.
 fn begin_upload(cluster: &Cluster, key: &Key, body: &[u8]) -> TcpStream {
-    let (address, headers) = (cluster.s3(1), &[("expect", "100-continue")]);
+    let address = cluster.s3(1);
+    let headers = &[("expect", "100-continue")];
     let head = key.head(&address, Request { method: "PUT", target: "/notes/a", headers, body });
     let mut stream = connect(&address, PATIENCE).unwrap();
     stream.write_all(head.as_bytes()).unwrap();
@@ -24,7 +25,8 @@ fn continue_is_sent_for_an_empty_body_but_not_to_a_stranger() {
     let (cluster, key) = start(1, &[]);
     assert_eq!(Response::read(begin_upload(&cluster, &key, b""), false).unwrap().outcome(), OK);
 
-    let (address, headers) = (cluster.s3(1), &[("expect", "100-continue")]);
+    let address = cluster.s3(1);
+    let headers = &[("expect", "100-continue")];
     let stranger = Key { secret: "wrong".to_owned(), ..key };
     let upload = Request { method: "PUT", target: "/notes/a", headers, body: b"never sent" };
     let mut stream = connect(&address, PATIENCE).unwrap();
@@ -174,10 +176,12 @@ fn an_upload_is_finished_before_the_server_stops() {
 #[test]
 fn a_check_finds_what_is_wrong_with_the_port() {
     let folder = tempfile::tempdir().unwrap();
-    let (data, secret) = (folder.path().join("data"), folder.path().join("secret"));
+    let data = folder.path().join("data");
+    let secret = folder.path().join("secret");
     output_of(shell("jangada init --id 1 --data data --voters 1", folder.path()));
     let serve = |more: &str| {
-        let (data, secret) = (data.display(), secret.display());
+        let data = data.display();
+        let secret = secret.display();
         let line = format!("serve --insecure --data {data} --s3-secret {secret} {more}");
         let (code, _, error) = run(&line.split(' ').collect::<Vec<_>>());
         (code, error)

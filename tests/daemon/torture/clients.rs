@@ -96,7 +96,8 @@ impl Clients {
         });
         let clients = (0..CLIENTS + s3.map_or(0, |_| S3_CLIENTS)).map(|number| {
             let s3 = s3.filter(|_| number >= CLIENTS).cloned();
-            let (shared, mut endpoints) = (Arc::clone(&shared), endpoints.clone());
+            let shared = Arc::clone(&shared);
+            let mut endpoints = endpoints.clone();
             let first = number as usize % endpoints.len();
             endpoints.rotate_left(first);
             let mut rng = ChaCha8Rng::seed_from_u64(seed);
@@ -286,7 +287,8 @@ impl Worker {
 
     /// Appends a line to the ledger of the round, or creates the ledger if it does not exist.
     async fn enter(&mut self, round: u64, line: String) {
-        let (name, content) = (ledger(round), Content::from_bytes(line.clone()));
+        let name = ledger(round);
+        let content = Content::from_bytes(line.clone());
         let kept = invariants::Content(line.clone().into());
         let call = self.begin(round, Operation::Append { name: name.clone(), content: kept });
         let done = self.client.append(&name, &content, Precondition::Always, |_| {}).await;

@@ -75,7 +75,8 @@ fn no_increment_under_a_lock_is_lost_or_doubled() {
         let index: u64 = token.split_once('@').unwrap().0.parse().unwrap();
         assert!(std::mem::replace(&mut latest, index) < index, "{line} is doubled, or late");
     }
-    let (made, outcomes) = (BTreeSet::from_iter(&lines), contest.read("outcomes"));
+    let made = BTreeSet::from_iter(&lines);
+    let outcomes = contest.read("outcomes");
     for (status, line) in outcomes.lines().map(|outcome| outcome.split_once(' ').unwrap()) {
         match status {
             "0" => assert!(made.contains(&line), "{line} is lost"),

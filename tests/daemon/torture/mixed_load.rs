@@ -30,12 +30,16 @@ fn uploads_and_small_writes_survive_kills() {
     let mut cluster = Cluster::with_options(options);
     cluster.leader();
     let endpoints: Vec<_> = cluster.running().iter().map(|id| endpoint(&cluster, *id)).collect();
-    let (clients, mut injector) = (Clients::start(&cluster, None, seed), FaultInjector::new(seed));
-    let (stops, uploaded) = (AtomicBool::new(false), AtomicU64::new(0));
+    let clients = Clients::start(&cluster, None, seed);
+    let mut injector = FaultInjector::new(seed);
+    let stops = AtomicBool::new(false);
+    let uploaded = AtomicU64::new(0);
     std::thread::scope(|scope| {
         let _stop = StopOnDrop(&stops);
         for number in 0..UPLOADERS {
-            let (mut endpoints, stops, uploaded) = (endpoints.clone(), &stops, &uploaded);
+            let mut endpoints = endpoints.clone();
+            let stops = &stops;
+            let uploaded = &uploaded;
             endpoints.rotate_left(number as usize);
             scope.spawn(move || client::run(upload(number, endpoints, stops, uploaded)));
         }
@@ -58,8 +62,10 @@ fn uploads_and_small_writes_survive_kills() {
 /// Replaces one file again and again. After each attempt, the file must be the last acknowledged
 /// version, or one whose upload has failed: that may have been applied all the same, but only once.
 async fn upload(number: u64, endpoints: Vec<Endpoint>, stops: &AtomicBool, uploaded: &AtomicU64) {
-    let (client, name) = (client_of(endpoints), format!("large-{number}"));
-    let (mut acknowledged, mut failed) = (None, Vec::new());
+    let client = client_of(endpoints);
+    let name = format!("large-{number}");
+    let mut acknowledged = None;
+    let mut failed = Vec::new();
     for version in (0_u64..).take_while(|_| !stops.load(Ordering::Relaxed)) {
         // No two chunks are equal, so a wrong order changes the hash.
         let line = |at| format!("{number} {version:013} {at:01007}\n");

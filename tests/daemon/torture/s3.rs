@@ -60,7 +60,8 @@ impl Worker {
             }
             5..9 => {
                 let Some((old, etag)) = self.get(round, &file, &[]) else { return };
-                let (name, holds) = (file.clone(), content(&old));
+                let name = file.clone();
+                let holds = content(&old);
                 let call =
                     self.begin(round, Operation::AppendIf { name, holds, content: content(&line) });
                 let answer = self.insist("PUT", &file, &[("if-match", &etag)], &(old + &line));

@@ -86,7 +86,8 @@ fn count(contents: BTreeMap<String, Vec<u8>>, ledgers: &Ledgers) -> (usize, usiz
             *found.entry((name.clone(), line.to_owned())).or_default() += 1;
         }
     }
-    let (mut acknowledged, mut unknown) = (0, 0);
+    let mut acknowledged = 0;
+    let mut unknown = 0;
     for (line, (ledger, done)) in &ledgers.lines {
         let times = found.remove(&(ledger.clone(), line.clone())).unwrap_or(0);
         match (done, times) {
@@ -129,7 +130,9 @@ mod tests {
 
     #[test]
     fn losses_are_logged_like_this() {
-        let (server, other, index) = (ServerId(1), ServerId(2), Index(7));
+        let server = ServerId(1);
+        let other = ServerId(2);
+        let index = Index(7);
         let repaired = EventKind::Repaired { server, chunk: ChunkId([0; 32]), from: other };
         let back = EventKind::RolledBack { server, peer: other, first: index, last: index };
         assert!(repaired.to_string().contains(LOSSES[0]));

@@ -83,9 +83,12 @@ pub(super) fn incident(seed: u64) -> Vec<String> {
     let mut below = |limit: usize| (rng.next_u64() % limit as u64) as usize;
     let mut parts = vec![USES[below(USES.len())]];
     parts.insert(below(2), TROUBLES[below(TROUBLES.len())]);
-    let (mut election, mut end) = (ELECTIONS[below(ELECTIONS.len())], [50, 100, 500][below(3)]);
+    let mut election = ELECTIONS[below(ELECTIONS.len())];
+    let mut end = [50, 100, 500][below(3)];
     if seed.is_multiple_of(5) {
-        (election, parts, end) = (ELECTIONS[0], vec![SLOW_SUCCESSOR], 30);
+        election = ELECTIONS[0];
+        parts = vec![SLOW_SUCCESSOR];
+        end = 30;
     }
     parts.splice(
         ..0,

@@ -49,7 +49,8 @@ impl Run {
 
     /// Returns when each leadership ended.
     fn losses(&self) -> Vec<(ServerId, Time)> {
-        let (mut leaders, mut losses) = (BTreeSet::new(), Vec::new());
+        let mut leaders = BTreeSet::new();
+        let mut losses = Vec::new();
         for event in &self.trace {
             match event.kind {
                 TraceKind::Became { server, role: RoleKind::Leader, .. } => {
@@ -119,7 +120,8 @@ impl Incident {
         let mut lines = draw::incident(seed);
         let numbers: Vec<usize> =
             (1..=lines.len()).filter(|it| lines[it - 1].starts_with("try")).collect();
-        let (mut numbers, mut orders) = (numbers.into_iter(), BTreeMap::new());
+        let mut numbers = numbers.into_iter();
+        let mut orders = BTreeMap::new();
         for event in Run::of(&lines).0.trace {
             match event.kind {
                 TraceKind::OrderIssued { .. } => orders.extend(numbers.next().zip(Some(event.at))),
@@ -229,11 +231,13 @@ fn every_claim_about_incidents_from_all_orders_holds_when_it_is_run() {
     let exempt = ["propose", "query", "request", "create", "throttle", "kill"];
     unused.retain(|word| !exempt.contains(&word.as_str()));
     assert!(unused.contains(&"crash".to_owned()));
-    let (mut claims, mut failures) = (BTreeMap::<_, usize>::new(), Vec::new());
+    let mut claims = BTreeMap::<_, usize>::new();
+    let mut failures = Vec::new();
     for seed in 0..incidents.max(2 * draw::USES.len() as u64) {
         let incident = Incident::draw(seed);
         let (run, _) = Run::of(&incident.lines);
-        let (questions, status) = (run.questions(), run.replayer.status().unwrap());
+        let questions = run.questions();
+        let status = run.replayer.status().unwrap();
         let slack = 2 * status.timing.unwrap().election_timeout_max;
         for question in questions {
             let inquiry = AnyInquiry { question, at: None };

@@ -175,7 +175,9 @@ impl Rig {
     async fn time(&self, line: &str) -> Result<(f64, f64)> {
         self.settle().await?;
         let leader = self.cluster.servers[usize::from(self.leader) - 1];
-        let (before, mut most, began) = (usage::memory(leader), 0.0, Instant::now());
+        let before = usage::memory(leader);
+        let mut most = 0.0;
+        let began = Instant::now();
         let mut child = self.command(line).arg("--quiet").stdout(Stdio::null()).spawn()?;
         while child.try_wait()?.is_none() {
             let growth = (usage::memory(leader) - before).max(0.0);
@@ -196,9 +198,11 @@ impl Rig {
         points: usize,
         table: &mut Table,
     ) -> Result<()> {
-        let (done, mut writers) = (Rc::new(Cell::new(0)), JoinSet::<Result<()>>::new());
+        let done = Rc::new(Cell::new(0));
+        let mut writers = JoinSet::<Result<()>>::new();
         for writer in 0..WRITERS {
-            let (mut http, done) = (connect(self.leader).await?, done.clone());
+            let mut http = connect(self.leader).await?;
+            let done = done.clone();
             writers.spawn_local(async move {
                 for file in (writer..).step_by(WRITERS) {
                     let path = format!("/v1/files/{}", name_of(file % files));
@@ -217,10 +221,12 @@ impl Rig {
         for _ in 0..points {
             let began = now();
             sleep(interval).await;
-            let (between, began) = (rate_since(began), now());
+            let between = rate_since(began);
+            let began = now();
             let mut command = self.command("jangada archive now");
             spawn_blocking(move || output(&mut command)).await??;
-            let (during, took) = (rate_since(began), began.0.elapsed());
+            let during = rate_since(began);
+            let took = began.0.elapsed();
             let lost = 100.0 * (1.0 - during / between) * took.div_duration_f64(interval);
             for (row, value) in WRITES.iter().zip([between, during, took.as_secs_f64(), lost]) {
                 table.add(row, JANGADA, value);

@@ -79,7 +79,8 @@ mod tests {
 
     #[test]
     fn no_block_repeats() {
-        let (mut contents, mut blocks) = (Contents::new(2 * MIB), BTreeSet::new());
+        let mut contents = Contents::new(2 * MIB);
+        let mut blocks = BTreeSet::new();
         for (version, at) in [(1, 0), (1, MIB), (2, 0)] {
             blocks.extend(contents.piece(version, at..2 * MIB).chunks(BLOCK).map(<[u8]>::to_vec));
         }

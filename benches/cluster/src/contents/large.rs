@@ -25,15 +25,18 @@ const READ: &str = "reading, s";
 const PATH: &str = "/v1/files/large";
 
 pub(crate) async fn measure(arguments: &Arguments) -> Result<Table> {
-    let (dir, size) = (&arguments.dir, arguments.mib * MIB);
+    let dir = &arguments.dir;
+    let size = arguments.mib * MIB;
     let (cluster, leader) = stores::jangada(&arguments.jangada, dir, "", &[]).await?;
-    let (address, pids) = (format!("127.0.0.1:{}", 3000 + leader), &cluster.servers);
+    let address = format!("127.0.0.1:{}", 3000 + leader);
+    let pids = &cluster.servers;
     let command = |words: &str| {
         let mut command = cluster.command(words);
         command.env("JANGADA_ENDPOINTS", format!("http://{address}")).stdout(Stdio::null());
         output(&mut command).map(drop)
     };
-    let (mut table, mut contents) = (Table::default(), Contents::new(size));
+    let mut table = Table::default();
+    let mut contents = Contents::new(size);
     let rounds = arguments.rounds.unwrap_or(if arguments.quick { 1 } else { 3 });
     for (version, who) in (1..).zip([HTTP, COMMAND].repeat(rounds)) {
         let mut source = File::create(dir.join("source"))?;
@@ -46,7 +49,8 @@ pub(crate) async fn measure(arguments: &Arguments) -> Result<Table> {
         for row in [WRITE, READ] {
             settle(pids).await;
             let mut http = Http::connect(&address).await?;
-            let (began, cpu) = (Instant::now(), usage::cpu_of(pids));
+            let began = Instant::now();
+            let cpu = usage::cpu_of(pids);
             match (who, row) {
                 (HTTP, WRITE) => {
                     http.begin("PUT", PATH, "", Some(size));
@@ -78,7 +82,8 @@ fn cpu_time(row: &str) -> String {
 
 /// Copies the source three times at once, past the page cache. Returns the time in seconds.
 fn three_copies(dir: &Path) -> Result<f64> {
-    let (copies, began) = (["copy1", "copy2", "copy3"], Instant::now());
+    let copies = ["copy1", "copy2", "copy3"];
+    let began = Instant::now();
     let running = copies.map(|copy| {
         let flags = ["if=source", "bs=1M", "oflag=direct", "conv=fsync", "status=none"];
         Command::new("dd").args(flags).arg(format!("of={copy}")).current_dir(dir).spawn()

@@ -69,7 +69,8 @@ fn main() -> Result<()> {
     let arguments = Arguments::parse();
     ensure!(is_isolated()?, "some of the servers report home: run this by scripts/bench-cluster");
     let runtime = Builder::new_current_thread().enable_all().build()?;
-    let (dir, mut rows) = (&arguments.dir, Vec::new());
+    let dir = &arguments.dir;
+    let mut rows = Vec::new();
     for section in &arguments.sections {
         let _ = fs::remove_dir_all(dir);
         fs::create_dir_all(dir).with_context(|| format!("cannot make {}", dir.display()))?;

@@ -70,7 +70,8 @@ pub(crate) async fn measure(arguments: &Arguments) -> Result<Table> {
     for _ in 0..arguments.rounds.unwrap_or(if arguments.quick { 1 } else { 3 }) {
         for (row, at_follower) in ALONE.into_iter().zip([false, true]) {
             rig.settle().await;
-            let (server, began) = (choose(at_follower).await?, Instant::now());
+            let server = choose(at_follower).await?;
+            let began = Instant::now();
             rig.upload(server, 1).await?;
             table.add(row, JANGADA, began.elapsed().as_secs_f64());
         }
@@ -113,10 +114,11 @@ impl Rig {
         }
         self.settle().await;
         let server = choose(at_follower).await?;
-        let (term, applied) =
-            (status(server, "term").await?, status(server, "last_applied").await?);
+        let term = status(server, "term").await?;
+        let applied = status(server, "last_applied").await?;
         let condition = take_lock(server).await?;
-        let (probes, began) = (start_probes(server, condition.clone()), Instant::now());
+        let probes = start_probes(server, condition.clone());
+        let began = Instant::now();
         match bulk {
             Bulk::Nothing => sleep(IDLE_TIME).await,
             Bulk::Uploads(count) => self.upload(server, count).await?,
@@ -144,10 +146,12 @@ impl Rig {
 
     /// Sends this many files at once, in place of the earlier ones.
     async fn upload(&mut self, server: u16, count: usize) -> Result<()> {
-        let (size, mut uploads) = (self.size / count, JoinSet::new());
+        let size = self.size / count;
+        let mut uploads = JoinSet::new();
         for file in 0..count {
             self.version += 1;
-            let (version, mut contents) = (self.version, Contents::new(size));
+            let version = self.version;
+            let mut contents = Contents::new(size);
             uploads.spawn_local(async move {
                 let mut http = connect(server).await?;
                 http.begin("PUT", &format!("/v1/files/large-{file}"), "", Some(size));

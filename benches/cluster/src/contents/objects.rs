@@ -65,7 +65,8 @@ pub(crate) async fn measure(arguments: &Arguments) -> Result<Table> {
         true => (3, Duration::from_millis(1500), 10_000),
         false => (5, Duration::from_secs(3), 100_000),
     };
-    let (keys, size) = (arguments.keys.unwrap_or(keys), arguments.mib * MIB);
+    let keys = arguments.keys.unwrap_or(keys);
+    let size = arguments.mib * MIB;
     // Each kind of work comes with the ratio to the fastest peer that jangada should reach.
     let mut plan = vec![
         (Work::Put { size: SMALL, clients: 1 }, "5"),
@@ -85,7 +86,8 @@ pub(crate) async fn measure(arguments: &Arguments) -> Result<Table> {
     });
     let stores = start(arguments, keys).await?;
     let pids: Vec<_> = stores.iter().flat_map(|(it, _)| it.processes.servers.clone()).collect();
-    let (mut table, mut most) = (Table::default(), BTreeMap::new());
+    let mut table = Table::default();
+    let mut most = BTreeMap::new();
     for round in 0..arguments.rounds.unwrap_or(rounds) {
         for (work, _) in &plan {
             // A large object takes gigabytes of the disk, which some systems free only much later.
@@ -133,7 +135,9 @@ pub(crate) async fn measure(arguments: &Arguments) -> Result<Table> {
 
 /// Starts the selected systems, and gives them the keys to list.
 async fn start(arguments: &Arguments, keys: usize) -> Result<Vec<(Store, Rc<Clients>)>> {
-    let (only, mut stores, mut loading) = (&arguments.only, Vec::new(), JoinSet::new());
+    let only = &arguments.only;
+    let mut stores = Vec::new();
+    let mut loading = JoinSet::new();
     for name in
         SYSTEMS.into_iter().filter(|it| only.is_empty() || only.contains(&it.to_lowercase()))
     {
@@ -144,7 +148,9 @@ async fn start(arguments: &Arguments, keys: usize) -> Result<Vec<(Store, Rc<Clie
     }
     // All stores are filled at once, because each waits for the disk much of the time.
     for (store, clients) in &stores {
-        let (name, clients, began) = (store.name, clients.clone(), Instant::now());
+        let name = store.name;
+        let clients = clients.clone();
+        let began = Instant::now();
         loading.spawn_local(async move {
             clients.create_keys(keys).await.context(name)?;
             eprintln!("{name:>12} has {keys} keys after {:.0?}", began.elapsed());
@@ -199,7 +205,8 @@ impl Clients {
     /// Returns the latency of small PUTs at a fixed rate, alone or beside an upload of this size.
     async fn latency(&self, upload: Option<usize>) -> Result<Latency> {
         // The versions of one connection differ, so that no store can deduplicate them.
-        let (endpoint, first) = (self.endpoint.clone(), self.next_version() << 40);
+        let endpoint = self.endpoint.clone();
+        let first = self.next_version() << 40;
         let connect = async move || Ok((S3::connect(&endpoint, SMALL).await?, first));
         let put = async |(client, version): &mut (S3, u64), number| {
             *version += 1 << 8;
@@ -218,7 +225,8 @@ impl Clients {
     async fn puts(self: &Rc<Self>, size: usize, clients: usize, time: Duration) -> Result<f64> {
         let this = self.clone();
         let put = async move |client: &mut S3, number: usize| {
-            let (number, version) = (number % NAMES, this.next_version());
+            let number = number % NAMES;
+            let version = this.next_version();
             this.written.borrow_mut().remove(&(size, number));
             client.put(&path(size, number), &[], version, 0..size).await?;
             this.written.borrow_mut().insert((size, number), version);
@@ -248,7 +256,8 @@ impl Clients {
         request: impl AsyncFn(&mut S3, usize) -> Result<()> + 'static,
     ) -> Result<f64> {
         let began = Instant::now() + time / 3;
-        let (ended, counted) = (began + time, Rc::new(Cell::new(0.0)));
+        let ended = began + time;
+        let counted = Rc::new(Cell::new(0.0));
         let count = counted.clone();
         let step = async move |client: &mut S3, number| {
             let sent = Instant::now();
@@ -265,16 +274,19 @@ impl Clients {
     }
 
     async fn put_parts(&self, size: usize) -> Result<()> {
-        let (path, version) = (path(size, NAMES), self.next_version());
+        let path = path(size, NAMES);
+        let version = self.next_version();
         let mut client = S3::connect(&self.endpoint, 0).await?;
         let created = client.ask("POST", &path, &[("uploads", "")], "").await?;
         let id = elements(&created, "UploadId").next().context("there is no UploadId")?.to_owned();
         let parts = Rc::new(RefCell::new(vec![String::new(); size.div_ceil(PART)]));
         let put = {
-            let (path, id, parts) = (path.clone(), id.clone(), parts.clone());
+            let path = path.clone();
+            let id = id.clone();
+            let parts = parts.clone();
             async move |client: &mut S3, part: usize| {
-                let (number, range) =
-                    ((part + 1).to_string(), part * PART..size.min((part + 1) * PART));
+                let number = (part + 1).to_string();
+                let range = part * PART..size.min((part + 1) * PART);
                 let query = [("partNumber", &*number), ("uploadId", &*id)];
                 let etag = client.put(&path, &query, version, range).await?;
                 parts.borrow_mut()[part] =
@@ -310,9 +322,11 @@ impl Clients {
         clients: usize,
         step: impl AsyncFn(&mut S3, usize) -> Result<bool> + 'static,
     ) -> Result<()> {
-        let (step, mut tasks) = (Rc::new(step), JoinSet::new());
+        let step = Rc::new(step);
+        let mut tasks = JoinSet::new();
         for first in 0..clients {
-            let (mut client, step) = (S3::connect(&self.endpoint, size).await?, step.clone());
+            let mut client = S3::connect(&self.endpoint, size).await?;
+            let step = step.clone();
             tasks.spawn_local(async move {
                 for number in (first..end).step_by(clients) {
                     if !step(&mut client, number).await? {

@@ -36,12 +36,16 @@ impl Probe {
         connect: impl AsyncFn() -> Result<C> + Clone + Send + 'static,
         request: impl AsyncFn(&mut C, u32) -> Result<()> + Clone + Send + 'static,
     ) -> Self {
-        let (first, end) = (Instant::now() + LEAD_TIME, Arc::new(OnceLock::new()));
+        let first = Instant::now() + LEAD_TIME;
+        let end = Arc::new(OnceLock::new());
         let spawn = |number| {
-            let (connect, request, end) = (connect.clone(), request.clone(), end.clone());
+            let connect = connect.clone();
+            let request = request.clone();
+            let end = end.clone();
             thread::spawn(move || {
                 let runtime = Builder::new_current_thread().enable_all().build()?;
-                let (mut client, mut latencies) = (runtime.block_on(connect())?, Vec::new());
+                let mut client = runtime.block_on(connect())?;
+                let mut latencies = Vec::new();
                 let mut due = first + interval * number;
                 // Requests that are overdue at the end are still sent.
                 while end.get().is_none_or(|end| due < *end) {

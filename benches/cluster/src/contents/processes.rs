@@ -34,7 +34,8 @@ pub(crate) struct Processes {
 impl Processes {
     pub(crate) fn new(program: impl AsRef<OsStr>, dir: &Path, signal: Signal) -> Result<Self> {
         fs::create_dir_all(dir)?;
-        let (program, dir) = (PathBuf::from(&program), dir.to_owned());
+        let program = PathBuf::from(&program);
+        let dir = dir.to_owned();
         Ok(Self { program, dir, children: Vec::new(), servers: Vec::new(), signal })
     }
 

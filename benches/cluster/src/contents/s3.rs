@@ -34,7 +34,8 @@ pub(crate) struct S3 {
 impl S3 {
     /// Connects for objects of up to this size.
     pub(crate) async fn connect(endpoint: &Endpoint, size: usize) -> Result<Self> {
-        let (http, contents) = (Http::connect(&endpoint.address).await?, Contents::new(size));
+        let http = Http::connect(&endpoint.address).await?;
+        let contents = Contents::new(size);
         Ok(Self { http, endpoint: endpoint.clone(), signing: None, contents })
     }
 

@@ -28,7 +28,8 @@ impl Table for Notes {
 async fn run(Cli { args }: Cli) -> Result<(), String> {
     let folder = tempfile::tempdir().map_err(text)?;
     // The listeners stay open until all ports are chosen, so that they differ.
-    let (mut listeners, mut nodes) = (Vec::new(), Vec::new());
+    let mut listeners = Vec::new();
+    let mut nodes = Vec::new();
     let mut free_address = || {
         listeners.push(TcpListener::bind("127.0.0.1:0").map_err(text)?);
         listeners[listeners.len() - 1].local_addr().map(text).map_err(text)

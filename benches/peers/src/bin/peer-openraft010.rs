@@ -284,7 +284,8 @@ impl jangada_peers::Peer for Leader {
         let mut servers = Vec::new();
         let mut counts = Vec::new();
         for id in 0..3 {
-            let (log, counter) = (LogStore::new(), Counter::default());
+            let log = LogStore::new();
+            let counter = Counter::default();
             counts.push(counter.count.clone());
             let server = Raft::new(id, config.clone(), network.clone(), log, counter).await;
             servers.push(server.map_err(|error| format!("server {id} did not start: {error}"))?);

@@ -75,7 +75,8 @@ impl LogStore {
 
     /// Halves the log once it holds more than twice `keep` entries.
     fn shorten(&mut self, keep: u64) {
-        let (first, next) = (self.log.first_index(), self.log.next_index());
+        let first = self.log.first_index();
+        let next = self.log.next_index();
         if next - first > 2 * keep {
             let purged = next - keep - 1;
             self.purged_term = self.log.get(purged).map_or(self.purged_term, |entry| entry.term);

@@ -99,13 +99,14 @@ impl S3 {
         credentials: &Credentials,
         reach: impl FnOnce(Endpoint) -> Result<Arc<Exchange>>,
     ) -> Result<Self> {
-        let (S3Location { bucket, prefix, addressing, .. }, get) =
-            (location, |name| credentials.get(name));
+        let S3Location { bucket, prefix, addressing, .. } = location;
+        let get = |name| credentials.get(name);
         // Without these two, `object_store` would ask a metadata service.
         let both = get("AWS_ACCESS_KEY_ID").zip(get("AWS_SECRET_ACCESS_KEY"));
         let (id, secret) = both.ok_or_else(|| invalid(NO_CREDENTIALS))?;
         let region = location.region.as_deref().or(get("AWS_REGION")).or(get("AWS_DEFAULT_REGION"));
-        let (region, token) = (region.unwrap_or("us-east-1"), get("AWS_SESSION_TOKEN"));
+        let region = region.unwrap_or("us-east-1");
+        let token = get("AWS_SESSION_TOKEN");
         let in_headers = [id, region, token.unwrap_or_default()].concat();
         if !in_headers.bytes().all(|it| it.is_ascii_graphic()) {
             return Err(invalid("the credentials must have only visible ASCII characters"));
@@ -279,7 +280,8 @@ impl HttpService for Transport {
         request: HttpRequest,
     ) -> BoxFuture<'b, Result<HttpResponse, HttpError>> {
         Box::pin(async move {
-            let ((head, mut body), mut pieces) = (request.into_parts(), Vec::new());
+            let (head, mut body) = request.into_parts();
+            let mut pieces = Vec::new();
             while let Some(frame) = poll_fn(|it| Pin::new(&mut body).poll_frame(it)).await {
                 pieces.extend(frame?.into_data().ok());
             }

@@ -102,7 +102,8 @@ impl Series<'_> {
     }
 
     async fn search(&mut self) -> Result {
-        let (began, elapsed) = (Instant::now(), self.elapsed());
+        let began = Instant::now();
+        let elapsed = self.elapsed();
         let (mut garbage, obstacle) =
             match self.archiver.archive.garbage(&self.name, &self.catalogue).await {
                 Err(Error::Damaged(fault)) => (Garbage::default(), Some(fault)),
@@ -130,12 +131,14 @@ impl Series<'_> {
     /// Replaces a pack by one without its garbage.
     async fn rewrite(&mut self, old: PackId) -> Result {
         let Some(life) = self.lifetime_if_kept(old) else { return Ok(()) };
-        let (archive, garbage) = (&self.archiver.archive, &self.compaction.garbage.chunks);
+        let archive = &self.archiver.archive;
+        let garbage = &self.compaction.garbage.chunks;
         let index = archive.pack_index(&old.name_in(&self.name)).await?;
         let kept = index.chunks.iter().map(|(id, _)| *id).filter(|id| !garbage.contains(id));
-        let (kept, chunks) =
-            (Vec::from_iter(kept), Chunks::open(archive, &self.name, &[old]).await?);
-        let (fetched, mut open) = (chunks.fetch(kept.clone()).await?, OpenPack::default());
+        let kept = Vec::from_iter(kept);
+        let chunks = Chunks::open(archive, &self.name, &[old]).await?;
+        let fetched = chunks.fetch(kept.clone()).await?;
+        let mut open = OpenPack::default();
         for id in kept {
             open.add(id, fetched.chunk(&id)?.clone());
         }
@@ -161,7 +164,8 @@ impl Series<'_> {
         if self.lifetime_if_kept(pack).is_none() {
             return Ok(());
         }
-        let (archive, name) = (&self.archiver.archive, pack.name_in(&self.name));
+        let archive = &self.archiver.archive;
+        let name = pack.name_in(&self.name);
         let front = archive.pack_front(&name).await?;
         let ids = archive.open_index(&name, &front)?.chunks.into_iter().map(|(id, _)| id);
         let ids = Vec::from_iter(ids.filter(|id| !is_blob(id)));
@@ -178,6 +182,7 @@ impl Series<'_> {
             self.inventory.forget_references();
             self.note_lost(pack);
         }
-        (self.compaction.obstacle, self.compaction.may_have_garbage) = (Some(fault), true);
+        self.compaction.obstacle = Some(fault);
+        self.compaction.may_have_garbage = true;
     }
 }

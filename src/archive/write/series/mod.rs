@@ -124,7 +124,8 @@ impl<'a> Series<'a> {
         if self.is_taken_over {
             return Ok(());
         }
-        let (archive, name) = (&self.archiver.archive, self.name.clone());
+        let archive = &self.archiver.archive;
+        let name = self.name.clone();
         let read = async |pack: PackId| (pack, archive.pack_index(&pack.name_in(&name)).await);
         let usable = self.catalogue.packs_of(self.catalogue.next_number());
         let mut indexes = stream::iter(usable).map(&read).buffered(PARALLEL);
@@ -164,7 +165,8 @@ impl<'a> Series<'a> {
         let Some(sealed) = self.sealed.clone().filter(|_| self.is_stored) else {
             return self.publish().await;
         };
-        let (archive, name) = (&self.archiver.archive, self.version.name_in(&self.name));
+        let archive = &self.archiver.archive;
+        let name = self.version.name_in(&self.name);
         let (range, expected) =
             if is_thorough { (WHOLE, &sealed[..]) } else { (SALT, &sealed[..SALT_BYTES]) };
         match archive.bucket.get(&name, range).await {
@@ -180,7 +182,9 @@ impl<'a> Series<'a> {
             Err(Error::Damaged(_)) => true,
             Err(error) => return Err(error),
         };
-        (self.is_stored, self.is_dirty, self.surveyed) = (false, true, None);
+        self.is_stored = false;
+        self.is_dirty = true;
+        self.surveyed = None;
         match self.store().await {
             // A write-once bucket keeps the corrupted object, and the next catalogue supersedes it.
             Err(Error::Conflict(_) | Error::InvalidRequest(_)) if is_corrupted => {
@@ -205,7 +209,8 @@ impl<'a> Series<'a> {
             self.archiver.confirm(self.version.term).await?;
             return self.abandon(&doubt);
         }
-        let (name, salt) = (self.version.name_in(&self.name), sealed[..SALT_BYTES].to_vec());
+        let name = self.version.name_in(&self.name);
+        let salt = sealed[..SALT_BYTES].to_vec();
         let stored = self.archiver.put_outside(&name, sealed).await;
         // Without a witness, this leader could not tell the next store from that one.
         self.is_abandoned |= self.archiver.is_own_store() && self.witnesses.is_empty();
@@ -264,7 +269,9 @@ impl<'a> Series<'a> {
                     "the archive has too many restore points: shorten `archive-keep`",
                 ));
             }
-            (self.version, self.sealed, self.is_stored) = (next, Some(sealed), false);
+            self.version = next;
+            self.sealed = Some(sealed);
+            self.is_stored = false;
             self.store().await?;
         }
         let listed = archive.bucket.list(&format!("catalogues/{}", self.name)).await?;

@@ -73,7 +73,8 @@ impl Source {
         };
         let mut settings = ArchiveSettings::new(url, key);
         settings.credentials.clone_from(&self.archive_credentials);
-        let (mut environment, timeout) = (Environment::system(), screen.timeout);
+        let mut environment = Environment::system();
+        let timeout = screen.timeout;
         environment.archive_patience = patience(screen);
         environment.buckets =
             Arc::new(move |location, credentials| open_bucket(location, credentials, timeout));
@@ -91,7 +92,8 @@ impl Source {
 
 /// Returns how long requests to the store are retried, and says so while they are.
 fn patience(screen: &Screen) -> Patience {
-    let (is_quiet, reported_at) = (screen.is_quiet(), Mutex::new(None::<Instant>));
+    let is_quiet = screen.is_quiet();
+    let reported_at = Mutex::new(None::<Instant>);
     let on_retry = move |error: &Error, waited: Duration| {
         let Ok(mut reported_at) = reported_at.lock() else { return };
         let is_due = reported_at.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL);
@@ -238,7 +240,8 @@ fn by_time<'a>(
         earlier.iter().all(|(it, _)| it.last().map(time_of) < latest.first().map(time_of));
     // A rebuild that was given up leaves a later series with a part of the files.
     let most = |size: fn(&Point) -> u64| latest.iter().map(size).max().unwrap_or_default();
-    let (files, bytes) = (most(|it| it.summary.files), most(|it| it.summary.bytes));
+    let files = most(|it| it.summary.files);
+    let bytes = most(|it| it.summary.bytes);
     let is_partial =
         earlier.iter().any(|(_, it)| it.summary.files > files || it.summary.bytes > bytes);
     let is_successor = have_ended && !is_partial;

@@ -112,8 +112,8 @@ impl ClientCommand for List {
         let width = points.iter().map(|it| it.summary.id.len()).max().unwrap_or_default();
         let padded = |name: &str| format!("{name:width$}");
         let row = |point @ Point { summary, .. }: &Point| {
-            let (time, size) =
-                (moment::format(summary.time_ms), ByteSize(summary.bytes).to_string());
+            let time = moment::format(summary.time_ms);
+            let size = ByteSize(summary.bytes).to_string();
             vec![
                 padded(&summary.id),
                 time,
@@ -179,13 +179,14 @@ impl ClientCommand for Ls {
     async fn run(&self, _: &Client, screen: &Screen) -> Result<(), Failure> {
         let points = self.choice.points(&self.choice.source.open(screen)?).await?;
         let point = self.choice.choose(&points, None, screen)?;
-        let (found, mut out) =
-            (files_of(&point, self.prefix.as_deref(), screen).await?, screen.out());
+        let found = files_of(&point, self.prefix.as_deref(), screen).await?;
+        let mut out = screen.out();
         for FileDetails { info, attributes, .. } in found.files.iter().map(|it| &it.details) {
             let modified = attributes.modified.map(attributes::format_time);
             if screen.is_json() {
                 let hash = info.hash.is_known().then(|| info.hash.to_string());
-                let (name, size) = (&info.name, info.size);
+                let name = &info.name;
+                let size = info.size;
                 let line =
                     json!({ "name": name, "size": size, "hash": hash, "modified": modified });
                 writeln!(out, "{line}")?;
@@ -252,8 +253,9 @@ impl ClientCommand for Verify {
         let count = jangada_script::internal::pluralize(points.len(), "point");
         let last = &last_point.summary;
         let message = if is_sound {
-            let (time, bytes, objects) =
-                (moment::format(last.time_ms), ByteSize(verdict.bytes), verdict.objects);
+            let time = moment::format(last.time_ms);
+            let bytes = ByteSize(verdict.bytes);
+            let objects = verdict.objects;
             format!("the archive is intact: {count} up to {time}, {bytes} in {objects} objects")
         } else if verdict.faults.is_empty() {
             let lacks = describe_corrupted(&verdict.corrupted_on_server);
@@ -295,7 +297,8 @@ impl ClientCommand for Verify {
             message
         };
         let mut summary = json!(verdict);
-        (summary["sound"], summary["points"]) = (is_sound.into(), points.len().into());
+        summary["sound"] = is_sound.into();
+        summary["points"] = points.len().into();
         screen.show(&summary, message)?;
         if is_sound { Ok(()) } else { Err(Failure::AlreadyReported(FAILED)) }
     }

@@ -59,7 +59,8 @@ fn interpret(text: &str, now: &Zoned) -> Option<Timestamp> {
     if let Ok(moment) = text.replace(" +", "+").replace(" -", "-").parse() {
         return Some(moment);
     }
-    let (today, yesterday) = (now.date(), now.date().yesterday().ok()?);
+    let today = now.date();
+    let yesterday = now.date().yesterday().ok()?;
     let (day, time) = text.split_once(' ').unwrap_or((text, ""));
     let has_passed = time_of_day(time).is_some_and(|it| it <= now.time());
     let latest = if has_passed && !is_last { today } else { yesterday };

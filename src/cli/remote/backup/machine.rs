@@ -23,7 +23,8 @@ pub(super) struct Input {
 
 impl Input {
     pub(super) fn new(mut file: File, what: String) -> Result<Self, Error> {
-        let (mut consumed, length) = (Vec::new(), MachineBackup::BEGINNING.len());
+        let mut consumed = Vec::new();
+        let length = MachineBackup::BEGINNING.len();
         let failed = |error| Error::Local { what: what.clone(), error };
         (&file).take(length as u64).read_to_end(&mut consumed).map_err(failed)?;
         let is_of_machine = consumed == MachineBackup::BEGINNING;
@@ -95,7 +96,8 @@ pub(super) async fn restore(
     let done = client.restore_machine(source, replace, |sent| bar.set_position(sent)).await;
     bar.finish_and_clear();
     let restored = done?;
-    let (index, in_force) = (restored.index, restored.version);
+    let index = restored.index;
+    let in_force = restored.version;
     let origin =
         if *version < in_force { format!(", migrated from {version}") } else { String::new() };
     let message =

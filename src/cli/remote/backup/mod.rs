@@ -149,7 +149,8 @@ impl RestoreRules {
             Some(ExpiredFlag::Keep) => Expired::Keep,
             Some(ExpiredFlag::Delete) => Expired::Delete,
         };
-        let (replace, credentials) = (self.replace, self.credentials);
+        let replace = self.replace;
+        let credentials = self.credentials;
         let options = RestoreOptions {
             replace,
             credentials,
@@ -207,7 +208,8 @@ const OTHER_MACHINE: &str = "other_machine";
 
 impl Backup {
     async fn write(&self, client: &Client, bar: &ProgressBar) -> Result<client::Backup, Error> {
-        let (consistency, progress) = (self.reads.consistency(), progress_on(bar));
+        let consistency = self.reads.consistency();
+        let progress = progress_on(bar);
         match &self.archive {
             None => client.backup(&self.dir, consistency, progress).await,
             Some((file, what)) => {
@@ -220,7 +222,8 @@ impl Backup {
     }
 
     async fn run_for_machine(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
-        let (consistency, bar) = (self.reads.consistency(), screen.bytes("backup", 0));
+        let consistency = self.reads.consistency();
+        let bar = screen.bytes("backup", 0);
         // The size is not known before the end.
         let progress = |bytes| {
             bar.set_length(bytes);
@@ -327,7 +330,8 @@ impl ClientCommand for Backup {
             }
             done => done?,
         };
-        let (count, index) = (backup.files.len(), backup.index);
+        let count = backup.files.len();
+        let index = backup.index;
         let dir =
             if self.archive.is_some() { "the tar file".into() } else { self.dir.to_string_lossy() };
         let bytes: u64 = backup.files.iter().map(|file| file.size).sum();

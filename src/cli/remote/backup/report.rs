@@ -36,7 +36,8 @@ pub(super) fn verification(
     }
 
     let is_sound = found.is_sound() && backup.corruption().is_none();
-    let (count, index) = (backup.files.len(), backup.index);
+    let count = backup.files.len();
+    let index = backup.index;
     let bytes = backup.files.iter().fold(0_u64, |sum, file| sum.saturating_add(file.size));
     let summary = json!({
         "sound": is_sound, "index": index, "files": count, "bytes": bytes,
@@ -147,8 +148,10 @@ pub(in crate::cli) fn dry_run(
     let names =
         |replacing| Vec::from_iter(written.iter().filter(|it| it.1 == replacing).map(|it| it.0));
     if screen.is_json() {
-        (more["dry_run"], more["present"]) = (true.into(), present.into());
-        (more["store"], more["replace"]) = (names(false).into(), names(true).into());
+        more["dry_run"] = true.into();
+        more["present"] = present.into();
+        more["store"] = names(false).into();
+        more["replace"] = names(true).into();
         return Ok(screen.print_json(&more)?);
     }
     let mut out = screen.out();
@@ -157,7 +160,8 @@ pub(in crate::cli) fn dry_run(
     }
     lines.iter().try_for_each(|line| writeln!(out, "{}", escape_control(line)))?;
     out.flush()?;
-    let (count, replaced) = (files(written.len()), names(true).len());
+    let count = files(written.len());
+    let replaced = names(true).len();
     screen.say(format!("would restore {count}, replacing {replaced}; {present} already there"));
     Ok(())
 }

@@ -68,7 +68,9 @@ pub(super) fn parse_rule(place: usize, text: &str) -> Result<ExpiryRule, String>
         ));
     };
     let mut rule = ExpiryRule::default();
-    (rule.id, rule.prefix, rule.days) = (format!("expire-{place}"), prefix, Some(days));
+    rule.id = format!("expire-{place}");
+    rule.prefix = prefix;
+    rule.days = Some(days);
     Ok(rule)
 }
 

@@ -133,8 +133,8 @@ impl Set {
             }
         };
         describe(&bucket).iter().for_each(|line| screen.say(line));
-        let (BucketSettings { public_read, public_list, expiry, .. }, name) =
-            (&bucket.settings, &self.name);
+        let BucketSettings { public_read, public_list, expiry, .. } = &bucket.settings;
+        let name = &self.name;
         let mut prefixes =
             public_read.iter().chain(public_list).chain(expiry.iter().map(|rule| &rule.prefix));
         if let Some(prefix) = prefixes.find(|prefix| prefix.starts_with(&format!("{name}/"))) {
@@ -185,8 +185,10 @@ impl Set {
                 .map_err(|why| format!("{}: {why}", jangada_text::name(path)))?;
         }
         if self.private {
-            (change.public_read, change.public_list) = (Some(Vec::new()), Some(Vec::new()));
-            (change.public_acls, change.has_public_acl) = (Some(false), Some(false));
+            change.public_read = Some(Vec::new());
+            change.public_list = Some(Vec::new());
+            change.public_acls = Some(false);
+            change.has_public_acl = Some(false);
         }
         change.public_read = self.public.clone().or(change.public_read);
         change.public_list = self.public_list.clone().or(change.public_list);

@@ -78,7 +78,8 @@ impl Watchdog {
         token: LockToken,
         deadline: Instant,
     ) -> Result<Job, StartError> {
-        let (command, token) = (command.to_vec(), token.to_string());
+        let command = command.to_vec();
+        let token = token.to_string();
         if !self.resume() {
             return Err(StartError::WatchdogEnded);
         }

@@ -135,7 +135,8 @@ impl ClientCommand for Run {
     }
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
-        let (name, value) = (&self.name, this_process());
+        let name = &self.name;
+        let value = this_process();
         if !self.detach {
             return self
                 .terms
@@ -184,7 +185,8 @@ impl ClientCommand for Announce {
 
     /// Announces again whenever the file is lost, but does not take it back from another program.
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
-        let (Self { name, value, life: Life { ttl } }, mut signals) = (self, catch_signals()?);
+        let Self { name, value, life: Life { ttl } } = self;
+        let mut signals = catch_signals()?;
         let first = despite_outage(screen, Duration::MAX, |_| client.announce(name, value, *ttl));
         let mut lock = unless_signalled(&mut signals, first).await?;
         loop {
@@ -219,7 +221,8 @@ impl Terms {
         (name, value): (&str, &str),
         signals: &mut Signals,
     ) -> Result<Lock, Failure> {
-        let (ttl, wait) = (self.life.ttl, self.wait.unwrap_or(Duration::MAX));
+        let ttl = self.life.ttl;
+        let wait = self.wait.unwrap_or(Duration::MAX);
         let lock = despite_outage(screen, wait, |left| client.lock(name, value, ttl, left));
         let lock = tokio::select! {
             lock = unless_signalled(signals, lock) => lock,
@@ -241,7 +244,8 @@ impl Terms {
         command: &[OsString],
         min_hold: Option<Duration>,
     ) -> Result<(), Failure> {
-        let (grace, mut signals) = (self.grace()?, catch_signals()?);
+        let grace = self.grace()?;
+        let mut signals = catch_signals()?;
         // The watchdog is started before the wait for the lock, during which an upgrade may replace
         // this program's file.
         let watchdog = (!command.is_empty()).then(Watchdog::start).transpose();
@@ -257,8 +261,8 @@ impl Terms {
         if let Some(ttl) = min_hold {
             // Nothing renews this second lock, so it ends at `min_hold` if this process is killed.
             let wait = self.wait.map(|it| it.saturating_sub(asked.elapsed()));
-            let (terms, name) =
-                (Self { life: Life { ttl }, wait, grace: None }, format!("{name}.min-hold"));
+            let terms = Self { life: Life { ttl }, wait, grace: None };
+            let name = format!("{name}.min-hold");
             match terms.take(client, screen, (&name, value), &mut signals).await {
                 Ok(taken) => {
                     marker = Some(taken.token());
@@ -327,7 +331,8 @@ async fn despite_outage<T, F: Future<Output = Result<T, Error>>>(
     wait: Duration,
     request: impl Fn(Duration) -> F,
 ) -> Result<T, Error> {
-    let (began, mut has_said) = (Instant::now(), false);
+    let began = Instant::now();
+    let mut has_said = false;
     let left = || wait.saturating_sub(began.elapsed());
     loop {
         match request(left()).await {
@@ -384,7 +389,8 @@ async fn has_ended(job: &mut Job, lock: &Lock, screen: &Screen, signals: &mut Si
         return true;
     }
     for process in job.survivors() {
-        let (id, name) = (process.id, process.name);
+        let id = process.id;
+        let name = process.name;
         screen
             .say(format_args!("jangada: process {id} (`{name}`) of the job has survived SIGKILL"));
     }

@@ -46,7 +46,8 @@ pub(super) fn descendants(spared: &[Pid]) -> Option<Vec<Process>> {
             children.entry(process.parent).or_default().push(process);
         }
     }
-    let (mut found, mut visited) = (children.remove(&this).unwrap_or_default(), 0);
+    let mut found = children.remove(&this).unwrap_or_default();
+    let mut visited = 0;
     while let Some(parent) = found.get(visited) {
         found.extend(children.remove(&parent.id.as_raw_pid()).unwrap_or_default());
         visited += 1;
@@ -80,7 +81,8 @@ fn parse(id: Pid, stat: &str) -> Option<Process> {
     let (name, rest) = stat.split_once('(')?.1.rsplit_once(')')?;
     let mut fields = rest.split_ascii_whitespace();
     let is_zombie = fields.next()? == "Z";
-    let (parent, group) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
+    let parent = fields.next()?.parse().ok()?;
+    let group = fields.next()?.parse().ok()?;
     Some(Process { id, name: name.to_owned(), is_zombie, parent, group })
 }
 
@@ -90,7 +92,8 @@ mod tests {
 
     #[test]
     fn a_name_cannot_pose_as_the_fields_behind_it() {
-        let (id, name) = (Pid::from_raw(70).unwrap(), "a) Z 1 1 (b".to_owned());
+        let id = Pid::from_raw(70).unwrap();
+        let name = "a) Z 1 1 (b".to_owned();
         let process = parse(id, &format!("70 ({name}) S 68 69 5 0 -1"));
         assert_eq!(process, Some(Process { id, name, is_zombie: false, parent: 68, group: 69 }));
         assert_eq!(parse(id, ""), None);

@@ -80,7 +80,8 @@ impl Prober {
     /// Sends a request that needs no token. An HTTPS server rejects it with a TLS alert, which is an
     /// answer, too.
     async fn ask(&self, endpoint: &Endpoint) -> io::Result<Box<dyn Socket>> {
-        let (host, path) = (endpoint.authority(), endpoint.path());
+        let host = endpoint.authority();
+        let path = endpoint.path();
         let mut connection = self.connect(endpoint).await?;
         let request =
             format!("GET {path}/livez HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");

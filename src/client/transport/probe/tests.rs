@@ -48,7 +48,8 @@ impl Server {
         while !head.ends_with("\r\n\r\n") {
             head.push(stream.read_u8().await?.to_ascii_lowercase().into());
         }
-        let (is_probe, expects) = (head.starts_with("get /livez"), head.contains("100-continue"));
+        let is_probe = head.starts_with("get /livez");
+        let expects = head.contains("100-continue");
         match self {
             Hanging => pending().await,
             Congested if is_probe => pending().await,
@@ -149,7 +150,8 @@ async fn a_snapshot_does_not_wait_long_for_a_server_that_hangs() {
 
 #[tokio::test(start_paused = true)]
 async fn status_and_snapshot_ask_all_servers_at_the_same_time() {
-    let (client, began) = (client(&[Busy(SHORT); 3], LONG), Instant::now());
+    let client = client(&[Busy(SHORT); 3], LONG);
+    let began = Instant::now();
     client.statuses().await.iter().for_each(|(_, result)| assert_arrived(result));
     assert_eq!(began.elapsed(), SHORT);
     client.snapshots().await.iter().for_each(|(_, result)| assert_arrived(result));
@@ -165,14 +167,16 @@ async fn a_machine_that_is_off_is_skipped_early() {
 
 #[tokio::test(start_paused = true)]
 async fn several_servers_that_hang_are_skipped_one_by_one() {
-    let (client, began) = (client(&[Hanging, Hanging, Hanging, Healthy], LONG), Instant::now());
+    let client = client(&[Hanging, Hanging, Hanging, Healthy], LONG);
+    let began = Instant::now();
     assert_arrived(&client.delete("a", Precondition::Always).await);
     assert_eq!(began.elapsed(), 3 * 2 * PROMPT);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_server_that_does_not_hang_is_not_skipped() {
-    let (client, began) = (client(&[Busy(9 * PROMPT), Healthy], LONG), Instant::now());
+    let client = client(&[Busy(9 * PROMPT), Healthy], LONG);
+    let began = Instant::now();
     assert_arrived(&client.delete("a", Precondition::Always).await);
     assert_eq!(began.elapsed(), 9 * PROMPT);
 }

@@ -75,7 +75,8 @@ fn with_world(level: FeatureLevel, test: impl AsyncFnOnce(&World)) {
             SandboxOptions { servers: 1, disks: DiskKind::Simulated, ..Default::default() };
         let store = move || FileStore::default().with_level(level);
         let sandbox = Sandbox::start(options.with_state_machine(store)).unwrap();
-        let (other, body_limit) = (sandbox.client(), Limits::default().body.into());
+        let other = sandbox.client();
+        let body_limit = Limits::default().body.into();
         let (token, upload, parts) = Default::default();
         let mut world =
             World { sandbox, other, body_limit, level: level.into(), token, upload, parts };
@@ -117,7 +118,8 @@ impl World {
         let limits = Limits { body: self.body_limit.get(), ..Limits::default() };
         let api = testing::api_at(self.sandbox.client(), limits, self.level.get());
         let response = api.answer(request.to_http_request(), content.into()).await;
-        let (status, body) = (response.status(), to_bytes(response.into_body()).await.unwrap());
+        let status = response.status();
+        let body = to_bytes(response.into_body()).await.unwrap();
         let mut body: Value = serde_json::from_slice(&body).unwrap_or_default();
         body.as_object_mut().map(|body| body.remove("index"));
         (status.as_u16(), body)
@@ -126,7 +128,8 @@ impl World {
     /// Puts an obstacle in the way, or removes it as far as that is possible. A write may have
     /// taken away what the obstacle is about.
     async fn set(&self, obstacle: &str, is_there: bool) {
-        let (other, limit) = (&self.other, Some(if is_there { 1 } else { 1 << 30 }));
+        let other = &self.other;
+        let limit = Some(if is_there { 1 } else { 1 << 30 });
         match obstacle {
             "file limit" => drop(other.set_capacity(limit, None, None).await.unwrap()),
             "store limit" => drop(other.set_capacity(None, limit, None).await.unwrap()),

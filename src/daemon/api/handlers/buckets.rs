@@ -54,7 +54,8 @@ impl FileApi {
         call: Call<'_>,
         name: &FileName,
     ) -> Result<HttpResponse, Problem> {
-        let (Call { request, payload, auth }, name) = (call, top_folder(name)?);
+        let Call { request, payload, auth } = call;
+        let name = top_folder(name)?;
         let Parameters { create, fenced, .. } = query::from_request(request)?;
         let sender = Sender::of(request, auth, fence::of_change(request, fenced)?)?;
         let (body, _memory) =

@@ -51,7 +51,8 @@ impl FileApi {
                 Ok(port) => {
                     let id = format!("{front}{}", letters(new_uuid()));
                     let mut key = port.secret.new_key(&id);
-                    (key.grants, key.label) = (wanted.grants(), wanted.name);
+                    key.grants = wanted.grants();
+                    key.label = wanted.name;
                     let put = Command::PutAccessKey { key, replace: false };
                     self.change(request, sender, put).await?
                 }

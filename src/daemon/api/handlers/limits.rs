@@ -151,7 +151,8 @@ async fn excess(client: &Client, file: &str, growth: Growth, length: u64) -> Opt
             format!("the file would have {size} bytes; the limit of a file is {limit}"),
         )
     } else if others.saturating_add(length) > capacity.store_bytes {
-        let (used, limit) = (ByteSize(bytes), ByteSize(capacity.store_bytes));
+        let used = ByteSize(bytes);
+        let limit = ByteSize(capacity.store_bytes);
         (
             Code::StoreFull,
             format!("{length} bytes do not fit: the store has {used} of its limit of {limit}"),

@@ -135,7 +135,8 @@ impl FileApi {
         name: &FileName,
     ) -> Result<HttpResponse, Problem> {
         let HolderParameters { wait } = query::from_request(request)?;
-        let (token, until) = (fence::token(request)?, Instant::now() + wait);
+        let token = fence::token(request)?;
+        let until = Instant::now() + wait;
         let mut waiting = match wait.is_zero() {
             true => None,
             false => {
@@ -250,7 +251,8 @@ impl Claim<'_> {
     async fn acquire_within(&self, wait: Duration) -> Result<LockInfo, Problem> {
         let waiting = (!wait.is_zero()).then(|| self.api.wait(self.request, Wait::Lock));
         let waiting = waiting.transpose()?;
-        let (until, mut place) = (Instant::now() + wait, None);
+        let until = Instant::now() + wait;
+        let mut place = None;
         let client = self.api.sessionless(self.request);
         loop {
             if waiting.is_some() {

@@ -129,7 +129,8 @@ impl FileApi {
         // Fetch the first page together with the metadata, unless it may turn out not to be needed.
         let fetches = with_body && conditions.is_empty();
         let limit = if fetches { self.shared.first_page_bytes().min(most) } else { 0 };
-        let (client, file) = (self.reader(request, consistency), file_reference(name, by));
+        let client = self.reader(request, consistency);
+        let file = file_reference(name, by);
         // The rest of the content is read when the client no longer waits for the response.
         let first = with_wait(client.clone(), request);
         let Found { stat, offset, loaded, index } = match at {
@@ -137,10 +138,8 @@ impl FileApi {
             None => find(&first, file.clone(), offset, limit).await?,
         };
         let File { uuid, revision, size, hash, .. } = stat.file;
-        let (version, date) = (
-            (uuid, revision),
-            LastModified::of(stat.attributes.modified, self.shared.config.environment.now()),
-        );
+        let version = (uuid, revision);
+        let date = LastModified::of(stat.attributes.modified, self.shared.config.environment.now());
         let mut response = HttpResponse::Ok();
         insert_version_headers(&mut response, version, index);
         if conditions.evaluate(version, date)? {
@@ -165,7 +164,8 @@ impl FileApi {
         let blocks = (with_body && !is_hashed && accepts_blocks(request.headers()))
             .then(|| Blocks { range: range.clone(), size });
         if wanted.is_some() && blocks.is_none() {
-            let (first, last) = (range.start, range.end - 1);
+            let first = range.start;
+            let last = range.end - 1;
             response.status(StatusCode::PARTIAL_CONTENT);
             response.insert_header((CONTENT_RANGE, format!("bytes {first}-{last}/{size}")));
         }
@@ -185,7 +185,8 @@ impl FileApi {
         let loaded = match at {
             // The history may have the version without its content. Only the status can say so.
             Some(index) if length > 0 => {
-                let (offset, limit) = (range.start, length.min(self.shared.first_page_bytes()));
+                let offset = range.start;
+                let limit = length.min(self.shared.first_page_bytes());
                 match first.query(Query::ReadAt { file, index, offset, limit }).await?.answer {
                     Answer::Content { bytes, .. } => bytes,
                     _ => return Err(unexpected()),
@@ -243,8 +244,8 @@ impl FileApi {
         if is_on(Bug::StatIgnoresConditions) {
             conditions = Preconditions::default();
         }
-        let (client, file) =
-            (with_wait(self.reader(request, consistency), request), file_reference(name, by));
+        let client = with_wait(self.reader(request, consistency), request);
+        let file = file_reference(name, by);
         let Found { mut stat, index, .. } = match at {
             Some(index) => find_earlier(&client, file.clone(), index).await?,
             None => find(&client, file.clone(), 0, 0).await?,
@@ -297,11 +298,12 @@ impl FileApi {
             query::from_request(request)?;
         self.worker.check_redirect(request, redirect)?;
         let mut selection = Selection::new(&prefix);
-        (selection.after, selection.limit) = (after.clone(), page_size(limit)?);
+        selection.after = after.clone();
+        selection.limit = page_size(limit)?;
         selection.delimiter = delimiter.filter(|delimiter| !delimiter.is_empty());
         let is_plain = prefix.is_empty() && selection.delimiter.is_none();
-        let (client, limit) =
-            (with_wait(self.reader(request, consistency), request), selection.limit);
+        let client = with_wait(self.reader(request, consistency), request);
+        let limit = selection.limit;
         let mut page = match client.query(Query::Browse(selection)).await {
             Ok(ClientResponse { answer: Answer::Listing(listing), index }) => Page {
                 files: listing.files.into_iter().map(Stat::from).collect(),

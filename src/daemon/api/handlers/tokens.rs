@@ -28,7 +28,10 @@ impl FileApi {
             parse_json(&self.worker.small_body(request, payload).await?)?;
         check_credential_name("token", &name).map_err(|why| Problem::new(Code::BadBody, why))?;
         let mut token = BearerToken::default();
-        (token.name, token.roles, token.hash, token.rate) = (name, roles.join(","), hash, rate);
+        token.name = name;
+        token.roles = roles.join(",");
+        token.hash = hash;
+        token.rate = rate;
         let token = checked(&token)?;
         if self.all_tokens().await?.iter().any(|other| has_name_of(other, &token)) {
             return Err(Problem::new(
@@ -148,7 +151,8 @@ impl FileApi {
         request: &HttpRequest,
         saved: &BearerToken,
     ) -> Result<(), Problem> {
-        let (mut token, present) = (checked(saved)?, self.all_tokens().await?);
+        let mut token = checked(saved)?;
+        let present = self.all_tokens().await?;
         match (present.iter().find(|other| other.hash == token.hash), saved.is_revoked) {
             // This cluster may have the token file of the saved one, or get it later.
             (same, true) if same.map_or(saved.created.is_none(), |same| !same.is_revoked) => {
@@ -267,7 +271,8 @@ mod tests {
         let status = run(ClockKind::Virtual, async {
             let sandbox = testing::sandbox();
             let tokens = Tokens::parse(&format!("app read {}", hash_token("secret"))).unwrap();
-            let (tokens, admin) = (Arc::new(tokens), StubAdmin::at_level(FeatureLevel::SCOPES));
+            let tokens = Arc::new(tokens);
+            let admin = StubAdmin::at_level(FeatureLevel::SCOPES);
             tokens.set_current(false);
             admin.set_ready(false);
             let mut shared = shared_with(Limits::default(), Arc::new(admin));

@@ -123,7 +123,8 @@ impl FileApi {
         let admitted = admitted.await;
         // By default, the offset assumes that all earlier parts are as long as this one.
         let at = at.unwrap_or(length.unwrap_or(0).saturating_mul(u64::from(number - 1)));
-        let (request, upload) = (request.clone(), upload.clone());
+        let request = request.clone();
+        let upload = upload.clone();
         let mut content = Upload::new(body, true, &self.store);
         // The upload gets a task of its own, so that the staged data is discarded if the client
         // disconnects.
@@ -190,8 +191,8 @@ impl FileApi {
             completion.etag = Some(etag_of(&completion.parts, sender));
         }
         completion.replace = replace.unwrap_or(true);
-        let (file, has_date) =
-            (format!("/{}", upload.name), conditions.if_unmodified_since.is_some());
+        let file = format!("/{}", upload.name);
+        let has_date = conditions.if_unmodified_since.is_some();
         let command = conditions
             .guard(&file, Command::CompleteMultipart { upload: upload.clone(), completion });
         let done = self.change_as_requested(request, sender, command, &body).await;
@@ -218,7 +219,8 @@ impl FileApi {
     ) -> Result<HttpResponse, Problem> {
         let Uploads { prefix, after, after_id, limit } = query::from_request(request)?;
         let mut selection = Selection::new(prefix);
-        (selection.after, selection.limit) = (after, page_size(limit)?);
+        selection.after = after;
+        selection.limit = page_size(limit)?;
         let client = with_wait(self.reader(request, Consistency::Linearizable), request);
         let listing = client.multiparts(selection, after_id).await?;
         let uploads = listing.uploads.into_iter().map(api::Upload::from).collect();

@@ -193,7 +193,8 @@ impl ContentChange {
     /// Its idempotency key, if the request has one, and the content has this hash.
     fn key(&self, content: blake3::Hash) -> Option<IdempotencyKey> {
         let request_id = self.headers.sender.request_id?;
-        let (create, conditions) = (self.create.as_ref(), &self.headers.conditions);
+        let create = self.create.as_ref();
+        let conditions = &self.headers.conditions;
         let given = to_parameters(&self.given);
         Some(request_id.key_for_content(&self.file, create, conditions, content, &given))
     }
@@ -246,7 +247,8 @@ impl FileApi {
             Ok(attributes) => (attributes, Ok(())),
             Err(problem) => (None, Err(problem)),
         };
-        let (file, create) = (file_reference(name, By::Name), Some((name.to_string(), replace)));
+        let file = file_reference(name, By::Name);
+        let create = Some((name.to_string(), replace));
         let has_date = headers.conditions.if_unmodified_since.is_some();
         let change = ContentChange { file, headers, create, given, attributes };
         let done = self.store_body(request, payload, auth.token.as_deref(), change, checked).await;
@@ -304,8 +306,8 @@ impl FileApi {
             let invalid = || Problem::new(Code::BadParameter, detail);
             copy = copy.if_version(&source, vec![parse_version(&text).ok_or_else(invalid)?], true);
         }
-        let (target, has_date) =
-            (file_reference(name, By::Name), conditions.if_unmodified_since.is_some());
+        let target = file_reference(name, By::Name);
+        let has_date = conditions.if_unmodified_since.is_some();
         let mut command = conditions.guard(&target, copy);
         if has_date {
             // A missing target fails the condition, as for a put. Only the source is "not found".
@@ -339,7 +341,8 @@ impl FileApi {
     ) -> Result<HttpResponse, Problem> {
         let Change { by, fenced, redirect } = query::from_request(request)?;
         let headers = self.change_headers(request, auth, fenced).await?;
-        let (file, given) = (file_reference(name, by), Attributes::default());
+        let file = file_reference(name, by);
+        let given = Attributes::default();
         let change = ContentChange { file, headers, create: None, given, attributes: None };
         self.worker.check_redirect(request, redirect)?;
         let done = self.store_body(request, payload, auth.token.as_deref(), change, Ok(())).await?;
@@ -526,7 +529,8 @@ impl FileApi {
         let mut response = HttpResponse::Ok();
         response.insert_header((LOCATION, file_location(name.as_str())));
         insert_version_headers(&mut response, (uuid, revision), index);
-        let (from, name) = (from.to_string(), name.to_string());
+        let from = from.to_string();
+        let name = name.to_string();
         Ok(json(response, &Renamed { uuid, from, name, revision, index }))
     }
 
@@ -584,7 +588,8 @@ fn deletion_of(
     tests_versions: bool,
 ) -> Result<Command, Problem> {
     let is_batch = versions.is_some() && s3_etags.is_none();
-    let (count, limit) = (names.len(), if is_batch { MAX_BATCH } else { MAX_DELETIONS });
+    let count = names.len();
+    let limit = if is_batch { MAX_BATCH } else { MAX_DELETIONS };
     if count > limit {
         let detail = format!("the request has {count} names, but the limit is {limit}");
         return Err(Problem::new(Code::TooLarge, detail));

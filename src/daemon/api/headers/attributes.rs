@@ -52,7 +52,8 @@ pub(crate) fn from_request<T: DeserializeOwned>(
 
 pub(crate) fn parse<T: DeserializeOwned>(query: &str) -> Result<(Attributes, T), Problem> {
     query::check_encoding(query)?;
-    let (mut attributes, mut others) = (Attributes::default(), Vec::new());
+    let mut attributes = Attributes::default();
+    let mut others = Vec::new();
     for part in query.split('&').filter(|part| !part.is_empty()) {
         let bad = |why| Problem::new(Code::BadParameter, format!("the parameter `{part}`: {why}"));
         let pairs = Query::<Vec<(String, String)>>::from_query(part);

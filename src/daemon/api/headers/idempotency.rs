@@ -66,7 +66,8 @@ impl RequestId {
     /// If the key is malformed, or there are several.
     pub(crate) fn from_headers(headers: &HeaderMap, owner: &str) -> Result<Option<Self>, Problem> {
         let mut values = headers.get_all(HEADER);
-        let (value, more) = (values.next(), values.next());
+        let value = values.next();
+        let more = values.next();
         let Some(value) = value else { return Ok(None) };
         let request_id = value.to_str().ok().and_then(|text| Self::parse(text, owner));
         match (request_id, more) {
@@ -101,7 +102,8 @@ impl RequestId {
     /// The uuid for the file of a lock, by which a retry knows the lock of an earlier attempt, even
     /// when the cluster has forgotten its key.
     pub(crate) fn uuid_for_lock(self, name: &str, value: &[u8]) -> Uuid {
-        let (client, serial) = (self.client.to_le_bytes(), self.serial.to_le_bytes());
+        let client = self.client.to_le_bytes();
+        let serial = self.serial.to_le_bytes();
         let half = |which: &[u8]| hash(&[which, &client, &serial, name.as_bytes(), value]);
         let bits = Uuid::from_u64_pair(half(b"high"), half(b"low"));
         uuid::Builder::from_random_bytes(bits.into_bytes()).into_uuid()

@@ -30,7 +30,8 @@ impl Preconditions {
     /// If one is malformed: ignoring it would treat it as fulfilled.
     pub(crate) fn from_headers(headers: &HeaderMap) -> Result<Self, Problem> {
         let versions = |name| Versions::in_header(headers, &name);
-        let (if_match, if_none_match) = (versions(IF_MATCH)?, versions(IF_NONE_MATCH)?);
+        let if_match = versions(IF_MATCH)?;
+        let if_none_match = versions(IF_NONE_MATCH)?;
         // An ETag is more exact (section 13.2.2).
         let if_unmodified_since =
             date_in(headers, &IF_UNMODIFIED_SINCE).filter(|_| if_match.is_none());
@@ -47,7 +48,8 @@ impl Preconditions {
     pub(crate) fn guard(self, file: &str, command: Command) -> Command {
         let command = match self.if_unmodified_since.map(Timestamp::from_seconds) {
             Some(date) => {
-                let (file, test) = (file.to_owned(), Test::UnmodifiedSince(date));
+                let file = file.to_owned();
+                let test = Test::UnmodifiedSince(date);
                 command.when(vec![Condition::File { file, test }])
             }
             None => command,
@@ -120,7 +122,8 @@ mod tests {
 
     #[test]
     fn etag_lists_are_parsed() {
-        let (a, b) = (etag(A), etag(B));
+        let a = etag(A);
+        let b = etag(B);
         let these = |versions: &[Version]| Some(Versions::These(versions.to_vec()));
         assert_eq!(Versions::parse(&a), these(&[A]));
         assert_eq!(Versions::parse(&format!(" {a} ,\t{b},")), these(&[A, B]));

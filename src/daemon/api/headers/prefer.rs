@@ -38,7 +38,8 @@ mod tests {
     async fn ask(sandbox: &Sandbox, method: Method, path: &str, prefer: &str) -> (u16, u64) {
         let request = TestRequest::with_uri(path).method(method).insert_header(("prefer", prefer));
         let request = request.insert_header(("content-length", 1)).to_http_request();
-        let (api, began) = (testing::api(sandbox.client()), Instant::now());
+        let api = testing::api(sandbox.client());
+        let began = Instant::now();
         let answer = api.answer(request, Bytes::from_static(b"x").into()).await;
         (answer.status().as_u16(), began.elapsed().as_secs())
     }
@@ -49,7 +50,8 @@ mod tests {
 
     /// Starts servers that are cut off from each other.
     async fn without_leader() -> Sandbox {
-        let (sandbox, alone) = (three_servers(), [1, 2, 3].map(|id| ServerId(id).into()));
+        let sandbox = three_servers();
+        let alone = [1, 2, 3].map(|id| ServerId(id).into());
         sandbox.order(Order::Partition(alone.into())).await.unwrap();
         sandbox
     }
@@ -79,7 +81,8 @@ mod tests {
     fn concurrent_changes_do_not_wait_for_each_other() {
         let test = async {
             let sandbox = without_leader().await;
-            let (api, began) = (testing::api(sandbox.client()), Instant::now());
+            let api = testing::api(sandbox.client());
+            let began = Instant::now();
             let delete = async || {
                 let request = TestRequest::delete().uri("/v1/files/a");
                 let request = request.insert_header(("prefer", "wait=2")).to_http_request();

@@ -313,7 +313,8 @@ fn problems(operation: &Operation) -> BTreeMap<u16, Vec<String>> {
     let needs_files = REFUSED_FILE_ROUTES.find(operation.method, operation.path, "").is_some();
     let of_file = operation.takes(&PREFER);
     let changes = !only_reads(operation);
-    let (none, named): (&[Code], _) = (&[], operation.path.starts_with(FILE));
+    let none: &[Code] = &[];
+    let named = operation.path.starts_with(FILE);
     let all = [
         operation.codes,
         if of_file { UNREACHABLE } else { none },

@@ -57,7 +57,8 @@ pub(super) async fn until_lost(api: &FileApi) -> Problem {
 
 /// Completes when the server stops, or has not been ready for the grace period.
 async fn until_unready(api: &FileApi) -> Problem {
-    let (admin, mut ready_at) = (&api.shared.admin, Instant::now());
+    let admin = &api.shared.admin;
+    let mut ready_at = Instant::now();
     loop {
         match admin.ready() {
             Ok(()) => ready_at = Instant::now(),

@@ -157,7 +157,8 @@ impl FileApi {
         }
         let mut watch =
             Watch::new(self, Feed::of(self, applied), prefix, start.unwrap_or(last), permits);
-        (watch.began, watch.token) = (last, auth.token.clone());
+        watch.began = last;
+        watch.token = auth.token.clone();
         // Only browsers get bookmarks. Some libraries would show them to programs as events.
         let agent = request.headers().get(USER_AGENT);
         watch.founding =
@@ -216,8 +217,11 @@ impl Watch {
 
     /// Waits for the next step: until there are changes, or a heartbeat is due.
     fn step(&self) -> Pin<Box<dyn Future<Output = Step>>> {
-        let (api, feed, position) = (Rc::clone(&self.api), Rc::clone(&self.feed), self.position);
-        let (mut head, heartbeat) = (self.head.clone(), self.heartbeat);
+        let api = Rc::clone(&self.api);
+        let feed = Rc::clone(&self.feed);
+        let position = self.position;
+        let mut head = self.head.clone();
+        let heartbeat = self.heartbeat;
         let token = self.token.clone();
         Box::pin(async move {
             if heartbeat <= Instant::now() {
@@ -245,7 +249,8 @@ impl Watch {
             if let Some(scope) = scope {
                 reader = reader.within(scope);
             }
-            let (index, end) = (head.borrow().index, head.borrow().end.clone());
+            let index = head.borrow().index;
+            let end = head.borrow().end.clone();
             if let Some(reason) = end.clone().filter(|_| index <= position) {
                 return Step::End(reason);
             }
@@ -276,7 +281,8 @@ impl Watch {
 
     /// Applies a step, and returns the events to send; empty if no change matches.
     fn render(&mut self, step: &Step) -> String {
-        let (mut text, before) = (String::new(), self.last_sent);
+        let mut text = String::new();
+        let before = self.last_sent;
         match step {
             Step::Page(page) => {
                 let position = self.position;
@@ -434,7 +440,8 @@ mod tests {
                     });
                 }
             });
-            let (start, mut events) = (Instant::now(), Vec::new());
+            let start = Instant::now();
+            let mut events = Vec::new();
             for _ in 0..2 {
                 let next = poll_fn(|context| Pin::new(&mut watch).poll_next(context));
                 let bytes = tokio::time::timeout(60 * SECOND, next).await.expect("a heartbeat");
@@ -477,7 +484,8 @@ mod tests {
     fn a_stop_sends_the_last_changes_and_the_position() {
         let test = async {
             let sandbox = testing::sandbox();
-            let (client, (api, state)) = (sandbox.client(), testing::with_admin(sandbox.client()));
+            let client = sandbox.client();
+            let (api, state) = testing::with_admin(sandbox.client());
             let watch = open(&api, "/v1/watch?prefix=a").await.unwrap();
             client.load_bytes("a", "x").await.unwrap();
             let last = client.load_bytes("b", "x").await.unwrap().index.0;
@@ -519,7 +527,8 @@ mod tests {
         let test = async {
             let options = SandboxOptions { servers: 3, ..SandboxOptions::default() };
             let sandbox = Sandbox::start(options).unwrap();
-            let (client, api) = (sandbox.client(), testing::api(sandbox.client()));
+            let client = sandbox.client();
+            let api = testing::api(sandbox.client());
             let watch = open(&api, "/v1/watch").await.unwrap();
             let alone = [1, 2, 3].map(ServerId).to_vec();
             let sides = vec![alone[..1].to_vec().into(), alone[1..].to_vec().into()];
@@ -560,12 +569,14 @@ mod tests {
     fn feed_does_not_pause_while_there_are_more_changes() {
         let took = run(ClockKind::Virtual, async {
             let sandbox = testing::sandbox();
-            let (client, api) = (sandbox.client(), testing::api(sandbox.client()));
+            let client = sandbox.client();
+            let api = testing::api(sandbox.client());
             let mut last = client.load_bytes("a", "").await.unwrap().index;
             for _ in 0..3 * MAX_PAGE {
                 last = client.append_bytes("a", "x").await.unwrap().index;
             }
-            let (mut head, start) = (Feed::of(&api, 0).head.subscribe(), Instant::now());
+            let mut head = Feed::of(&api, 0).head.subscribe();
+            let start = Instant::now();
             head.wait_for(|head| head.index == last.0).await.unwrap();
             start.elapsed()
         });

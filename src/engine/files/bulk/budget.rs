@@ -87,7 +87,8 @@ impl Budget {
 
     /// Begins the next proposal. Chunks of the last one that were not appended have been refused.
     pub(super) fn begin_proposal(&mut self) {
-        (self.new_chunks, self.has_new_probe) = (0, false);
+        self.new_chunks = 0;
+        self.has_new_probe = false;
     }
 
     /// Records that the next proposal has a chunk.
@@ -98,7 +99,8 @@ impl Budget {
     /// Records that the next proposal has a probe.
     pub(super) fn add_probe(&mut self, now: Time) {
         self.due_probes -= 1;
-        (self.has_new_probe, self.measured_at) = (true, Some(now));
+        self.has_new_probe = true;
+        self.measured_at = Some(now);
     }
 
     /// Prepares probes if the recent latency is out of date, and either a chunk `is_delayed`, or
@@ -167,11 +169,13 @@ impl Budget {
         let is_idle =
             self.chunks == 0 && self.chunks_until.is_none_or(|until| now.since(until) >= IDLE_TIME);
         if proposal.has_probe || is_idle {
-            (self.latest, self.measured_at) = ([self.latest[1], took], Some(now));
+            self.latest = [self.latest[1], took];
+            self.measured_at = Some(now);
         } else if self.is_raised() && took * 3 / 2 < self.recent() {
             // This proposal was clearly faster than the probes, although it could queue. So the
             // probes have measured a stall, and must be repeated before the queue grows to match it.
-            (self.latest, self.measured_at) = ([took; PROBES], None);
+            self.latest = [took; PROBES];
+            self.measured_at = None;
         }
         if proposal.chunks == 0 || took.is_zero() {
             return;
@@ -204,7 +208,8 @@ mod tests {
     impl Leader {
         fn commit(&mut self, bytes: u64, millis: u64) {
             self.budget.observe(self.last, self.last.next(), bytes, self.now);
-            (self.last, self.now) = (self.last.next(), self.now + Duration::from_millis(millis));
+            self.last = self.last.next();
+            self.now = self.now + Duration::from_millis(millis);
             self.budget.observe(self.last, self.last, 0, self.now);
         }
 

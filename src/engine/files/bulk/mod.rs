@@ -69,7 +69,8 @@ impl Waiting {
 
 impl BulkQueue {
     pub(crate) fn new(clock: Clock) -> Self {
-        let (waiting, budget) = (VecDeque::new(), Budget::default());
+        let waiting = VecDeque::new();
+        let budget = Budget::default();
         Self { clock, waiting, waiting_bytes: 0, last_chunk: None, last_small: None, budget }
     }
 
@@ -111,7 +112,8 @@ impl BulkQueue {
             return !self.waiting.is_empty();
         }
         // The latency of an idle cluster can only be measured before an upload begins.
-        let (now, ahead) = (self.clock.now(), uncommitted_bytes(node));
+        let now = self.clock.now();
+        let ahead = uncommitted_bytes(node);
         self.budget.observe(node.commit_index(), node.last_log().index, ahead, now);
         self.last_chunk.take_if(|last| self.waiting.is_empty() && now.since(*last) >= MEMORY);
         if self.last_chunk.is_none() {

@@ -63,7 +63,8 @@ impl Client {
         let (one, other) = self.new_uuid().as_u64_pair();
         let client = (one ^ other) | IdempotencyKey::ONE_SHOT;
         let keyed = self.with_key(IdempotencyKey { client, serial: 1, fingerprint: other });
-        let (began, mut may_be_held) = (Instant::now(), false);
+        let began = Instant::now();
+        let mut may_be_held = false;
         let lock = loop {
             match keyed.send_acquire(request).await {
                 Err(ClientError::Unknown) => may_be_held = true,
@@ -135,7 +136,8 @@ pub impl Client {
         request: LockRequest<'_>,
         wait: Duration,
     ) -> Result<(LockInfo, Tenure), ClientError> {
-        let (wait, mut place) = (Timeout { from: Instant::now(), length: wait }, None);
+        let wait = Timeout { from: Instant::now(), length: wait };
+        let mut place = None;
         loop {
             let turn = match wait.has_expired() {
                 true => Ok(()),

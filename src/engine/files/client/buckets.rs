@@ -13,7 +13,9 @@ impl Client {
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
     pub async fn create_bucket(&self, bucket: &str) -> Result<bool, ClientError> {
-        let (uuid, name, attributes) = (self.new_uuid(), format!("{bucket}/"), Box::default());
+        let uuid = self.new_uuid();
+        let name = format!("{bucket}/");
+        let attributes = Box::default();
         let put = Command::Put { uuid, name, size: 0, upload: None, replace: false, attributes };
         match self.change(put, &[]).await {
             Err(ClientError::Refused(Refusal::NameExists { .. })) => Ok(false),
@@ -54,7 +56,8 @@ impl Client {
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
     pub async fn buckets(&self) -> Result<Vec<Folder>, ClientError> {
-        let (mut all, mut selection) = (Vec::new(), Selection::new(""));
+        let mut all = Vec::new();
+        let mut selection = Selection::new("");
         selection.delimiter = Some("/".to_owned());
         loop {
             let page = self.browse(selection.clone()).await?;

@@ -182,7 +182,8 @@ impl<'a, S: Source> Cutter<'a, S> {
         self.is_slow = began.elapsed() >= PATIENCE;
 
         // A buffer that is partly unused must not become an entry, which would keep all of it.
-        let (is_full, chunk) = (buffer.len() == end, Chunk::Gathered(buffer));
+        let is_full = buffer.len() == end;
+        let chunk = Chunk::Gathered(buffer);
         Ok(if is_full { chunk } else { Chunk::Plain(chunk.into_bytes()) })
     }
 }

@@ -58,7 +58,8 @@ impl Download {
 
     /// Begins to read a range. `loaded` is its beginning, or empty.
     pub fn new(source: ContentSource, range: Range<u64>, loaded: Bytes) -> Self {
-        let (source, remaining) = (Rc::new(source), range.start + loaded.len() as u64..range.end);
+        let source = Rc::new(source);
+        let remaining = range.start + loaded.len() as u64..range.end;
         let mut download =
             Self { source, loaded, remaining, pending: None, direct: None, releases: false };
         download.fetch_next(download.loaded.is_empty());
@@ -130,7 +131,8 @@ impl Download {
 impl Drop for Download {
     fn drop(&mut self) {
         if self.releases && !self.remaining.is_empty() && has_local_set() {
-            let (source, pending) = (Rc::clone(&self.source), self.pending.take());
+            let source = Rc::clone(&self.source);
+            let pending = self.pending.take();
             let Range { mut start, end } = self.remaining;
             actix_rt::spawn(async move {
                 if let Some(pending) = pending

@@ -82,7 +82,8 @@ impl Client {
 
     async fn guard(&self, request: LockRequest<'_>, wait: Duration) -> Result<Lock, ClientError> {
         let (lock, tenure) = self.acquire(request, wait).await?;
-        let (token, (tell, standing)) = (lock.token, watch::channel((tenure, None)));
+        let token = lock.token;
+        let (tell, standing) = watch::channel((tenure, None));
         let (stop, stopped) = oneshot::channel();
         // The conditions under which the lock was taken do not apply to its release.
         let client = Self { attempts: self.attempts, ..Self::from_shared(self.shared.clone()) };
@@ -168,7 +169,8 @@ impl Lock {
     /// [`ClientError`] lists the ways in which this can fail. It is refused with
     /// [`Refusal::LockLost`] if it is gone already. It is not renewed any more in either case.
     pub async fn release(self) -> Result<(), ClientError> {
-        let (client, token) = (self.client.clone(), self.token);
+        let client = self.client.clone();
+        let token = self.token;
         self.abandon();
         client.release(token).await
     }

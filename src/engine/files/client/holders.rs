@@ -64,7 +64,8 @@ impl Client {
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
     pub async fn holders(&self, prefix: &str) -> Result<Vec<Holder>, ClientError> {
-        let (mut holders, mut after) = (Vec::new(), prefix.to_owned());
+        let mut holders = Vec::new();
+        let mut after = prefix.to_owned();
         loop {
             let list = Query::List { after: Some(after), limit: MAX_PAGE as u64 };
             let Answer::WithLocks { answer, locks } = self.query(list.with_locks()).await?.answer

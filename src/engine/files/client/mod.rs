@@ -207,7 +207,8 @@ impl Client {
     }
 
     fn from_shared(shared: Rc<Shared>) -> Self {
-        let (attempts, consistency) = (Attempts::UNLIMITED, Consistency::default());
+        let attempts = Attempts::UNLIMITED;
+        let consistency = Consistency::default();
         Self {
             shared,
             attempts,
@@ -339,7 +340,8 @@ impl Client {
             None => query,
         };
         let query = self.grants.iter().rfold(query, |query, (key, bucket, access)| {
-            let (key, bucket) = (key.to_string(), bucket.to_string());
+            let key = key.to_string();
+            let bucket = bucket.to_string();
             Query::Granted { key, bucket, access: *access, query: Box::new(query) }
         });
         self.query_anywhere(&query).await

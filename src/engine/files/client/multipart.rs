@@ -22,7 +22,8 @@ impl Client {
         name: &str,
         attributes: Attributes,
     ) -> Result<Multipart, ClientError> {
-        let (upload, attributes) = (Multipart::new(name, self.new_uuid()), Box::new(attributes));
+        let upload = Multipart::new(name, self.new_uuid());
+        let attributes = Box::new(attributes);
         let begun = self.change(Command::BeginMultipart { upload, attributes }, &[]).await?;
         answer!(begun, Answer::Begun(upload) => upload)
     }
@@ -37,7 +38,8 @@ impl Client {
         label: PartLabel,
         content: Staged,
     ) -> Result<PartInfo, ClientError> {
-        let (upload, at) = (upload.clone(), content.at);
+        let upload = upload.clone();
+        let at = content.at;
         let put = |size, staged| Command::PutPart { upload, label, at, size, staged };
         answer!(self.commit(content, put).await?, Answer::Part(part) => part)
     }

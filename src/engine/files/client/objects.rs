@@ -46,7 +46,9 @@ impl Client {
         content: Staged,
         attributes: Attributes,
     ) -> Result<Written, ClientError> {
-        let (uuid, name, attributes) = (self.new_uuid(), name.to_owned(), Box::new(attributes));
+        let uuid = self.new_uuid();
+        let name = name.to_owned();
+        let attributes = Box::new(attributes);
         let put =
             |size, upload| Command::Put { uuid, name, size, upload, replace: true, attributes };
         answer!(self.commit(content, put).await?, Answer::Written(written) => written)
@@ -91,7 +93,9 @@ impl Client {
         to: &str,
         attributes: Option<Attributes>,
     ) -> Result<Written, ClientError> {
-        let (file, uuid, name) = (format!("/{from}"), self.new_uuid(), to.to_owned());
+        let file = format!("/{from}");
+        let uuid = self.new_uuid();
+        let name = to.to_owned();
         let attributes = attributes.map(Box::new);
         let copy = Command::Copy { file, uuid, name, replace: true, attributes };
         answer!(self.change(copy, &[]).await?, Answer::Written(written) => written)
@@ -180,7 +184,8 @@ impl Client {
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
     pub async fn read_page(&self, uuid: Uuid, range: Range<u64>) -> Result<Bytes, ClientError> {
-        let (offset, limit) = (range.start, range.end.saturating_sub(range.start));
+        let offset = range.start;
+        let limit = range.end.saturating_sub(range.start);
         let read = self.query_anywhere(&Query::Read { uuid, offset, limit }).await?;
         answer!(read, Answer::Content { bytes, .. } => bytes)
     }

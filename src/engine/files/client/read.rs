@@ -65,7 +65,8 @@ impl Client {
         index: Index,
         sink: impl FnMut(&[u8]) -> io::Result<()>,
     ) -> Result<ClientResponse, ClientError> {
-        let (file, index) = (file.to_owned(), index.0);
+        let file = file.to_owned();
+        let index = index.0;
         let stat = self.query(Query::StatAt { file: file.clone(), index }).await?;
         let Answer::Version(version) = &stat.answer else { return Ok(stat) };
         let page = |offset, limit| Query::ReadAt { file: file.clone(), index, offset, limit };
@@ -89,7 +90,8 @@ impl Client {
         let mut stat = self.query(Query::Stat { file: file.to_owned() }).await?;
         let Answer::Stat(info) = &mut stat.answer else { return Ok(stat) };
         info.revision = revision.unwrap_or(info.revision);
-        let (uuid, revision) = (info.uuid, info.revision);
+        let uuid = info.uuid;
+        let revision = info.revision;
         let page = |offset, limit| Query::ReadRevision { uuid, revision, offset, limit };
         self.read_pages(uuid, range, page, sink).await?;
         Ok(stat)
@@ -111,7 +113,8 @@ impl Client {
             if bytes.is_empty() {
                 let answer = self.query(page(range.start, limit(&range))).await?.answer;
                 let Answer::Content { size, bytes: first, .. } = answer else { return Ok(()) };
-                (range.end, bytes) = (range.end.min(size), first);
+                range.end = range.end.min(size);
+                bytes = first;
             }
             sink(&bytes).map_err(ClientError::Sink)?;
             range.start += bytes.len() as u64;

@@ -51,7 +51,8 @@ impl Staged {
 
     /// Takes charge of an upload whose chunks are about to be sent.
     pub(super) fn in_cluster(client: &Client, upload: Uuid, size: u64) -> Self {
-        let (client, data) = (client.clone(), Bytes::new());
+        let client = client.clone();
+        let data = Bytes::new();
         Self { client, size, at: 0, data, upload: Some(upload), first_answer: None }
     }
 

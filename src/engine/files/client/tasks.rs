@@ -39,7 +39,8 @@ impl Client {
         &self,
         task: impl FnOnce(Client) -> F + Send + 'static,
     ) -> io::Result<()> {
-        let (attempts, timeout) = (self.attempts, self.shared.requester.timeout.get());
+        let attempts = self.attempts;
+        let timeout = self.shared.requester.timeout.get();
         let start = move |shared: &Rc<Shared>| {
             shared.requester.timeout.set(timeout);
             actix_rt::spawn(task(Self { attempts, ..Self::from_shared(Rc::clone(shared)) }));
@@ -65,7 +66,8 @@ impl Shared {
                 "in a sandbox or in virtual time, the client must run inside a tokio `LocalSet`",
             ));
         };
-        let (clock, rng) = (*clock, ChaCha8Rng::from_rng(&mut *rng.borrow_mut()));
+        let clock = *clock;
+        let rng = ChaCha8Rng::from_rng(&mut *rng.borrow_mut());
         let session = Arc::clone(&self.session);
         let (twin, mut jobs): (Twin, _) = unbounded_channel();
         Background::get()?.call(move || {

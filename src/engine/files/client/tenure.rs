@@ -92,7 +92,8 @@ impl Tenure {
         mut renew: impl FnMut() -> F,
         mut confirmed: impl FnMut(Self),
     ) -> Loss {
-        let (mut next, mut under_way) = (self.renew_at(), Vec::new());
+        let mut next = self.renew_at();
+        let mut under_way = Vec::new();
         loop {
             let mut deadline = self.deadline();
             if is_on(Bug::HolderWaitsForRefusal) {
@@ -153,7 +154,9 @@ mod tests {
     /// Returns when each was sent, and when and why the lock was lost.
     fn kept(ttl: u64, renewals: &[(u64, Renewal)]) -> (Vec<u128>, u128, Loss) {
         run(ClockKind::Virtual, async {
-            let (began, mut renewals, mut sent) = (Instant::now(), renewals.iter(), Vec::new());
+            let began = Instant::now();
+            let mut renewals = renewals.iter();
+            let mut sent = Vec::new();
             let renew = || {
                 sent.push(began.elapsed().as_millis());
                 let next = renewals.next();

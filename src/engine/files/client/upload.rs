@@ -54,7 +54,8 @@ impl Client {
         mut rest: Cutter<'_, impl Source>,
         progress: &mut dyn FnMut(u64),
     ) -> Result<Staged, ClientError> {
-        let (upload, size) = (self.new_uuid(), rest.size);
+        let upload = self.new_uuid();
+        let size = rest.size;
         // If this future is dropped, so is `content`, which has the upload discarded.
         let mut content = Staged::in_cluster(self, upload, size.unwrap_or(0));
         // Whether some of it may be in the cluster.
@@ -64,7 +65,8 @@ impl Client {
         // Where the thread has no place for the tasks of the chunks, this future runs them.
         let own_tasks = (!self.spawns_locally()).then(LocalSet::new);
         let staging = async {
-            let (mut offset, mut staged) = (0, 0);
+            let mut offset = 0;
+            let mut staged = 0;
             let mut ended = false;
             // The tasks that send the parts of a chunk share its memory.
             let mut lease = rest.take_lease().map(Rc::new);

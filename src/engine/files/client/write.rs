@@ -25,7 +25,8 @@ impl Client {
         replace: bool,
         progress: impl FnMut(u64),
     ) -> Result<ClientResponse, ClientError> {
-        let (uuid, name) = (self.new_uuid(), name.to_owned());
+        let uuid = self.new_uuid();
+        let name = name.to_owned();
         let content = self.upload_sized(None, size, source, progress).await?;
         self.commit(content, |size, upload| Command::Create { uuid, name, size, upload, replace })
             .await

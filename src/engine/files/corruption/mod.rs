@@ -118,7 +118,8 @@ fn replay(
                 }
             }
             Payload::Configuration(members) => {
-                (meta.configuration, meta.configured_at) = ((**members).clone(), Index(index));
+                meta.configuration = (**members).clone();
+                meta.configured_at = Index(index);
             }
             Payload::NoOp => {}
         }
@@ -177,7 +178,8 @@ fn restore(
     }
 
     let invalid = |error: RestoreError| StorageError::Snapshot(error.to_string());
-    let (mut restore, mut skipped) = (empty.restore(), None);
+    let mut restore = empty.restore();
+    let mut skipped = None;
     let mut walk = ChunkWalk::new(snapshot.chunks.clone());
     while let Some(id) = walk.next_leaf(storage) {
         let hash = ContentHash(id.0);

@@ -55,7 +55,8 @@ impl Log {
         let begin = Command::BeginMultipart { upload: upload.clone(), attributes: Box::default() };
         self.before_snapshot(begin, b"");
         for (number, data) in [(1, &KEPT), (2, &LOST)] {
-            let (upload, label) = (upload.clone(), PartLabel::new(number, "tag"));
+            let upload = upload.clone();
+            let label = PartLabel::new(number, "tag");
             self.before_snapshot(
                 Command::PutPart { upload, label, at: 0, size: SIZE, staged: None },
                 data,
@@ -72,7 +73,9 @@ impl Log {
         let disk = ServerDisk::new(DiskKind::Simulated, identity, founding, rng);
         let mut storage = disk.storage().unwrap();
         storage.save_vote(Term(1), None);
-        let (mut frozen, mut chunks, mut lost) = (self.store.freeze(), Vec::new(), None);
+        let mut frozen = self.store.freeze();
+        let mut chunks = Vec::new();
+        let mut lost = None;
         while let Some((hash, Some(bytes))) = frozen.next_chunk() {
             let id = ChunkId(hash.0);
             lost = lost.or(is_lost(&bytes).then_some(id));
@@ -95,7 +98,8 @@ impl Log {
         let lost = DiskLosses { chunks: vec![lost], ..DiskLosses::default() };
         let damage = recover_files(&mut *storage, &lost)?;
         let mut rest = Damage::default();
-        (rest.files, rest.uploads) = (damage.files.clone(), damage.uploads.clone());
+        rest.files = damage.files.clone();
+        rest.uploads = damage.uploads.clone();
         assert_eq!(find_damage(&*storage, &lost), Ok(rest));
         Ok(damage)
     }
@@ -103,7 +107,8 @@ impl Log {
 
 fn create(number: u64, name: &str, data: &[u8]) -> Command {
     let uuid = Uuid::from_u64_pair(number.wrapping_mul(0x9e37_79b9_7f4a_7c15), number);
-    let (name, size) = (name.to_owned(), data.len() as u64);
+    let name = name.to_owned();
+    let size = data.len() as u64;
     Command::Create { uuid, name, size, upload: None, replace: false }
 }
 
@@ -135,7 +140,9 @@ fn everything_that_has_a_lost_chunk_is_named() {
     log.before_snapshot(create(2, "sound", &KEPT), &KEPT);
     let upload = log.begin_upload();
     log.before_snapshot(stage(0), &LOST);
-    let (file, uuid, name) = ("old".to_owned(), Uuid::from_u128(3), "copy".to_owned());
+    let file = "old".to_owned();
+    let uuid = Uuid::from_u128(3);
+    let name = "copy".to_owned();
     log.after_snapshot(Command::Copy { file, uuid, name, replace: false, attributes: None }, b"");
     log.after_snapshot(Command::Rename { file: "old".to_owned(), name: "new".to_owned() }, b"");
     let damage = log.recovered(is_content).unwrap();
@@ -190,7 +197,8 @@ fn a_retry_whose_idempotency_key_is_lost_is_reported_as_uncertain() {
     log.later.push(Entry { term: Term(1), payload: Payload::Command(append(4)) });
 
     // The block of the clients comes before the last one, which has the totals.
-    let (mut frozen, mut blocks) = (log.store.freeze(), Vec::new());
+    let mut frozen = log.store.freeze();
+    let mut blocks = Vec::new();
     while let Some((_, Some(bytes))) = frozen.next_chunk() {
         blocks.push(bytes);
     }

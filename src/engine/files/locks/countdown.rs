@@ -146,13 +146,15 @@ impl Countdown {
             self.restore(counts.into_values().map(|count| count.lock), now);
             self.reported_at = None;
         }
-        (self.grace, self.next_report) = (Some((term, now + GRACE)), now);
+        self.grace = Some((term, now + GRACE));
+        self.next_report = now;
         self.report_interval = Duration::ZERO;
         now + GRACE
     }
 
     fn count(&mut self, lock: LockInfo, since: Time) {
-        let (index, due) = (lock.token.index(), since + lock.ttl);
+        let index = lock.token.index();
+        let due = since + lock.ttl;
         self.report_interval = self.report_interval.min(longest_interval(&lock));
         if let Some(before) = self.counts.insert(index, Count { lock, since, due }) {
             self.due.remove(&(before.due, index));
@@ -184,7 +186,8 @@ impl Countdown {
         all.sort_unstable_by_key(|&(index, _)| Reverse(index));
         let mut step = AGE_STEP;
         loop {
-            let (mut ages, mut last) = (Vec::new(), Duration::ZERO);
+            let mut ages = Vec::new();
+            let mut last = Duration::ZERO;
             for &(index, age) in &all {
                 if age >= last + step {
                     ages.push((index, age.as_millis() as u64));
@@ -216,8 +219,9 @@ mod tests {
             Command::Acquire { uuid: Uuid::max(), name: "lock".to_owned(), ttl, replace: false };
         let request = Request { session: 1, serial: 1, acknowledged: 1, command };
         Answer::decode(&store.apply(2, &request.encode(b""))).unwrap();
-        let (mut countdown, mut now, mut reports) =
-            (Countdown::default(), Time::default(), Vec::new());
+        let mut countdown = Countdown::default();
+        let mut now = Time::default();
+        let mut reports = Vec::new();
         countdown.restore(store.locks(), now);
         while now.since(Time::default()) < ttl.min(Duration::from_secs(300)) {
             let mut proposals = Vec::new();

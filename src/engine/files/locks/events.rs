@@ -67,7 +67,9 @@ fn add_events(command: &Command, answer: &Answer, events: &mut Vec<LockEvent>) {
         }
         (_, Answer::Acquired { lock, replaced, .. }) => {
             events.extend(replaced.map(removed));
-            let (file, token, ttl) = (lock.uuid, lock.token.index(), lock.ttl);
+            let file = lock.uuid;
+            let token = lock.token.index();
+            let ttl = lock.ttl;
             events.push(LockEvent::Taken { file, token, ttl });
         }
         (_, Answer::Created { replaced, .. }) => events.extend(replaced.map(removed)),

@@ -55,7 +55,8 @@ impl Renewals {
                 .all(|call| is_renewal(call) || matches!(call.request, Request::Read(..)));
         if !may_wait {
             if now >= *due {
-                (*due, *has_timer) = (now + INTERVAL, false);
+                *due = now + INTERVAL;
+                *has_timer = false;
             }
             calls.splice(..0, waiting.drain(..));
             return None;

@@ -73,7 +73,8 @@ impl Waiters {
                 .answer(reply, &Err(Refusal::TooManyWaiters { limit: MAX_WAITERS as u64 }));
         }
         self.last_number += 1;
-        let (name, place) = (Rc::<str>::from(name), (place, self.last_number));
+        let name = Rc::<str>::from(name);
+        let place = (place, self.last_number);
         let deadline = (moment.now + wait.min(MAX_WAIT), self.last_number);
         self.deadlines.insert(deadline, (Rc::clone(&name), Some(place)));
         self.queues.entry(Rc::clone(&name)).or_default().waiting.insert(place, (deadline, reply));

@@ -59,12 +59,14 @@ fn read(text: &str) -> Option<Message> {
             };
             let round = Round(fields.number("round")?);
             // The trace does not contain the follower's applied index.
-            let (applied, recovering) = (Index(0), rest.ends_with(" recovering"));
+            let applied = Index(0);
+            let recovering = rest.ends_with(" recovering");
             let reply = AppendEntriesReply { term, round, outcome, applied, recovering };
             Message::AppendEntriesReply(reply)
         }
         "ReadIndex" => {
-            let (ticket, lease) = (Ticket(fields.number("read")?), rest.ends_with(" lease"));
+            let ticket = Ticket(fields.number("read")?);
+            let lease = rest.ends_with(" lease");
             Message::ReadIndex(ReadIndex { term, ticket, lease })
         }
         "ReadIndexReply" => Message::ReadIndexReply(ReadIndexReply {

@@ -153,7 +153,9 @@ fn json_is_one_object_with_the_kind() {
 #[test]
 fn text_of_users_stays_text() {
     let applied = |command: &str| {
-        let (server, index, command) = (ServerId(1), Index(2), command.to_owned());
+        let server = ServerId(1);
+        let index = Index(2);
+        let command = command.to_owned();
         TraceEvent::new(Time::default(), TraceKind::Applied { server, index, command })
     };
     for text in LOOKALIKES {

@@ -13,10 +13,12 @@ fn a_point_waits_ten_seconds_for_a_follower_that_fetches_a_snapshot() {
         servers[0].handle().client().load_bytes("first", "a").await.unwrap();
         let leads = leader(&servers);
         servers.sort_by_key(|it| Some(it.id()) != leads);
-        let (handle, clock) = (servers[0].handle(), servers[0].clock());
+        let handle = servers[0].handle();
+        let clock = servers[0].clock();
         let seconds_for_a_point = async |name| {
             handle.client().load_bytes(name, "a").await.unwrap();
-            let (began, index) = (Instant::now(), seen(&servers[0]).await.applied);
+            let began = Instant::now();
+            let index = seen(&servers[0]).await.applied;
             handle.borrow_snapshot(index).await.unwrap();
             began.elapsed().as_secs_f64().round()
         };
@@ -45,7 +47,8 @@ fn a_leader_whose_disk_loses_a_chunk_twice_hands_over() {
         }
         let first = leader(&servers).unwrap();
         let place = servers.iter().position(|server| server.id() == first).unwrap();
-        let (handle, clock) = (servers[place].handle(), servers[place].clock());
+        let handle = servers[place].handle();
+        let clock = servers[place].clock();
         let lent = handle.borrow_snapshot(Index(1)).await.unwrap();
         let is_data = |id: &&ChunkId| !jangada_storage::internal::is_list(id);
         let chunk = *lent.chunks.iter().find(is_data).unwrap();

@@ -32,7 +32,8 @@ impl Host {
         let server = start_with(hub, id, &new_disk(&[id]), |it| {
             it.machine =
                 Rc::new(|| Box::new(FileStore::default().with_level(FeatureLevel::NEWEST)));
-            (it.storage, it.scrub_period) = (disk.storage().unwrap(), scrub);
+            it.storage = disk.storage().unwrap();
+            it.scrub_period = scrub;
         });
         Self { server, disk }
     }
@@ -131,7 +132,8 @@ fn follower_frees_what_was_deleted_while_it_was_down() {
     for restarts in [false, true] {
         with_hub(async |hub| {
             let hosts = [0, 1].map(|place| Host::new(&hub, VOTERS[place], &VOTERS, None));
-            let (client, clock) = (hosts[0].client(), hosts[0].server.clock());
+            let client = hosts[0].client();
+            let clock = hosts[0].server.clock();
             client.load_bytes("large", content(LARGE)).await.unwrap();
             clock.sleep(A_WHILE).await;
             let late = Host::new(&hub, VOTERS[2], &VOTERS, None);

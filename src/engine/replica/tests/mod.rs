@@ -187,7 +187,8 @@ fn clients_of_every_replica_read_and_write() {
 fn stopping_leader_hands_over() {
     with_hub(async |hub| {
         let (leaves, servers) = three_led(&hub).await;
-        let (old, clock) = (leaves.id(), leaves.clock());
+        let old = leaves.id();
+        let clock = leaves.clock();
         let began = clock.now();
         leaves.step_down(Duration::from_secs(5)).await;
         leaves.end(Duration::from_secs(5)).await;
@@ -223,7 +224,8 @@ fn step_down_waits_for_a_running_handover() {
 fn end_hands_over_regained_leadership() {
     with_hub(async |hub| {
         let (leaves, servers) = three_led(&hub).await;
-        let (old, clock) = (leaves.id(), leaves.clock());
+        let old = leaves.id();
+        let clock = leaves.clock();
         let wanted = ChangeRequest { change: Change::Priority(old, 2), expected: None };
         let changed = async || leaves.handle().change(wanted.clone()).await.is_ok();
         until(clock, "it is wanted most", changed).await;
@@ -243,7 +245,9 @@ fn end_hands_over_regained_leadership() {
 fn priority_zero_server_refuses_to_campaign() {
     with_hub(async |hub| {
         let (leads, others) = three_led(&hub).await;
-        let (barred, other, clock) = (&others[0], others[1].id(), leads.clock());
+        let barred = &others[0];
+        let other = others[1].id();
+        let clock = leads.clock();
         let never = ChangeRequest { change: Change::Priority(barred.id(), 0), expected: None };
         let changed = async || leads.handle().change(never.clone()).await.is_ok();
         until(clock, "it is never to lead", changed).await;
@@ -286,7 +290,8 @@ fn only_the_leader_takes_a_server_out_of_service() {
 fn cut_links_isolate_the_leader() {
     with_hub(async |hub| {
         let (cut_off, others) = three_led(&hub).await;
-        let (old, clock) = (cut_off.id(), cut_off.clock());
+        let old = cut_off.id();
+        let clock = cut_off.clock();
         let cut = LinkRule { cut: true, ..LinkRule::default() };
         for other in &others {
             set_link(&cut_off, other.id(), cut);
@@ -456,7 +461,8 @@ fn reports_catching_up_while_installing_a_snapshot() {
 #[test]
 fn scrubbing_pauses_even_with_the_shortest_period() {
     with_hub(async |hub| {
-        let (id, disk) = (VOTERS[0], new_disk(&VOTERS[..1]));
+        let id = VOTERS[0];
+        let disk = new_disk(&VOTERS[..1]);
         let server = start_with(&hub, id, &disk, |it| it.scrub_period = Some(Duration::ZERO));
         server.handle().client().load_bytes("a.txt", "a").await.unwrap();
         compact(&server).await;
@@ -479,7 +485,8 @@ fn scrubbing_finds_damage_to_every_list() {
         };
         let server = start_with(&hub, VOTERS[0], &new_disk(&VOTERS), |it| {
             at_level_3(it);
-            (it.storage, it.scrub_period) = (disk.storage().unwrap(), Some(Duration::ZERO));
+            it.storage = disk.storage().unwrap();
+            it.scrub_period = Some(Duration::ZERO);
         });
         let other = start_with(&hub, VOTERS[1], &new_disk(&VOTERS), at_level_3);
         let client = other.handle().client();
@@ -650,7 +657,8 @@ impl StateRestorer for SparseChunks {
 #[test]
 fn skipped_chunks_are_not_read() {
     with_hub(async |hub| {
-        let (disk, read) = (new_disk(&[ServerId(1)]), Rc::<Cell<_>>::default());
+        let disk = new_disk(&[ServerId(1)]);
+        let read = Rc::<Cell<_>>::default();
         let start = || {
             let counter = Rc::clone(&read);
             start_with(&hub, ServerId(1), &disk, |options| {
@@ -693,7 +701,8 @@ fn damaged_snapshot_is_replaced_by_the_latest() {
         client.load_bytes("a.txt", "a").await.unwrap();
         let leader = leader(&servers).unwrap();
         let place = VOTERS.iter().position(|id| *id == leader).unwrap();
-        let (leads, clock) = (&servers[place], servers[place].clock());
+        let leads = &servers[place];
+        let clock = servers[place].clock();
         compact(leads).await;
 
         let late = start_on(&hub, VOTERS[2], &disks[2]);
@@ -799,7 +808,8 @@ fn lost_chunk_is_not_needed_after_a_newer_snapshot() {
         let leads = leader(&servers).unwrap();
         let place =
             |leading: bool| servers.iter().position(|it| (it.id() == leads) == leading).unwrap();
-        let (leads, behind) = (&servers[place(true)], &servers[place(false)]);
+        let leads = &servers[place(true)];
+        let behind = &servers[place(false)];
         let proposer = leads.handle().proposer(leads.id());
         let first = proposer.propose("first".into()).await.unwrap().index;
         until(clock, "both have it", async || seen(behind).await.applied >= first).await;

@@ -92,7 +92,8 @@ fn whole_state_is_used_until_there_is_another_snapshot() {
         let servers = [0, 1].map(|place| start_on(&hub, VOTERS[place], &disks[place]));
         servers[0].handle().client().load_bytes("one", "one").await.unwrap();
         let place = usize::from(leader(&servers) == Some(VOTERS[1]));
-        let (damaged, other) = (&servers[place], &servers[1 - place]);
+        let damaged = &servers[place];
+        let other = &servers[1 - place];
         compact(damaged).await;
         let clock = damaged.clock();
         // Until then, the state machine reads the new snapshot.
@@ -120,11 +121,13 @@ fn ordered_snapshot_is_taken_while_no_other_server_has_one() {
     with_hub(async |hub| {
         let disks = VOTERS.map(|_| new_disk(&VOTERS));
         let servers = [0, 1].map(|place| start_on(&hub, VOTERS[place], &disks[place]));
-        let (client, content) = (servers[0].handle().client(), vec![7_u8; 100_000]);
+        let client = servers[0].handle().client();
+        let content = vec![7_u8; 100_000];
         client.load_bytes("large", content.clone()).await.unwrap();
         client.load_bytes("one", "one").await.unwrap();
         let place = usize::from(leader(&servers) == Some(VOTERS[1]));
-        let (damaged, other) = (&servers[place], &servers[1 - place]);
+        let damaged = &servers[place];
+        let other = &servers[1 - place];
         compact(damaged).await;
         let clock = damaged.clock();
         // Until then, the state machine reads the new snapshot.
@@ -189,7 +192,8 @@ fn writes_that_the_new_snapshot_covers_do_not_wait() {
         let clock = servers[0].clock();
         until(clock, "a leader", async || leader(&servers).is_some()).await;
         let place = usize::from(leader(&servers) == Some(voters[1]));
-        let (leads, other) = (&servers[place], &servers[1 - place]);
+        let leads = &servers[place];
+        let other = &servers[1 - place];
         let never = ChangeRequest { change: Change::Priority(other.id(), 0), expected: None };
         let changed = async || leads.handle().change(never.clone()).await.is_ok();
         until(clock, "it cannot hand over", changed).await;
@@ -226,7 +230,8 @@ fn state_is_restored_while_other_chunks_are_missing() {
         let scrubs = |it: &mut ReplicaOptions| it.scrub_period = Some(Duration::ZERO);
         let damaged = start_with(&hub, VOTERS[0], &disks[0], scrubs);
         let other = start_on(&hub, VOTERS[1], &disks[1]);
-        let (clock, content) = (damaged.clock(), vec![7_u8; 100_000]);
+        let clock = damaged.clock();
+        let content = vec![7_u8; 100_000];
         let client = other.handle().client();
         client.load_bytes("large", content.clone()).await.unwrap();
         compact(&other).await;

@@ -39,7 +39,8 @@ fn with_followers(test: impl AsyncFn(&[Replica], &dyn Fn() -> JoinHandle<Instant
                 let identity = Identity { cluster: Uuid::from_u128(7), server: id };
                 let disk = Box::new(new_disk(&VOTERS));
                 let server = Replica::start(ReplicaOptions::new(identity, 10 * seed + id.0, disk));
-                let (server, wire) = (server.unwrap(), Wire { from: id, hub: hub.clone() });
+                let server = server.unwrap();
+                let wire = Wire { from: id, hub: hub.clone() };
                 hub.0.lock().unwrap().insert(id, server.handle());
                 server.connect(Arc::new(Around { wire, vanished: vanished.clone() }));
                 server

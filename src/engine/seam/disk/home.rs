@@ -65,13 +65,16 @@ impl MachineHome {
         match self {
             Self::Directory(directory, thread, spawn) => {
                 let (sender, mut jobs) = mpsc::unbounded_channel();
-                let (directory, thread) = (Arc::clone(directory), Arc::clone(thread));
-                let (runtime, system) = (tokio::runtime::Handle::current(), System::try_current());
+                let directory = Arc::clone(directory);
+                let thread = Arc::clone(thread);
+                let runtime = tokio::runtime::Handle::current();
+                let system = System::try_current();
                 let work = move || {
                     // A machine may spawn tasks, as it can on the thread of its server. Local ones
                     // run between two jobs, and the jobs run outside the runtime, so that they may
                     // block.
-                    let (_runtime, local) = (runtime.enter(), LocalSet::new());
+                    let _runtime = runtime.enter();
+                    let local = LocalSet::new();
                     let _local = local.enter();
                     system.into_iter().for_each(System::set_current);
                     let jobs =
@@ -143,7 +146,8 @@ impl SandboxHome {
             Some(directory) => directory,
             None => directory.insert(opener.temporary_directory()?),
         };
-        let (machine, mut reports) = (opener.open((**directory).as_ref(), cluster)?, Vec::new());
+        let machine = opener.open((**directory).as_ref(), cluster)?;
+        let mut reports = Vec::new();
         self.worker.replace(Some(Worker::new(machine, &mut collect(&mut reports))));
         Ok(reports)
     }

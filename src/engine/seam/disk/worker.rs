@@ -147,7 +147,9 @@ impl Worker {
                 });
             }
             Job::Clear => {
-                (self.export, self.applied, self.uncommitted) = (None, Index(0), None);
+                self.export = None;
+                self.applied = Index(0);
+                self.uncommitted = None;
                 self.machine = self.machine.clear()?;
             }
             Job::Import(chunk) => self.machine.import(&chunk)?,
@@ -169,7 +171,8 @@ impl Worker {
             }
             Payload::NoOp | Payload::Configuration(_) => (Bytes::new(), None),
         };
-        (self.applied, self.uncommitted) = (index, Some(entry.clone()));
+        self.applied = index;
+        self.uncommitted = Some(entry.clone());
         Ok(Report::Applied { answer, request, hash: self.machine.state_hash() })
     }
 

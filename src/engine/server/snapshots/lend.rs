@@ -94,7 +94,9 @@ impl Handler<ReadChunks> for Server {
         if self.shared.has_ended() {
             return Err("the server has stopped");
         }
-        let (began, mut chunks, mut bytes) = (self.clock.now(), Vec::new(), 0);
+        let began = self.clock.now();
+        let mut chunks = Vec::new();
+        let mut bytes = 0;
         for id in ids {
             let Some(chunk) = self.storage.chunk(&id) else {
                 if !chunks.is_empty() {

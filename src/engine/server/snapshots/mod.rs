@@ -195,7 +195,8 @@ impl Snapshots {
 
     /// Stops taking or restoring a snapshot, because the state machine has discarded its state.
     pub(super) fn suspend(&mut self) {
-        (self.taking, self.restoring) = (None, None);
+        self.taking = None;
+        self.restoring = None;
     }
 
     /// Whether the policy lets the server take snapshots by itself at all.
@@ -297,7 +298,8 @@ impl Snapshots {
 /// Whether a snapshot has this chunk, or might have it in an unreadable list. This visits all its
 /// lists, each once, and is only called for a chunk that the disk has lost.
 fn may_contain(snapshot: &Snapshot, chunk: &ChunkId, storage: &dyn Storage) -> bool {
-    let (mut walk, mut entered) = (ChunkWalk::new(Arc::clone(&snapshot.chunks)), BTreeSet::new());
+    let mut walk = ChunkWalk::new(Arc::clone(&snapshot.chunks));
+    let mut entered = BTreeSet::new();
     while let Some(id) = walk.advance() {
         if is_list(&id) && entered.insert(id) {
             let Some(list) = storage.chunk(&id) else { return true };
@@ -330,14 +332,16 @@ impl Server {
     /// Aborts the snapshot that is being taken or fetched, and drops its chunks: the log has caught
     /// up with the leader's snapshot, or there is no space for this server's own snapshot.
     fn abort(&mut self) {
-        (self.snapshots.taking, self.snapshots.fetching) = (None, None);
+        self.snapshots.taking = None;
+        self.snapshots.fetching = None;
         self.storage.discard_chunks(BTreeSet::new());
     }
 
     fn on_snapshot_reply(&mut self, message: SnapshotReply) {
         match message {
             SnapshotReply::Began { index: None, .. } => {
-                (self.snapshots.taking, self.snapshots.unsupported) = (None, true);
+                self.snapshots.taking = None;
+                self.snapshots.unsupported = true;
             }
             SnapshotReply::Began { index, in_use } => {
                 self.pin_chunks(in_use);
@@ -476,7 +480,8 @@ mod tests {
         assert!(snapshots.awaiting().is_some());
         // The log catches up with the leader's snapshot before the chunk comes.
         snapshots.offered(Position::default());
-        (snapshots.fetching, snapshots.taking) = (None, Some(taking(false)));
+        snapshots.fetching = None;
+        snapshots.taking = Some(taking(false));
         assert!(snapshots.awaiting().is_none());
     }
 }

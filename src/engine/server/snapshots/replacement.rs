@@ -114,7 +114,8 @@ impl Server {
     pub(in super::super) fn replace_snapshot(&mut self, chunk: ChunkId) {
         let replacement = Replacement::new(chunk, self.clock.now());
         // A snapshot of the current state would contain the chunk, too.
-        (self.snapshots.taking, self.snapshots.replacement) = (None, Some(replacement));
+        self.snapshots.taking = None;
+        self.snapshots.replacement = Some(replacement);
         // A peer that has no suitable snapshot takes one.
         self.broadcast_audit(&Audit::SnapshotWanted { covers: self.wanted_end(), page: 0 });
     }
@@ -268,7 +269,8 @@ impl Server {
             return;
         }
         let turn = replacement.requests;
-        (replacement.requests, replacement.active_at) = (turn + 1, now);
+        replacement.requests = turn + 1;
+        replacement.active_at = now;
         self.snapshots.fetching.take_if(|it| it.source.is_some());
         if let Some(peer) = self.peer(turn) {
             self.request_parts(peer, self.wanted_end(), &[SnapshotPart::List(0)]);

@@ -21,12 +21,15 @@ impl Server {
         let write = self.storage.save_snapshot(snapshot.clone(), false);
         self.record_write(write);
         self.needs_sync = true;
-        let (server, write, last_included) = (self.id, write.0, meta.last_included);
+        let server = self.id;
+        let write = write.0;
+        let last_included = meta.last_included;
         let configuration = (meta.configured_at, &meta.configuration);
         self.recorder.report(&Fact::WroteSnapshot { server, write, last_included, configuration });
         let chunks = fetching.fetch.counts();
         self.recorder.record(EventKind::Installed { server, last_included, chunks });
-        (self.snapshots.taking, self.snapshots.saving) = (None, None);
+        self.snapshots.taking = None;
+        self.snapshots.saving = None;
         if self.snapshots.latest.is_some() {
             self.note_foreign_snapshot(last_included.index);
         }
@@ -42,12 +45,14 @@ impl Server {
     }
 
     fn restore(&mut self, snapshot: Snapshot) {
-        let (index, chunks) = (snapshot.meta.last_included.index, Arc::clone(&snapshot.chunks));
+        let index = snapshot.meta.last_included.index;
+        let chunks = Arc::clone(&snapshot.chunks);
         if self.shared.applied() > index {
             self.shared.set_applied(index);
             self.recorder.report(&Fact::Reset { server: self.id, index });
         }
-        (self.snapshots.taking, self.snapshots.replacement) = (None, None);
+        self.snapshots.taking = None;
+        self.snapshots.replacement = None;
         self.repairs.start_over();
         // These writes will not be applied here. Dropping their reply channels tells the clients
         // that the outcome is unknown.

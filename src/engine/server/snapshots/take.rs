@@ -103,7 +103,8 @@ impl Server {
         let (_, unsaved) = self.node.log_since_snapshot(self.node.last_log().index);
         let begins = is_possible && self.storage.prepare_to_shrink_log(unsaved);
         if begins {
-            (self.snapshots.replaces_log, self.needs_sync) = (true, true);
+            self.snapshots.replaces_log = true;
+            self.needs_sync = true;
             self.take_snapshot();
         }
         begins
@@ -124,7 +125,8 @@ impl Server {
     fn take_snapshot(&mut self) {
         // Until the gate is open, the log is needed to roll back to the previous binary.
         if !self.snapshots.is_busy() && self.shared.closed_gate().is_none() {
-            (self.snapshots.taking, self.snapshots.state_bytes) = (Some(BuildState::default()), 0);
+            self.snapshots.taking = Some(BuildState::default());
+            self.snapshots.state_bytes = 0;
             self.machine.do_send(SnapshotRequest::Take(self.clock.now()));
             self.note_snapshot_begun();
         }
@@ -133,7 +135,8 @@ impl Server {
     /// Requests the next chunks if the disk keeps up, and saves the snapshot when it is complete.
     pub(super) fn poll_taking(&mut self, now: Time) {
         let left = self.snapshots.unsynced.pending_bytes(self.durable.chunks);
-        let (cleared, applied) = (self.disk_space.cleared(), self.shared.applied());
+        let cleared = self.disk_space.cleared();
+        let applied = self.shared.applied();
         if self.snapshots.is_too_large(cleared, applied, self.storage.is_full(), now) {
             return self.abort();
         }
@@ -157,7 +160,8 @@ impl Server {
     /// Stores the next chunks of the snapshot that is being taken.
     pub(super) fn add_chunks(&mut self, chunks: Vec<(ChunkId, Option<Bytes>)>, is_complete: bool) {
         let Some(taking) = self.snapshots.awaiting() else { return };
-        (taking.awaits_chunk, taking.complete) = (false, is_complete);
+        taking.awaits_chunk = false;
+        taking.complete = is_complete;
         let now = self.clock.now();
         for (id, bytes) in chunks {
             let Some(BuildState { chunks, .. }) = &mut self.snapshots.taking else { return };
@@ -212,7 +216,8 @@ impl Server {
         if source.is_none() {
             self.note_snapshot_saved();
         }
-        let (server, last_included) = (self.id, meta.last_included);
+        let server = self.id;
+        let last_included = meta.last_included;
         self.recorder.record(match source {
             None => EventKind::Snapshotted { server, last_included },
             Some(from) => EventKind::Replaced { server, last_included, from },

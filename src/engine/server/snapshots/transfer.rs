@@ -22,7 +22,8 @@ impl Server {
         if is_busy {
             fetching.fetch.note_busy_link(local);
         }
-        let (last_included, source) = (fetching.fetch.last_included(), fetching.source);
+        let last_included = fetching.fetch.last_included();
+        let source = fetching.source;
         if source.is_none() && last_included.index <= self.node.commit_index() {
             return self.abort();
         }

@@ -88,7 +88,9 @@ impl StudentServer {
         if self.shared.has_ended() {
             return;
         }
-        let (server, has_led, mut printed) = (self.id, self.leads(), String::new());
+        let server = self.id;
+        let has_led = self.leads();
+        let mut printed = String::new();
         let step = self.core.borrow_mut().step(self.recorder.clock().now(), input, &mut printed);
         self.recorder.record_output(server, &printed);
         let step = match step {

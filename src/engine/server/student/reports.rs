@@ -56,7 +56,8 @@ impl Reporter {
             log.into_iter().for_each(|log| self.replace_log(log));
         }
         self.storage.sync(self.recorder.clock().now());
-        let (server, index) = (self.server, self.state.commit_index);
+        let server = self.server;
+        let index = self.state.commit_index;
         if sends {
             self.recorder.report(&Fact::Durable { server, write: self.last_write });
         }
@@ -94,8 +95,8 @@ impl Reporter {
     }
 
     fn vote_and_role(&mut self, old: &StudentState, input: StudentInput<'_>) {
-        let (server, &StudentState { role, term, voted_for, leader, .. }) =
-            (self.server, &self.state);
+        let server = self.server;
+        let &StudentState { role, term, voted_for, leader, .. } = &self.state;
         if (term, voted_for) != (old.term, old.voted_for) {
             self.last_write = self.storage.save_vote(term, voted_for).0;
             self.recorder.report(&Fact::WroteVote {
@@ -123,10 +124,12 @@ impl Reporter {
             return;
         }
         let kept = self.log.iter().zip(&new).take_while(|(old, new)| old == new).count();
-        let (server, first) = (self.server, Index(kept as u64 + 1));
+        let server = self.server;
+        let first = Index(kept as u64 + 1);
         let write = self.storage.append(first, log.split_off(kept).into()).0;
         self.recorder.report(&Fact::WroteEntries { server, write, first, entries: &new[kept..] });
-        (self.log, self.last_write) = (new, write);
+        self.log = new;
+        self.last_write = write;
     }
 
     /// Returns how many entries the server has applied since its snapshot.

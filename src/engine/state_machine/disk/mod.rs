@@ -140,7 +140,8 @@ impl OnDisk {
 
     /// Opens the state machine in its directory, and starts its worker.
     pub(super) fn open(&mut self, ctx: &mut Context) {
-        let (opener, cluster) = (Arc::clone(&self.opener), self.base.server.cluster);
+        let opener = Arc::clone(&self.opener);
+        let cluster = self.base.server.cluster;
         let opened = match self.base.shared.machine_home() {
             Some(home) => home.open(opener, cluster, ctx.address().recipient()),
             None => {
@@ -167,7 +168,8 @@ impl OnDisk {
 
     /// Reports a fatal state machine error, which stops the server. No further job starts.
     fn fail_machine(&mut self, reason: String) {
-        (self.is_idle, self.has_failed) = (false, true);
+        self.is_idle = false;
+        self.has_failed = true;
         self.base.server.snapshots.do_send(SnapshotReply::Failed(reason));
     }
 
@@ -179,7 +181,8 @@ impl OnDisk {
             && let Some(job) = self.next_job(ctx)
             && let Some(runner) = self.runner.as_ref().filter(|_| self.is_idle)
         {
-            (self.is_idle, self.job_began) = (false, Instant::now());
+            self.is_idle = false;
+            self.job_began = Instant::now();
             runner.run(job).into_iter().for_each(|report| self.on_report(report, ctx));
         }
     }
@@ -211,13 +214,15 @@ impl OnDisk {
     /// Takes the entries up to `last` out of the first batch in the queue, if it has any.
     fn take_entries(&mut self, last: Index) -> Option<Apply> {
         let rest = self.base.queue.front_mut().filter(|batch| batch.first <= last)?;
-        let (first, all) = (rest.first, rest.entries.len());
+        let first = rest.first;
+        let all = rest.entries.len();
         let count = (last.next() - first) as usize;
         if count >= all {
             return self.base.queue.pop_front();
         }
         let entries = rest.entries.slice(0, count);
-        (rest.first, rest.entries) = (last.next(), rest.entries.slice(count, all));
+        rest.first = last.next();
+        rest.entries = rest.entries.slice(count, all);
         let awaited = rest.replies.partition_point(|(index, _)| *index <= last);
         Some(Apply {
             first,
@@ -232,7 +237,8 @@ impl OnDisk {
     fn pass_applied(&mut self) {
         while let Some(Apply { first, entries, report, .. }) = self.take_entries(self.at) {
             let Some(last) = entries.last() else { continue };
-            let (index, opened) = (Index(first.0 + entries.len() as u64 - 1), self.opened);
+            let index = Index(first.0 + entries.len() as u64 - 1);
+            let opened = self.opened;
             let differs = index == opened.index
                 && opened.fingerprint.is_some_and(|it| it != fingerprint(last));
             // A leader has all committed entries before it appends any. So an entry from its
@@ -258,7 +264,8 @@ impl OnDisk {
     fn reach(&mut self, index: Index) {
         self.base.shared.set_applied(index);
         if index == self.at && self.base.recorder.has_monitor() {
-            let (server, digest) = (self.base.server.id, self.digest());
+            let server = self.base.server.id;
+            let digest = self.digest();
             self.base.recorder.report(&Fact::Restored { server, index, digest });
         }
     }
@@ -269,7 +276,8 @@ impl OnDisk {
         if !delay.is_zero() && !std::mem::take(&mut self.has_waited) {
             self.base.busy = true;
             Self::run_later(ctx, delay, |this, ctx| {
-                (this.base.busy, this.has_waited) = (false, true);
+                this.base.busy = false;
+                this.has_waited = true;
                 this.work(ctx);
             });
             return None;
@@ -289,8 +297,8 @@ impl OnDisk {
     /// Returns the first command of the next batch that the gate does not let the state machine
     /// apply yet.
     fn first_held_back(&self) -> Option<Index> {
-        let (limit, batch) =
-            (self.base.shared.closed_gate()?.applies_up_to(), self.base.queue.front()?);
+        let limit = self.base.shared.closed_gate()?.applies_up_to();
+        let batch = self.base.queue.front()?;
         let mut entries = (batch.first.0..).map(Index).zip(batch.entries.iter());
         let held =
             entries.find(|(at, it)| *at > limit && matches!(it.payload, Payload::Command(_)));
@@ -301,7 +309,8 @@ impl OnDisk {
         match report {
             Report::Opened(checkpoint, hash) => {
                 self.base.shared.record_state_hash(checkpoint.index, hash);
-                (self.opened, self.at) = (checkpoint, checkpoint.index);
+                self.opened = checkpoint;
+                self.at = checkpoint.index;
                 if checkpoint.index > Index(0) {
                     log::info!(
                         "{}: opened the state machine, which has applied up to entry {}",
@@ -317,7 +326,8 @@ impl OnDisk {
             Report::Committed => {
                 self.uncommitted_bytes = 0;
                 if let Some(digest) = self.digest() {
-                    let (server, index) = (self.base.server.id, self.at);
+                    let server = self.base.server.id;
+                    let index = self.at;
                     self.base.recorder.report(&Fact::Digest { server, index, digest });
                 }
             }
@@ -351,7 +361,8 @@ impl OnDisk {
 
     fn on_applied(&mut self, output: Bytes, request: Option<(u64, u64)>, hash: u64) {
         let Some((entry, reply)) = self.applying.pop_front() else { return };
-        let (server, index) = (self.base.server.id, self.at.next());
+        let server = self.base.server.id;
+        let index = self.at.next();
         self.at = index;
         self.uncommitted_bytes += entry.bytes();
         // The server may have started restoring a snapshot since this job began.
@@ -366,7 +377,8 @@ impl OnDisk {
             self.base.record_command(index, self.base.machine.describe(command), &output);
         }
         if self.base.recorder.has_monitor() {
-            let (entry, answer) = (EntryDigest::of(&entry), &output);
+            let entry = EntryDigest::of(&entry);
+            let answer = &output;
             self.base.recorder.report(&Fact::Applied { server, index, entry, answer, request });
         }
         if let Some(reply) = reply {
@@ -404,7 +416,8 @@ impl OnDisk {
             || is_inline && self.at.0.is_multiple_of(JOB_SIZE);
         if !std::mem::replace(&mut self.has_commit_timer, true) {
             Self::run_later(ctx, COMMIT_AFTER.0, |this, ctx| {
-                (this.has_commit_timer, this.is_commit_due) = (false, true);
+                this.has_commit_timer = false;
+                this.is_commit_due = true;
                 this.work(ctx);
             });
         }

@@ -132,7 +132,8 @@ impl OnDisk {
         let Some(spawn) = self.base.shared.machine_home().and_then(MachineHome::spawner) else {
             return respond(reply, work(), self.at);
         };
-        let (number, actor) = (self.queries.next_number, ctx.address().recipient());
+        let number = self.queries.next_number;
+        let actor = ctx.address().recipient();
         self.queries.next_number += 1;
         let run = move || actor.do_send(Report::AnsweredLong(number, work()));
         match spawn("jangada-query", Box::new(run)) {

@@ -57,8 +57,8 @@ impl OnDisk {
                 let last =
                     self.base.queue.back().map(|it| it.first.0 + it.entries.len() as u64 - 1);
                 // Any outstanding chunk request belongs to an aborted snapshot.
-                (snapshots.take_after, snapshots.wants_chunk) =
-                    (Some(Index(last.unwrap_or(0))), false);
+                snapshots.take_after = Some(Index(last.unwrap_or(0)));
+                snapshots.wants_chunk = false;
             }
             SnapshotRequest::Next => snapshots.wants_chunk = true,
             // A machine on disk reads chunks only while it is restored.
@@ -107,7 +107,8 @@ impl OnDisk {
             }
             Restore::Requested(..) if is_held => None,
             Restore::Requested(index, chunks) => {
-                let (index, chunks) = (*index, Arc::clone(chunks));
+                let index = *index;
+                let chunks = Arc::clone(chunks);
                 let wanted = SnapshotReply::WantsChunk(index, chunks.first().copied());
                 self.base.server.snapshots.do_send(wanted);
                 *restore = Restore::Importing { index, chunks, next: 0, job: None };
@@ -129,7 +130,8 @@ impl OnDisk {
     }
 
     pub(super) fn on_imported(&mut self, index: Index) {
-        (self.at, self.uncommitted_bytes) = (index, 0);
+        self.at = index;
+        self.uncommitted_bytes = 0;
         if matches!(self.snapshots.restore, Some(Restore::Finishing)) {
             self.finish_restore(index);
         }
@@ -144,7 +146,8 @@ impl OnDisk {
     /// Returns the next step of an export. An export starts once the server knows that the state
     /// machine's last entry is committed. Until then, no chunks of an earlier export are returned.
     pub(super) fn export_job(&mut self) -> Option<Job> {
-        let (snapshots, at) = (&mut self.snapshots, self.at);
+        let snapshots = &mut self.snapshots;
+        let at = self.at;
         let Some(after) = snapshots.take_after else {
             let is_due = !snapshots.is_paused && std::mem::take(&mut snapshots.wants_chunk);
             return is_due.then_some(Job::NextChunk);
@@ -170,7 +173,8 @@ impl OnDisk {
     pub(super) fn ask_again_later(&mut self, ctx: &mut Context) {
         let snapshots = &mut self.snapshots;
         if snapshots.take_after.is_none() && !snapshots.is_restoring() {
-            (snapshots.wants_chunk, snapshots.is_paused) = (true, true);
+            snapshots.wants_chunk = true;
+            snapshots.is_paused = true;
             Self::run_later(ctx, EXPORT_PAUSE, |this, ctx| {
                 this.snapshots.is_paused = false;
                 this.work(ctx);

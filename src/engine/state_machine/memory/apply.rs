@@ -82,8 +82,10 @@ impl InMemory {
         let record_event = leads && self.base.recorder.records_commands();
         let monitored = self.base.recorder.has_monitor();
         let mut replies = batch.replies.into_iter().peekable();
-        let (count, slowed_down) = (batch.entries.len(), self.is_slowed_down());
-        let (mut done, mut next_look) = (0, 1);
+        let count = batch.entries.len();
+        let slowed_down = self.is_slowed_down();
+        let mut done = 0;
+        let mut next_look = 1;
         for (index, entry) in (batch.first.0..).map(Index).zip(batch.entries.iter()) {
             if let Payload::Command(command) = &entry.payload
                 && !self.prepare(index, command)
@@ -127,7 +129,8 @@ impl InMemory {
         if done < count {
             let first = Index(batch.first.0 + done as u64);
             let entries = batch.entries.slice(done, count);
-            let (replies, report) = (replies.collect(), batch.report);
+            let replies = replies.collect();
+            let report = batch.report;
             self.base.queue.push_front(Apply { first, entries, replies, report });
         } else if batch.report {
             self.base.server.applied.do_send(Applied);
@@ -139,7 +142,8 @@ impl InMemory {
             self.apply_time += took;
         }
         if self.apply_time >= TIME_SLICE {
-            (self.apply_time, self.base.busy) = (Duration::ZERO, true);
+            self.apply_time = Duration::ZERO;
+            self.base.busy = true;
             Self::run_later(ctx, YIELD_DELAY, |this, ctx| {
                 this.base.busy = false;
                 this.apply_queued(ctx);

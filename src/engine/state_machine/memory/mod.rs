@@ -84,9 +84,11 @@ impl InMemory {
         upkeep: Option<Box<dyn Upkeep>>,
         storage: &dyn Storage,
     ) -> Self {
-        let (lost, has_read) = (Rc::<Cell<_>>::default(), Rc::<Cell<_>>::default());
+        let lost = Rc::<Cell<_>>::default();
+        let has_read = Rc::<Cell<_>>::default();
         if let Some(chunks) = storage.chunks() {
-            let (lost, has_read) = (Rc::clone(&lost), Rc::clone(&has_read));
+            let lost = Rc::clone(&lost);
+            let has_read = Rc::clone(&has_read);
             base.machine.set_chunk_reader(Box::new(TrackingChunkReader { chunks, lost, has_read }));
         }
         Self {

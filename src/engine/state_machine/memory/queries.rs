@@ -96,7 +96,8 @@ impl InMemory {
     /// Lets other work run before the next query is answered: a client may send thousands at once,
     /// and each may read a MiB from the disk.
     fn pause_queries(&mut self, ctx: &mut Context) {
-        (self.query_time, self.queries_paused) = (Duration::ZERO, true);
+        self.query_time = Duration::ZERO;
+        self.queries_paused = true;
         Self::run_later(ctx, YIELD_DELAY, |this, ctx| {
             this.queries_paused = false;
             if !this.base.shared.is_paused() {

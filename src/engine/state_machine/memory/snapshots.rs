@@ -60,9 +60,12 @@ impl InMemory {
     }
 
     fn send_next_chunks(&mut self, ctx: &mut Context) {
-        let (began, wall) = (self.work_time(), Instant::now());
+        let began = self.work_time();
+        let wall = Instant::now();
         let Some(snapshot) = &mut self.snapshot else { return };
-        let (mut chunks, mut bytes, mut is_complete) = (Vec::new(), 0, false);
+        let mut chunks = Vec::new();
+        let mut bytes = 0;
+        let mut is_complete = false;
         while chunks.len() < BATCH.0 && bytes < BATCH.1 && !snapshot.prepare() {
             let Some(chunk) = snapshot.next_chunk() else {
                 is_complete = true;
@@ -93,7 +96,8 @@ impl InMemory {
     }
 
     fn begin_restore(&mut self, index: Index, chunks: Arc<[ChunkId]>, ctx: &mut Context) {
-        (self.snapshot, self.snapshot_requested) = (None, None);
+        self.snapshot = None;
+        self.snapshot_requested = None;
         self.suspension = None;
         // The snapshot covers everything that is still in the queue.
         self.base.queue.clear();
@@ -186,7 +190,8 @@ impl InMemory {
         self.base.schedule_alarm(ctx);
         self.base.release_polls();
         if self.base.recorder.has_monitor() {
-            let (server, digest) = (self.base.server.id, self.digest(index));
+            let server = self.base.server.id;
+            let digest = self.digest(index);
             self.base.recorder.report(&Fact::Restored { server, index, digest });
         }
         self.base.server.snapshots.do_send(SnapshotReply::Restored(index));

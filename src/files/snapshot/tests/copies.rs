@@ -13,7 +13,8 @@ const COPIES: u128 = 12;
 /// Returns a store with a file and its copies, of which some were appended to and some have other
 /// attributes, and with an upload whose parts are copied from the end of the file.
 fn with_copies() -> (Harness, MemoryChunkStore) {
-    let (mut harness, chunk_store) = (Harness::with_attributes(), MemoryChunkStore::default());
+    let mut harness = Harness::with_attributes();
+    let chunk_store = MemoryChunkStore::default();
     harness.store.set_chunk_store(Box::new(chunk_store.clone()));
     let upload = harness.begin("original");
     for number in 1..=PARTS {
@@ -32,7 +33,8 @@ fn with_copies() -> (Harness, MemoryChunkStore) {
                 .run_timed(crate::testing::append(&name), &pattern(20_000, number as usize))
                 .unwrap();
         }
-        let (upload, file) = (upload.clone(), "original".to_owned());
+        let upload = upload.clone();
+        let file = "original".to_owned();
         let range = Some(u64::from(PARTS - 10) * 4..u64::from(PARTS) * 4 - number as u64 % 2 * 4);
         let part = Command::CopyPart { upload, label: label(number as u32 + 1), file, range };
         harness.run_timed(part, b"").unwrap();
@@ -57,7 +59,8 @@ fn allocations(store: &FileStore) -> [usize; 3] {
 fn restored_copies_share_as_much_as_before() {
     let (mut harness, chunk_store) = with_copies();
     chunk_store.take_snapshot(&mut harness.store);
-    let (before, digest) = (allocations(&harness.store), harness.store.digest());
+    let before = allocations(&harness.store);
+    let digest = harness.store.digest();
     assert_eq!(before[..2], [1, 20 + COPIES as usize / 3]);
     let chunks = chunk_store.snapshot.borrow().clone();
     harness.store = chunk_store.restored(&harness.store, harness.log.len() as u64);
@@ -83,7 +86,8 @@ fn shared_pieces_are_handed_out_once() {
 #[test]
 fn shared_runs_are_visited_once() {
     let (harness, _) = with_copies();
-    let (mut frozen, mut count) = (harness.store.freeze_with_lists(4, lists::list_id), 0);
+    let mut frozen = harness.store.freeze_with_lists(4, lists::list_id);
+    let mut count = 0;
     let first = ContentHash::from(blake3::hash(&1_u32.to_le_bytes()));
     while let Some((id, _)) = frozen.next_chunk() {
         count += usize::from(id == first);

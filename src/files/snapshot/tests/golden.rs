@@ -64,7 +64,8 @@ fn store(version: u32) -> Harness {
             harness.part(upload, 3, 3072, &pattern(2100, 6)).unwrap();
         }
         harness.run_timed(complete(&joined, [1, 3]), b"").unwrap();
-        let (file, range) = ("small".to_owned(), Some(1..4));
+        let file = "small".to_owned();
+        let range = Some(1..4);
         let copied = Command::CopyPart { upload: open, label: label(4), file, range };
         harness.run_timed(copied, b"").unwrap();
         let mut key = AccessKey::new("KEY", [9; 32]);
@@ -157,7 +158,8 @@ fn golden_snapshots_are_restored() {
         let in_memory = outcome(&chunks).unwrap();
 
         // Restore with a chunk store, as servers do.
-        let (mut store, chunk_store) = (FileStore::default(), MemoryChunkStore::default());
+        let mut store = FileStore::default();
+        let chunk_store = MemoryChunkStore::default();
         store.set_chunk_store(Box::new(chunk_store.clone()));
         let named = chunks.iter().map(|chunk| (blake3::hash(chunk).into(), chunk.clone()));
         *chunk_store.snapshot.borrow_mut() = named.clone().map(|(id, _)| id).collect();

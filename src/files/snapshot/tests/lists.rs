@@ -32,7 +32,8 @@ pub(super) fn list_id(list: &[u8]) -> ContentHash {
 }
 
 fn with_disk(length: usize) -> (Harness, Disk) {
-    let (mut harness, chunks) = (Harness::new(), MemoryChunkStore::default());
+    let mut harness = Harness::new();
+    let chunks = MemoryChunkStore::default();
     harness.apply(raise_level(FeatureLevel::NEWEST)).unwrap();
     harness.store.set_chunk_store(Box::new(chunks.clone()));
     (harness, Disk { length, chunks, lists: RefCell::default() })
@@ -45,7 +46,8 @@ impl Disk {
     }
 
     fn save(&self, mut frozen: FrozenStore, store: &mut FileStore) -> Cost {
-        let (mut top, mut cost) = (Vec::new(), Cost::default());
+        let mut top = Vec::new();
+        let mut cost = Cost::default();
         while let Some((id, bytes)) = frozen.next_chunk() {
             cost.handed_out += 1;
             if let Some(bytes) = bytes {
@@ -60,7 +62,8 @@ impl Disk {
             }
             top.push(id);
         }
-        let (mut flat, mut reached) = (Vec::new(), BTreeSet::new());
+        let mut flat = Vec::new();
+        let mut reached = BTreeSet::new();
         while let Some(id) = top.pop() {
             reached.insert(id);
             match self.lists.borrow().get(&id) {
@@ -80,7 +83,8 @@ impl Disk {
 
     /// Checks that the snapshot is that of this store, and the same as one that builds on no other.
     fn check(&self, store: &FileStore) {
-        let (saved, lists) = (self.chunks.snapshot.borrow().clone(), self.lists.borrow().clone());
+        let saved = self.chunks.snapshot.borrow().clone();
+        let lists = self.lists.borrow().clone();
         let mut restored = self.chunks.restored(store, 1 << 40);
         assert_eq!(
             (restored.state_hash(), restored.digest()),
@@ -95,7 +99,8 @@ impl Disk {
     fn add_hollow_file(&self, store: &mut FileStore, number: u128, pieces: usize) {
         let bytes = (0..pieces).map(|piece| Bytes::from(format!("{number} {piece}")));
         let chunks: BTreeMap<_, _> = bytes.map(|it| (blake3::hash(&it).into(), it)).collect();
-        let (name, ids) = (format!("hollow/{number}"), chunks.keys().copied().collect::<Vec<_>>());
+        let name = format!("hollow/{number}");
+        let ids = chunks.keys().copied().collect::<Vec<_>>();
         store.add_hollow_file(uuid(number), FileName::new(&name).unwrap(), &ids);
         self.chunks.chunks.borrow_mut().extend(chunks);
     }
@@ -113,8 +118,8 @@ fn replacing_a_small_file_costs_little_however_many_there_are() {
         harness.delete(&name).unwrap();
         harness.create(1 + number, &name, b"new").unwrap();
         let cost = disk.take_snapshot(&mut harness.store);
-        (sum.handed_out, sum.written) =
-            (sum.handed_out + cost.handed_out, sum.written + cost.written);
+        sum.handed_out = sum.handed_out + cost.handed_out;
+        sum.written = sum.written + cost.written;
     }
     assert!(sum.handed_out / 20 < first.handed_out / 5, "{sum:?} after {first:?}");
     // Each has the last block, the session and the lists above them, too.
@@ -148,7 +153,8 @@ fn a_new_part_does_not_visit_the_others() {
     let begin = Command::BeginMultipart { upload: upload.clone(), attributes: Box::default() };
     harness.run(begin, b"").unwrap();
     let put = |harness: &mut Harness, number: u32, seed| {
-        let (upload, label) = (upload.clone(), PartLabel::new(number, "etag"));
+        let upload = upload.clone();
+        let label = PartLabel::new(number, "etag");
         let part = Command::PutPart { upload, label, at: 0, size: 100, staged: None };
         harness.run(part, &pattern(100, seed)).unwrap();
     };
@@ -165,7 +171,8 @@ fn a_new_part_does_not_visit_the_others() {
 
 #[test]
 fn raising_the_level_does_not_write_the_files_again() {
-    let (mut harness, chunks) = (Harness::new(), MemoryChunkStore::default());
+    let mut harness = Harness::new();
+    let chunks = MemoryChunkStore::default();
     harness.store.set_chunk_store(Box::new(chunks.clone()));
     let disk = Disk { length: 64, chunks, lists: RefCell::default() };
     create_files(&mut harness, 3000, 1000);

@@ -111,7 +111,8 @@ fn content_is_shared_not_copied() {
 /// Creates files whose uuids are evenly distributed.
 fn create_files(harness: &mut Harness, files: usize, size: usize) {
     for number in 0..files {
-        let (high, low) = ((number as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15), number as u64);
+        let high = (number as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let low = number as u64;
         let uuid = Uuid::from_u64_pair(high, low).as_u128();
         harness.create(uuid, &format!("file/{number}"), &pattern(size, number)).unwrap();
     }
@@ -122,7 +123,8 @@ fn create_files(harness: &mut Harness, files: usize, size: usize) {
 #[test]
 fn unchanged_blocks_are_reused() {
     for (files, size) in [(5000, 100), (400, 15_000)] {
-        let (mut harness, chunk_store) = (Harness::new(), MemoryChunkStore::default());
+        let mut harness = Harness::new();
+        let chunk_store = MemoryChunkStore::default();
         harness.store.set_chunk_store(Box::new(chunk_store.clone()));
         create_files(&mut harness, files, size);
         harness.create(1, "large", &pattern(100_000, 1)).unwrap();
@@ -150,7 +152,8 @@ fn unchanged_blocks_are_reused() {
 /// Ordered by uuid, they were in every block, and each snapshot wrote all small files again.
 #[test]
 fn new_files_change_only_the_last_blocks() {
-    let (mut harness, chunk_store) = (Harness::new(), MemoryChunkStore::default());
+    let mut harness = Harness::new();
+    let chunk_store = MemoryChunkStore::default();
     harness.store.set_chunk_store(Box::new(chunk_store.clone()));
     create_files(&mut harness, 2000, 4000);
     assert!(chunk_store.take_snapshot(&mut harness.store) > 20);
@@ -196,7 +199,8 @@ impl ChunkStore for Counter {
 
 /// Gives the store a chunk store that counts how many chunks are read.
 fn count_reads(harness: &mut Harness) -> (MemoryChunkStore, Rc<Cell<usize>>) {
-    let (chunk_store, read) = (MemoryChunkStore::default(), Rc::<Cell<_>>::default());
+    let chunk_store = MemoryChunkStore::default();
+    let read = Rc::<Cell<_>>::default();
     harness.store.set_chunk_store(Box::new(Counter(chunk_store.clone(), Rc::clone(&read))));
     (chunk_store, read)
 }
@@ -339,7 +343,8 @@ fn many_pieces() -> Harness {
 
 #[test]
 fn blocks_alone_tell_the_pieces_of_a_large_content_and_the_last_of_them() {
-    let (chunks, mut described) = (bytes_of(&many_pieces().store), Vec::new());
+    let chunks = bytes_of(&many_pieces().store);
+    let mut described = Vec::new();
     described.extend(chunks.iter().filter_map(|it| pieces_of_large_contents(it, 20_001)));
     assert_eq!(Vec::from_iter(described.iter().map(|it| it.is_run)), [false, true, true]);
     let is_last = |chunk: &[u8]| {
@@ -353,7 +358,9 @@ fn blocks_alone_tell_the_pieces_of_a_large_content_and_the_last_of_them() {
 
 #[test]
 fn a_block_of_files_tells_their_names_and_where_the_next_block_is() {
-    let (chunks, mut names, mut place) = (bytes_of(&many_pieces().store), Vec::new(), 1);
+    let chunks = bytes_of(&many_pieces().store);
+    let mut names = Vec::new();
+    let mut place = 1;
     while let Some((files, contents)) = files_of_block(&chunks[place]) {
         names.extend(files.iter().map(ToString::to_string));
         place += 1 + contents as usize;
@@ -410,7 +417,8 @@ fn rejects_wrong_lists_of_pieces() {
     };
     let mut wrong = list.to_vec();
     wrong[5] ^= 1;
-    let (doubled, none) = (list.repeat(2), &list[..0]);
+    let doubled = list.repeat(2);
+    let none = &list[..0];
     for list in [&wrong[..], &doubled, &list[12..], &list[1..], none] {
         let block = Record::Pieces { list, hash: &[] };
         let mut chunks = chunks.clone();
@@ -549,7 +557,9 @@ fn staged_append_continues_after_restore() {
             let stage = Command::Stage { upload: uuid(9), offset, onto };
             harness.run(stage, &pattern(length, 4)).unwrap();
         }
-        let (file, upload, size) = ("large".to_owned(), uuid(9), 100_010);
+        let file = "large".to_owned();
+        let upload = uuid(9);
+        let size = 100_010;
         harness.run(Command::AppendStaged { file, upload, size }, b"").unwrap();
         for (length, seed) in [(30_000, 3), (20_000, 4), (40_000, 3), (10_000, 4), (10, 3)] {
             plain.extend(pattern(length, seed));
@@ -563,7 +573,8 @@ fn staged_append_continues_after_restore() {
 #[test]
 fn staged_append_to_recreated_file_hashes_correctly() {
     let mut harness = Harness::new();
-    let (old, staged) = (pattern(40_000, 1), pattern(30_000, 2));
+    let old = pattern(40_000, 1);
+    let staged = pattern(30_000, 2);
     harness.create(1, "a", &old).unwrap();
     let onto = Some(uuid(1));
     harness.run(Command::Stage { upload: uuid(9), offset: 0, onto }, &staged).unwrap();
@@ -627,7 +638,8 @@ fn log(steps: &[Step]) -> Vec<Bytes> {
             Step::Request { command, data, session, back, acknowledged } => {
                 let serial = index - back;
                 let acknowledged = serial.saturating_sub(*acknowledged);
-                let (session, command) = (latest(*session), command.clone());
+                let session = latest(*session);
+                let command = command.clone();
                 Request { session, serial, acknowledged, command }.encode(data)
             }
             Step::Open => open_session(),
@@ -662,7 +674,8 @@ proptest! {
             live.apply(index, payload);
         }
         let frozen = live.freeze();
-        let (hash, digest) = (live.state_hash(), live.digest());
+        let hash = live.state_hash();
+        let digest = live.digest();
         let next = at as u64 + 1;
         let replies: Vec<_> =
             (next..).zip(after).map(|(index, payload)| live.apply(index, payload)).collect();
@@ -690,12 +703,14 @@ proptest! {
         restored in prop::collection::btree_set(0..120_usize, 0..3),
     ) {
         let limits = || Limits { sessions: SESSIONS, unacknowledged: 6, ..Limits::default() };
-        let (mut one, mut other) = (FileStore::new(limits()), FileStore::new(limits()));
+        let mut one = FileStore::new(limits());
+        let mut other = FileStore::new(limits());
         let chunk_store = MemoryChunkStore::default();
         other.set_chunk_store(Box::new(chunk_store.clone()));
         for (index, payload) in (1..).zip(&log(&steps)) {
             prop_assert_eq!(one.apply(index, payload), other.apply(index, payload));
-            let (take, restore) = (index as usize, restored.contains(&(index as usize)));
+            let take = index as usize;
+            let restore = restored.contains(&(index as usize));
             if restore || taken.contains(&take) {
                 chunk_store.take_snapshot(&mut other);
             }

@@ -68,7 +68,8 @@ impl Files {
     pub(crate) fn list_buckets(&self, scope: Scope<'_>, after: Option<&str>) -> Answer {
         let following = self.buckets.from(after.map_or(Bound::Unbounded, Bound::Excluded));
         let mut following = following.filter(|(name, _)| scope.covers(&format!("{name}/")));
-        let (mut buckets, mut bytes) = (Vec::new(), 0);
+        let mut buckets = Vec::new();
+        let mut bytes = 0;
         while bytes < PAGE_BYTES
             && let Some((name, settings)) = following.next()
         {

@@ -43,7 +43,8 @@ impl Harness {
 
     /// Does what a leader does at this second, and returns the names that are left.
     fn sweep_at(&mut self, second: i64) -> Vec<String> {
-        let (now, mut rest) = (Timestamp::from_seconds(second), Some(Sweep::Uploads(None)));
+        let now = Timestamp::from_seconds(second);
+        let mut rest = Some(Sweep::Uploads(None));
         while let Some(sweep) = rest {
             let (due, next) = self.store.sweep(sweep, now, &mut |_| true);
             self.apply(expire_by_rules(now, due)).unwrap();
@@ -53,7 +54,8 @@ impl Harness {
     }
 
     fn shows_everybody(&self, query: Query) -> bool {
-        let (key, bucket) = (AccessKey::ANONYMOUS.to_owned(), "b".to_owned());
+        let key = AccessKey::ANONYMOUS.to_owned();
+        let bucket = "b".to_owned();
         let query = Query::Granted { key, bucket, access: Access::Read, query: Box::new(query) };
         !matches!(self.query(&query), Err(Refusal::NotGranted { .. }))
     }
@@ -126,7 +128,8 @@ fn settings_keep_a_bucket_and_end_with_it() {
 
 #[test]
 fn everybody_sees_only_what_the_settings_name() {
-    let (public_read, public_list) = (vec!["read/".to_owned()], vec!["list/".to_owned()]);
+    let public_read = vec!["read/".to_owned()];
+    let public_list = vec!["list/".to_owned()];
     let mut harness =
         with(BucketSettings { public_read, public_list, ..BucketSettings::default() });
     let names = ["b/read/a", "b/reader", "b/list/a", "b/acl", "bb/read/a"];
@@ -153,7 +156,8 @@ fn everybody_sees_only_what_the_settings_name() {
 fn tags_keep_any_text_and_leave_the_time_and_the_etag() {
     let mut harness = with_quota(0);
     harness.write("b/a", 1);
-    let (before, odd) = (harness.details("b/a"), tags("a=b&c", "%26 + é"));
+    let before = harness.details("b/a");
+    let odd = tags("a=b&c", "%26 + é");
     harness.tag("b/a", odd.clone());
     let after = harness.details("b/a");
     assert_eq!(

@@ -59,7 +59,8 @@ impl Files {
         if test.passes(uuid, file) {
             return Ok(());
         }
-        let (found, file) = (file.size(), file.name.to_string());
+        let found = file.size();
+        let file = file.name.to_string();
         Err(match *test {
             Test::Size(expected) => Refusal::WrongSize { file, expected, found },
             _ => Refusal::ConditionFailed { file },

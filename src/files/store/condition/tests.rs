@@ -20,7 +20,8 @@ fn tests_tell_a_missing_file_from_another_one() {
     let modified = Some(Timestamp::from_nanos(100_900_000_000));
     harness.put("a", b"123", Attributes { modified, ..rich("e") }).unwrap();
     let tags = |tags: &[&str]| tags.iter().map(ToString::to_string).collect();
-    let (second, failed) = (Timestamp::from_seconds, Refusal::ConditionFailed { file: "a".into() });
+    let second = Timestamp::from_seconds;
+    let failed = Refusal::ConditionFailed { file: "a".into() };
     for (test, holds, holds_if_missing) in [
         (Test::Exists, true, false),
         (Test::Absent, false, true),
@@ -61,10 +62,8 @@ fn a_bucket_exists_while_it_has_a_record_or_a_file() {
     let bucket = || Condition::Bucket { name: "b".into() };
     let delete =
         |harness: &mut Harness| harness.run_timed(Command::DeleteBucket { name: "b".into() }, b"");
-    let (none, full) = (
-        Refusal::NoSuchBucket { bucket: "b".into() },
-        Refusal::BucketNotEmpty { bucket: "b".into() },
-    );
+    let none = Refusal::NoSuchBucket { bucket: "b".into() };
+    let full = Refusal::BucketNotEmpty { bucket: "b".into() };
     for neighbour in ["b", "b.txt", "b0/", "bb/k"] {
         touch(&mut harness, neighbour);
     }
@@ -101,7 +100,8 @@ fn each_deletion_has_its_own_answer() {
         tagged("c"),
         Deletion::new("0000"),
     ];
-    let (deleted, missing) = (Removal::Deleted, Removal::Missing);
+    let deleted = Removal::Deleted;
+    let missing = Removal::Missing;
     let expected = vec![deleted, missing, deleted, Removal::ConditionFailed, missing];
     assert_eq!(
         harness.run_timed(Command::DeleteEach { files }, b""),
@@ -146,7 +146,9 @@ fn a_key_has_its_grants_until_it_is_revoked() {
     let all = harness.query(&Query::AccessKeys { id: None });
     assert_eq!(all, Ok(Answer::AccessKeys(vec![key.clone()])));
     let may = |harness: &mut Harness, bucket: &str, access| {
-        let (key, bucket, query) = ("K1".to_owned(), bucket.to_owned(), Box::new(Query::Level));
+        let key = "K1".to_owned();
+        let bucket = bucket.to_owned();
+        let query = Box::new(Query::Level);
         let queried = harness.query(&Query::Granted {
             key: key.clone(),
             bucket: bucket.clone(),

@@ -96,7 +96,8 @@ impl Files {
         match command {
             Command::Stage { upload, offset, onto } => {
                 self.stage(entry, upload, offset, |catalogue, cache| {
-                    let (uuid, file) = (onto?, catalogue.get(onto?)?);
+                    let uuid = onto?;
+                    let file = catalogue.get(onto?)?;
                     Some((uuid, Content::based_on(file.content(), cache)))
                 })
             }
@@ -359,7 +360,8 @@ impl Files {
 
     fn append(&mut self, entry: Entry<'_>, file: &str) -> Reply {
         let (uuid, file) = self.catalogue.resolve(file)?;
-        let (added, before) = (entry.data.len() as u64, Before::changed(file));
+        let added = entry.data.len() as u64;
+        let before = Before::changed(file);
         self.check_file_size(&file.name, file.size().saturating_add(added))?;
         self.check_quota(&file.name, added, 0)?;
         self.check_free_bytes(added)?;
@@ -387,7 +389,8 @@ impl Files {
     ) -> Reply {
         let file =
             self.catalogue.change(uuid, |file| file.grow(index, time, &self.cache, append))?;
-        let (size, revision) = (file.size(), file.revision());
+        let size = file.size();
+        let revision = file.revision();
         let kind = ChangeKind::Appended { added, size };
         self.changes.push(ChangeRecord::new(index, uuid, file, kind, before));
         Ok(Answer::Appended { uuid, name: file.name.clone(), size, revision, added })
@@ -403,7 +406,8 @@ impl Files {
                 self.catalogue.change(copy, |it| it.grow(index, None, &self.cache, lose))?;
             }
         }
-        let (name, size) = (file.name.clone(), file.size());
+        let name = file.name.clone();
+        let size = file.size();
         let kind = ChangeKind::Deleted { size };
         let mut record =
             ChangeRecord::new(index, uuid, &file, kind, Before::Removed(Rc::clone(&file)));
@@ -421,11 +425,13 @@ impl Files {
 
     fn rename_folder(&mut self, entry: Entry<'_>, folder: &str, name: &str) -> Reply {
         let prefix = format!("{folder}/");
-        let (mut renamed, mut moved) = (Vec::new(), 0);
+        let mut renamed = Vec::new();
+        let mut moved = 0;
         for (uuid, file) in self.catalogue.from(Bound::Included(&prefix)) {
             let Some(rest) = file.name.as_str().strip_prefix(&prefix) else { break };
             if renamed.len() == MAX_FOLDER {
-                let (folder, limit) = (truncated_name(folder), MAX_FOLDER as u64);
+                let folder = truncated_name(folder);
+                let limit = MAX_FOLDER as u64;
                 return Err(Refusal::FolderTooLarge { folder, limit });
             }
             let is_extended = FileName::new(file.name.as_str()).is_err();
@@ -447,9 +453,11 @@ impl Files {
     /// Renames a file. The name must not be in use.
     pub(crate) fn rename_to(&mut self, index: u64, uuid: Uuid, name: FileName) -> Reply {
         let file = self.catalogue.get(uuid).ok_or(Refusal::Gone { uuid })?;
-        let (from, before) = (file.name.clone(), Before::changed(file));
+        let from = file.name.clone();
+        let before = Before::changed(file);
         let file = self.catalogue.rename(uuid, name.clone(), index)?;
-        let (revision, kind) = (file.revision(), ChangeKind::Renamed { from: from.clone() });
+        let revision = file.revision();
+        let kind = ChangeKind::Renamed { from: from.clone() };
         self.changes.push(ChangeRecord::new(index, uuid, file, kind, before));
         self.locks.revoke(uuid);
         Ok(Answer::Renamed { uuid, from, name, revision })
@@ -642,7 +650,8 @@ mod tests {
     fn a_folder_is_renamed_as_a_whole_or_not_at_all() {
         let mut harness = Harness::new();
         let rename = |harness: &mut Harness, folder: &str, name: &str| {
-            let (folder, name) = (folder.to_owned(), name.to_owned());
+            let folder = folder.to_owned();
+            let name = name.to_owned();
             harness.run(Command::RenameFolder { folder, name }, b"")
         };
         for (number, name) in (1..).zip(["a/1", "a/b/2", "a", "a.txt", "c/b/2", "c/3"]) {

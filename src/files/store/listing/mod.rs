@@ -47,9 +47,12 @@ impl Files {
 
     /// Returns a page. It seeks past each folder, so its time does not depend on what is in them.
     pub(crate) fn browse(&self, scope: Scope<'_>, selection: &Selection) -> Listing {
-        let (prefix, after) = (selection.prefix.as_str(), selection.after.as_deref());
-        let (mut left, mut bytes) = (bounded(selection.limit, MAX_LISTING), 0);
-        let (mut listing, mut last) = (Listing::default(), None);
+        let prefix = selection.prefix.as_str();
+        let after = selection.after.as_deref();
+        let mut left = bounded(selection.limit, MAX_LISTING);
+        let mut bytes = 0;
+        let mut listing = Listing::default();
+        let mut last = None;
         let start = after.filter(|after| *after >= prefix);
         let mut files =
             self.catalogue.within(scope, start.map_or(Bound::Included(prefix), Bound::Excluded));
@@ -69,7 +72,8 @@ impl Files {
                     None => listing.files.push(self.details(uuid, file)),
                 }
                 bytes += listed.len() + file.attributes.encoded().0.len();
-                (left, last) = (left - 1, Some(listed));
+                left = left - 1;
+                last = Some(listed);
             }
             if let Some(folder) = folder {
                 let Some(behind) = first_after_prefix(folder) else { break };

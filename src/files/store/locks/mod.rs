@@ -61,7 +61,8 @@ impl Files {
 
     pub(crate) fn renew(&mut self, index: u64, token: LockToken, cluster: Uuid) -> Reply {
         if is_on(Bug::RenewsLostLock) && self.held_lock(token, cluster).is_err() {
-            let (uuid, ttl) = (Uuid::nil(), MIN_TTL);
+            let uuid = Uuid::nil();
+            let ttl = MIN_TTL;
             return Ok(Answer::Renewed(LockInfo { uuid, token, ttl, renewed: index }));
         }
         let info = LockInfo { renewed: index, ..self.held_lock(token, cluster)? };

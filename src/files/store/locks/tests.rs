@@ -124,10 +124,12 @@ fn whatever_frees_the_name_ends_the_token() {
 #[test]
 fn a_token_passes_only_in_its_cluster() {
     let mut harness = Harness::with_locks();
-    let (old, new) = (uuid(70), uuid(71));
+    let old = uuid(70);
+    let new = uuid(71);
     let payload = harness.request(acquire(1, "lock"), b"");
     let lock = acquired(harness.apply(with_cluster(payload, old)));
-    let (own, foreign) = (LockToken::new(old, 2), LockToken::new(new, 2));
+    let own = LockToken::new(old, 2);
+    let foreign = LockToken::new(new, 2);
     assert_eq!(lock.token, own);
     for (token, cluster) in [(foreign, old), (own, new), (foreign, new)] {
         let fenced = harness.request(append("lock").if_lock(token), b"x");
@@ -176,7 +178,8 @@ fn a_refused_batch_leaves_the_locks_as_they_were() {
 
 #[test]
 fn the_time_to_live_is_limited() {
-    let (mut harness, tick) = (Harness::with_locks(), Duration::from_nanos(1));
+    let mut harness = Harness::with_locks();
+    let tick = Duration::from_nanos(1);
     for ttl in [Duration::ZERO, MIN_TTL - tick, MAX_TTL + tick, Duration::MAX] {
         assert_eq!(harness.run(announce(1, "a", ttl), b""), Err(Refusal::BadTtl { ttl }));
     }
@@ -246,11 +249,13 @@ proptest! {
     fn random_histories_of_locks_match_the_model(
         steps in prop::collection::vec((0..9_u8, 0..4_u8, any::<prop::sample::Index>()), 1..50)
     ) {
-        let (mut harness, mut holders) = (Harness::with_locks(), BTreeMap::new());
+        let mut harness = Harness::with_locks();
+        let mut holders = BTreeMap::new();
         let mut known = vec![harness.lock(0, &name(0))];
         holders.insert(name(0), known[0]);
         for (number, (step, file, which)) in (1..).zip(steps) {
-            let (file, lock) = (name(file), *which.get(&known));
+            let file = name(file);
+            let lock = *which.get(&known);
             let token = lock.token;
             let is_held = holders.values().any(|held| held.token == token);
             match step {

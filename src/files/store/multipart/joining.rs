@@ -33,7 +33,8 @@ impl Joining {
         // A snapshot takes the hash of a sole piece for that of its file, so that must be known.
         let pieces = || parts.iter().map(|part| part.content.frozen().0).sum::<u64>();
         let max_rehash = max_rehash.filter(|_| pieces() > 1);
-        let (mut offset, mut to_hash) = (0, 0);
+        let mut offset = 0;
+        let mut to_hash = 0;
         let place = |part: Rc<Part>| {
             let fits = part.content.hash_of_pieces().offset() == Some(offset);
             offset += part.info.size;
@@ -58,7 +59,8 @@ impl Joining {
                     self.hash.append(&part.content.hash_of_pieces());
                 }
                 self.parts.pop_front();
-                (self.added, work) = (0, work + PART_COST);
+                self.added = 0;
+                work = work + PART_COST;
                 continue;
             };
             if !fits && self.hash.is_known() {
@@ -66,7 +68,8 @@ impl Joining {
                 work += piece.len();
             }
             self.content.share_piece(piece);
-            (self.added, work) = (self.added + 1, work + PIECE_COST);
+            self.added = self.added + 1;
+            work = work + PIECE_COST;
         }
         !self.parts.is_empty()
     }

@@ -47,7 +47,8 @@ impl Files {
         upload: Multipart,
         attributes: Attributes,
     ) -> Reply {
-        let (name, uuid) = (extended_name(&upload.name)?, upload.id);
+        let name = extended_name(&upload.name)?;
+        let uuid = upload.id;
         attributes.check()?;
         let file = self.catalogue.get(uuid).map(|file| &file.name);
         if let Some(name) = file.or(self.multiparts.with_id(uuid).map(|open| &open.name)) {
@@ -100,7 +101,8 @@ impl Files {
 
     /// Checks that an upload can take a part. Returns the size of the one that it replaces.
     fn check_part(&self, upload: &Multipart, label: &PartLabel, size: u64) -> Result<u64, Refusal> {
-        let (open, number) = (self.multiparts.get(upload)?, label.number);
+        let open = self.multiparts.get(upload)?;
+        let number = label.number;
         if !(1..=MAX_PARTS).contains(&(number as usize)) {
             let reason = format!("parts have numbers from 1 to {MAX_PARTS}, not {number}");
             return Err(Refusal::BadValue { reason });
@@ -156,7 +158,8 @@ impl Files {
         let prepared = self.joining.take().filter(|joining| joining.index == entry.index);
         let open = self.multiparts.get(upload)?;
         let parts = chosen_parts(open, &completion)?;
-        let (name, size) = (open.name.clone(), parts.iter().map(|part| part.info.size).sum());
+        let name = open.name.clone();
+        let size = parts.iter().map(|part| part.info.size).sum();
         let mut attributes = Attributes::clone(&open.attributes);
         attributes.etag = completion.etag.or(attributes.etag);
         attributes.checksum = completion.checksum.or(attributes.checksum);

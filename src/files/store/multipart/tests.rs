@@ -26,7 +26,8 @@ impl ChunkStore for Sealed {
 }
 
 fn on_disk() -> (Harness, MemoryChunkStore) {
-    let (mut harness, chunks) = (Harness::with_attributes(), MemoryChunkStore::default());
+    let mut harness = Harness::with_attributes();
+    let chunks = MemoryChunkStore::default();
     harness.store.set_chunk_store(Box::new(chunks.clone()));
     (harness, chunks)
 }
@@ -43,7 +44,8 @@ fn copy_part(upload: &Multipart, number: u32, range: Option<Range<u64>>) -> Comm
 #[test]
 fn parts_at_their_offsets_are_joined_without_reading_them() {
     const PART: usize = 51 << 10;
-    let ((mut harness, chunks), content) = (on_disk(), pattern(4 * PART + 777, 0));
+    let (mut harness, chunks) = on_disk();
+    let content = pattern(4 * PART + 777, 0);
     let upload = harness.begin("big");
     harness.part(&upload, 2, 0, b"sent again later").unwrap();
     for number in [5, 2, 1, 4, 3] {
@@ -73,14 +75,17 @@ fn parts_at_their_offsets_are_joined_without_reading_them() {
 
 #[test]
 fn a_staged_part_that_a_restart_has_interrupted_is_hashed_for_its_offset() {
-    let ((mut harness, chunks), content) = (on_disk(), pattern(60 << 10, 0));
-    let (upload, at) = (harness.begin("big"), 20 << 10);
+    let (mut harness, chunks) = on_disk();
+    let content = pattern(60 << 10, 0);
+    let upload = harness.begin("big");
+    let at = 20 << 10;
     harness.part(&upload, 1, 0, &content[..at as usize]).unwrap();
     for (offset, chunk) in [0, at].into_iter().zip(content.chunks(at as usize).skip(1)) {
         harness.run_timed(Command::StagePart { upload: uuid(77), offset, at }, chunk).unwrap();
         restart(&mut harness, &chunks);
     }
-    let (label, staged) = (label(2), Some(uuid(77)));
+    let label = label(2);
+    let staged = Some(uuid(77));
     let put = Command::PutPart { upload: upload.clone(), label, at, size: 2 * at, staged };
     harness.run_timed(put, b"").unwrap();
     harness.store.set_chunk_store(Box::new(Sealed));
@@ -90,7 +95,8 @@ fn a_staged_part_that_a_restart_has_interrupted_is_hashed_for_its_offset() {
 
 #[test]
 fn misplaced_parts_are_hashed_in_steps_unless_they_are_too_large() {
-    let ((mut harness, chunks), source) = (on_disk(), pattern(MAX_DATA, 0));
+    let (mut harness, chunks) = on_disk();
+    let source = pattern(MAX_DATA, 0);
     harness.put("source", &source, Attributes::default()).unwrap();
     let most = (MAX_REHASH / MAX_DATA as u64) as u32;
     let mut join = |name, parts| {
@@ -99,7 +105,8 @@ fn misplaced_parts_are_hashed_in_steps_unless_they_are_too_large() {
             harness.run_timed(copy_part(&upload, number, None), b"").unwrap();
         }
         let payload = harness.timed_request(complete(&upload, 1..=parts), b"");
-        let (index, hash) = (harness.log.len() as u64 + 1, harness.store.state_hash());
+        let index = harness.log.len() as u64 + 1;
+        let hash = harness.store.state_hash();
         let steps = (0..).take_while(|_| harness.store.prepare(index, &payload)).count();
         assert_eq!(harness.store.state_hash(), hash, "preparing has no effect");
         (written(harness.apply(payload)).file.hash, steps)
@@ -199,8 +206,10 @@ fn parts_count_towards_the_limits_until_they_are_dropped() {
 /// The answers, the snapshots and the entry that completes it are as large as they can be.
 #[test]
 fn an_upload_can_have_the_most_parts() {
-    let (mut harness, numbers) = (Harness::with_attributes(), 1..=MAX_PARTS as u32);
-    let (upload, etag) = (harness.begin("a"), "e".repeat(MAX_ETAG));
+    let mut harness = Harness::with_attributes();
+    let numbers = 1..=MAX_PARTS as u32;
+    let upload = harness.begin("a");
+    let etag = "e".repeat(MAX_ETAG);
     for number in numbers.clone() {
         let label =
             PartLabel { number, etag: etag.clone(), checksum: Some("c".repeat(MAX_CHECKSUM)) };

@@ -200,7 +200,8 @@ impl FileStore {
                     });
                 if !is_inside {
                     // The entry 0 has no author.
-                    (*uuid, *index) = (Uuid::nil(), 0);
+                    *uuid = Uuid::nil();
+                    *index = 0;
                 }
                 Ok(())
             }

@@ -89,7 +89,8 @@ fn lock_tokens() -> impl Iterator<Item = LockToken> {
 }
 
 fn queries() -> Vec<Query> {
-    let (offset, limit) = (0, 100);
+    let offset = 0;
+    let limit = 100;
     let mut all = vec![Query::Checksum, Query::Uploads, Query::Usage, Query::Level];
     all.extend([Query::AccessKeys { id: None }, Query::Tokens { known: None }]);
     all.extend([Query::Locks { after: 0 }, Query::Buckets { after: None }]);
@@ -117,7 +118,8 @@ fn queries() -> Vec<Query> {
     for name in ["app", "shared", "logs", "secret"].map(String::from) {
         let query = || Box::new(Query::Level);
         all.push(Query::InBucket { bucket: name.clone(), query: query() });
-        let (key, access) = (String::new(), Access::Read);
+        let key = String::new();
+        let access = Access::Read;
         all.push(Query::Granted { key, bucket: name.clone(), access, query: query() });
         all.push(Query::Bucket { name });
     }
@@ -135,7 +137,8 @@ fn listings() -> Vec<Query> {
         for prefix in ["", "a", "app", "app/", "app/d", "logs/", "logs/s", "s", "shared/"] {
             all.push(Query::FolderSize { prefix: prefix.to_owned(), after: after.clone() });
             for (limit, delimiter) in [(1, "/"), (1, ""), (100, "/"), (100, "e")] {
-                let (after, delimiter) = (after.clone(), Some(delimiter.to_owned()));
+                let after = after.clone();
+                let delimiter = Some(delimiter.to_owned());
                 let selection = Selection { after, limit, delimiter, ..Selection::new(prefix) };
                 all.push(Query::Browse(selection.clone()));
                 all.push(Query::Multiparts { selection, after_id: None });
@@ -146,21 +149,26 @@ fn listings() -> Vec<Query> {
 }
 
 fn commands() -> Vec<Command> {
-    let (own, new) = (Multipart::new("app/upload", uuid(10)), || create(50, "app/new", 0));
+    let own = Multipart::new("app/upload", uuid(10));
+    let new = || create(50, "app/new", 0);
     let mut all = vec![
         Command::SetCapacity { file_bytes: Some(1), store_bytes: None, files: None },
         Command::PutAccessKey { key: AccessKey::new("key", [0; 32]), replace: false },
         Command::AddToken { token: Box::default() },
     ];
     for file in references() {
-        let (name, file) = (&*file, || file.clone());
+        let name = &*file;
+        let file = || file.clone();
         all.extend([create(50, name, 0), put(50, name, 0, typed("a/b")), acquire(50, name)]);
         all.extend([append(name), delete(name), set_attributes(name, typed("a/b"))]);
         all.extend([rename(name, "app/new"), rename("app/a", name)]);
         all.extend([move_to(name, "app/a"), move_to("app/a", name)]);
         all.extend([copy(name, 50, "app/new", None), copy("app/a", 50, name, None)]);
         for (file, name) in [(file(), "app/new".to_owned()), ("app/a".to_owned(), file())] {
-            let (uuid, attributes, tags, is_public) = (uuid(50), None, None, false);
+            let uuid = uuid(50);
+            let attributes = None;
+            let tags = None;
+            let is_public = false;
             all.push(Command::CopyObject { file, uuid, name, attributes, tags, is_public });
         }
         all.push(Command::SetAcl { file: file(), is_public: true });
@@ -188,7 +196,8 @@ fn commands() -> Vec<Command> {
         all.push(Command::DeleteBucket { name });
     }
     for upload in ["app/upload", "secret/upload"].map(|name| Multipart::new(name, uuid(121))) {
-        let (label, staged) = (label(1), None);
+        let label = label(1);
+        let staged = None;
         all.push(Command::PutPart { upload: upload.clone(), label, at: 0, size: 0, staged });
         all.extend([complete(&upload, [1]), Command::AbortMultipart { upload }]);
     }
@@ -197,7 +206,8 @@ fn commands() -> Vec<Command> {
 
 #[test]
 fn no_query_reveals_anything_outside_the_scope() {
-    let (alone, shared) = (store(false), store(true));
+    let alone = store(false);
+    let shared = store(true);
     for query in queries() {
         assert_eq!(shared.ask(&query), alone.ask(&query), "{query:?}");
     }
@@ -211,7 +221,8 @@ fn no_query_reveals_anything_outside_the_scope() {
 
 #[test]
 fn a_listing_has_all_files_of_the_scope() {
-    let (alone, shared) = (store(false), store(true));
+    let alone = store(false);
+    let shared = store(true);
     for query in listings().into_iter().chain([Query::Usage, Query::Locks { after: 0 }]) {
         match &query {
             Query::FolderSize { prefix, .. } if SCOPE.require_part_of(prefix).is_err() => {
@@ -224,9 +235,11 @@ fn a_listing_has_all_files_of_the_scope() {
 
 #[test]
 fn no_command_reveals_or_changes_anything_outside_the_scope() {
-    let (before, mut done) = (store(true).outside(), 0);
+    let before = store(true).outside();
+    let mut done = 0;
     for command in commands() {
-        let (mut alone, mut shared) = (store(false), store(true));
+        let mut alone = store(false);
+        let mut shared = store(true);
         let reply = shared.send(command.clone());
         assert_eq!(reply, alone.send(command.clone()), "{command:?}");
         assert_eq!(shared.outside(), before, "{command:?}");

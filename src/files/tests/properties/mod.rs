@@ -113,7 +113,8 @@ impl Run {
                 assert_eq!(reply.is_ok(), self.model.remove(&text(name)).is_some());
             }
             Step::Rename { name, to } => {
-                let (file, name) = (text(name), text(to));
+                let file = text(name);
+                let name = text(to);
                 let reply = self.harness.rename(&file, &name);
                 let possible = self.model.contains_key(&file) && !self.model.contains_key(&name);
                 assert_eq!(reply.is_ok(), possible);
@@ -144,7 +145,8 @@ impl Run {
             chunks.push((0, &[]));
         }
         for place in order {
-            let (a, b) = (place.index(chunks.len()), chunks.len() - 1);
+            let a = place.index(chunks.len());
+            let b = chunks.len() - 1;
             chunks.swap(a, b);
             // A chunk may also come twice.
             chunks.push(chunks[a]);
@@ -152,10 +154,12 @@ impl Run {
         for (offset, chunk) in chunks {
             self.harness.run(Command::Stage { upload, offset, onto }, chunk).unwrap();
         }
-        let (file, replace) = (name.to_owned(), matches!(how, How::Replace));
+        let file = name.to_owned();
+        let replace = matches!(how, How::Replace);
         match how {
             How::Create | How::Replace => {
-                let (uuid, upload) = (uuid(self.draw()), Some(upload));
+                let uuid = uuid(self.draw());
+                let upload = Some(upload);
                 let command = Command::Create { uuid, name: file, size, upload, replace };
                 let reply = self.harness.run(command, b"");
                 self.created(name, data, replace, &reply);

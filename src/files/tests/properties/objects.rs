@@ -36,7 +36,8 @@ enum Edit {
 
 fn step() -> impl Strategy<Value = Step> {
     let sizes = [0, 1, 1024, 2048, 3072, 5000, 17 << 10, 30_001, 45 << 10].as_slice();
-    let (size, file) = (prop::sample::select(sizes), 0..4_u8);
+    let size = prop::sample::select(sizes);
+    let file = 0..4_u8;
     let attributes =
         prop::sample::select(vec![Attributes::default(), typed("t"), at(-5, rich("e"))]);
     let edit = prop_oneof![
@@ -82,7 +83,8 @@ fn edit(
     let is_possible = old.is_some() || matches!(edit, Edit::Put(..));
     let (content, before) = old.unwrap_or_default();
     let dated = |it: Attributes| if it.modified.is_some() { it } else { at(now, it) };
-    let (mut target, mut data) = (file.to_owned(), Vec::new());
+    let mut target = file.to_owned();
+    let mut data = Vec::new();
     let (command, after) = match edit {
         Edit::Put(size, attributes) => {
             data = pattern(size, now as usize);
@@ -103,8 +105,8 @@ fn edit(
             (move_to(file, &target), (content, before))
         }
         Edit::Set(given) => {
-            let (etag, checksum) =
-                (given.etag.clone().or(before.etag), given.checksum.clone().or(before.checksum));
+            let etag = given.etag.clone().or(before.etag);
+            let checksum = given.checksum.clone().or(before.checksum);
             (
                 set_attributes(file, given.clone()),
                 (content, dated(Attributes { etag, checksum, ..given })),
@@ -117,7 +119,8 @@ fn edit(
 
 impl Run {
     fn new() -> Self {
-        let (mut harness, chunks) = (Harness::with_attributes(), MemoryChunkStore::default());
+        let mut harness = Harness::with_attributes();
+        let chunks = MemoryChunkStore::default();
         harness.store.set_chunk_store(Box::new(chunks.clone()));
         let upload = harness.begin(&name(0));
         Self {
@@ -166,7 +169,8 @@ impl Run {
                 let mut ends = ends.map(|end| end.index(content.len() + 1));
                 ends.sort_unstable();
                 parts.insert(number, content[ends[0]..ends[1]].to_vec());
-                let (upload, range) = (upload.clone(), Some(ends[0] as u64..ends[1] as u64));
+                let upload = upload.clone();
+                let range = Some(ends[0] as u64..ends[1] as u64);
                 let copy =
                     Command::CopyPart { upload, label: label(number), file: name(file), range };
                 harness.run_timed(copy, b"").unwrap();
@@ -221,7 +225,8 @@ proptest! {
 
     #[test]
     fn random_history_with_attributes_matches_the_model(steps in prop::collection::vec(step(), 1..40)) {
-        let (mut run, mut twin) = (Run::new(), Harness::with_attributes());
+        let mut run = Run::new();
+        let mut twin = Harness::with_attributes();
         for step in steps {
             run.step(step);
             run.check();

@@ -90,7 +90,8 @@ impl Acceptor for TcpAcceptor {
         let stopping = server.graceful_shutdown_signal();
         for listener in self.0 {
             let address = listener.local_addr()?;
-            let (service, stopping) = (Arc::clone(&workers.service), stopping.clone());
+            let service = Arc::clone(&workers.service);
+            let stopping = stopping.clone();
             server = server.listen("http", listener, move || {
                 let stopping = stopping.clone();
                 let signal: StopSignal = Rc::new(move || {

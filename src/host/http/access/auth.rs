@@ -144,7 +144,8 @@ impl AuthContext {
     /// # Errors
     /// If the limit is exceeded.
     pub(crate) fn check_rate(&self, shared: &Shared) -> Result<(), Problem> {
-        let (rate, now) = (shared.config.limits.rate, Instant::now());
+        let rate = shared.config.limits.rate;
+        let now = Instant::now();
         let taken = match &self.token {
             Some(token) => token.try_acquire(rate, now),
             None => rate.is_none_or(|rate| shared.anonymous_limiter.try_acquire(rate, now)),

@@ -43,7 +43,8 @@ impl fmt::Display for Role {
 
 /// Parses a list into its roles and its prefixes.
 pub(super) fn parse_roles(list: &str) -> Result<(Vec<Role>, Vec<String>), String> {
-    let (mut roles, mut prefixes) = (Vec::new(), Vec::new());
+    let mut roles = Vec::new();
+    let mut prefixes = Vec::new();
     for word in jangada_text::list(list) {
         match word.split_once('=') {
             Some((key, prefix)) if key.trim().eq_ignore_ascii_case(PREFIX_ROLE) => {

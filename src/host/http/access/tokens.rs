@@ -250,8 +250,9 @@ impl Token {
     /// Returns it in the form in which the store has it.
     pub fn to_record(&self) -> BearerToken {
         let mut record = BearerToken::default();
-        (record.name, record.hash, record.rate) =
-            (self.name.clone(), self.hash.to_string(), self.rate);
+        record.name = self.name.clone();
+        record.hash = self.hash.to_string();
+        record.rate = self.rate;
         record.roles = role_list(
             &self.roles,
             self.scope().into_iter().flat_map(|it| Scope::new(it).prefixes()),
@@ -286,7 +287,8 @@ impl Token {
         }
         let hash = rest.iter().enumerate().find_map(|(at, word)| Some((at, Hash::parse(word)?)));
         let (at, hash) = hash.ok_or("the hash must begin with `blake3:` or `sha256:`")?;
-        let (roles, rate) = (rest[..at].join(" "), rest[at + 1..].join(" "));
+        let roles = rest[..at].join(" ");
+        let rate = rest[at + 1..].join(" ");
         let (roles, prefixes) = parse_roles(&roles)?;
         if role_list(&roles, prefixes.iter().map(String::as_str)).len() > MAX_ROLES_BYTES {
             return Err(format!("its roles and prefixes have more than {MAX_ROLES_BYTES} bytes"));
@@ -306,7 +308,8 @@ impl Token {
                 Some(number.ok_or_else(|| format!("`{rate}` is not a rate"))?)
             }
         };
-        let (name, limiter) = ((*name).to_owned(), RateLimiter::default());
+        let name = (*name).to_owned();
+        let limiter = RateLimiter::default();
         let watches = Arc::new(Semaphore::new(MAX_WATCHES));
         Ok(Self {
             name,
@@ -410,8 +413,8 @@ mod tests {
     fn a_scope_survives_its_record_and_a_changed_one_withdraws_the_token() {
         let file = |roles| Tokens::parse(&line("a", roles, "x")).unwrap();
         let tokens = file("Prefix = b/c, read, prefix=A%2Cadmin%20é/, prefix=b/");
-        let (token, roles) =
-            (tokens.find("x").unwrap(), "read,prefix=A%2Cadmin%20%C3%A9/,prefix=b/");
+        let token = tokens.find("x").unwrap();
+        let roles = "read,prefix=A%2Cadmin%20%C3%A9/,prefix=b/";
         assert_eq!((token.scope(), &*token.to_record().roles), (Some("A,admin é/\nb/"), roles));
         assert!(Token::from_record(&token.to_record()).unwrap().is(&token));
         tokens.replace(&file("read,prefix=b/"));

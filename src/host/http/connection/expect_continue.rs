@@ -123,7 +123,8 @@ mod tests {
             actix_rt::spawn(poll_fn(move |context| Pin::new(&mut payload).poll_next(context)));
             Box::pin(pending())
         });
-        let (request, began) = (Request::with_payload(Bytes::from("body").into()), Instant::now());
+        let request = Request::with_payload(Bytes::from("body").into());
+        let began = Instant::now();
         assert!(timeout(Duration::from_secs(5), start(request, &app)).await.unwrap().is_ok());
         assert_eq!(began.elapsed(), Duration::ZERO);
     }

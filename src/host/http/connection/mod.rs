@@ -209,8 +209,8 @@ impl Connection {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let (wanted, forwarded) =
-            (self.requests.wanted.get(), mem::take(&mut self.forwarded_bytes));
+        let wanted = self.requests.wanted.get();
+        let forwarded = mem::take(&mut self.forwarded_bytes);
         let is_early = wanted == 0 && self.requests.is_answering();
         if self.blocked.is_some() || (is_early && !self.held.is_empty()) {
             self.requests.blocked_reader.set(Some(context.waker().clone()));
@@ -639,7 +639,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn timer_follows_later_and_earlier_deadlines() {
-        let (start, mut timer) = (Instant::now(), Timer::default());
+        let start = Instant::now();
+        let mut timer = Timer::default();
         for seconds in [5, 9, 20] {
             let at = start + Duration::from_secs(seconds);
             poll_fn(|context| timer.poll_expired(at, context)).await;

@@ -22,7 +22,8 @@ impl ConnectionPermit {
     /// # Errors
     /// If its host has seven eighths of all connections already.
     pub(crate) fn acquire(shared: Arc<Shared>, address: IpAddr) -> io::Result<Self> {
-        let (from, all) = (host_of(address), shared.config.limits.connections);
+        let from = host_of(address);
+        let all = shared.config.limits.connections;
         {
             let mut hosts = lock(&shared.connections_by_host);
             let count = hosts.entry(from).or_default();

@@ -35,7 +35,8 @@ impl ReadPace {
     /// Records that `bytes` were written, after a pause of `waited`. Returns the longest that the
     /// system should wait for the client to accept them.
     pub(super) fn on_written(&mut self, bytes: usize, waited: Duration) -> Duration {
-        let (now, bytes) = (Instant::now(), bytes as f64);
+        let now = Instant::now();
+        let bytes = bytes as f64;
         let earned = Duration::from_secs_f64(bytes / self.min_bytes_per_second.max(1) as f64);
         self.credit = (self.credit.saturating_sub(waited) + earned).min(self.silence);
         let longest = self.time_to_read(MAX_UNSEEN_BYTES);
@@ -65,7 +66,8 @@ mod tests {
     /// whenever the program has read as much, at `rate` KiB in each `silence`.
     async fn is_kept(first: usize, step: usize, rate: u32) -> bool {
         let limits = Limits::default();
-        let (mut pace, pause) = (ReadPace::new(&limits), limits.silence * step as u32 / rate);
+        let mut pace = ReadPace::new(&limits);
+        let pause = limits.silence * step as u32 / rate;
         pace.on_written(first << 10, Duration::ZERO);
         for _ in 0..1000 {
             let deadline = pace.deadline(Instant::now());

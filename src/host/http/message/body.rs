@@ -111,7 +111,8 @@ impl Body {
         let length = content_length(request.headers());
         let limits = Limits { body: u64::MAX, ..limits.clone() };
         let requests = request.conn_data::<Rc<RequestTracker>>().cloned();
-        let (began, rest) = (Instant::now(), Bytes::new());
+        let began = Instant::now();
+        let rest = Bytes::new();
         Self { payload, length, limits, began, read: 0, has_ended: false, rest, requests }
     }
 
@@ -241,7 +242,8 @@ impl Body {
             return Ok(None);
         }
         let silence = self.limits.silence;
-        let (payload, requests) = (&mut self.payload, &self.requests);
+        let payload = &mut self.payload;
+        let requests = &self.requests;
         let left = self.length.map_or(u64::MAX, |length| length - self.read);
         let next = poll_fn(|context| {
             let next = Pin::new(&mut *payload).poll_next(context);

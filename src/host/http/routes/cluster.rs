@@ -140,7 +140,8 @@ impl Worker {
         request: &HttpRequest,
         payload: Payload,
     ) -> Result<HttpResponse, Problem> {
-        let (body, admin) = (self.small_body(request, payload).await?, &self.shared.admin);
+        let body = self.small_body(request, payload).await?;
+        let admin = &self.shared.admin;
         let PointRequest { ticket, resend } =
             if body.is_empty() { PointRequest::default() } else { parse_json(&body)? };
         let leader = admin.leader();

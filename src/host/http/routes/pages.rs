@@ -36,7 +36,8 @@ mod tests {
     /// Otherwise a thousand clients that do not read it would take 100 MB.
     #[tokio::test]
     async fn document_is_passed_on_in_pieces() {
-        let (mut body, mut whole) = (super::openapi().into_body(), Vec::new());
+        let mut body = super::openapi().into_body();
+        let mut whole = Vec::new();
         while let Some(piece) = poll_fn(|context| Pin::new(&mut body).poll_next(context)).await {
             let piece = piece.unwrap();
             assert!(piece.len() <= super::PIECE_BYTES);

@@ -56,7 +56,8 @@ impl Worker {
         request: &HttpRequest,
         payload: Payload,
     ) -> HttpResponse {
-        let (method, path) = (request.method().as_str(), request.uri().path());
+        let method = request.method().as_str();
+        let path = request.uri().path();
         if let Some(machine) = self.shared.config.machine
             && let Some(found) = REFUSED_FILE_ROUTES.find(method, path, request.query_string())
         {

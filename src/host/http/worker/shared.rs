@@ -324,7 +324,8 @@ mod tests {
     /// An upload that waits is first in line for the memory that is still free.
     #[test]
     fn small_requests_do_not_wait_behind_an_upload() {
-        let (shared, tokens) = (testing::shared(Limits::default()), two_tokens());
+        let shared = testing::shared(Limits::default());
+        let tokens = two_tokens();
         let ran = run(ClockKind::Virtual, async {
             for token in [None, tokens.find("one")] {
                 let reserve = |bytes| Box::pin(shared.reserve_for_request(token.as_deref(), bytes));
@@ -355,7 +356,8 @@ mod tests {
     /// Otherwise, slow uploads or unread downloads of one client could block those of all others.
     #[test]
     fn one_token_cannot_take_all_memory_for_bodies() {
-        let (shared, tokens) = (testing::shared(Limits::default()), two_tokens());
+        let shared = testing::shared(Limits::default());
+        let tokens = two_tokens();
         let upload = |token| {
             let owner = Token::owner_of_request(tokens.find(token).as_deref());
             shared.memory.try_reserve(owner, Purpose::Request, 1 << 20)
@@ -372,7 +374,8 @@ mod tests {
     /// Otherwise a backup, which also watches, could fail.
     #[test]
     fn one_token_cannot_take_every_watch() {
-        let (shared, tokens) = (testing::shared(Limits::default()), two_tokens());
+        let shared = testing::shared(Limits::default());
+        let tokens = two_tokens();
         let watch = |token| shared.acquire_watch(tokens.find(token).as_deref()).ok();
         let open: Vec<_> = std::iter::from_fn(|| watch("one")).collect();
         assert_eq!(open.len(), MAX_WATCHES);

@@ -84,12 +84,14 @@ impl TestCluster {
         (persistent.current_term, persistent.voted_for) = vote;
         let before = self.servers.remove(&id).filter(|_| !log.is_empty());
         if let Some(Server { node, .. }) = before {
-            (persistent.snapshot, persistent.base) = (node.snapshot().clone(), node.log_base());
+            persistent.snapshot = node.snapshot().clone();
+            persistent.base = node.log_base();
         }
         let behind = &log[persistent.base.index.0 as usize..];
         persistent.log = behind.iter().map(Entry::meta).collect();
         let life = self.rng.next_u64();
-        let (cluster, data) = (Uuid::from_u128(7), self.data(id));
+        let cluster = Uuid::from_u128(7);
+        let data = self.data(id);
         let mut black_box = BlackBox::open(&data, cluster, life, self.bytes).unwrap();
         black_box.wall = |now| now.as_nanos();
         let rng = &mut self.rng;
@@ -106,7 +108,8 @@ impl TestCluster {
     pub(super) fn restart(&mut self, id: ServerId, with_all: bool) {
         self.held.retain(|(_, to, ..)| *to != id);
         let server = self.servers.get_mut(&id).unwrap();
-        let (log, vote) = (std::mem::take(&mut server.log), server.vote);
+        let log = std::mem::take(&mut server.log);
+        let vote = server.vote;
         match with_all {
             true => self.begin(id, log, vote),
             false => self.begin(id, Vec::new(), (Term(0), None)),
@@ -132,7 +135,8 @@ impl TestCluster {
         for number in 0..count {
             let leader = self.leader();
             let command = Bytes::from(vec![number as u8; 1 + number as usize % 50]);
-            let (commands, sizes) = ([command.clone()], [command.len() as u32]);
+            let commands = [command.clone()];
+            let sizes = [command.len() as u32];
             let payloads = Payloads::Commands(&commands);
             self.step(leader, Input::Propose { sizes: &sizes }, &payloads);
             self.deliver();
@@ -189,14 +193,17 @@ impl TestCluster {
     }
 
     fn step(&mut self, id: ServerId, input: Input<'_>, payloads: &Payloads<'_>) {
-        let (now, rng) = (self.now, &mut self.rng);
+        let now = self.now;
+        let rng = &mut self.rng;
         let Some(mut server) = self.servers.remove(&id) else { return };
         let others = &self.servers;
         let mut effects = Vec::new();
         let mut draw = || rng.next_u64();
         let Server { node, black_box, .. } = &mut server;
         black_box.step(node, now, input, payloads, &mut draw, &mut effects);
-        let (mut wrote, mut committed, mut offered) = (false, None, None);
+        let mut wrote = false;
+        let mut committed = None;
+        let mut offered = None;
         for effect in effects {
             match effect {
                 Effect::SaveVote { term, voted_for } => {

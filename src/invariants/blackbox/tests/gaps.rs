@@ -32,8 +32,8 @@ fn without(life: &(Header, Vec<Record>), gaps: &[std::ops::Range<usize>], skew: 
     let mut records = records.into_iter();
     let Some(Record::Checkpoint(first)) = records.next() else { panic!("no beginning") };
     let mut replayer = NodeReplayer::new(&header, (*first).clone());
-    let (mut left, mut open) =
-        (Vec::new(), Some((header.clone(), vec![Record::Checkpoint(first)])));
+    let mut left = Vec::new();
+    let mut open = Some((header.clone(), vec![Record::Checkpoint(first)]));
     for (number, record) in records.enumerate() {
         let missing = gaps.iter().any(|gap| gap.contains(&number));
         match &mut open {

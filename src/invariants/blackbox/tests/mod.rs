@@ -53,7 +53,8 @@ fn read(bytes: Vec<u8>) -> Result<(Header, Vec<Record>, Option<FileError>), File
 }
 
 fn records_of(file: &[u8]) -> Vec<u8> {
-    let (mut rest, mut records) = (&file[HEADER_BYTES..], Vec::new());
+    let mut rest = &file[HEADER_BYTES..];
+    let mut records = Vec::new();
     while let Some((length, _)) = rest.split_first_chunk::<4>() {
         let end = 12 + u32::from_le_bytes(*length) as usize;
         records.extend(&rest[12..end]);
@@ -284,7 +285,8 @@ fn with_panic() -> TestCluster {
     let now = server.node.deadline();
     let stepped = catch_unwind(AssertUnwindSafe(|| {
         let mut broken = || -> u64 { panic!("no luck") };
-        let (given, effects) = (Input::Campaign, &mut Vec::new());
+        let given = Input::Campaign;
+        let effects = &mut Vec::new();
         server.black_box.step(&mut server.node, now, given, &Payloads::None, &mut broken, effects);
     }));
     assert!(stepped.is_err());
@@ -420,7 +422,8 @@ fn decodes_what_it_encodes() {
     ];
     for (input, payloads) in inputs {
         for (delta, draws, digest) in [(-70_000, &[][..], Some(5)), (1, &[1, u64::MAX], None)] {
-            let (mut bytes, mut hashes) = (Vec::new(), vec![1]);
+            let mut bytes = Vec::new();
+            let mut hashes = vec![1];
             encode::step_begins(&mut bytes, delta, &input, &payloads, &mut hashes);
             encode::step_ends(&mut bytes, draws, digest);
             let (record, rest) = postcard::take_from_bytes::<Record>(&bytes).unwrap();

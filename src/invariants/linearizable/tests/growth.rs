@@ -64,7 +64,8 @@ fn versions_that_begin_alike() {
 fn files_that_are_renamed_into_place() {
     assert_linear(|times| {
         rounds(200 * times, |round| {
-            let (draft, text) = (format!("draft {round}"), format!("version {round};"));
+            let draft = format!("draft {round}");
+            let text = format!("version {round};");
             vec![
                 (create(&draft, &text), Outcome::Done),
                 (rename(&draft, "a"), Outcome::Done),

@@ -168,7 +168,8 @@ impl Single {
         match operation {
             Take { .. } if self.holder.is_some() => BUSY,
             Take { .. } => {
-                (self.holder, self.latest) = (Some(next), self.latest.max(next));
+                self.holder = Some(next);
+                self.latest = self.latest.max(next);
                 Token(next)
             }
             Renew { token, .. } | Release { token, .. } | Fenced { token, .. }
@@ -188,7 +189,9 @@ impl Single {
 
 /// Returns a linearizable history, in which each call overlaps about `overlap / 2` others.
 fn random_calls(rng: &mut ChaCha8Rng, count: u64, overlap: u64) -> (Vec<Call>, Vec<LockCall>) {
-    let (mut calls, mut locks, mut single) = (Vec::new(), Vec::new(), Single::default());
+    let mut calls = Vec::new();
+    let mut locks = Vec::new();
+    let mut single = Single::default();
     // The last two tokens that clients were told.
     let mut told = [u64::MAX; 2];
     for number in 1..=count {
@@ -197,7 +200,8 @@ fn random_calls(rng: &mut ChaCha8Rng, count: u64, overlap: u64) -> (Vec<Call>, V
         if rng.random_ratio(1, 6) {
             single.holder = None;
         }
-        let (token, line) = (told[usize::from(rng.random_ratio(3, 4))], format!("<{number}>"));
+        let token = told[usize::from(rng.random_ratio(3, 4))];
+        let line = format!("<{number}>");
         let mut next = match if number == 1 { 0 } else { rng.random_range(0..10) } {
             0..3 => take(when, DONE),
             3 => renew(token, when, DONE),

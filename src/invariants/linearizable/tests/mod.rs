@@ -768,7 +768,8 @@ fn small_history(rng: &mut impl Rng, distinct: bool) -> Vec<Call> {
         })
         .collect();
     let other = |rng: &mut _| RngExt::random_range(rng, 0..calls.len());
-    let (one, another) = (other(rng), other(rng));
+    let one = other(rng);
+    let another = other(rng);
     let invoked = calls[one].invoked;
     match rng.random_range(0..4) {
         0 => {

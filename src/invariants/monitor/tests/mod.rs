@@ -82,7 +82,8 @@ impl Run {
     /// Replaces the log with a snapshot, which is not durable.
     fn install(&mut self, server: ServerId, last_included: Position, at: u64, of: &Configuration) {
         self.writes += 1;
-        let (write, configuration) = (self.writes, (Index(at), of));
+        let write = self.writes;
+        let configuration = (Index(at), of);
         self.observe(Fact::WroteSnapshot { server, write, last_included, configuration });
     }
 
@@ -108,7 +109,8 @@ impl Run {
 
     fn write_vote(&mut self, server: ServerId, term: u64, voted_for: Option<ServerId>) {
         self.writes += 1;
-        let (write, term) = (self.writes, Term(term));
+        let write = self.writes;
+        let term = Term(term);
         self.observe(Fact::WroteVote { server, write, term, voted_for });
     }
 
@@ -126,7 +128,8 @@ impl Run {
 
     fn write(&mut self, server: ServerId, first: u64, entries: &[EntryDigest]) {
         self.writes += 1;
-        let (write, first) = (self.writes, Index(first));
+        let write = self.writes;
+        let first = Index(first);
         self.observe(Fact::WroteEntries { server, write, first, entries });
     }
 
@@ -150,12 +153,15 @@ impl Run {
     }
 
     fn apply(&mut self, server: ServerId, index: u64, term: u64, answer: &[u8]) {
-        let (index, entry) = (Index(index), entry_digest(term));
+        let index = Index(index);
+        let entry = entry_digest(term);
         self.observe(Fact::Applied { server, index, entry, answer, request: None });
     }
 
     fn carry_out(&mut self, server: ServerId, index: u64, request: (u64, u64)) {
-        let (index, entry, request) = (Index(index), entry_digest(1), Some(request));
+        let index = Index(index);
+        let entry = entry_digest(1);
+        let request = Some(request);
         self.observe(Fact::Applied { server, index, entry, answer: &[], request });
     }
 
@@ -168,7 +174,8 @@ impl Run {
     }
 
     fn end_read(&mut self, server: ServerId, ticket: u64, index: Option<u64>) {
-        let (ticket, index) = (Ticket(ticket), index.map(Index));
+        let ticket = Ticket(ticket);
+        let index = index.map(Index);
         self.observe(Fact::ReadEnded { server, ticket, index });
     }
 

@@ -135,11 +135,14 @@ impl Transmission {
 
 impl Timeline {
     pub(super) fn read(trace: impl BufRead, view: &View) -> io::Result<Self> {
-        let (from, to) = (Time::default() + view.from, view.to.map(|to| Time::default() + to));
+        let from = Time::default() + view.from;
+        let to = view.to.map(|to| Time::default() + to);
         let mut lines = TraceLines::new(trace);
         let mut known = BTreeSet::new();
-        let (mut initial, mut visible) = (InitialState::default(), Vec::new());
-        let (mut rest, mut end) = (None, Time::default());
+        let mut initial = InitialState::default();
+        let mut visible = Vec::new();
+        let mut rest = None;
+        let mut end = Time::default();
         while let Some(line) = lines.next()? {
             let Some(line) = Line::new(line) else { continue };
             known.extend(servers_of(&line.content));
@@ -251,7 +254,8 @@ impl Timeline {
     fn steps(&self, lines: Vec<Content>) -> Vec<Step> {
         let mut placed: BTreeMap<usize, Step> = BTreeMap::new();
         // Messages whose arrival or loss is already part of a step.
-        let (mut grouped, mut ended) = (BTreeSet::<u64>::new(), BTreeSet::<u64>::new());
+        let mut grouped = BTreeSet::<u64>::new();
+        let mut ended = BTreeSet::<u64>::new();
         for at in 0..lines.len() {
             let Content::Sent { number, from, .. } = &lines[at] else { continue };
             if grouped.contains(number) {
@@ -324,7 +328,9 @@ impl Timeline {
     /// The messages with the same content to the receiver of the first one, before anything else
     /// happens to it or to their senders; and the position of the last of them.
     fn answers(&self, lines: &[Content], first: &Transmission) -> (Vec<u64>, usize) {
-        let (mut numbers, mut senders, mut last) = (Vec::new(), BTreeSet::new(), 0);
+        let mut numbers = Vec::new();
+        let mut senders = BTreeSet::new();
+        let mut last = 0;
         for (at, line) in lines.iter().enumerate() {
             match line {
                 Content::Sent { number, from, to, message } if *to == first.to => {
@@ -366,8 +372,12 @@ impl InitialState {
     fn record(&mut self, line: &Line) {
         match &line.content {
             Content::Sent { number, from, to, message } => {
-                let (from, to, message) = (*from, *to, message.clone());
-                let (sent, ended, lost) = (line.at, None, None);
+                let from = *from;
+                let to = *to;
+                let message = message.clone();
+                let sent = line.at;
+                let ended = None;
+                let lost = None;
                 let transmission = Transmission { from, to, message, sent, ended, lost };
                 self.messages.insert(*number, transmission);
             }
@@ -376,7 +386,8 @@ impl InitialState {
                 if let Some(transmission) = self.messages.get_mut(number)
                     && transmission.ended.is_none()
                 {
-                    (transmission.ended, transmission.lost) = (Some(line.at), lost.clone());
+                    transmission.ended = Some(line.at);
+                    transmission.lost = lost.clone();
                 }
             }
             _ => {}

@@ -86,7 +86,8 @@ pub(super) fn find(
             Content::Server { id, event: Event::Became { role, term, .. } } => {
                 let ended = attempts.remove(id);
                 if *role == RoleKind::PreCandidate {
-                    let (messages, outcome) = (Vec::new(), BTreeMap::new());
+                    let messages = Vec::new();
+                    let outcome = BTreeMap::new();
                     let attempt = Attempt { line: place, term: *term, messages, outcome };
                     let before = ended.map(|ended| redundant.settle(ended));
                     attempts.insert(*id, (attempt, before));

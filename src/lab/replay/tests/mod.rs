@@ -274,7 +274,8 @@ fn steps_count_messages() {
     assert!(debugger.now() < at(2000));
 
     give(&mut debugger, "stop all");
-    let (now, print) = (debugger.now(), debugger.replayer.fingerprint());
+    let now = debugger.now();
+    let print = debugger.replayer.fingerprint();
     assert!(matches!(debugger.step(arrived, 1, MINUTE), Ok(StopReason::Reached)));
     assert_eq!((debugger.now(), debugger.replayer.fingerprint()), (now, print), "as before");
 }
@@ -325,12 +326,14 @@ fn a_failure_stops_the_run_and_not_its_repetition() {
 #[test]
 fn a_violation_stops_the_run_in_which_it_happens() {
     let mut debugger = travel(Timeline::interactive(3, 5, DiskKind::default()));
-    let (events, violated) = (debugger.replayer.sandbox().events().clone(), debugger.violated());
+    let events = debugger.replayer.sandbox().events().clone();
+    let violated = debugger.violated();
     let looks = Cell::new(0);
     let seen = || {
         looks.set(looks.get() + 1);
         if looks.get() == 20 {
-            let (server, what) = (ServerId(1), "boats");
+            let server = ServerId(1);
+            let what = "boats";
             events.report(&Fact::ResourceUsage { server, what, count: 2, limit: 1 });
         }
         violated()

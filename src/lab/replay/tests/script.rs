@@ -75,7 +75,8 @@ fn run(path: &Path) -> (Fingerprint, Time) {
     let time = VirtualTime::start().unwrap();
     time.block_on(async {
         let sandbox = Sandbox::start(scenario.sandbox()).unwrap();
-        let (lines, clock) = (trace.clone(), sandbox.clock());
+        let lines = trace.clone();
+        let clock = sandbox.clock();
         sandbox.events().watch_trace(move |it| lines.borrow_mut().add(it.to_string().as_bytes()));
         let mut runner = Runner::new(sandbox, Rc::new(NoScreen), ClockKind::Virtual);
         runner.run_scenario(&scenario, path).await.unwrap_or_else(|why| panic!("{why}\n{text}"));
@@ -89,7 +90,8 @@ fn a_saved_session_passes_with_the_same_trace() {
     let sessions = std::env::var("JANGADA_SESSIONS").map_or(40, |count| count.parse().unwrap());
     let mut kinds = BTreeSet::new();
     for seed in 0..sessions {
-        let (folder, mut rng) = (Folder::new(), ChaCha8Rng::seed_from_u64(seed));
+        let folder = Folder::new();
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let mut debugger = match seed % 4 {
             0 => folder.debugger(&SCENARIO.replace("heal", "expect no leader\nheal")),
             _ => travel(Timeline::interactive(2 + seed % 4, seed, DiskKind::default())),

@@ -93,7 +93,8 @@ impl<C: Cluster> Runner<C> {
         if let Some(machine) = &self.machine {
             return machine.progress(within).await;
         }
-        let (client, clock) = (self.cluster.client(), self.cluster.clock());
+        let client = self.cluster.client();
+        let clock = self.cluster.clock();
         let deadline = clock.now() + within;
         client.set_timeout(within);
         client.check_writable().await?;
@@ -402,8 +403,8 @@ impl<C: Cluster> Runner<C> {
             for server in others {
                 let other = self.cluster.log(server.id, after, end).await?;
                 if let Some(place) = (0..page.len()).find(|&it| page.get(it) != other.get(it)) {
-                    let (one, other) =
-                        (describe_entry(page.get(place)), describe_entry(other.get(place)));
+                    let one = describe_entry(page.get(place));
+                    let other = describe_entry(other.get(place));
                     let found = format!("{} has {one}, {} has {other}", first.id, server.id);
                     return Ok(Err(found));
                 }

@@ -29,7 +29,8 @@ impl<C: Cluster> Runner<C> {
         entry: Position,
     ) -> CheckResult {
         for server in meant.iter().filter_map(|id| status.server(*id)) {
-            let (id, last) = (server.id, server.last_log);
+            let id = server.id;
+            let last = server.last_log;
             if last.index < entry.index {
                 return Ok(Err(format!("the log of {id} ends with {last}")));
             }

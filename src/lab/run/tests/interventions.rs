@@ -164,7 +164,8 @@ fn bytes_take_time_on_a_link_with_a_rate() {
         }
         let sandbox = runner.cluster();
         sandbox.set_rate(ServerId(1).into(), ServerId(2).into(), Some(800_000)).await.unwrap();
-        let (began, content) = (sandbox.clock().now(), Bytes::from(vec![7; 10_000]));
+        let began = sandbox.clock().now();
+        let content = Bytes::from(vec![7; 10_000]);
         sandbox.client().load("file", 10_000, content, false, |_| {}).await.unwrap();
         sandbox.clock().now().since(began).as_secs_f64()
     });

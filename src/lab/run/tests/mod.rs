@@ -510,7 +510,8 @@ fn get_writes_host_file_atomically() {
 #[test]
 fn scenario_writes_only_in_its_own_folder() {
     let directory = directory();
-    let (notes, inner) = (directory.path().join("notes.txt"), directory.path().join("inner"));
+    let notes = directory.path().join("notes.txt");
+    let inner = directory.path().join("inner");
     fs::create_dir(&inner).unwrap();
     std::os::unix::fs::symlink("..", inner.join("link")).unwrap();
     std::os::unix::fs::symlink("../notes.txt", inner.join("file")).unwrap();
@@ -811,8 +812,8 @@ fn scenario_waits_for_background_commands() {
         });
         failure.unwrap().to_string()
     };
-    let (path, nobody) =
-        (path.display(), "in the background, `append nobody \"x\"`: no file named");
+    let path = path.display();
+    let nobody = "in the background, `append nobody \"x\"`: no file named";
     // Each failure names the line that started the command, whichever line waits for it.
     let text = failure("wait leader\n& append nobody x\nlist\n");
     assert!(text.starts_with(&format!("{path}:2: {nobody}")), "{text}");
@@ -827,7 +828,8 @@ fn interrupted_line_leaves_no_state() {
     let path = directory.path().join("inner");
     fs::create_dir(&path).unwrap();
     fs::write(path.join("long.jangada"), "load long.jangada as x\nwait 1h\n").unwrap();
-    let (big, copy) = (directory.path().join("big"), directory.path().join("copy"));
+    let big = directory.path().join("big");
+    let copy = directory.path().join("copy");
     fs::write(&big, vec![7; 2 << 20]).unwrap();
     run(ClockKind::Virtual, async {
         let (mut runner, screen) = runner(3, 1, ClockKind::Virtual);

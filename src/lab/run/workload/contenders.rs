@@ -49,11 +49,13 @@ impl Contender {
     }
 
     async fn hold_with_calls(&mut self, lock: &'static str) {
-        let (client, ttl) = (self.any_server(), self.ttl);
+        let client = self.any_server();
+        let ttl = self.ttl;
         let take = async { client.take(lock, "", ttl).await.map(|it| Some(it.token)) };
         let operation = LockOperation::Take { lock: lock.to_owned() };
         let Ok(Some(token)) = self.record(operation, take).await else { return };
-        let (taken, mut renewed) = (Taken { lock, token }, self.now());
+        let taken = Taken { lock, token };
+        let mut renewed = self.now();
         while self.client.random_below(8) > 0 && self.client.pause().await {
             let stalls = self.client.random_below(8) == 0;
             if stalls {
@@ -92,7 +94,8 @@ impl Contender {
 
     /// Awaits a call, and sometimes stalls between two of its steps: an answer is old by then.
     async fn stall_amid<T>(&mut self, call: impl Future<Output = T>) -> T {
-        let (mut call, mut steps) = (pin!(call), self.client.random_below(16));
+        let mut call = pin!(call);
+        let mut steps = self.client.random_below(16);
         if steps > 2 {
             return call.await;
         }
@@ -122,7 +125,8 @@ impl Contender {
     /// history: renewals change nothing there, and a release nothing that an expiry could not.
     async fn hold_with_a_guard(&mut self, lock: &'static str) {
         let caller = self.client.caller.clone();
-        let (began, wait) = (self.now(), self.ttl * self.client.random_below(3) as u32);
+        let began = self.now();
+        let wait = self.ttl * self.client.random_below(3) as u32;
         let take = LockOperation::Take { lock: lock.to_owned() };
         let pending = caller.calls.borrow_mut().begin_on_lock(caller.number, began, take);
         let client = self.any_server();
@@ -147,7 +151,8 @@ impl Contender {
     /// Uses the ledger for up to twice the time to live, and tells the monitor for how long the
     /// guard believes that it holds the lock.
     async fn work_under(&mut self, guard: &Lock, taken: Taken) {
-        let (recorder, token) = (self.client.recorder.clone(), taken.token.index());
+        let recorder = self.client.recorder.clone();
+        let token = taken.token.index();
         let tell = |believes| recorder.report_lock(&LockFact::Guard { token, believes });
         let until = self.now() + self.ttl * self.client.random_below(9) as u32 / 4;
         tell(guard.is_held());
@@ -174,7 +179,8 @@ impl Contender {
         }
         self.lines += 1;
         let line = Bytes::from(format!("{}.{}\n", self.client.caller.number, self.lines));
-        let (content, client) = (Content(line.clone()), self.any_server().if_lock(token));
+        let content = Content(line.clone());
+        let client = self.any_server().if_lock(token);
         let change = match kind {
             2 => Operation::Create { name: name.clone(), content, replace: true },
             _ => Operation::Append { name: name.clone(), content },
@@ -196,7 +202,8 @@ impl Contender {
         operation: LockOperation,
         call: impl Future<Output = Result<Option<LockToken>, ClientError>>,
     ) -> Result<Option<LockToken>, ClientError> {
-        let (calls, number) = (self.client.caller.calls.clone(), self.client.caller.number);
+        let calls = self.client.caller.calls.clone();
+        let number = self.client.caller.number;
         let pending = calls.borrow_mut().begin_on_lock(number, self.now(), operation);
         let done = tokio::time::timeout(self.client.random_patience(), call).await;
         let done = done.unwrap_or(Err(ClientError::Unknown));

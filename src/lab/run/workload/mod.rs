@@ -49,7 +49,8 @@ pub(super) struct WorkloadClient {
 
 impl<C: Cluster> Runner<C> {
     pub(super) fn start_clients(&mut self, clients: &Clients) -> Result<(), Failure> {
-        let (clock, servers) = (self.cluster.clock(), self.founders);
+        let clock = self.cluster.clock();
+        let servers = self.founders;
         let at = self.resolve_one(clients.at)?;
         let model = (clients.workload == Workload::All).then(|| self.model()).transpose()?;
         self.jobs.extend_clients_end(clock.now() + clients.time);

@@ -126,8 +126,11 @@ impl Counterexample {
     fn hint(&self) -> Option<&'static str> {
         let Report { scenario, violation, .. } = &*self.0;
         let mut snapshots = scenario.snapshots.is_some();
-        let (mut restarts, mut is_sequence) = (false, true);
-        let (mut is_upgrade, mut is_raised, mut calls_after_raise) = (false, false, false);
+        let mut restarts = false;
+        let mut is_sequence = true;
+        let mut is_upgrade = false;
+        let mut is_raised = false;
+        let mut calls_after_raise = false;
         for (_, statement) in scenario.statements() {
             match statement {
                 Statement::Install { program: Program::Old, .. } => is_upgrade = true,
@@ -183,7 +186,8 @@ impl Counterexample {
             return write!(f, "To replay it, run this program again with:\n\n    {variable}");
         };
         let package = env::var("CARGO_PKG_NAME").map(|name| format!(" -p {}", shell_word(&name)));
-        let (package, test) = (package.unwrap_or_default(), shell_word(test));
+        let package = package.unwrap_or_default();
+        let test = shell_word(test);
         let target = target_option().unwrap_or_default();
         write!(f, "To replay it:\n\n    {variable} cargo test{package}{target} -- --exact {test}")
     }

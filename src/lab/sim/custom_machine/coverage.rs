@@ -43,7 +43,8 @@ pub(super) struct Counts {
 impl Counts {
     /// Applies the log of a run, and counts what that does.
     pub(super) fn of<M: AnyMachine>(shapes: &Shapes, inputs: &Inputs<'_>) -> DiskResult<Self> {
-        let (mut counts, mut copy) = (Self::default(), Specimen::<M>::new()?);
+        let mut counts = Self::default();
+        let mut copy = Specimen::<M>::new()?;
         let hashes = |copy: &mut Specimen<M>| -> DiskResult<Vec<_>> {
             Ok(copy.stored(M::VERSION)?.into_iter().map(|(hash, _)| hash).collect())
         };
@@ -98,7 +99,8 @@ impl Counts {
     fn warnings(&self, shapes: &Shapes) -> Vec<String> {
         let commands = self.by_command();
         let replies: BTreeSet<_> = self.calls.keys().map(|(_, reply)| reply).collect();
-        let (mut no_command, mut no_reply) = (shapes.command().kinds(), shapes.reply().kinds());
+        let mut no_command = shapes.command().kinds();
+        let mut no_reply = shapes.reply().kinds();
         no_command.retain(|kind| !commands.contains_key(&**kind));
         no_reply.retain(|kind| !replies.contains(kind));
         let mut warnings = Vec::new();

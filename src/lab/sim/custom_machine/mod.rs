@@ -468,13 +468,15 @@ impl<M: AnyMachine> Simulation<M> {
             reviews.push(Arc::new(move |inputs| properties::check(&properties, inputs)));
         }
         let new_drawer = past::new_drawer(self.commands.clone(), self.queries.clone());
-        let (blueprint, upgrade) = (self.blueprint(), self.upgrade.clone());
+        let blueprint = self.blueprint();
+        let upgrade = self.upgrade.clone();
         Subject { blueprint, is_quiet, reviews, upgrade, new_drawer, record: None }
     }
 
     /// Returns the subject with one more review, which adds to these counts.
     fn counting(mut subject: Subject, counts: &Arc<Mutex<Counts>>) -> Subject {
-        let (counts, shapes) = (counts.clone(), Shapes::of::<M>(M::VERSION));
+        let counts = counts.clone();
+        let shapes = Shapes::of::<M>(M::VERSION);
         subject.reviews.push(Arc::new(move |inputs| {
             let counted = Counts::of::<M>(&shapes, inputs)?;
             lock(&counts).add(counted);
@@ -485,7 +487,8 @@ impl<M: AnyMachine> Simulation<M> {
 
     fn check_here(&self, test: Option<&str>) -> io::Result<Verdict> {
         if let Some(mistake) = self.upgrade.as_ref().and_then(|it| (it.check_types)()) {
-            let (scenario, violation) = (Scenario::default(), mistake.at(Duration::ZERO));
+            let scenario = Scenario::default();
+            let violation = mistake.at(Duration::ZERO);
             return Ok(Err(Counterexample::new(
                 M::NAME,
                 scenario,
@@ -531,11 +534,16 @@ impl<M: AnyMachine> Simulation<M> {
     }
 
     fn check_seeds(&self, seeds: Range<u64>, test: Option<&str>) -> io::Result<Verdict> {
-        let (subject, generators, counts) = (self.subject(true), self.generators(), Arc::default());
+        let subject = self.subject(true);
+        let generators = self.generators();
+        let counts = Arc::default();
         // The records of the worlds that are running or have failed.
         let records = Arc::new(Mutex::new(BTreeMap::new()));
-        let (running, first) = (Self::counting(subject.clone(), &counts), seeds.start);
-        let (expanding, kept, looks_back) = (generators.clone(), records.clone(), self.looks_back);
+        let running = Self::counting(subject.clone(), &counts);
+        let first = seeds.start;
+        let expanding = generators.clone();
+        let kept = records.clone();
+        let looks_back = self.looks_back;
         let expand = move |seed, options| World::expand_for(Some(&expanding), seed, options);
         let run = move |world: &World| {
             let pause = if world.seed == first { Pause::UntilNextSecond } else { Pause::Short };
@@ -556,7 +564,8 @@ impl<M: AnyMachine> Simulation<M> {
         let report =
             batch.run_with(Arc::new(expand), Arc::new(run), batch.patience(), &mut |_| {})?;
         let Some(failed) = report.failed.first() else {
-            let (counts, shapes) = (lock(&counts).clone(), Shapes::of::<M>(M::VERSION));
+            let counts = lock(&counts).clone();
+            let shapes = Shapes::of::<M>(M::VERSION);
             return Ok(Ok(Coverage::new(M::NAME, report.tally, counts, Some(&shapes))));
         };
         let record = lock(&records).get(&failed.world.seed).map(|it| it.lock().clone());

@@ -84,7 +84,8 @@ impl<'a, M: AnyMachine> Past<'a, M> {
 
 impl<M: AnyMachine> Exchange<M> {
     fn of(Answered { command, reply, index, time }: &Answered) -> Option<Self> {
-        let (command, reply) = (decode(command).ok()?, decode(reply).ok()?);
+        let command = decode(command).ok()?;
+        let reply = decode(reply).ok()?;
         Some(Self { command, reply, time: *time, index: index.0 })
     }
 }
@@ -215,14 +216,17 @@ pub(super) fn new_drawer<M: AnyMachine>(commands: Draw<M>, queries: Option<Draw<
     let shapes = Arc::new(Shapes::of::<M>(M::VERSION));
     Arc::new(move |record| {
         let calls = RefCell::new(record.lock().answered.iter().filter_map(Exchange::of).collect());
-        let (commands, queries, shapes) = (commands.clone(), queries.clone(), shapes.clone());
+        let commands = commands.clone();
+        let queries = queries.clone();
+        let shapes = shapes.clone();
         Rc::new(TypedDrawer::<M> { commands, queries, shapes, record, calls })
     })
 }
 
 impl<M: AnyMachine> Drawer for TypedDrawer<M> {
     fn draw(&self, line: &FileCommand, time: Duration) -> Option<FileCommand> {
-        let (number, calls) = (number_of(line)?, self.calls.borrow());
+        let number = number_of(line)?;
+        let calls = self.calls.borrow();
         let generator = if line.is_write() { &self.commands } else { self.queries.as_ref()? };
         let (seed, (seen, place)) = {
             let record = self.record.lock();
@@ -244,7 +248,8 @@ impl<M: AnyMachine> Drawer for TypedDrawer<M> {
     }
 
     fn note(&self, line: &FileCommand, answered: Answered) {
-        let (record, calls) = (&mut *self.record.lock(), &mut *self.calls.borrow_mut());
+        let record = &mut *self.record.lock();
+        let calls = &mut *self.calls.borrow_mut();
         let line = number_of(line).and_then(|number| record.lines.get_mut(&number));
         let Some((line, exchange)) = line.zip(Exchange::of(&answered)) else { return };
         let kind = |it: &Answered| self.shapes.reply().kind_of(&it.reply);
@@ -256,7 +261,8 @@ impl<M: AnyMachine> Drawer for TypedDrawer<M> {
             }
             // After a reply of another kind, generators would choose other lines than before.
             Some(place) if kind(&record.answered[place]) == kind(&answered) => {
-                (record.answered[place], calls[place]) = (answered, exchange);
+                record.answered[place] = answered;
+                calls[place] = exchange;
             }
             _ => {}
         }

@@ -40,7 +40,8 @@ pub(super) fn check<M: AnyMachine>(
     properties: &[(String, Property<M>)],
     inputs: &Inputs<'_>,
 ) -> DiskResult<Option<Finding>> {
-    let (mut before, mut after) = (Specimen::<M>::new()?, Specimen::<M>::new()?);
+    let mut before = Specimen::<M>::new()?;
+    let mut after = Specimen::<M>::new()?;
     for &(index, input) in inputs {
         if let (Some(reply), Input::Command(_, command)) = (after.take(index, input)?, input) {
             let step = Step {

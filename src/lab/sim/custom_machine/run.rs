@@ -118,11 +118,13 @@ impl Subject {
         let drawer = self.record.clone().map(&*self.new_drawer);
         let before_check: Box<dyn Fn()> = Box::new(move || pause.pass());
         let setup = Setup { faults_by_step, machine, drawer, before_check: Some(before_check) };
-        let (mut log, mut is_upgrade) = (Vec::new(), false);
+        let mut log = Vec::new();
+        let mut is_upgrade = false;
         let (done, panic) = catch_panics(self.is_quiet, || {
             run_and_inspect(scenario, setup, |runner, failure| {
                 inspect(runner);
-                (log, is_upgrade) = (runner.machine_log(), runner.is_upgrade());
+                log = runner.machine_log();
+                is_upgrade = runner.is_upgrade();
                 (count_calls(runner), failure.and_then(difference), error_of(runner))
             })
         });

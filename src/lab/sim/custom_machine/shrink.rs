@@ -193,7 +193,8 @@ fn reproduce(
 /// Returns what the log has, with each query after the last entry that it has seen. Queries without
 /// an answer come last: one of them may have ended the run with a panic.
 fn happenings(runner: &Runner, machine: &Blueprint) -> Vec<(Index, Happening)> {
-    let (log, mut calls) = (runner.machine_log(), Vec::new());
+    let log = runner.machine_log();
+    let mut calls = Vec::new();
     for (index, input) in specimen::inputs(log.iter().map(|(index, entry)| (*index, &entry[..]))) {
         let happening = match input {
             Input::Command(_, command) => {
@@ -226,8 +227,10 @@ fn sequence(
     interlude: Interlude,
     violation: &Violation,
 ) -> Scenario {
-    let (mut statements, uses_time) = (generators.heading(), generators.machine.uses_time());
-    let (mut now, mut is_raised) = (None, !generators.is_upgrade());
+    let mut statements = generators.heading();
+    let uses_time = generators.machine.uses_time();
+    let mut now = None;
+    let mut is_raised = !generators.is_upgrade();
     statements.extend((!is_raised).then(|| install(Program::New, Servers::All)));
     let mut reach = |time: Duration| {
         let time = ms(time.as_millis() as u64);

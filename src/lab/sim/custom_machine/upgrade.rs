@@ -65,8 +65,10 @@ impl Upgrade {
 }
 
 fn check_types<Old: AnyMachine, New: AnyMachine>() -> Option<Finding> {
-    let (old, new) = (Shapes::of::<Old>(Old::VERSION), Shapes::of::<New>(Old::VERSION));
-    let (old_version, version) = (Old::VERSION, New::VERSION);
+    let old = Shapes::of::<Old>(Old::VERSION);
+    let new = Shapes::of::<New>(Old::VERSION);
+    let old_version = Old::VERSION;
+    let version = New::VERSION;
     if Old::NAME != New::NAME {
         let evidence = format!("The old program has the `NAME` `{}`: keep that.", Old::NAME);
         return Some(OTHER_TYPES.with(&evidence));
@@ -155,14 +157,16 @@ fn compare<Old: AnyMachine, New: AnyMachine>(
         // The machine is not deterministic, which the ordinary checks find and explain better.
         return Ok(None);
     }
-    let (call, mut mistake) = (&found.call, CHANGED_RULE);
+    let call = &found.call;
+    let mut mistake = CHANGED_RULE;
     let evidence = match &found.what {
         What::Command => format!("The old program cannot read {call}, and stops at its entry."),
         What::Replies([before, now]) => {
             if old.reply().lacks_variant_of(now) {
                 mistake = NEW_VARIANT;
             }
-            let (before, now) = (to_json::<Old::Reply>(before), to_json::<New::Reply>(now));
+            let before = to_json::<Old::Reply>(before);
+            let now = to_json::<New::Reply>(now);
             format!("{call} returns {before} in the old program, and {now} in the new one.")
         }
         What::State(stored) if stored.iter().any(|(_, it)| old.state().lacks_variant_of(it)) => {
@@ -185,9 +189,10 @@ fn compare<Old: AnyMachine, New: AnyMachine>(
 fn check_hidden_types<Old: AnyMachine, New: AnyMachine>(
     inputs: &Inputs<'_>,
 ) -> DiskResult<Option<Finding>> {
-    let (examples, version) = (Examples::default(), Old::VERSION);
-    let (mut commands, mut states) =
-        (examples.in_commands::<Old>(), examples.in_states::<Old>(version));
+    let examples = Examples::default();
+    let version = Old::VERSION;
+    let mut commands = examples.in_commands::<Old>();
+    let mut states = examples.in_states::<Old>(version);
     let mut copy = Specimen::<Old>::new()?;
     for &(index, input) in inputs {
         match input {
@@ -207,7 +212,8 @@ fn check_hidden_types<Old: AnyMachine, New: AnyMachine>(
 fn unreachable_rule<Old: AnyMachine, M: AnyMachine>(
     inputs: &Inputs<'_>,
 ) -> DiskResult<Option<Finding>> {
-    let (version, next) = (M::VERSION, M::VERSION.saturating_add(1));
+    let version = M::VERSION;
+    let next = M::VERSION.saturating_add(1);
     let Some(found) = first_difference::<Old, M>(inputs, Treatment::Pretend(next))? else {
         return Ok(None);
     };
@@ -233,7 +239,8 @@ fn first_difference<A: AnyMachine, B: AnyMachine>(
     inputs: &Inputs<'_>,
     treatment: Treatment,
 ) -> DiskResult<Option<Difference>> {
-    let (mut first, mut second) = (Specimen::<A>::new()?, Specimen::<B>::new()?);
+    let mut first = Specimen::<A>::new()?;
+    let mut second = Specimen::<B>::new()?;
     for (count, &(index, input)) in (1..).zip(inputs) {
         let found = |what| {
             let call = match input {
@@ -263,7 +270,8 @@ fn first_difference<A: AnyMachine, B: AnyMachine>(
         }
         if first.calls() > calls {
             let version = first.context().version();
-            let (one, other) = (first.stored(version)?, second.stored(version)?);
+            let one = first.stored(version)?;
+            let other = second.stored(version)?;
             if !one.iter().map(|(hash, _)| hash).eq(other.iter().map(|(hash, _)| hash)) {
                 return found(What::State(other));
             }

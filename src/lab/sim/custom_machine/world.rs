@@ -71,7 +71,8 @@ impl Generators {
     }
 
     pub(crate) fn adapter(&self, seed: u64, servers: u64) -> Adapter<'_> {
-        let (random, rng) = (Random::new(seed), SimRng::for_extra_clients(seed));
+        let random = Random::new(seed);
+        let rng = SimRng::for_extra_clients(seed);
         Adapter { generators: self, random, rng, servers, calls: 0 }
     }
 }
@@ -144,15 +145,17 @@ impl Adapter<'_> {
         if !self.generators.is_upgrade() {
             return;
         }
-        let (all, some) = (self.servers, self.rng.within(1, self.servers));
+        let all = self.servers;
+        let some = self.rng.within(1, self.servers);
         let rounds = match self.rng.below(2) {
             0 => vec![(Program::New, all)],
             _ => vec![(Program::New, some), (Program::Old, some), (Program::New, all)],
         };
         let percent = time.as_millis() as u64 / 100;
-        let (mut at, end) =
-            (ms(self.rng.within(10, 25) * percent), self.rng.within(50, 75) * percent);
-        let (length, first) = ((end - at.as_millis() as u64) / rounds.len() as u64, self.server());
+        let mut at = ms(self.rng.within(10, 25) * percent);
+        let end = self.rng.within(50, 75) * percent;
+        let length = (end - at.as_millis() as u64) / rounds.len() as u64;
+        let first = self.server();
         for (program, count) in rounds {
             let servers = (0..count).map(|place| ServerId(1 + (first.0 + place) % all));
             let groups: Vec<Servers> = match self.rng.below(5) {
@@ -183,7 +186,8 @@ impl Adapter<'_> {
         at: Duration,
         within: u64,
     ) {
-        let (down, back) = (at + ms(within / 8), at + self.rng.millis(within / 8, within));
+        let down = at + ms(within / 8);
+        let back = at + self.rng.millis(within / 8, within);
         match self.rng.below(3) {
             0 => script.order(at, Order::Snapshot(servers.clone())),
             1 => script.order(back, Order::Snapshot(Servers::Leader)),

@@ -43,7 +43,8 @@ pub fn explain_live(
     live: LiveRun,
     inquiry: &AnyInquiry,
 ) -> io::Result<Answer> {
-    let (now, timing) = (live.status.at, live.status.timing.unwrap_or_default());
+    let now = live.status.at;
+    let timing = live.status.timing.unwrap_or_default();
     let at = inquiry.at.map_or(now, |at| Time::default() + at);
     if at > now {
         return Ok(Answer::not_yet(at, now));
@@ -213,8 +214,9 @@ mod tests {
     fn another_leader_in_the_replay_does_not_matter_if_the_cause_is_the_same() {
         let mut live = live(7, &LINES[..2]);
         let observation = self::live(7, &["wait leader", "wait 1s", "crash all", "wait 1s"]);
-        (live.events, live.lines, live.status) =
-            (observation.events, observation.lines, observation.status);
+        live.events = observation.events;
+        live.lines = observation.lines;
+        live.status = observation.status;
         live.settings.1 = 4;
         let answer = ask(live, AnyQuestion::NoLeader);
         assert_eq!(answer.verdict.causes().len(), 1, "{answer}");

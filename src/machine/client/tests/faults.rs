@@ -100,7 +100,8 @@ fn world(seed: u64, machine: fn() -> Box<dyn StateMachine>) -> (usize, usize) {
             writer.await.unwrap();
         }
         sleep(10 * SECOND).await;
-        let (lines, mut read) = (client.query(0).await.unwrap(), 0);
+        let lines = client.query(0).await.unwrap();
+        let mut read = 0;
         for (task, copy) in &watchers {
             assert!(!task.is_finished(), "seed {seed}");
             assert_eq!(copy.borrow().lines, lines, "seed {seed}");

@@ -74,7 +74,8 @@ impl Diary {
         command: Option<&Command>,
         context: &mut Context<M>,
     ) -> Reply {
-        let (index, time) = (context.index(), context.time());
+        let index = context.index();
+        let time = context.time();
         let noted = command.map(|it| (context.place(), it.number()));
         self.0.push(Line { index, time, command: noted });
         if let Some(&Command::Remind(after)) = command {

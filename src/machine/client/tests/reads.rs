@@ -43,7 +43,8 @@ fn another_server_stands_in_for_one_that_lags_is_cut_off_or_is_gone() {
     let isolate = |it| Order::Cut { from: Servers::All, to: it };
     for fault in [Order::ApplyStall, isolate, Order::Crash, Order::Pause, Order::Remove] {
         with_options(options(fresh::<Diary>), async |sandbox, client| {
-            let (follower, began) = (sandbox.followers()[0], Instant::now());
+            let follower = sandbox.followers()[0];
+            let began = Instant::now();
             order(sandbox, fault, follower).await;
             for (count, consistency) in (1..=20).zip([Linearizable, Lease].into_iter().cycle()) {
                 client.propose(Command::Note(1)).await.unwrap();

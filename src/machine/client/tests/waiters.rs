@@ -43,7 +43,8 @@ fn a_waiter_wakes_with_the_entry_and_not_when_its_poll_ends() {
 #[test]
 fn a_waiter_outlasts_a_lost_majority_but_not_its_sandbox_or_a_panic() {
     with_both(async |sandbox, client| {
-        let (first, second) = (spawn_waiter(&client, 1), spawn_waiter(&client, 2));
+        let first = spawn_waiter(&client, 1);
+        let second = spawn_waiter(&client, 2);
         assert!(matches!(client.wait_for(9, |_| false).await, Err(Error::Panicked(_))));
         order(sandbox, Order::Crash, Servers::All).await;
         sleep(5 * PATIENCE).await;

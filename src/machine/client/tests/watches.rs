@@ -79,7 +79,8 @@ fn a_watch_finds_the_one_server_that_is_not_of_the_last_release() {
 #[test]
 fn the_largest_command_and_reply_pass_and_a_lost_reply_is_told_once() {
     with_options(options(fresh::<Diary>), async |_, client| {
-        let (mut watch, large) = (client.watch(0), MAX_VALUE_BYTES - 16);
+        let mut watch = client.watch(0);
+        let large = MAX_VALUE_BYTES - 16;
         let command = Command::Pad(vec![1; large].into(), large);
         let reply = client.propose(command.clone()).await.unwrap();
         client.propose(Command::Pad(Bytes::new(), MAX_VALUE_BYTES)).await.unwrap_err();

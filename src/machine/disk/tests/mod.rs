@@ -173,7 +173,8 @@ fn exported(machine: &dyn OpenMachine) -> Vec<Bytes> {
 
 #[test]
 fn import_that_was_killed_leaves_an_empty_machine() {
-    let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let from = tempfile::tempdir().unwrap();
+    let to = tempfile::tempdir().unwrap();
     let chunks = exported(&*filled(from.path(), &vec!["x".repeat(1 << 20); 18]));
     let mut machine = filled(to.path(), &["old".to_owned()]).clear().unwrap();
     chunks[..chunks.len() - 1].iter().for_each(|chunk| machine.import(chunk).unwrap());
@@ -245,8 +246,10 @@ fn format_3_and_the_hash_of_the_records_are_as_in_their_golden_files() {
 
 #[test]
 fn format_1_is_read_and_written() {
-    let (checkpoint, snapshot) = (include_bytes!("1.checkpoint"), include_bytes!("1.snapshot"));
-    let (lines, directory) = (["a", "b"].map(str::to_owned), tempfile::tempdir().unwrap());
+    let checkpoint = include_bytes!("1.checkpoint");
+    let snapshot = include_bytes!("1.snapshot");
+    let lines = ["a", "b"].map(str::to_owned);
+    let directory = tempfile::tempdir().unwrap();
     let written = exported(&*filled(directory.path(), &lines)).concat();
     let state = Journal::open(&directory.path().join("state")).unwrap();
     assert_eq!((&state.checkpoint.unwrap()[..], &written[..]), (&checkpoint[..], &snapshot[..]));

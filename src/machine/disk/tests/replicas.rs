@@ -77,7 +77,8 @@ impl Cluster {
     }
 
     fn start_in(&self, id: u64, directory: &Path) -> Replica {
-        let (server, log) = (ServerId(id), self.logs[id as usize - 1].clone());
+        let server = ServerId(id);
+        let log = self.logs[id as usize - 1].clone();
         let seed = self.starts.replace(self.starts.get() + 1);
         let identity = Identity { cluster: CLUSTER, server };
         let mut options = ReplicaOptions::new(identity, seed, Box::new(log));
@@ -161,15 +162,18 @@ fn blocked_machines_delay_no_heartbeat_and_no_stop() {
         time::pause();
         sleep(Duration::from_secs(2)).await;
         let term = async || servers[0].handle().observe().await.unwrap().raft.term;
-        let (before, heartbeats) = (term().await, &cluster.hub.heartbeats);
+        let before = term().await;
+        let heartbeats = &cluster.hub.heartbeats;
         heartbeats.store(0, Ordering::Relaxed);
         sleep(servers[0].timing().heartbeat * 200).await;
         assert_eq!(term().await, before);
         assert!(heartbeats.load(Ordering::Relaxed) >= 2 * 190);
 
-        let (server, query) = (own(&servers[0].handle()), question());
+        let server = own(&servers[0].handle());
+        let query = question();
         let ask = || {
-            let (server, query) = (server.clone(), query.clone());
+            let server = server.clone();
+            let query = query.clone();
             spawn_local(async move { server.query(query, Consistency::Stale).await })
         };
         let waiting: Vec<_> = (0..1 << 16).map(|_| ask()).collect();
@@ -258,7 +262,8 @@ fn machine_of_another_log_is_refused() {
     // The other log is as long as this server's, or longer.
     for lines in [1, 5] {
         real(async {
-            let (this, other) = (Cluster::new(1), Cluster::new(1));
+            let this = Cluster::new(1);
+            let other = Cluster::new(1);
             for (cluster, line, count) in [(&this, "this", 1), (&other, "other", lines)] {
                 let server = cluster.start(1);
                 for _ in 0..count {

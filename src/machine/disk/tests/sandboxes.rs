@@ -182,8 +182,8 @@ fn machine_that_is_ahead_of_the_commit_index_answers_but_takes_no_snapshot() {
 #[test]
 fn salvaged_cluster_builds_its_machines_again() {
     with_cluster(3, async |cluster| {
-        let (leader, follower) =
-            (cluster.sandbox.leader().unwrap(), cluster.sandbox.followers()[0]);
+        let leader = cluster.sandbox.leader().unwrap();
+        let follower = cluster.sandbox.followers()[0];
         cluster.append(2, "in the snapshot").await;
         cluster.snapshot(leader).await;
         cluster.append(1, "in the log").await;

@@ -44,7 +44,8 @@ pub(super) struct Agreement {
 impl Agreement {
     /// Creates the state of an end that is not a founder.
     pub(super) fn new(own: FoundingStatus, persist: Persist) -> Self {
-        let (others, votes) = (BTreeMap::new(), (Term(0), None));
+        let others = BTreeMap::new();
+        let votes = (Term(0), None);
         Self { own: Arc::new(own), persist, founders: None, others, has_voted: false, votes }
     }
 
@@ -56,7 +57,8 @@ impl Agreement {
         has_voted: bool,
     ) -> Result<(), String> {
         let is_alone = founders == [server];
-        (self.founders, self.has_voted) = (Some((server, founders)), has_voted);
+        self.founders = Some((server, founders));
+        self.has_voted = has_voted;
         self.sign_next_charter()?;
         if is_alone {
             self.finalize();
@@ -181,7 +183,8 @@ impl Agreement {
 
     /// The charter that this founder is to sign, if that differs from its current one.
     fn next_charter(&self) -> Option<Charter> {
-        let ((server, _), own) = (self.founders.as_ref()?, self.own.charter.as_ref());
+        let (server, _) = self.founders.as_ref()?;
+        let own = self.own.charter.as_ref();
         if !self.own.is_open() || self.has_voted && own.is_some_and(|it| self.is_viable(it)) {
             return None;
         }

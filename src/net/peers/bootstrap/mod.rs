@@ -211,8 +211,8 @@ impl Founding {
         if !own.conflicts_with(other) {
             return Ok(own.clone());
         }
-        let (is_unannounced, is_client) =
-            (other.stage == Stage::Unannounced, self.is_client || peer.is_none());
+        let is_unannounced = other.stage == Stage::Unannounced;
+        let is_client = self.is_client || peer.is_none();
         let why = OtherFounding { own: own.id(), other: other.id(), is_unannounced, is_client };
         refused.retain(|_, (at, _)| at.elapsed() < REFUSAL_RETENTION);
         // Servers that are refused never become peers, and so need a limit of their own.
@@ -238,7 +238,8 @@ impl Founding {
             state.refused.remove(&id);
             state.observe(id, Some(other.clone()));
         }
-        let (is_settled, ends) = (AtomicBool::new(false), Mutex::new(Ends { told, other }));
+        let is_settled = AtomicBool::new(false);
+        let ends = Mutex::new(Ends { told, other });
         Ok(LinkFounding { founding: self.clone(), peer, is_settled, ends })
     }
 }
@@ -368,7 +369,8 @@ impl fmt::Display for OtherFounding {
         let name = |id: Option<Uuid>| {
             id.map_or("no bootstrap ID".to_owned(), |id| format!("bootstrap ID {id}"))
         };
-        let (own, other) = (name(self.own), name(self.other));
+        let own = name(self.own);
+        let other = name(self.other);
         if self.is_unannounced && !self.is_client {
             return write!(
                 f,

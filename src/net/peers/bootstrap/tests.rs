@@ -77,7 +77,8 @@ impl World {
         let founder = self.founders.get_mut(&id).unwrap();
         let founding = PersistentState::founding(Configuration::new(self.ids.iter().copied()));
         let state = PersistentState { recovering: !founder.has_voted, ..founding };
-        let (record, text) = (founder.record.clone(), lock(&founder.record).clone());
+        let record = founder.record.clone();
+        let text = lock(&founder.record).clone();
         let keep = move |text: &str| {
             text.clone_into(&mut lock(&record));
             Ok(())
@@ -93,7 +94,8 @@ impl World {
         }
         let statuses = [one, other].map(|id| self.founders[&id].founding.status());
         for (at, to, [own, others]) in [(one, other, [0, 1]), (other, one, [1, 0])] {
-            let (own, others) = (statuses[own].clone(), FoundingStatus::clone(&statuses[others]));
+            let own = statuses[own].clone();
+            let others = FoundingStatus::clone(&statuses[others]);
             let Ok(link) = self.founders[&at].founding.admit(Some(to), own, others) else {
                 return self.disconnect(one, other);
             };
@@ -121,9 +123,12 @@ impl World {
             return;
         }
         founder.term = founder.term.next();
-        (founder.voted_for, founder.has_voted) = (Some(id), true);
-        (founder.votes, founder.used) = (Some([id].into()), self.committed.clone());
-        let (term, length) = (founder.term, u64::from(founder.has_entries));
+        founder.voted_for = Some(id);
+        founder.has_voted = true;
+        founder.votes = Some([id].into());
+        founder.used = self.committed.clone();
+        let term = founder.term;
+        let length = u64::from(founder.has_entries);
         let last_log = Position::new(Term(length), Index(length));
         let request = RequestVote { term, last_log, pre_vote: false, forced: None };
         self.ids.clone().into_iter().for_each(|to| self.send(id, to, Some(request.into())));
@@ -131,7 +136,8 @@ impl World {
 
     fn replicate(&mut self, from: ServerId, to: ServerId) {
         let Founder { term, has_entries: true, .. } = self.founders[&from] else { return };
-        let (prev_log, last) = (Position::default(), Index(1));
+        let prev_log = Position::default();
+        let last = Index(1);
         let append =
             AppendEntries { term, prev_log, last, leader_commit: Index(0), round: Round(0) };
         self.send(from, to, Some(append.into()));
@@ -160,11 +166,14 @@ impl World {
         match message {
             Message::RequestVote(RequestVote { term, last_log, .. }) => {
                 if term > founder.term {
-                    (founder.term, founder.voted_for, founder.votes) = (term, None, None);
+                    founder.term = term;
+                    founder.voted_for = None;
+                    founder.votes = None;
                 }
                 let is_behind = founder.has_entries && last_log == Position::default();
                 if term == founder.term && !is_behind && founder.voted_for.is_none() {
-                    (founder.voted_for, founder.has_voted) = (Some(from), true);
+                    founder.voted_for = Some(from);
+                    founder.has_voted = true;
                     let vote =
                         RequestVoteReply { term, pre_vote: false, vote: Ok(()), early: false };
                     self.send(at, from, Some(vote.into()));
@@ -182,7 +191,8 @@ impl World {
             }
             Message::AppendEntries(_) => {
                 assert!(senders.is_some() && founder.founding.id() == senders);
-                (founder.has_entries, founder.votes) = (true, None);
+                founder.has_entries = true;
+                founder.votes = None;
             }
             _ => {}
         }
@@ -196,7 +206,8 @@ impl World {
     fn run(&mut self, loses_disks: bool) {
         for _ in 0..600 {
             let mut draw = |count: usize| self.rng.next_u32() as usize % count;
-            let (one, other) = (self.ids[draw(self.ids.len())], self.ids[draw(self.ids.len())]);
+            let one = self.ids[draw(self.ids.len())];
+            let other = self.ids[draw(self.ids.len())];
             match draw(200) {
                 0..4 if loses_disks => self.replace_disk(one),
                 0..6 => self.restart(one),
@@ -264,7 +275,8 @@ fn a_founder_says_once_for_whom_it_waits() {
     log::set_logger(&Warnings).unwrap();
     log::set_max_level(log::LevelFilter::Warn);
     for loses_disk in [false, true] {
-        let (mut world, [a, b, c]) = (World::new(1), [1, 2, 3].map(ServerId));
+        let mut world = World::new(1);
+        let [a, b, c] = [1, 2, 3].map(ServerId);
         // Before its vote, it is free to found the cluster with somebody else.
         world.connect(a, b);
         world.disconnect(a, b);
@@ -318,7 +330,8 @@ fn a_founder_whose_disk_was_full_signs_at_the_next_pre_vote() {
     let [own, other] = [1, 2].map(ServerId);
     agreement.become_founder(own, vec![own, other], false).unwrap();
     assert!(agreement.observe(other, Some(Arc::new(empty(2)))).is_err());
-    let (term, last_log) = (Term(1), Position::default());
+    let term = Term(1);
+    let last_log = Position::default();
     let request = RequestVote { term, last_log, pre_vote: true, forced: None };
     assert_eq!(agreement.may_deliver((other, &empty(2)), &request.into()), Ok(true));
     assert!(agreement.own().charter.is_some());

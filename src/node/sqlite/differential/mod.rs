@@ -104,7 +104,12 @@ fn replay(actions: &[Action]) -> Result<(), String> {
 fn shrink(mut actions: Vec<Action>, mut failure: String) -> (Vec<Action>, String) {
     let mut adopt = |actions: &mut Vec<Action>, candidate: Vec<Action>| {
         let result = replay(&candidate).err();
-        result.map(|it| (*actions, failure) = (candidate, it)).is_some()
+        result
+            .map(|it| {
+                *actions = candidate;
+                failure = it;
+            })
+            .is_some()
     };
 
     for length in [32, 8, 2, 1, 1] {

@@ -370,7 +370,8 @@ fn counting_a_large_table_is_left_to_a_long_query() {
 
 #[test]
 fn a_large_value_is_left_to_a_long_query() {
-    let (mut replica, large) = (Replica::new(), sql("SELECT length(hex(zeroblob(100000)))"));
+    let mut replica = Replica::new();
+    let large = sql("SELECT length(hex(zeroblob(100000)))");
     replica.execute("SELECT 1").unwrap();
     replica.0.commit(b"").unwrap();
     assert!(replica.0.query(large.clone()).unwrap().unwrap_err().exceeds_budget());
@@ -407,7 +408,8 @@ fn a_query_does_not_change_how_a_write_is_judged() {
 
 #[test]
 fn an_exhausted_autoincrement_fails_only_its_statement() {
-    let (mut replica, insert) = (Replica::new(), "INSERT INTO items (name) VALUES (NULL)");
+    let mut replica = Replica::new();
+    let insert = "INSERT INTO items (name) VALUES (NULL)";
     replica.execute("INSERT INTO items (name) VALUES ('oar')").unwrap();
     replica.execute("INSERT OR IGNORE INTO items VALUES (9223372036854775807, 'oar', 1)").unwrap();
     assert!(replica.execute(insert).unwrap_err().message.contains("lower the table's `seq`"));

@@ -15,7 +15,8 @@ use crate::support::node::*;
 /// and sets the deadline to one timeout from now.
 fn resets(server: &mut Server, step: impl FnOnce(&mut Server)) -> bool {
     server.advance(20);
-    let (draws, deadline) = (server.rng.draws, server.node.deadline());
+    let draws = server.rng.draws;
+    let deadline = server.node.deadline();
     step(server);
     let drawn = server.rng.draws - draws;
     assert!(drawn <= 1, "one draw a reset, not {drawn}");

@@ -73,7 +73,8 @@ fn s5_5_messages_are_idempotent() {
 fn s5_6_leader_is_steady_while_messages_are_fast() {
     let mut cluster = Cluster::new(5);
     slow_for(&mut cluster, Duration::from_secs(1), Duration::from_millis(5));
-    let (leader, term) = (cluster.leader().expect("a leader"), terms(&cluster));
+    let leader = cluster.leader().expect("a leader");
+    let term = terms(&cluster);
     slow_for(&mut cluster, Duration::from_secs(20), Duration::from_millis(5));
     assert_eq!((cluster.leader(), terms(&cluster)), (Some(leader), term));
 }

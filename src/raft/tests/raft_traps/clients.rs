@@ -160,7 +160,8 @@ impl SlowLinks {
         let options = Options { timing, ..Options::default() };
         let mut leader = Server::with(3, options, PersistentState::default());
         leader.establish();
-        let (idle_at, answers) = (BTreeMap::new(), BTreeMap::new());
+        let idle_at = BTreeMap::new();
+        let answers = BTreeMap::new();
         Self { leader, nanoseconds: 320, stalled, idle_at, answers }
     }
 

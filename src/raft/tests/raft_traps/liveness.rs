@@ -212,7 +212,8 @@ fn trap_50_late_replies_do_not_extend_leadership() {
     let mut leader = Server::of(3);
     leader.establish();
     leader.wake();
-    let (asked, round) = (leader.now, leader.round());
+    let asked = leader.now;
+    let round = leader.round();
     leader.advance(longest_timeout().as_millis() as u64 - 1);
     leader.receive(S2, matched(1, 1, round));
     assert_eq!(leader.role(), RoleKind::Leader);

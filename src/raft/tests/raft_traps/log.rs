@@ -76,7 +76,8 @@ proptest! {
         theirs in prop::collection::vec(1_u64..4, 0..6),
     ) {
         let sorted = |mut terms: Vec<u64>| { terms.sort_unstable(); terms };
-        let (mine, theirs) = (sorted(mine), sorted(theirs));
+        let mine = sorted(mine);
+        let theirs = sorted(theirs);
         let last = |log: &[u64]| (log.last().copied().unwrap_or(0), log.len() as u64);
         let (term, index) = last(&theirs);
         for message in [request_vote(9, at(term, index)), pre_vote(9, at(term, index))] {
@@ -227,7 +228,8 @@ proptest! {
         let mut follower = Server::with_log(3, 3, &[1, 1, 1, 1]);
         let mut commit = Index(0);
         for (prev, count, leader_commit) in messages {
-            let (prev, count) = (prev as usize, count as usize);
+            let prev = prev as usize;
+            let count = count as usize;
             let term = if prev == 0 { 0 } else { leader_log[prev - 1] };
             let entries = &leader_log[prev..prev + count];
             let effects = follower.append(S2, 3, at(term, prev as u64), entries, leader_commit);

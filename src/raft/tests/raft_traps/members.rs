@@ -510,7 +510,9 @@ fn trap_45_recovery_ends_once_its_entry_is_durable() {
         else {
             panic!("it asks the leader, and answers: {effects:?}");
         };
-        let (term, life, entry) = (Term(1), asked.life, at(1, 2));
+        let term = Term(1);
+        let life = asked.life;
+        let entry = at(1, 2);
         server.receive(S2, Message::RejoinReply(RejoinReply { term, life, entry }));
         assert!(!recovered(&server.append(S2, 1, at(1, 1), &[1], 1)));
         let (first, second) = if committed_first {
@@ -593,7 +595,9 @@ fn trap_45_a_server_recovers_by_a_snapshot_too() {
     else {
         panic!("it asks the leader, and answers");
     };
-    let (term, life, entry) = (Term(1), asked.life, at(1, 4));
+    let term = Term(1);
+    let life = asked.life;
+    let entry = at(1, 4);
     server.receive(S2, Message::RejoinReply(RejoinReply { term, life, entry }));
     let snapshot = SnapshotMeta {
         last_included: at(1, 6),
@@ -673,7 +677,8 @@ fn leader_does_not_hand_over_to_ended_process() {
 #[test]
 fn stale_timeout_now_is_ignored() {
     let order = |round| {
-        let (term, last_log) = (Term(1), at(1, 1));
+        let term = Term(1);
+        let last_log = at(1, 1);
         Message::TimeoutNow(TimeoutNow { term, last_log, round: Round(round) })
     };
     let mut server = Server::with_log(3, 1, &[1]);
@@ -688,7 +693,8 @@ fn stale_timeout_now_is_ignored() {
 
 /// Requests a vote in term 2 because the leader of term 1 handed over in this round.
 fn handed_over(round: u64) -> Message {
-    let (term, last_log) = (Term(2), at(1, 1));
+    let term = Term(2);
+    let last_log = at(1, 1);
     let forced = Some(ForcedBy::Leader(Round(round)));
     Message::RequestVote(RequestVote { term, last_log, pre_vote: false, forced })
 }
@@ -916,7 +922,8 @@ fn all_members_can_be_replaced() {
 fn trap_45_acknowledged_entries_count_after_recovery() {
     let mut leader = Server::of(3);
     leader.establish();
-    let (term, round) = (Term(leader.term()), leader.round());
+    let term = Term(leader.term());
+    let round = leader.round();
     leader.receive(S2, Message::Rejoin(Rejoin { term, life: Ticket(7) }));
     let another = leader.receive(S2, Message::Rejoin(Rejoin { term, life: Ticket(8) }));
     assert_eq!(another, [], "one entry at a time, however often it asks");

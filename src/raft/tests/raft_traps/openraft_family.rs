@@ -125,7 +125,8 @@ fn trap_async_raft_105_every_input_in_every_role() {
                 read_index_reply(term, 1, None),
             ] {
                 let mut server = role();
-                let (was, before) = (server.role(), server.status());
+                let was = server.role();
+                let before = server.status();
                 let appends = matches!(message, Message::AppendEntries(_));
                 if was == RoleKind::Leader && appends && term == 2 {
                     continue; // Two leaders in a term, which elections rule out.
@@ -238,7 +239,8 @@ fn trap_openraft_beb0302b_learners_confirm_no_leader() {
     let configuration = Configuration::joint([], [S1, S2, S3], [S4, S5]);
     let mut server = Server::member(configuration, Options::default(), PersistentState::default());
     server.establish();
-    let (term, elected) = (server.term(), server.now);
+    let term = server.term();
+    let elected = server.now;
     server.read(1);
     while server.role() == RoleKind::Leader {
         let round = server.round();

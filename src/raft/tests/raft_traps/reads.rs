@@ -48,7 +48,8 @@ fn trap_22_one_confirmation_of_five_is_no_quorum() {
     let mut leader = Server::of(5);
     leader.establish();
     assert_eq!(sent(&leader.read(1)).len(), 4, "a round begins at once");
-    let (term, round) = (leader.term(), leader.round());
+    let term = leader.term();
+    let round = leader.round();
     assert_eq!(leader.receive(S2, matched(term, 1, round)), []);
     assert_eq!(leader.receive(S2, matched(term, 1, round)), [], "the same voice again");
     assert!(leader.receive(S3, matched(term, 1, round)).contains(&ready(1, 1)));
@@ -59,7 +60,8 @@ fn trap_22_one_confirmation_of_five_is_no_quorum() {
 fn trap_23_an_answer_to_an_earlier_round_confirms_no_later_read() {
     let mut leader = Server::of(3);
     leader.establish();
-    let (term, before) = (leader.term(), leader.round());
+    let term = leader.term();
+    let before = leader.round();
     leader.read(1);
     assert_eq!(leader.round(), before + 1);
     leader.read(2);
@@ -92,7 +94,8 @@ fn trap_24_a_new_leader_reads_only_after_its_no_op() {
     leader.elect();
     leader.persist();
     assert_eq!(leader.read(1), [], "it joins the round of the election");
-    let (term, mut round) = (leader.term(), leader.round());
+    let term = leader.term();
+    let mut round = leader.round();
     for _ in 0..3 {
         let effects = leader.receive(S2, rejected(term, 2, at(1, 1), round));
         assert!(!effects.iter().any(|effect| matches!(effect, Effect::ReadReady { .. })));
@@ -132,7 +135,8 @@ fn trap_28_a_read_sees_nothing_uncommitted() {
     leader.propose(3);
     leader.persist();
     leader.read(1);
-    let (term, round) = (leader.term(), leader.round());
+    let term = leader.term();
+    let round = leader.round();
     assert!(leader.receive(S2, matched(term, 1, round)).contains(&ready(1, 1)));
 }
 

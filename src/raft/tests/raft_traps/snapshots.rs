@@ -49,7 +49,8 @@ fn compacted() -> Server {
 }
 
 fn install(term: u64, last_included: Position, part: Option<SnapshotPart>) -> Message {
-    let (term, round) = (Term(term), Round(1));
+    let term = Term(term);
+    let round = Round(1);
     Message::InstallSnapshot(InstallSnapshot { term, last_included, round, part })
 }
 
@@ -111,7 +112,8 @@ fn trap_08_a_leader_installs_nothing() {
     let mut leader = Server::of(3);
     leader.establish();
     assert_eq!(leader.step(Input::SnapshotFetched(&meta(at(1, 9), &[S1, S2, S3], 0))), []);
-    let (want, have) = (&[SnapshotPart::List(0)], Fetched::default());
+    let want = &[SnapshotPart::List(0)];
+    let have = Fetched::default();
     let last_included = at(1, 9);
     assert_eq!(leader.step(Input::SnapshotFetching { last_included, want, have }), []);
 }

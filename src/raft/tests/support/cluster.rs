@@ -396,9 +396,11 @@ impl Cluster {
         let now = self.now;
         let server = self.server_mut(id);
         assert!(server.node.is_none(), "{id} is up");
-        let (persistent, options) = (server.disk.load(), server.options.clone());
+        let persistent = server.disk.load();
+        let options = server.options.clone();
         let node = Node::new(id, options, persistent, now, &mut server.rng);
-        (server.base, server.log) = (server.disk.base, server.disk.log.clone());
+        server.base = server.disk.base;
+        server.log = server.disk.log.clone();
         server.applied = server.disk.snapshot().state.clone();
         server.node = Some(node);
     }
@@ -574,13 +576,16 @@ impl Cluster {
                 self.counters.recovered += 1;
             }
             Effect::Install(meta) => {
-                let (end, asked_in) = (meta.last_included, self.status(id).term);
+                let end = meta.last_included;
+                let asked_in = self.status(id).term;
                 self.counters.installed += 1;
                 self.note(|| format!("{id} installs the snapshot up to {end}"));
                 let server = self.server_mut(id);
                 let state = server.disk.snapshots[&end.index].state.clone();
                 assert!(state.len() > server.applied.len(), "{id} goes back to {end}");
-                (server.base, server.log, server.applied) = (end, Vec::new(), state.clone());
+                server.base = end;
+                server.log = Vec::new();
+                server.applied = state.clone();
                 server.disk.submit(Write::Install { asked_in, end });
                 assert!(self.committed.starts_with(&state), "{id} installs what is not committed");
             }
@@ -697,7 +702,8 @@ impl Cluster {
 
     fn apply(&mut self, id: ServerId, index: Index) {
         let server = self.server(id);
-        let (applied, base) = (server.applied.len(), server.base.index);
+        let applied = server.applied.len();
+        let base = server.base.index;
         if index == base && applied as u64 == base.0 {
             return self.report_applied(id); // A snapshot was installed.
         }

@@ -102,7 +102,10 @@ impl Disk {
             self.votes_completed += 1;
         }
         match &write {
-            Write::Vote { term, voted_for } => (self.term, self.voted_for) = (*term, *voted_for),
+            Write::Vote { term, voted_for } => {
+                self.term = *term;
+                self.voted_for = *voted_for;
+            }
             Write::Recovered => self.recovering = false,
             Write::Log { first, entries, .. } => {
                 self.log.truncate((first.previous() - self.base.index) as usize);
@@ -116,7 +119,8 @@ impl Disk {
             }
             Write::Install { end, .. } => {
                 self.log.clear();
-                (self.base, self.current) = (*end, end.index);
+                self.base = *end;
+                self.current = end.index;
                 self.snapshots.retain(|at, _| *at >= end.index);
             }
             Write::Compact(to) => {

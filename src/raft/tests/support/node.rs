@@ -79,7 +79,8 @@ impl Server {
         let mut rng = TestRng::default();
         let vote = (persistent.current_term, persistent.voted_for);
         let log = persistent.log.clone();
-        let (snapshot, recovering) = (persistent.snapshot.clone(), persistent.recovering);
+        let snapshot = persistent.snapshot.clone();
+        let recovering = persistent.recovering;
         let now = Time::from_nanos(0);
         let node = Node::new(S1, options.clone(), persistent, now, &mut rng);
         let mut server =
@@ -204,7 +205,9 @@ impl Server {
 
     /// Has every peer answer the latest round, with the whole log.
     pub(crate) fn match_all(&mut self) -> Vec<Effect> {
-        let (term, last, round) = (self.term(), self.status().last_log.index.0, self.round);
+        let term = self.term();
+        let last = self.status().last_log.index.0;
+        let round = self.round;
         let peers: Vec<_> = self.status().peers.iter().map(|peer| peer.id).collect();
         let answer = |peer| self.receive(peer, matched(term, last, round));
         peers.into_iter().flat_map(answer).collect()
@@ -254,7 +257,8 @@ impl Server {
 }
 
 pub(crate) fn persistent(term: u64, voted_for: Option<ServerId>, log: &[u64]) -> PersistentState {
-    let (current_term, log) = (Term(term), metas(log));
+    let current_term = Term(term);
+    let log = metas(log);
     PersistentState { current_term, voted_for, log, ..PersistentState::default() }
 }
 
@@ -300,7 +304,8 @@ pub(crate) fn pre_vote(term: u64, last_log: Position) -> Message {
 }
 
 pub(crate) fn vote_reply(term: u64, pre_vote: bool, vote: Result<(), VoteRefusal>) -> Message {
-    let (term, early) = (Term(term), false);
+    let term = Term(term);
+    let early = false;
     Message::RequestVoteReply(RequestVoteReply { term, pre_vote, vote, early })
 }
 
@@ -343,7 +348,8 @@ pub(crate) fn read_index(term: u64, ticket: u64) -> Message {
 }
 
 pub(crate) fn read_index_reply(term: u64, ticket: u64, index: Option<u64>) -> Message {
-    let (term, ticket) = (Term(term), Ticket(ticket));
+    let term = Term(term);
+    let ticket = Ticket(ticket);
     Message::ReadIndexReply(ReadIndexReply { term, ticket, index: index.map(Index) })
 }
 

@@ -81,7 +81,9 @@ pub(crate) fn describe(cluster: &Cluster, id: ServerId) -> String {
     let recovering = if status.recovering { " recovering" } else { "" };
     let lags = status.durable_index < status.last_log.index;
     let durable = or_empty(lags.then(|| format!(" (on disk: {})", status.durable_index)));
-    let (role, term, commit) = (status.role, status.term, status.commit_index);
+    let role = status.role;
+    let term = status.term;
+    let commit = status.commit_index;
     format!(
         "{id} {role}{recovering} term={term}{vote}{leader} commit={commit} log{behind}: \
          {log}{durable}"

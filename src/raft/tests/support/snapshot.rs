@@ -119,7 +119,8 @@ impl Cluster {
         server.requested.clear();
         let fetching = &mut server.disk.fetching;
         if fetching.last_included != last_included {
-            (fetching.last_included, fetching.list) = (last_included, None);
+            fetching.last_included = last_included;
+            fetching.list = None;
         }
         self.fetch(id);
     }
@@ -141,7 +142,8 @@ impl Cluster {
     fn fetch(&mut self, id: ServerId) {
         let server = self.server_mut(id);
         let fetching = &server.disk.fetching;
-        let (last_included, have) = (fetching.last_included, fetching.have());
+        let last_included = fetching.last_included;
+        let have = fetching.have();
         if let Some(whole) = fetching.whole() {
             let meta = whole.meta.clone();
             if server.disk.keep(whole) {

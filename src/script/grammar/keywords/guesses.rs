@@ -47,7 +47,8 @@ const DESTRUCTIVE: &[&str] = &[
 
 /// Returns the one of the `known` words that was probably meant.
 pub(crate) fn suggestion<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    let (word, known) = (word.to_lowercase(), Vec::from_iter(known));
+    let word = word.to_lowercase();
+    let known = Vec::from_iter(known);
     let is_known = |command: &str| command.split(' ').next().is_some_and(|it| known.contains(&it));
     let guess =
         GUESSES.iter().find(|(command, guesses)| guesses.contains(&&*word) && is_known(command));

@@ -114,7 +114,8 @@ impl Medium {
                 continue;
             }
             let mut file = std::mem::take(&mut self.files[place]);
-            let (least, most) = (file.durable.len(), file.bytes.len());
+            let least = file.durable.len();
+            let most = file.bytes.len();
             let size = match self.below(3) {
                 0 => least,
                 1 => most,
@@ -136,8 +137,10 @@ impl Medium {
             file.bytes.clone_from(&file.durable);
             self.files[place] = file;
         }
-        (self.names, self.durable) = (names.clone(), names);
-        (self.dies, self.full) = (usize::MAX, false);
+        self.names = names.clone();
+        self.durable = names;
+        self.dies = usize::MAX;
+        self.full = false;
     }
 }
 
@@ -336,7 +339,10 @@ impl DiskHarness for Processes {
         match fault {
             DiskFault::Full => medium.full = true,
             DiskFault::Free => medium.full = false,
-            DiskFault::Mend => (medium.full, medium.dies) = (false, usize::MAX),
+            DiskFault::Mend => {
+                medium.full = false;
+                medium.dies = usize::MAX;
+            }
             _ => {}
         }
     }
@@ -352,7 +358,9 @@ impl DiskHarness for Processes {
 /// TRAPS 7, 74: processes that die at any point, on a disk that is full at times.
 #[test]
 fn trap_74_killed_processes_keep_durable_writes() {
-    let (mut torn, mut failed, mut reused) = (0, 0, 0);
+    let mut torn = 0;
+    let mut failed = 0;
+    let mut reused = 0;
     for seed in 0..40 {
         let mut run = Run::new(seed, Processes::new(seed, Vec::new()));
         for _ in 0..200 {
@@ -360,7 +368,8 @@ fn trap_74_killed_processes_keep_durable_writes() {
         }
         run.disk.apply_fault(DiskFault::Mend);
         run.end(true);
-        (torn, failed) = (torn + run.torn, failed + run.failed);
+        torn = torn + run.torn;
+        failed = failed + run.failed;
         reused += run.disk.model.0.borrow().reused;
     }
     assert!(torn > 10 && failed > 60 && reused > 10, "{torn} {failed} {reused}");
@@ -397,7 +406,8 @@ fn full_disk_is_distinct_from_failed_sync() {
     let mut disk = ModelDisk::open(&model);
     SegmentLog::format(&mut disk, &identity(1), &founding(), SMALL).unwrap();
     let create = |number| {
-        let (file, bytes) = (FileId::Log(number), 400 << 10);
+        let file = FileId::Log(number);
+        let bytes = 400 << 10;
         Change::Create { file, bytes, urgent: false }
     };
     let write =
@@ -437,7 +447,8 @@ fn reserve_shrinks_and_grows_with_free_space() {
     // All but 50 KiB is for the reserve and the next segment.
     model.0.borrow_mut().room = 650 << 10;
     let create = |number, kib: u64| {
-        let (file, bytes) = (FileId::Pack(number), kib << 10);
+        let file = FileId::Pack(number);
+        let bytes = kib << 10;
         vec![Change::Create { file, bytes, urgent: true }]
     };
     assert!(matches!(disk.writer.apply(create(1, 100)), Outcome::Done));

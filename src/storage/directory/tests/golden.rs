@@ -199,7 +199,8 @@ fn write_golden_files_with_lists() {
 #[test]
 fn golden_files_with_lists_are_read_and_salvaged() {
     let folder = tempfile::tempdir().unwrap();
-    let (path, new) = (copied(&golden("v3-lists"), folder.path()), folder.path().join("new"));
+    let path = copied(&golden("v3-lists"), folder.path());
+    let new = folder.path().join("new");
     let salvage = DataDir::salvage(&path, &new, Uuid::from_u128(8), |_, _| Ok(())).unwrap();
     assert_eq!(salvage.lost_chunks, []);
     for path in [&path, &path, &new] {
@@ -284,7 +285,8 @@ fn golden_files_of_format_1_are_read() {
 #[test]
 fn golden_identity_of_format_2_is_written_read_and_salvaged() {
     let folder = tempfile::tempdir().unwrap();
-    let (path, new) = (folder.path().join("data"), folder.path().join("new"));
+    let path = folder.path().join("data");
+    let new = folder.path().join("new");
     DataPath::real(&path).create_founder(&identity(), &founding(), 2, false).unwrap();
     let directory = DataDir::open(&path, ExpectedIdentity::default()).unwrap();
     assert_eq!((directory.level(), directory.founding_level()), (1, Some(2)));
@@ -304,7 +306,8 @@ const NO_CHARTER: &str = "charter new\n";
 #[test]
 fn golden_identity_with_a_charter_is_written_and_read_but_not_salvaged() {
     let folder = tempfile::tempdir().unwrap();
-    let (path, new) = (folder.path().join("data"), folder.path().join("new"));
+    let path = folder.path().join("data");
+    let new = folder.path().join("new");
     let open = |path| DataDir::open(path, ExpectedIdentity::default()).unwrap();
     let expected = fs::read_to_string(golden("charter.identity")).unwrap();
     let charter = expected.lines().find_map(|line| line.strip_prefix("charter "));
@@ -324,8 +327,10 @@ fn golden_identity_with_a_charter_is_written_and_read_but_not_salvaged() {
 #[test]
 fn golden_identity_of_a_named_machine_is_written_read_and_salvaged() {
     let folder = tempfile::tempdir().unwrap();
-    let (path, new) = (folder.path().join("data"), folder.path().join("new"));
-    let (bank, file) = ("bank".parse().unwrap(), path.join(identity_file::IDENTITY_FILE));
+    let path = folder.path().join("data");
+    let new = folder.path().join("new");
+    let bank = "bank".parse().unwrap();
+    let file = path.join(identity_file::IDENTITY_FILE);
     DataPath::real(&path).create_founder(&identity(), &founding(), 2, false).unwrap();
     DataDir::adopt(&path, bank, None).unwrap();
     DataDir::open(&path, ExpectedIdentity::default()).unwrap().level_writer()(2).unwrap();

@@ -92,7 +92,8 @@ fn reopened_directory_has_durable_writes() {
     storage.append(Index(1), entries(&["set", "sail"]));
     assert_eq!(flush(&mut *storage).last, Index(2));
     let last_included = Position::new(Term(1), Index(2));
-    let (configuration, configured_at) = (Configuration::new([ServerId(2)]), Index(1));
+    let configuration = Configuration::new([ServerId(2)]);
+    let configured_at = Index(1);
     let meta = SnapshotMeta { last_included, configuration, configured_at };
     storage.save_snapshot(Snapshot { meta, ..Snapshot::default() }, true);
     flush(&mut *storage);
@@ -108,7 +109,8 @@ fn reopened_directory_has_durable_writes() {
 #[test]
 fn only_the_file_store_keeps_large_payloads_in_memory() {
     for (name, is_kept) in [("files", true), ("bank", false)] {
-        let ((_folder, path), large) = (made(), entries(&[&"x".repeat(3 << 20)]));
+        let (_folder, path) = made();
+        let large = entries(&[&"x".repeat(3 << 20)]);
         let payload = |entries: Entries| match &entries.last().unwrap().payload {
             Payload::Command(bytes) => bytes.clone(),
             other => panic!("{other:?}"),
@@ -139,12 +141,14 @@ fn salvage_creates_single_member_cluster() {
     storage.put_chunk(chunk, content.clone());
     flush(&mut *storage);
     let last_included = Position::new(Term(1), Index(1));
-    let (configuration, configured_at) = (Configuration::new([1, 2, 3].map(ServerId)), Index(0));
+    let configuration = Configuration::new([1, 2, 3].map(ServerId));
+    let configured_at = Index(0);
     let meta = SnapshotMeta { last_included, configuration, configured_at };
     storage.save_snapshot(Snapshot { meta, chunks: [chunk].into() }, true);
     flush(&mut *storage);
 
-    let (new, cluster) = (folder.path().join("new"), Uuid::from_u128(8));
+    let new = folder.path().join("new");
+    let cluster = Uuid::from_u128(8);
     let refused = salvage(&path, &new, cluster).err();
     assert!(matches!(refused, Some(DataDirError::InUse { .. })), "{refused:?}");
     drop((directory, storage));
@@ -171,7 +175,8 @@ fn salvage_creates_single_member_cluster() {
 #[test]
 fn failed_salvage_can_be_repeated() {
     let folder = tempfile::tempdir().unwrap();
-    let (path, new) = (folder.path().join("data"), folder.path().join("new"));
+    let path = folder.path().join("data");
+    let new = folder.path().join("new");
     DataDir::create(&path, &identity(), &PersistentState::joining()).unwrap();
     for _ in 0..2 {
         let refused = salvage(&path, &new, Uuid::from_u128(8)).err().unwrap().to_string();

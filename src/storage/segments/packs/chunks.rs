@@ -45,14 +45,16 @@ impl Chunks {
     /// A shard is visited from its end. A removal moves its last chunk forward, so one may come
     /// twice in a round, but none is missed that was there all the time.
     pub(super) fn next(&self, cursor: &mut u64) -> Option<ChunkId> {
-        let (mut number, mut left) = (*cursor as u8, *cursor >> u8::BITS);
+        let mut number = *cursor as u8;
+        let mut left = *cursor >> u8::BITS;
         for _ in 0..=self.shards.len() {
             let shard = self.shards.get(usize::from(number))?;
             if let Some(place) = left.min(shard.len() as u64).checked_sub(1) {
                 *cursor = place << u8::BITS | u64::from(number);
                 return shard.get_index(place as usize).map(|(id, _)| *id);
             }
-            (number, left) = (number.wrapping_add(1), u64::MAX);
+            number = number.wrapping_add(1);
+            left = u64::MAX;
         }
         None
     }

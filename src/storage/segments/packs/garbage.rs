@@ -162,9 +162,11 @@ impl Packs {
             let mut packs = packs.take_while(|(_, pack)| pack.dead() > 0);
             packs.find(|(_, pack)| pack.dead() > pack.live && pack.live <= room)
         } else {
-            let (mut dead, mut live) = (self.files.dead, self.files.live);
+            let mut dead = self.files.dead;
+            let mut live = self.files.live;
             for pack in except.iter().filter_map(|file| self.files.get(*file)) {
-                (dead, live) = (dead - pack.dead(), live - pack.live);
+                dead = dead - pack.dead();
+                live = live - pack.live;
             }
             packs.next().filter(|_| dead > live)
         };
@@ -175,7 +177,9 @@ impl Packs {
     /// everything else. The others follow when these are durable. Returns whether any of them can
     /// be read.
     fn rewrite(&mut self, disk: &impl DiskFiles, pack: FileId) -> bool {
-        let (chunks, mut size, mut next) = (&self.chunks, 0, Vec::new());
+        let chunks = &self.chunks;
+        let mut size = 0;
+        let mut next = Vec::new();
         let place = |id: &ChunkId| chunks.place(id).filter(|place| place.pack == pack);
         for id in self.files.get(pack).into_iter().flat_map(|pack| &pack.chunks) {
             let Some(place) = place(id) else { continue };

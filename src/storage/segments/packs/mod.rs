@@ -108,7 +108,8 @@ impl Place {
 
     /// Reads the payload of its record in a pack, if the checksum is right.
     fn read_record(&self, disk: &impl DiskFiles, identity: &Identity) -> Option<Bytes> {
-        let (at, length) = (self.record_at(), self.record_bytes() as usize);
+        let at = self.record_at();
+        let length = self.record_bytes() as usize;
         let bytes = disk.read_range(self.pack, at, length).ok()?;
         let record = Record::read(&bytes, 0, CrcSeed::new(identity, self.pack).at_offset(at))?;
         Some(bytes.slice_ref(record.payload(&bytes)))
@@ -296,7 +297,8 @@ impl Packs {
         // its place in the log.
         let location = location.filter(|_| self.chunks.get(&id).is_none() && !is_list(&id));
         if let Some(LogLocation { segment, at, sequence }) = location {
-            let (pack, length) = (FileId::Log(segment), bytes.len());
+            let pack = FileId::Log(segment);
+            let length = bytes.len();
             if self.files.get(pack).is_none() {
                 self.files.insert(pack, Pack::of_log());
             }
@@ -394,7 +396,9 @@ impl Packs {
     pub(super) fn adopt_segment(&mut self, segment: u64, bytes: u64) -> bool {
         let file = FileId::Log(segment);
         let adopt = |pack: &mut Pack| {
-            (pack.bytes, pack.used, pack.in_log) = (bytes, bytes, false);
+            pack.bytes = bytes;
+            pack.used = bytes;
+            pack.in_log = false;
             pack.live > 0
         };
         let Some(kept) = self.files.update(file, adopt) else { return false };
@@ -475,7 +479,8 @@ impl Packs {
             let waiting = self.queue.iter().map(|(id, _)| record_bytes(self.waiting[id].len()));
             bytes = (size + waiting.sum::<u64>()).clamp(bytes / SHORT_FILE_PART, bytes);
         }
-        let (file, bytes) = (FileId::Pack(self.next_pack), bytes.max(size));
+        let file = FileId::Pack(self.next_pack);
+        let bytes = bytes.max(size);
         batch.push(Change::Create { file, bytes, urgent: false });
         self.files.insert(file, Pack { bytes, used: size, ..Pack::default() });
         self.open = Some(file);

@@ -213,7 +213,8 @@ pub(super) fn reachable(
     snapshot: &Snapshot,
     lists: &BTreeMap<ChunkId, Bytes>,
 ) -> BTreeSet<ChunkId> {
-    let (mut found, mut next) = (BTreeSet::new(), snapshot.chunks.to_vec());
+    let mut found = BTreeSet::new();
+    let mut next = snapshot.chunks.to_vec();
     while let Some(id) = next.pop() {
         if found.insert(id) {
             next.extend(lists.get(&id).into_iter().flat_map(|list| listed(list)));
@@ -232,7 +233,8 @@ impl Place {
 impl PackContents {
     fn places(self, pack: FileId) -> impl Iterator<Item = (ChunkId, Place)> {
         self.chunks.into_iter().map(move |(id, record)| {
-            let (at, length) = (record.at + CHUNK_HEAD, record.length - CHUNK_NAME);
+            let at = record.at + CHUNK_HEAD;
+            let length = record.length - CHUNK_NAME;
             (id, Place { pack, at: at as u64, length })
         })
     }
@@ -246,7 +248,9 @@ fn read_headers(
     size: u64,
     found: &mut Vec<(ChunkId, Place)>,
 ) -> Result<(), DiskError> {
-    let (mut at, mut read, mut wanted) = (0, Bytes::new(), CHUNK_HEAD as u64);
+    let mut at = 0;
+    let mut read = Bytes::new();
+    let mut wanted = CHUNK_HEAD as u64;
     while at + CHUNK_HEAD as u64 <= size {
         if read.len() < CHUNK_HEAD {
             read = disk.read_range(pack, at, wanted.min(size - at) as usize)?;
@@ -254,7 +258,8 @@ fn read_headers(
         let Some((id, length)) = decode_chunk_header(&read) else { break };
         let place = Place { pack, at: at + CHUNK_HEAD as u64, length };
         let bytes = place.record_bytes();
-        (at, read) = (at + bytes, read.slice(read.len().min(bytes as usize)..));
+        at = at + bytes;
+        read = read.slice(read.len().min(bytes as usize)..);
         wanted = if bytes < READ_AHEAD / 2 { READ_AHEAD } else { CHUNK_HEAD as u64 };
         if at <= size {
             found.push((id, place));

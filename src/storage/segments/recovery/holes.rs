@@ -108,7 +108,8 @@ impl DamagedLog {
                 if !visit(Step::Record(FileId::Log(file.number), &file.bytes, record)) {
                     return Err(self.files.damaged(end));
                 }
-                let (next, synced) = (record.sequence + 1, end.synced.max(record.synced));
+                let next = record.sequence + 1;
+                let synced = end.synced.max(record.synced);
                 end = LogEnd { place, opened: true, bytes, at: record.end, next, synced };
             }
         }
@@ -134,9 +135,11 @@ impl DamagedLog {
     /// Returns the hole between `end` and the next valid record, which is in the file at `place`.
     fn hole(&self, end: LogEnd, place: usize, next: &Record) -> Hole {
         let LogFiles { files, beginning, .. } = &self.files;
-        let (before, count) = (&files[end.place], next.sequence - end.next);
+        let before = &files[end.place];
+        let count = next.sequence - end.next;
         let hole = |file, at: usize, content| {
-            let (first, last) = (end.next, next.sequence - 1);
+            let first = end.next;
+            let last = next.sequence - 1;
             Hole { file: FileId::Log(file), at: at as u64, first, last, content }
         };
         if end.opened && place == end.place {
@@ -220,7 +223,8 @@ impl LogFile {
     /// Returns whether the record after `end` has the checksum that a sync mark would have there,
     /// if that follows the sync of all records before it.
     fn has_checksum_of_mark(&self, end: LogEnd) -> bool {
-        let (mut mark, numbers) = (Vec::new(), (RecordKind::SyncMark, end.next, end.next - 1));
+        let mut mark = Vec::new();
+        let numbers = (RecordKind::SyncMark, end.next, end.next - 1);
         record::write(&mut mark, self.crc_seed, end.at as u64, numbers, |_| {});
         self.bytes[end.at..].starts_with(&mark[..size_of::<u32>()])
     }

@@ -169,9 +169,12 @@ impl Headers {
     /// If one that the log needs cannot be read, or if one belongs to another server or has another
     /// format.
     fn read(disk: &impl DiskFiles, identity: &Identity) -> Result<Self, StorageError> {
-        let (mut numbers, mut sizes) = (Vec::new(), BTreeMap::new());
+        let mut numbers = Vec::new();
+        let mut sizes = BTreeMap::new();
         let mut beginning: Option<Beginning> = None;
-        let (mut salt, mut unverified_salt, mut unreadable) = (None, None, None);
+        let mut salt = None;
+        let mut unverified_salt = None;
+        let mut unreadable = None;
         for id in disk.files()?.into_iter().rev() {
             let FileId::Log(number) = id else { continue };
             numbers.push(number);
@@ -192,7 +195,8 @@ impl Headers {
                     sizes.insert(number, header.bytes);
                 }
                 ParsedHeader::Header(header, _) => {
-                    let (found, expected) = (header.identity, *identity);
+                    let found = header.identity;
+                    let expected = *identity;
                     return Err(StorageError::IdentityMismatch { file: id, found, expected });
                 }
                 ParsedHeader::Format(found) => {
@@ -490,7 +494,8 @@ impl Replay {
         file: u64,
         SnapshotRecord { vote, keep_log, snapshot, in_log }: SnapshotRecord,
     ) {
-        (self.vote, self.in_log) = (vote, in_log);
+        self.vote = vote;
+        self.in_log = in_log;
         self.may_lack_snapshot = false;
         if !keep_log {
             self.restart(MemoryLog::starting_after(snapshot.meta.last_included));
@@ -535,9 +540,12 @@ fn recover_skipping(
         is_after_skipped: false,
         may_lack_snapshot: false,
     };
-    let (mut segments, mut place, mut end) = (Vec::new(), 0, files.start());
+    let mut segments = Vec::new();
+    let mut place = 0;
+    let mut end = files.start();
     for file in unread {
-        let (file, passed) = (file?, end.place);
+        let file = file?;
+        let passed = end.place;
         segments.push(SegmentFile::of(&file));
         files.files.push(file);
         end = files.walk_from(end, |file, bytes, record| {

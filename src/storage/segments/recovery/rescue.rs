@@ -97,7 +97,8 @@ impl Replay {
         match record.kind {
             RecordKind::Header | RecordKind::SyncMark => {}
             RecordKind::Vote => {
-                (self.vote, self.vote_lost) = (Some(Vote::of(record, bytes)?), None);
+                self.vote = Some(Vote::of(record, bytes)?);
+                self.vote_lost = None;
             }
             RecordKind::Entries => {
                 let entries = decode_entries(record, bytes).filter(|(first, _)| *first > Index(0));
@@ -109,8 +110,10 @@ impl Replay {
                     self.log = MemoryLog::starting_after(saved.snapshot.meta.last_included);
                     self.tail = Tail::Known;
                 }
-                (self.vote, self.vote_lost) = (Some(saved.vote), None);
-                (self.snapshot, self.snapshot_lost) = (Some(saved), None);
+                self.vote = Some(saved.vote);
+                self.vote_lost = None;
+                self.snapshot = Some(saved);
+                self.snapshot_lost = None;
             }
             RecordKind::Chunk | RecordKind::List | RecordKind::Link => return None,
         }

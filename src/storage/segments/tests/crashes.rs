@@ -218,7 +218,8 @@ impl Run {
         let mut moment = self.moments.last().unwrap().1.clone();
         let write = match op {
             Op::Vote(term, server) => {
-                let (term, voted_for) = (Term(term), server.map(ServerId));
+                let term = Term(term);
+                let voted_for = server.map(ServerId);
                 moment.vote = Vote { term, voted_for, ..moment.vote };
                 Some(log.save_vote(term, voted_for))
             }
@@ -240,7 +241,8 @@ impl Run {
                 let saved = snapshot(index, term, texts);
                 moment.snapshot = saved.clone();
                 if !keep_log {
-                    (moment.base, moment.log) = (Index(index), Vec::new());
+                    moment.base = Index(index);
+                    moment.log = Vec::new();
                 }
                 Some(log.save_snapshot(saved, keep_log))
             }

@@ -24,7 +24,8 @@ fn filled(left: u64) -> Log {
 fn snapshot_frees_disk_filled_by_log() {
     let small = (RESERVE..RESERVE + 3 * SMALL.segment_bytes).step_by(8).map(|left| (left, 1));
     for (left, chunks) in small.chain([(2 * RESERVE, 10)]) {
-        let (mut log, chunks) = (filled(left), vec!["hold"; chunks]);
+        let mut log = filled(left);
+        let chunks = vec!["hold"; chunks];
         let before = log.disk.bytes_after(&[]);
         save(&mut log, 20, &chunks);
         log.compact(Index(20));

@@ -54,7 +54,8 @@ proptest! {
         let options = Options { segment_bytes: 1024, shares_payloads, ..SMALL };
         let Log { disk, .. } = new_log();
         let mut log = SegmentLog::open(disk, identity(), options).unwrap();
-        let (mut term, mut committed) = (1, 0);
+        let mut term = 1;
+        let mut committed = 0;
         let mut expected: Vec<Entry> = Vec::new();
         for step in steps {
             let last = expected.len() as u64;
@@ -99,7 +100,8 @@ proptest! {
 /// Returns how many reads of the disk it takes to get 69 committed entries of this size.
 fn disk_reads_for_entries_of(bytes: usize) -> usize {
     let Log { disk, .. } = new_log();
-    let (segment_bytes, backlog_bytes) = (2 << 20, 2 << 20);
+    let segment_bytes = 2 << 20;
+    let backlog_bytes = 2 << 20;
     let options = Options { segment_bytes, backlog_bytes, cached_bytes: 8 << 10, ..SMALL };
     let mut log = SegmentLog::open(disk, identity(), options).unwrap();
     let text = "x".repeat(bytes);
@@ -127,7 +129,8 @@ fn large_entries_are_in_memory_anyway_and_are_not_read_back() {
 #[test]
 fn without_shared_payloads_large_entries_leave_the_memory_and_a_restart_keeps_none() {
     let Log { disk, .. } = new_log();
-    let (segment_bytes, backlog_bytes) = (1 << 20, 8 << 20);
+    let segment_bytes = 1 << 20;
+    let backlog_bytes = 8 << 20;
     let options = Options { segment_bytes, backlog_bytes, shares_payloads: false, ..SMALL };
     let mut log = SegmentLog::open(disk, identity(), options).unwrap();
     let large = entries(1, &[&"x".repeat(payload::MIN_UNCOPIED)]);

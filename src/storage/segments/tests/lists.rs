@@ -74,7 +74,8 @@ fn chunks_of_a_large_tree_are_dropped_in_steps() {
         save(&mut log, &[]);
     }
     log.sync(ms(0));
-    let (mut steps, mut now) = (0, ms(0));
+    let mut steps = 0;
+    let mut now = ms(0);
     while log.chunk_count() > 0 {
         let before = log.chunk_count();
         assert!(log.deadline().is_some_and(|moment| moment <= log.release_at));
@@ -142,7 +143,8 @@ fn damaged_list_is_noticed_and_loses_no_file() {
     log.compact(Index(10));
     extend(&mut log, 9);
     assert!(!log.is_list_damaged(&list) && log.packs.kept_segments().count() == 1);
-    let (pack, files) = (FileId::Pack(1), log.disk.files().unwrap());
+    let pack = FileId::Pack(1);
+    let files = log.disk.files().unwrap();
     for bit in 0..record::size(32 + 48) * 8 {
         log.disk.files.get_mut(&pack).unwrap()[bit / 8] ^= 1 << (bit % 8);
         assert!(log.is_list_damaged(&list));

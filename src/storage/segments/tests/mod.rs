@@ -349,7 +349,8 @@ fn trap_74_writes_after_torn_record_do_not_reappear() {
     };
     log.disk.apply(create.clone());
     let first = record::size(payload::VOTE_LENGTH);
-    let (header, second) = (&bytes[..HEADER_BYTES], &bytes[HEADER_BYTES + first..]);
+    let header = &bytes[..HEADER_BYTES];
+    let second = &bytes[HEADER_BYTES + first..];
     for (at, bytes) in [(0, header), (HEADER_BYTES + first, second)] {
         log.disk.apply(Change::Write { file: *file, at: at as u64, bytes: bytes.to_vec().into() });
     }
@@ -369,7 +370,8 @@ fn trap_74_torn_record_is_not_completed_by_a_later_one() {
     let crash = |log: &mut Log, kept: Range<usize>| {
         let in_flight = log.disk.batch.take().unwrap();
         let Change::Write { file, at, bytes } = &in_flight[0] else { panic!("{in_flight:?}") };
-        let (at, bytes) = (at + kept.start as u64, bytes[kept].to_vec());
+        let at = at + kept.start as u64;
+        let bytes = bytes[kept].to_vec();
         log.disk.apply(Change::Write { file: *file, at, bytes: bytes.into() });
         reopened(log).unwrap()
     };
@@ -395,7 +397,8 @@ fn trap_74_torn_record_is_not_completed_by_a_later_one() {
 fn trap_73_no_flipped_bit_goes_unnoticed() {
     let (mut log, states) = script(SCRIPT.len());
     log.flush(ms(1));
-    let (mut refused, mut harmless) = (0, 0);
+    let mut refused = 0;
+    let mut harmless = 0;
     for (file, bytes) in log.disk.files.clone() {
         for bit in 0..bytes.len() * 8 {
             let mut disk = log.disk.clone();
@@ -480,7 +483,8 @@ fn trap_73_shortened_segment_is_reported_as_truncated() {
     let mut log = roomy_log();
     append_synced(&mut log, 1, "ahoy");
     log.flush(ms(0));
-    let (file, bytes) = (FileId::Log(1), 8191);
+    let file = FileId::Log(1);
+    let bytes = 8191;
     log.disk.files.get_mut(&file).unwrap().truncate(bytes as usize);
     assert_eq!(reopened(&log).err(), Some(StorageError::Truncated { file, bytes }));
 }
@@ -573,9 +577,11 @@ fn trap_73_client_cannot_forge_records_without_salt() {
     let mut log = roomy_log();
     append_synced(&mut log, 1, "ahoy");
     let Segment { number, crc_seed, at, .. } = log.segment;
-    let (file, at) = (FileId::Log(number), at + 64);
+    let file = FileId::Log(number);
+    let at = at + 64;
     let with_mark = |crc_seed| {
-        let (mut log, mut mark) = (reopened(&log).unwrap(), Vec::new());
+        let mut log = reopened(&log).unwrap();
+        let mut mark = Vec::new();
         record::write(
             &mut mark,
             crc_seed,

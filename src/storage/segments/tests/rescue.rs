@@ -150,7 +150,8 @@ impl Sample {
     /// Returns whether a change of this byte of a record may leave it open what the record was, and
     /// no later one settles that.
     fn is_ambiguous(&self, place: usize, offset: usize) -> bool {
-        let ((file, record), rest) = (self.records[place], &self.records[place + 1..]);
+        let (file, record) = self.records[place];
+        let rest = &self.records[place + 1..];
         let is_followed = rest.iter().any(|(_, it)| it.kind == RecordKind::Entries);
         let is_superseded = rest.iter().any(|(_, it)| it.kind == RecordKind::SnapshotOnLog);
         let in_last_head = rest[0].0 != file && matches!(offset, 4..16 | 20..24);
@@ -175,7 +176,8 @@ fn flipped_byte_is_refused_only_where_a_salvage_needs_the_record() {
                 let disk = sample.flipped(&[(*file, at, 1 << (at % 3))]);
                 let started = SegmentLog::open(disk.clone(), identity(), sample.options);
                 assert!(started.is_err(), "a server starts: byte {at} of {record:?}");
-                let (is_salvaged, offset) = (sample.is_salvaged(disk), at - record.at);
+                let is_salvaged = sample.is_salvaged(disk);
+                let offset = at - record.at;
                 if sample.needed.contains(&record.sequence) {
                     assert!(!is_salvaged, "byte {offset} of {record:?}");
                 } else if !sample.is_ambiguous(place, offset) {
@@ -196,7 +198,8 @@ fn salvage_does_without_a_segment_that_the_snapshot_covers() {
         |disk, file| disk.files.get_mut(&file).unwrap().fill(0),
         |disk, file| disk.unreadable = Some(file),
     ];
-    let (first, last) = (sample.records[0].0, sample.records[sample.records.len() - 1].0);
+    let first = sample.records[0].0;
+    let last = sample.records[sample.records.len() - 1].0;
     for lose in losses {
         for (file, is_covered) in [(first, true), (last, false)] {
             let mut disk = sample.disk.clone();

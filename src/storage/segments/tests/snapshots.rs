@@ -161,7 +161,8 @@ fn the_log_does_not_wait_for_many_removals() {
     let mut log = new_log();
     (0..5).for_each(|_| extend(&mut log, 20));
     save(&mut log, 100, &["hold"]);
-    let (before, mut most) = (segments(&log), 0);
+    let before = segments(&log);
+    let mut most = 0;
     log.compact(Index(100));
     for _ in 0..before {
         let left = segments(&log);
@@ -187,7 +188,8 @@ fn chunk_writes_do_not_replace_sync_mark() {
     }
     log.durable(ms(70)).unwrap();
     assert_eq!((log.protected, log.deadline()), (log.written.0, None));
-    let (at, file) = (HEADER_BYTES + 40, FileId::Log(1));
+    let at = HEADER_BYTES + 40;
+    let file = FileId::Log(1);
     log.disk.files.get_mut(&file).unwrap()[at] ^= 1;
     assert!(matches!(reopened(&log).err(), Some(StorageError::Damaged { .. })));
 }
@@ -212,7 +214,8 @@ fn trap_74_chunks_wait_for_a_full_disk_within_bounds() {
     for number in 0..5 {
         put(&mut log, &format!("{number}").repeat(1000));
     }
-    let (bytes, limit) = (5000, 4096);
+    let bytes = 5000;
+    let limit = 4096;
     assert_eq!(log.durable(ms(500)), Err(StorageError::Backlog { bytes, limit }));
 }
 
@@ -326,7 +329,8 @@ fn idle_log_keeps_no_superfluous_segments() {
     let mut log = new_log();
     extend(&mut log, 20);
     save(&mut log, 20, &["hold"]);
-    let (before, mut to) = (segments(&log), 0);
+    let before = segments(&log);
+    let mut to = 0;
     while log.extents.first_segment() == Some(1) {
         to += 1;
         log.compact(Index(to));
@@ -349,7 +353,8 @@ fn replaced_entries_do_not_need_removed_segments() {
         let next = log.log.last.index.next();
         log.append(next, entries(1, &[text]));
     }
-    let (last, segment) = (log.log.last.index, log.segment.number + 1);
+    let last = log.log.last.index;
+    let segment = log.segment.number + 1;
     log.append(last.next(), entries(1, &[text]));
     log.append(last, entries(2, &[text]));
     assert_eq!(log.segment.number, segment, "both in one");
@@ -435,7 +440,8 @@ fn trap_73_no_flipped_bit_of_a_snapshot_goes_unnoticed() {
     let mut log = with_snapshot(5, &["hold", "deck", "cargo"]);
     put(&mut log, "spare");
     log.flush(ms(0));
-    let (mut detected, mut harmless) = (0, 0);
+    let mut detected = 0;
+    let mut harmless = 0;
     for file in packs(&log) {
         for bit in 0..log.disk.files[&file].len() * 8 {
             let mut disk = log.disk.clone();

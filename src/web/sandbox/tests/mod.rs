@@ -217,9 +217,11 @@ fn without_one_crash_the_other_server_still_recovers() {
 #[test]
 fn a_stranger_reaches_no_file_of_the_host() {
     let folder = tempfile::tempdir().unwrap();
-    let (secret, new) = (folder.path().join("secret.jangada"), folder.path().join("new"));
+    let secret = folder.path().join("secret.jangada");
+    let new = folder.path().join("new");
     std::fs::write(&secret, "status\n").unwrap();
-    let (secret, new) = (secret.display(), new.display());
+    let secret = secret.display();
+    let new = new.display();
     let reads = [
         format!("load {secret}"),
         format!("append logbook.txt @{secret}"),
@@ -281,7 +283,8 @@ fn a_request_that_takes_too_long_is_given_up() {
 fn a_bug_turns_a_lamp_red() {
     let text =
         "servers 3\nraft paper\nbug votes-twice\nlatency 15ms\ntimer all hold\ntimer 1,2 expire\n";
-    let (mut page, open) = (Page::new(), json!({ "op": "open", "text": text, "at": 1 }));
+    let mut page = Page::new();
+    let open = json!({ "op": "open", "text": text, "at": 1 });
     page.ok(&open);
     let frame = page.play(1000)["frame"].take();
     let red = frame["lamps"].as_array().unwrap().iter().find(|it| !it["violation"].is_null());
@@ -299,7 +302,8 @@ fn a_lesson_is_solved_and_its_link_opens_it_again() {
     for line in lesson["solution"].as_array().unwrap() {
         page.run(line.as_str().unwrap());
     }
-    let (solved, script) = (page.frame(), page.script());
+    let solved = page.frame();
+    let script = page.script();
     assert_eq!(page.open(&script)["frame"]["fingerprint"], solved["fingerprint"]);
     assert_eq!(page.run("check")["frame"]["lesson"]["verdict"]["passed"], true);
 }
@@ -311,7 +315,8 @@ fn a_run_with_holders_is_the_same_after_going_back_and_from_its_script() {
         page.run(line);
     }
     let frame = page.frame();
-    let (lock, claims) = (&frame["locks"][0], &frame["locks"][0]["claims"]);
+    let lock = &frame["locks"][0];
+    let claims = &frame["locks"][0]["claims"];
     assert_eq!(each(claims, "belief"), json!(["holds", "holds"]));
     assert!(lock["token"] == claims[1]["token"] && lock["token"] != claims[0]["token"]);
     assert!(has(&page.ok(&json!({ "op": "frame" }))["tape"]["marks"], "kind", "expiry"));

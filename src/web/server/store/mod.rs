@@ -108,7 +108,8 @@ async fn respond(request: HttpRequest, body: Payload, site: Data<Site>) -> HttpR
         Err(_) if has_ticket() => "",
         Err(why) => return refuse(StatusCode::FORBIDDEN, why),
     };
-    let (client, query) = (&site.client, request.query_string());
+    let client = &site.client;
+    let query = request.query_string();
     let answer = match path.splitn(3, '/').collect::<Vec<_>>()[1..] {
         ["v1", route] if route.split('/').next().is_some_and(|it| ROUTES.contains(&it)) => {
             forward(&site, &request, path, body).await

@@ -143,8 +143,9 @@ fn content(files: &Files, name: &str) -> Result<HttpResponse, Error> {
             "the restore point has no such file: try another restore point".to_owned(),
         )
     })?;
-    let ((sender, pieces), chunks, extents) =
-        (mpsc::channel(1), files.chunks.clone(), file.extents.clone());
+    let (sender, pieces) = mpsc::channel(1);
+    let chunks = files.chunks.clone();
+    let extents = file.extents.clone();
     actix_rt::spawn(async move {
         let mut stream = chunks.stream(&extents);
         while let Some(batch) = stream.next().await

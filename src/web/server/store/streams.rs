@@ -40,7 +40,8 @@ pub(super) async fn content(client: &Client, query: &str) -> Result<HttpResponse
     let Parameters { name, picture, first, .. } = parse(query)?;
     let options = ReadOptions { range: first.map(|bytes| 0..bytes), ..ReadOptions::default() };
     let mut download = client.read(&name, options).await?;
-    let ((sender, pieces), size) = (mpsc::channel(1), BodySize::Sized(download.length()));
+    let (sender, pieces) = mpsc::channel(1);
+    let size = BodySize::Sized(download.length());
     actix_rt::spawn(async move {
         // Each piece waits for the next, so a content with a wrong hash never arrives whole.
         let mut held = Bytes::new();

@@ -131,7 +131,8 @@ impl Simulator for Mount {
         }
         let mut state = self.drive.state();
         state.batch = Some(job);
-        let (mount, latency) = (self.clone(), state.latency);
+        let mount = self.clone();
+        let latency = state.latency;
         spawn_local(async move {
             sleep(latency).await;
             mount.finish();
@@ -161,7 +162,8 @@ impl Volume for Mount {
 
     fn metadata(&self, path: &Path) -> io::Result<Metadata> {
         let node = self.find(path)?;
-        let (is_dir, bytes) = (node.folder().is_ok(), node.bytes());
+        let is_dir = node.folder().is_ok();
+        let bytes = node.bytes();
         Ok(Metadata {
             is_dir,
             is_file: !is_dir,

@@ -24,7 +24,8 @@ pub(crate) use upkeep::{check_scrub, check_space};
 struct Shortage(Mutex<()>);
 
 pub(crate) async fn slow_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
-    let (machines, time) = (one_or_all(cluster, rng), duration(rng));
+    let machines = one_or_all(cluster, rng);
+    let time = duration(rng);
     for machine in &machines {
         let longest = *rng.pick(&[30, 300, 3000]);
         let latency = rng.millis(2..longest);

@@ -55,7 +55,8 @@ pub(crate) async fn check_space(cluster: &Cluster, rng: &mut Rng) -> Check {
 /// client must not hear that it has failed, which the history checks once there is space again.
 async fn check_sudden_shortage(cluster: &Cluster, rng: &mut Rng) -> Check {
     cluster.count("disks filled at once");
-    let (mut ballast, size) = (Ballast::new(cluster, rng), rng.range(5_000..200_000) as usize);
+    let mut ballast = Ballast::new(cluster, rng);
+    let size = rng.range(5_000..200_000) as usize;
     cluster.machines().iter().for_each(|it| it.drive.set_free(0));
     while ballast.names.len() < 20 && ballast.put(rng.bytes(size)).await?.is_ok() {}
     cluster.machines().iter().for_each(|it| it.drive.set_capacity(CAPACITY));
@@ -100,13 +101,15 @@ async fn check_small_disks(cluster: &Cluster, rng: &mut Rng) -> Check {
     for machine in cluster.machines() {
         // A server keeps its margins in proportion to its segments, and those of small segments are
         // less than one chunk of a file.
-        let (_downtime, drive) = (machine.stop(Signal::Terminate).await, &machine.drive);
+        let _downtime = machine.stop(Signal::Terminate).await;
+        let drive = &machine.drive;
         drive.set_free(REAL_MARGINS + rng.range(4 * MIB..5 * MIB) - drive.segment_bytes());
         drive.set_segment_bytes(REAL_SEGMENT);
     }
     heal(cluster, rng).await?;
     sleep(SECOND).await;
-    let (mut ballast, size) = (Ballast::new(cluster, rng), rng.range(MIB / 4..2 * MIB) as usize);
+    let mut ballast = Ballast::new(cluster, rng);
+    let size = rng.range(MIB / 4..2 * MIB) as usize;
     let refusal = loop {
         if let Err(error) = ballast.put(rng.bytes(size)).await? {
             break error;
@@ -124,7 +127,8 @@ async fn check_small_disks(cluster: &Cluster, rng: &mut Rng) -> Check {
         cluster.machines().iter().for_each(|it| it.drive.set_capacity(CAPACITY));
     }
     ballast.delete(PROPERTY).await?;
-    let (content, began) = (rng.bytes(size), cluster.now());
+    let content = rng.bytes(size);
+    let began = cluster.now();
     while let Err(error) = ballast.put(content.clone()).await? {
         ensure!(cluster.now() - began < FREEING_TIME, "space_returns", "no file is left: {error}");
         sleep(SECOND).await;
@@ -142,8 +146,9 @@ pub(crate) async fn check_scrub(cluster: &Cluster, rng: &mut Rng) -> Check {
     }
     let machine = expendable(cluster, rng).await.filter(|it| !it.is_unreliable.get());
     let Some(machine) = machine else { return Ok(()) };
-    let (mut ballast, copied, content) =
-        (Ballast::new(cluster, rng), rng.bytes(20_000), rng.bytes(20_000));
+    let mut ballast = Ballast::new(cluster, rng);
+    let copied = rng.bytes(20_000);
+    let content = rng.bytes(20_000);
     for content in std::iter::repeat_n(&copied, rng.below(30) as usize).chain([&content]) {
         succeeds(PROPERTY, ballast.put(content.clone()).await?)?;
     }

@@ -123,7 +123,8 @@ impl WriteFolder for Folder {
         (): (),
         write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
     ) -> io::Result<()> {
-        let (mut manifest, mut files) = (Vec::new(), self.files());
+        let mut manifest = Vec::new();
+        let mut files = self.files();
         write(&mut manifest)?;
         files.manifest = Some(String::from_utf8(manifest).map_err(io::Error::other)?);
         files.is_unfinished = false;

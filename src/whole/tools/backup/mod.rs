@@ -53,7 +53,8 @@ pub(super) async fn try_backup(
     rng: &mut Rng,
     consistency: Consistency,
 ) -> Check<Option<Saved>> {
-    let (folder, is_stale) = (Arc::new(Folder::default()), consistency == Consistency::Stale);
+    let folder = Arc::new(Folder::default());
+    let is_stale = consistency == Consistency::Stale;
     for runs_left in (0..=rng.below(3)).rev() {
         let run = Run::new(cluster, rng, format!("backup ({consistency:?})"), runs_left > 0);
         let oldest = if is_stale { 0 } else { cluster.history.latest().index };
@@ -79,7 +80,8 @@ pub(super) async fn try_backup(
 
 /// Checks a finished backup, whose index must not be below `oldest`.
 async fn check(run: &Run<'_>, oldest: u64, backup: &Backup, folder: Arc<Folder>) -> Check<Saved> {
-    let (history, index) = (&run.cluster.history, backup.index);
+    let history = &run.cluster.history;
+    let index = backup.index;
     run.note(format_args!("{} files as of index {index}", backup.files.len()));
     run.cluster.count("backups");
     let window = oldest..=history.committed();
@@ -124,7 +126,8 @@ impl Saved {
 
         let mut contents = BTreeMap::new();
         for (found, (name, file)) in backup.files.iter().zip(&self.files) {
-            let (hash, (uuid, revision)) = (hash_of(file), file.version());
+            let hash = hash_of(file);
+            let (uuid, revision) = file.version();
             contents.insert(hash.clone().into(), file.content.clone());
             let entry = BackupEntry { name: name.clone(), size: file.size(), hash, uuid, revision };
             let attributes = attributes::serialize(&file.attributes, serde_json::value::Serializer);

@@ -121,7 +121,8 @@ impl Node {
 
     fn metadata(&self) -> Metadata {
         let Self { kind, mode, modified, changed, .. } = *self;
-        let (size, changed) = (self.content.len() as u64, (0, changed.nanos()));
+        let size = self.content.len() as u64;
+        let changed = (0, changed.nanos());
         Metadata {
             kind: Some(kind),
             size,

@@ -45,7 +45,8 @@ struct User<'a> {
 pub(crate) async fn sync(cluster: &Cluster, rng: &mut Rng) -> Check {
     let folder = if rng.chance(0.6) { names::BUCKET.to_owned() } else { names::folder(rng) };
     let disk = Disk::new(Timestamp::from_nanos(cluster.wall_clock().as_nanos() as i64));
-    let (user, end) = (User { cluster, disk, prefix: folder + "/" }, cluster.now() + WORKING_TIME);
+    let user = User { cluster, disk, prefix: folder + "/" };
+    let end = cluster.now() + WORKING_TIME;
     for _ in (0..rng.range(2..7)).take_while(|_| cluster.now() < end) {
         for _ in 0..rng.below(5) {
             // An edit fails if it meets a file in place of a folder, or the reverse.
@@ -107,7 +108,8 @@ impl User<'_> {
 
     /// Makes one change to the local folder.
     fn edit(&self, rng: &mut Rng) -> io::Result<()> {
-        let (disk, path) = (&self.disk, &Path::new(DIR).join(self.path(rng)));
+        let disk = &self.disk;
+        let path = &Path::new(DIR).join(self.path(rng));
         path.parent().map_or(Ok(()), |folder| disk.create_dir_all(folder))?;
         match rng.below(16) {
             0..3 => disk.remove_all(path),
@@ -133,7 +135,8 @@ impl User<'_> {
 
     /// Runs a command once, and judges what it has done.
     async fn run(&self, rng: &mut Rng, command: Rc<Command>, interrupted: bool) -> Check {
-        let (Self { cluster, disk, prefix }, job) = (self, &command.job);
+        let Self { cluster, disk, prefix } = self;
+        let job = &command.job;
         let run = Run::new(cluster, rng, command.to_string(), interrupted);
         let call = cluster.history.begin(run.command.clone());
         let walked = job.list_local(disk).map_err(|error| run.unexplained(error))?;
@@ -142,7 +145,8 @@ impl User<'_> {
             Some(Err(error)) => return self.check_failed_list(&run, &call, &error),
             None => return Ok(()),
         };
-        let (while_listed, mut local) = (call.states(), vec![self.local()]);
+        let while_listed = call.states();
+        let mut local = vec![self.local()];
         // In a large folder, a long time passes between the listing of a file and its turn.
         if rng.chance(0.4) {
             sleep(rng.millis(0..2000)).await;
@@ -206,7 +210,8 @@ fn check_local_changes(rules: &Rules, edited: Option<&str>) -> Check {
         unreachable!("invariant: a run records the folder before and after it")
     };
     for path in before.keys().chain(after.keys()) {
-        let (before, after) = (before.get(path), after.get(path));
+        let before = before.get(path);
+        let after = after.get(path);
         let is_allowed =
             before == after || (edited != Some(path) && rules.allows(path, before, after));
         ensure!(is_allowed, "sync_changes_only_what_it_should", "{}", rules.describe(path));

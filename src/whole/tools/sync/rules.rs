@@ -100,7 +100,8 @@ impl fmt::Display for Command {
 impl Rules {
     /// Whether the run may make this change to a path of the destination.
     pub(super) fn allows(&self, path: &str, before: Option<&Item>, after: Option<&Item>) -> bool {
-        let (command, job) = (&self.command, &self.command.job);
+        let command = &self.command;
+        let job = &self.command.job;
         if job.dry_run || command.excludes(path) || before.is_some_and(|it| command.skips(it)) {
             return false;
         }

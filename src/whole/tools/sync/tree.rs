@@ -59,7 +59,8 @@ impl Item {
 impl fmt::Debug for Item {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { kind, content, modified, mode, .. } = self;
-        let (size, hash) = (content.len(), blake3::hash(content).to_hex());
+        let size = content.len();
+        let hash = blake3::hash(content).to_hex();
         write!(f, "{kind:?} {hash:.8} of {size} B, time {modified:?}, mode {mode:?}")
     }
 }

@@ -142,14 +142,18 @@ impl Change {
     fn answer_to(&self, transition: &Transition) -> Option<Value> {
         let Transition { before, after, .. } = transition;
         let name = self.name.as_str();
-        let (old, new) = (before.file(name), after.file(name));
+        let old = before.file(name);
+        let new = after.file(name);
         require(self.condition.holds(old))?;
         match &self.action {
             Action::Put { content, attributes } => written(transition, name, content, attributes),
             Action::Append { content } => {
-                let (old, new) = (old?, new?);
+                let old = old?;
+                let new = new?;
                 let mut kept = old.attributes.clone();
-                (kept.modified, kept.etag, kept.checksum) = (None, None, None);
+                kept.modified = None;
+                kept.etag = None;
+                kept.checksum = None;
                 require(transition.changes_exactly([name]) && follows(old, new))?;
                 require(new.content.strip_prefix(&old.content[..])? == content)?;
                 require(has_attributes(new, &kept, after))?;
@@ -166,7 +170,8 @@ impl Change {
                 written(transition, name, &source.content, &attributes)
             }
             Action::SetAttributes { attributes } => {
-                let (old, new) = (old?, new?);
+                let old = old?;
+                let new = new?;
                 require(transition.changes_exactly([name]) && follows(old, new))?;
                 require(new.content == old.content)?;
                 require(has_attributes(new, &replacing(old, attributes), after))?;
@@ -225,7 +230,8 @@ impl Change {
 
     /// Returns whether a state justifies the refusal with this code.
     fn is_refused(&self, code: &str, state: &State) -> bool {
-        let (file, usage) = (state.file(&self.name), state.usage);
+        let file = state.file(&self.name);
+        let usage = state.usage;
         let (added, size) = self.growth(state);
         match (code, &self.action) {
             ("precondition_failed", _) if self.condition.may_fail(file) => true,
@@ -404,7 +410,8 @@ fn written(
 
 /// Returns the file, if a transition gives it another name and leaves it as it is otherwise.
 fn moved<'a>(transition: &'a Transition, from: &str, to: &str) -> Option<&'a File> {
-    let (old, new) = (transition.before.file(from)?, transition.after.file(to)?);
+    let old = transition.before.file(from)?;
+    let new = transition.after.file(to)?;
     let is_same = old.content == new.content && old.attributes == new.attributes;
     (follows(old, new) && is_same && transition.after.file(from).is_none()).then_some(new)
 }
@@ -424,7 +431,8 @@ fn replacing(file: &File, given: &Attributes) -> Attributes {
 /// Returns whether a file has these attributes, and those that the server adds: a time from the
 /// level on that has times, and an S3 ETag if it joins parts.
 fn has_attributes(file: &File, given: &Attributes, state: &State) -> bool {
-    let (mut expected, found) = (given.clone(), &file.attributes);
+    let mut expected = given.clone();
+    let found = &file.attributes;
     expected.modified = given.modified.or(found.modified);
     if !file.parts.is_empty() {
         expected.etag = expected.etag.or_else(|| found.etag.clone());

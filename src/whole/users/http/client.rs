@@ -54,7 +54,8 @@ pub(super) async fn call(client: &Client, change: &Change) -> Result<Value, Erro
     Ok(match action {
         Action::Put { content, attributes } => {
             let mut options = PutOptions::default();
-            (options.precondition, options.attributes) = (condition, attributes.clone());
+            options.precondition = condition;
+            options.attributes = attributes.clone();
             options.part_bytes = PART_BYTES as u64;
             json!(client.put_with(name, &body(content), &options, drop).await?)
         }

@@ -145,7 +145,8 @@ impl User<'_> {
             self.note(&call, &again);
             if matches!(again, Ok(_) | Err(Failure::Refused(_))) {
                 self.cluster.count("HTTP requests repeated");
-                let (again, expected) = (again.map(without_index), expected.map(without_index));
+                let again = again.map(without_index);
+                let expected = expected.map(without_index);
                 ensure!(
                     again == expected,
                     "retry_gets_first_answer",
@@ -159,8 +160,8 @@ impl User<'_> {
     fn spell(&mut self, Change { name, condition, action }: &Change) -> Curl {
         let at = |method, route: &str| Curl::new(method, format!("/v1/{route}/{}", escape(name)));
         let at_upload = |method, id| at(method, &format!("upload/{id}"));
-        let (rename, delete) =
-            (Curl::file("POST", name, "/rename"), Curl::new("POST", "/v1/delete"));
+        let rename = Curl::file("POST", name, "/rename");
+        let delete = Curl::new("POST", "/v1/delete");
         let mut curl = match action {
             Action::Put { content, attributes } => {
                 let curl = self.with_attributes(Curl::file("PUT", name, ""), attributes);

@@ -83,7 +83,8 @@ impl User<'_> {
 
     fn draw_fetch(&mut self) -> Fetch {
         let name = self.draw_used_name();
-        let (offset, length) = (self.draw_offset(&name), self.draw_offset(&name));
+        let offset = self.draw_offset(&name);
+        let length = self.draw_offset(&name);
         Fetch {
             view: self.draw_view(),
             is_head: self.rng.chance(0.15),
@@ -140,7 +141,8 @@ impl Fetch {
             page.set("content-type", Some("application/json"));
         } else {
             if let Some(Range { start, end }) = self.range_of(file)? {
-                (page.status, body) = (206, body.slice(start as usize..end as usize));
+                page.status = 206;
+                body = body.slice(start as usize..end as usize);
                 let range = format!("bytes {start}-{}/{}", end - 1, file.size());
                 page.set("content-range", Some(range));
             }

@@ -57,7 +57,8 @@ impl User<'_> {
         files.retain(|name, _| names.contains(name));
         if self.rng.chance(0.4) {
             // The user has a listing of the bucket that misses the latest change of each file.
-            let (history, latest) = (&self.cluster.history, self.cluster.history.latest());
+            let history = &self.cluster.history;
+            let latest = self.cluster.history.latest();
             let in_bucket = latest.files.iter().filter(|(name, _)| name.starts_with(names::BUCKET));
             let outdated = in_bucket.filter_map(|(name, file)| {
                 Some((name.clone(), history.state_at(file.index - 1).files.get(name)?.clone()))
@@ -72,7 +73,8 @@ impl User<'_> {
 
     /// Draws a condition that the user's tool can express.
     pub(super) fn draw_condition(&mut self, name: &str, needs_file: bool) -> Condition {
-        let (version, is_curl) = (self.draw_version(name), self.tool == Tool::Curl);
+        let version = self.draw_version(name);
+        let is_curl = self.tool == Tool::Curl;
         match self.rng.below(14) {
             0 => Condition::Absent,
             1..4 => Condition::Is(version),
@@ -96,7 +98,8 @@ impl User<'_> {
 
     /// Draws the current state, or a recent one.
     fn draw_state(&mut self) -> Rc<State> {
-        let (history, age) = (&self.cluster.history, *self.rng.pick(&[0, 0, 0, 5, 20, 80]));
+        let history = &self.cluster.history;
+        let age = *self.rng.pick(&[0, 0, 0, 5, 20, 80]);
         history.state_at(history.committed().saturating_sub(age))
     }
 

@@ -50,7 +50,8 @@ impl Listing<'_> {
 impl User<'_> {
     /// Lists with raw requests, in pages so short that the store changes between them.
     pub(super) async fn list_in_pages(&mut self) -> Check {
-        let (prefix, view) = (self.draw_prefix(), View { at: None, ..self.draw_view() });
+        let prefix = self.draw_prefix();
+        let view = View { at: None, ..self.draw_view() };
         let delimiter = *self.rng.pick(&[None, None, Some("/"), Some("/"), Some("ir"), Some("ç")]);
         let limit = self.rng.range(1..6) as usize;
         let mut listing = Listing { prefix: &prefix, delimiter, after: None, limit };
@@ -99,7 +100,8 @@ impl User<'_> {
     }
 
     pub(super) async fn list_with_client(&mut self) -> Check {
-        let (prefix, is_one_level) = (self.draw_prefix(), self.rng.chance(0.5));
+        let prefix = self.draw_prefix();
+        let is_one_level = self.rng.chance(0.5);
         let consistency = self.draw_view().consistency;
         self.list(&prefix, is_one_level, consistency).await.map(drop)
     }
@@ -115,7 +117,8 @@ impl User<'_> {
             true => (self.client.list_level(prefix, consistency), Some("/")),
             false => (self.client.list(prefix, consistency), None),
         };
-        let (view, mut all) = (View { consistency, at: None }, Vec::new());
+        let view = View { consistency, at: None };
+        let mut all = Vec::new();
         let mut listing = Listing { prefix, delimiter, after: None, limit: MAX_PAGE };
         loop {
             let call = self.begin(format_args!("list `{prefix:.40}` by {delimiter:?} in {view:?}"));

@@ -27,7 +27,8 @@ const PAGES: [&str; 13] = [
 /// Returns wrong requests about a file, each with the code of its refusal.
 fn mistakes(name: &str) -> Vec<(&'static str, Curl)> {
     let put = || Curl::file("PUT", name, "").body("a mistake");
-    let (get, delete) = (|| Curl::file("GET", name, ""), || Curl::file("DELETE", name, ""));
+    let get = || Curl::file("GET", name, "");
+    let delete = || Curl::file("DELETE", name, "");
     let rename = |body: &str| Curl::file("POST", name, "/rename").body(body.to_owned());
     let delete_each = |body: &'static str| Curl::new("POST", "/v1/delete").body(body);
     let put_at = |path: &str| Curl::new("PUT", format!("/v1/{path}")).body("a mistake");

@@ -101,7 +101,8 @@ pub(crate) async fn uploader(cluster: &Cluster, rng: &mut Rng) -> Check {
 pub(crate) async fn lose_answers(cluster: &Cluster, rng: &mut Rng) -> Check {
     let effect = Effect::Reset(*rng.pick(&[0.1, 0.3, 0.6]));
     let _fault = cluster.network.one_way(Hosts::SERVERS, Hosts::only(CLIENTS), effect);
-    let (second, third) = (&mut rng.fork(), &mut rng.fork());
+    let second = &mut rng.fork();
+    let third = &mut rng.fork();
     try_join!(client_user(cluster, rng), curl_user(cluster, second), uploader(cluster, third))?;
     Ok(())
 }

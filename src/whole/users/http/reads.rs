@@ -44,7 +44,9 @@ impl View {
 /// Returns the metadata of a file as the API describes it.
 pub(super) fn details_of(name: &str, file: &File) -> FileDetails {
     let File { uuid, revision, index, .. } = *file;
-    let (name, size, hash) = (name.to_owned(), file.size(), file.hash());
+    let name = name.to_owned();
+    let size = file.size();
+    let hash = file.hash();
     let info = FileInfo { uuid, name, size, hash, revision, index, replaced: None };
     let mut details = FileDetails::new(info, file.lock.map(|it| it.ttl), file.attributes.clone());
     details.parts = file.parts.len() as u32;
@@ -93,7 +95,8 @@ impl User<'_> {
     }
 
     pub(super) async fn stat(&mut self) -> Check {
-        let (name, view) = (self.draw_used_name(), self.draw_view());
+        let name = self.draw_used_name();
+        let view = self.draw_view();
         let call = self.begin(format_args!("stat `{name:.40}` in {view:?}"));
         let outcome =
             outcome::of_call(self.client.details(&name, view.at, view.consistency).await)?;
@@ -104,11 +107,13 @@ impl User<'_> {
     }
 
     pub(super) async fn download_anything(&mut self) -> Check {
-        let (one, other) = (self.draw_used_name(), self.draw_used_name());
+        let one = self.draw_used_name();
+        let other = self.draw_used_name();
         let name = max_by_key(one, other, |name| self.size_of(name));
         let View { consistency, at } = self.draw_view();
         let range = self.rng.chance(0.3).then(|| {
-            let (start, length) = (self.draw_offset(&name), self.draw_offset(&name));
+            let start = self.draw_offset(&name);
+            let length = self.draw_offset(&name);
             start..if length == 0 { u64::MAX } else { start + length }
         });
         let version = self.rng.chance(0.1).then(|| self.draw_version(&name));
@@ -117,7 +122,8 @@ impl User<'_> {
             return self.download(&name, options, Duration::ZERO).await.map(drop);
         }
         // The reader is slow, and somebody else is at work on the file.
-        let (pause, rng) = (self.rng.millis(0..3000), &mut self.rng.fork());
+        let pause = self.rng.millis(0..3000);
+        let rng = &mut self.rng.fork();
         let mut rival = User::new(self.cluster, rng, Tool::Client);
         rival.last_name = Some(name.clone());
         try_join!(self.download(&name, options, pause), rival.change_anything()).map(drop)
@@ -132,7 +138,8 @@ impl User<'_> {
     ) -> Check<Outcome<()>> {
         let view = View { consistency: options.consistency, at: options.at };
         let call = self.begin(format_args!("read `{name:.40}` with {options:?}"));
-        let (mut received, mut end) = (Vec::new(), Ok(()));
+        let mut received = Vec::new();
+        let mut end = Ok(());
         let mut begun = outcome::of_call(self.client.read(name, options.clone()).await)?;
         if let Ok(download) = &mut begun {
             end = outcome::of_call(receive(download, &mut received, pause).await)?;
@@ -156,7 +163,8 @@ impl User<'_> {
                 Err(Failure::Refused(code)) => code == "changed" && latest.file(name) != Some(file),
                 Err(_) => true,
             };
-            let (modified, mode) = (file.attributes.modified, file.attributes.mode);
+            let modified = file.attributes.modified;
+            let mode = file.attributes.mode;
             answer == Ok(&(wanted.len() as u64, modified, mode, end.clone()))
                 && wanted.starts_with(&received)
                 && is_end_explained

@@ -22,7 +22,8 @@ impl User<'_> {
         let put = Action::Put { content: self.rng.bytes(size), attributes: self.draw_attributes() };
         let mut change = Change::new(&names::name(self.rng), put);
         change.condition = self.draw_condition(&change.name, false);
-        let (call, patience) = (self.begin(&change), self.rng.millis(0..300));
+        let call = self.begin(&change);
+        let patience = self.rng.millis(0..300);
         let outcome = self.change_within(&change, patience).await?;
         self.note(&call, &outcome);
         change.account(&call, &outcome)?;
@@ -67,8 +68,8 @@ impl User<'_> {
                 // The user goes home, and leaves the upload unfinished.
                 7..9 if !sent.is_empty() => break,
                 _ => {
-                    let (number, content) =
-                        (*self.rng.pick(&[1, 2, 3, 10_000]), self.draw_content());
+                    let number = *self.rng.pick(&[1, 2, 3, 10_000]);
+                    let content = self.draw_content();
                     let at = sent.range(..number).map(|(_, (part, _))| part.size).sum();
                     let put = Action::PutPart { upload, number, at, content: content.clone() };
                     if let Ok(part) = self.make(&Change::new(&name, put)).await? {
@@ -84,7 +85,8 @@ impl User<'_> {
     fn draw_completion(&mut self, upload: Upload, sent: &BTreeMap<u32, (Part, Bytes)>) -> Change {
         let left_out = usize::from(sent.len() > 1 && self.rng.chance(0.2));
         let (parts, contents): (Vec<_>, Vec<_>) = sent.values().skip(left_out).cloned().unzip();
-        let (name, condition) = (upload.name.clone(), self.draw_condition(&upload.name, false));
+        let name = upload.name.clone();
+        let condition = self.draw_condition(&upload.name, false);
         let action = Action::Complete { upload, parts, content: contents.concat().into() };
         Change { name, condition, action }
     }

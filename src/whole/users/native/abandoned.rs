@@ -21,7 +21,8 @@ pub(crate) async fn check_abandoned_upload(cluster: &Cluster, rng: &mut Rng) -> 
     if !matches!(&cluster.machines()[..], [only] if !only.is_unreliable.get()) || !rng.chance(0.1) {
         return Ok(());
     }
-    let (observer, program) = (connect(cluster, rng).await, connect(cluster, rng).await);
+    let observer = connect(cluster, rng).await;
+    let program = connect(cluster, rng).await;
     let size = CHUNK_BYTES as u64 + rng.range(1..CHUNK_BYTES as u64);
     let Ok(staged) = program.upload(None, &mut rng.bytes(size as usize)).await else {
         return Ok(());

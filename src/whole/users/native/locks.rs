@@ -18,7 +18,8 @@ const NAME: &str = "locks/master";
 pub(crate) async fn rival(cluster: &Cluster, rng: &mut Rng) -> Check {
     let client = connect(cluster, rng).await.with_timeout(rng.millis(1000..5000));
     for _ in 0..rng.range(1..3) {
-        let (value, ttl) = (rng.uuid().to_string(), rng.millis(1000..4000));
+        let value = rng.uuid().to_string();
+        let ttl = rng.millis(1000..4000);
         let call = cluster.history.begin(format!("native locking `{NAME}` as {value}"));
         let taken = client.lock(NAME, &value, ttl, rng.millis(0..4000)).await;
         cluster.note(format_args!("{}: {:?}", call.what, taken.as_ref().map(Lock::token)));
@@ -53,7 +54,8 @@ async fn write_fenced(
     token: LockToken,
     rng: &mut Rng,
 ) -> Check {
-    let (name, bytes) = (names::name(rng), names::content(rng));
+    let name = names::name(rng);
+    let bytes = names::content(rng);
     let call = cluster.history.begin(format!("native put `{name:.60}` if {token}"));
     let done = client.if_lock(token).put_bytes(&name, bytes.clone(), Attributes::default()).await;
     let checked = account(&call, &name, done, move |it, name| {

@@ -43,7 +43,8 @@ const VERBS: [&str; 11] = [
 const STAY: Duration = Duration::from_secs(8);
 
 pub(crate) async fn program(cluster: &Cluster, rng: &mut Rng) -> Check {
-    let (client, leaves_at) = (connect(cluster, rng).await, cluster.now() + STAY);
+    let client = connect(cluster, rng).await;
+    let leaves_at = cluster.now() + STAY;
     let known = cluster.machines().len();
     while cluster.now() < leaves_at && rng.chance(0.95) {
         sleep(rng.millis(0..300)).await;
@@ -62,9 +63,11 @@ async fn make_call(
     client: &Client,
     rng: &mut Rng,
 ) -> Check<Option<ClientError>> {
-    let (name, verb) = (names::name(rng), *rng.pick(&VERBS));
+    let name = names::name(rng);
+    let verb = *rng.pick(&VERBS);
     // Without the slash, a name such as `cafe` could be the beginning of a uuid.
-    let (file, call) = (format!("/{name}"), cluster.history.begin(format!("native {verb} {name}")));
+    let file = format!("/{name}");
+    let call = cluster.history.begin(format!("native {verb} {name}"));
     cluster.note(format_args!("{:.80} begins at index {}", call.what, call.began));
     cluster.count("native calls");
     let to = if name == "top" { "shared/a" } else { "top" };
@@ -102,14 +105,17 @@ async fn make_call(
             })
         }
         "read-range" => {
-            let (start, length, mut read) = (names::size(rng), names::size(rng), Vec::new());
+            let start = names::size(rng);
+            let length = names::size(rng);
+            let mut read = Vec::new();
             let range = start as u64..(start + length) as u64;
             let done = client.read_range(&file, range, None, |it| read.write_all(it)).await;
             let has_it = |file: &File| file.content.iter().skip(start).take(length).eq(&read);
             done.map(|_| call.saw(&read, |it| it.file(&name).is_some_and(has_it)))
         }
         "read-at" => {
-            let (then, mut read) = (call.states()[0].clone(), Vec::new());
+            let then = call.states()[0].clone();
+            let mut read = Vec::new();
             let done = client.read_at(&file, Index(call.began), |it| read.write_all(it)).await;
             done.map(|_| call.saw(&read, |_| then.file(&name).is_some_and(|it| it.content == read)))
         }
@@ -143,7 +149,8 @@ async fn put_in_parts(
     mut content: Bytes,
 ) -> Result<Written, ClientError> {
     let upload = client.begin_upload(name, Attributes::default()).await?;
-    let (half, mut parts) = (content.len() / 2, Vec::new());
+    let half = content.len() / 2;
+    let mut parts = Vec::new();
     for (number, at, mut bytes) in [(2, half, content.split_off(half)), (1, 0, content)] {
         let staged = client.upload_part(at as u64, None, &mut bytes).await?;
         client.put_part(&upload, PartLabel::new(number, "native"), staged).await?;
@@ -162,13 +169,15 @@ pub(super) async fn connect_as(cluster: &Cluster, token: &str, rng: &mut Rng) ->
     let ids = cluster.machines().into_iter().map(|it| it.id);
     config.peers = ids.map(|id| (id, format!("{}:{PEER_PORT}", ip_of(id.0)))).collect();
     config.transport = Arc::new(cluster.network.interface(CLIENTS));
-    (config.seed, config.token) = (rng.seed(), Some(token.to_owned()));
+    config.seed = rng.seed();
+    config.token = Some(token.to_owned());
     Connection::open(config).await.expect("invariant: a client does not listen").client()
 }
 
 /// Returns the new bytes, if the only change is that this file has grown.
 fn appended<'a>(transition: &'a Transition, name: &str) -> Option<&'a [u8]> {
-    let (old, new) = (transition.before.file(name)?, transition.after.file(name)?);
+    let old = transition.before.file(name)?;
+    let new = transition.after.file(name)?;
     let is_alone = old.uuid == new.uuid && transition.changes_exactly([name]);
     new.content.strip_prefix(&old.content[..]).filter(|_| is_alone)
 }

@@ -18,7 +18,8 @@ use crate::users::names;
 /// An unsigned `GetObject`, which must not tell whether a private object exists.
 pub(super) fn get(rng: &mut Rng, now: &State) -> Operation {
     let object = Object::draw_from(rng, now);
-    let (mut get, name) = (Operation::anonymous(Method::GET, &object.name), object.name.clone());
+    let mut get = Operation::anonymous(Method::GET, &object.name);
+    let name = object.name.clone();
     get.refuses(move |state| match object.is_public(state) {
         true => state.file(&object.name).is_none().then_some(NO_SUCH_KEY),
         false => Some(ACCESS_DENIED),
@@ -31,7 +32,8 @@ pub(super) fn get(rng: &mut Rng, now: &State) -> Operation {
 
 /// `PostObject`, with a file that just fits its policy, or is one byte too large.
 pub(super) fn post(rng: &mut Rng) -> Operation {
-    let (object, content) = (Object::draw(rng), names::content(rng));
+    let object = Object::draw(rng);
+    let content = names::content(rng);
     let size = content.len();
     let most_bytes = size.saturating_sub(usize::from(rng.chance(0.1)));
     let mut post = Operation::within(object.bucket, Method::POST, object.bucket);
@@ -56,8 +58,8 @@ pub(super) fn preflight(rng: &mut Rng, now: &State) -> Operation {
         move |state: &State| state.settings(bucket).cors.into_iter().flat_map(|it| it.origins);
     let origin =
         origins(now).find(|_| rng.chance(0.8)).unwrap_or("https://other.example.org".to_owned());
-    let (mut ask, method) =
-        (Operation::anonymous(Method::OPTIONS, bucket), *rng.pick(&["GET", "GET", "PUT"]));
+    let mut ask = Operation::anonymous(Method::OPTIONS, bucket);
+    let method = *rng.pick(&["GET", "GET", "PUT"]);
     ask.request.header("origin", &origin).header("access-control-request-method", method);
     let allowed = Expected::status(200).with("access-control-allow-origin", &origin);
     let is_allowed = method == "GET" && origins(now).any(|it| it == origin);

@@ -76,7 +76,8 @@ pub(super) fn creates_record(transition: &Transition, bucket: &str) -> bool {
 }
 
 fn delete(bucket: &'static str) -> Operation {
-    let (mut delete, prefix) = (Operation::new(Method::DELETE, bucket), record(bucket));
+    let mut delete = Operation::new(Method::DELETE, bucket);
+    let prefix = record(bucket);
     delete.needs_bucket(bucket, Access::Admin);
     let has_objects = move |state: &State| state.files_in(&prefix).any(|(name, _)| name != prefix);
     delete.refuses_if((409, "BucketNotEmpty"), has_objects);
@@ -88,7 +89,8 @@ fn delete(bucket: &'static str) -> Operation {
 }
 
 fn list(rng: &mut Rng, key: &AccessKey) -> Operation {
-    let (limit, after) = (rng.range(1..4) as usize, *rng.pick(&["", "", BUCKET]));
+    let limit = rng.range(1..4) as usize;
+    let after = *rng.pick(&["", "", BUCKET]);
     let readable = [&*key.read, &key.write, &key.admin].concat();
     let mut list = Operation::new(Method::GET, "");
     list.request.parameter("prefix", BUCKET).parameter("max-buckets", limit);

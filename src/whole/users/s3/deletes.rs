@@ -58,8 +58,10 @@ impl Deletion {
 impl User<'_> {
     /// Deletes objects, and checks that their bucket outlasts them, even if another API made it.
     pub(super) async fn delete(&mut self) -> Check {
-        let (history, bucket) = (&self.cluster.history, draw_bucket(self.rng));
-        let (now, draw) = (history.latest(), if self.rng.chance(0.7) { one } else { many });
+        let history = &self.cluster.history;
+        let bucket = draw_bucket(self.rng);
+        let now = history.latest();
+        let draw = if self.rng.chance(0.7) { one } else { many };
         let operation = draw(self.rng, &now, bucket);
         if self.call(operation).await?.is_none() || self.cluster.has_happened("fill-disk") {
             return Ok(());
@@ -93,7 +95,8 @@ fn one(rng: &mut Rng, now: &State, bucket: &'static str) -> Operation {
 }
 
 fn many(rng: &mut Rng, now: &State, bucket: &'static str) -> Operation {
-    let (is_quiet, mut by_name) = (rng.chance(0.3), BTreeMap::new());
+    let is_quiet = rng.chance(0.3);
+    let mut by_name = BTreeMap::new();
     for _ in 0..rng.range(1..6) {
         let object = Object::draw_in(rng, bucket);
         let is = rng.chance(0.3).then(|| Version::Etag(draw_etag(rng, now.file(&object.name))));
@@ -121,7 +124,8 @@ fn deleting(
     deletions: Vec<Deletion>,
     reply: impl Fn(&[Deletion], &State) -> Expected + Copy + 'static,
 ) -> Operation {
-    let (bucket, all) = (deletions[0].object.bucket, deletions.clone());
+    let bucket = deletions[0].object.bucket;
+    let all = deletions.clone();
     operation.may_also(move |it| creates_record(it, bucket));
     let is_idle = move |state: &State| {
         (!all.iter().any(|it| it.has_effect(state))).then(|| reply(&all, state))

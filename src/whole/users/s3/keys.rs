@@ -26,7 +26,10 @@ pub(super) async fn obtain(cluster: &Cluster, rng: &mut Rng) -> Check<Option<Acc
     }
     let mut wanted = KeyRequest::new(format!("user-{}", rng.uuid()));
     match rng.below(10) {
-        0 => (wanted.read, wanted.admin) = (vec!["*".into()], vec![SMALL_BUCKET.into()]),
+        0 => {
+            wanted.read = vec!["*".into()];
+            wanted.admin = vec![SMALL_BUCKET.into()];
+        }
         1 => wanted.write = vec![BUCKET.into()],
         _ => wanted.admin = vec!["*".into()],
     }

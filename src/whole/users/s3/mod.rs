@@ -88,7 +88,8 @@ pub(crate) async fn user(cluster: &Cluster, rng: &mut Rng) -> Check {
 impl User<'_> {
     async fn act(&mut self) -> Check {
         // A look at the store lets conditions, offsets and ranges be nearly right.
-        let (rng, state) = (&mut *self.rng, &*self.cluster.history.latest());
+        let rng = &mut *self.rng;
+        let state = &*self.cluster.history.latest();
         let mut operation = match rng.below(132) {
             0..50 if !has_bucket(state, names::BUCKET) => buckets::create(names::BUCKET, &self.key),
             0..16 => writes::put(rng, state),
@@ -118,9 +119,11 @@ impl User<'_> {
 
     /// Carries out an operation, and checks its outcome. Returns the reply if it has succeeded.
     async fn call(&mut self, operation: Operation) -> Check<Option<Reply>> {
-        let (cluster, request) = (self.cluster, &operation.request);
+        let cluster = self.cluster;
+        let request = &operation.request;
         let mut invocation = Invocation::new(self.rng, request, &self.key);
-        let (call, was_healed) = (cluster.history.begin(request.to_string()), cluster.is_healed());
+        let call = cluster.history.begin(request.to_string());
+        let was_healed = cluster.is_healed();
         let reply = invocation.send(cluster, self.rng, request).await;
         operation.allow_side_effects(&call, invocation.attempts);
         let Some(reply) = reply else {
@@ -157,7 +160,8 @@ impl User<'_> {
         }
         let place = self.rng.below(self.repeats.len() as u64) as usize;
         let Repeat { call, operation, mut invocation, first } = self.repeats.swap_remove(place);
-        let (request, earlier) = (&operation.request, invocation.attempts);
+        let request = &operation.request;
+        let earlier = invocation.attempts;
         let reply = invocation.send(self.cluster, self.rng, request).await;
         operation.allow_side_effects(&call, invocation.attempts - earlier);
         let Some(reply) = reply else { return Ok(()) };

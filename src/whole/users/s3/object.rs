@@ -23,7 +23,8 @@ pub(super) struct Object {
 impl Object {
     /// Whether everybody may read it.
     pub(super) fn is_public(&self, state: &State) -> bool {
-        let (settings, file) = (state.settings(self.bucket), state.file(&self.name));
+        let settings = state.settings(self.bucket);
+        let file = state.file(&self.name);
         settings.public_read.iter().any(|it| self.key().starts_with(it))
             || settings.public_acls && file.is_some_and(|it| it.attributes.has_public_acl())
     }

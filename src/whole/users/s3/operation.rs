@@ -79,7 +79,8 @@ impl Operation {
     /// Begins an operation that is sent without a signature.
     pub(super) fn anonymous(method: Method, path: &str) -> Self {
         let mut operation = Self::new(method, path);
-        (operation.request.sender, operation.demands.is_anonymous) = (Sender::Anybody, true);
+        operation.request.sender = Sender::Anybody;
+        operation.demands.is_anonymous = true;
         operation
     }
 
@@ -100,7 +101,8 @@ impl Operation {
     /// Demands that the limit for one file allows the size that the result would have. A quota may
     /// refuse it, too; the history checks that none is overrun.
     pub(super) fn needs_size(&mut self, size: impl Fn(&State) -> Option<u64> + 'static) {
-        let (size, (bucket, _)) = (Rc::new(size), self.demands.rights[0]);
+        let size = Rc::new(size);
+        let (bucket, _) = self.demands.rights[0];
         let added = Rc::clone(&size);
         self.may_refuse_if((403, "QuotaExceeded"), move |state| {
             added(state).is_some_and(|added| state.exceeds_quota(bucket, added))
@@ -191,7 +193,8 @@ impl Operation {
     /// Accounts for a request that may or may not take effect, up to the index `last`.
     pub(super) fn allow_effect(&self, call: &Call<'_>, key: &str, last: u64) {
         let Some(effect) = self.effect.clone() else { return };
-        let (demands, key) = (self.demands.clone(), key.to_owned());
+        let demands = self.demands.clone();
+        let key = key.to_owned();
         call.may_change(move |it| {
             it.after.index <= last && effect(it).is_some() && demands.are_met(&it.before, &key)
         });

@@ -28,7 +28,8 @@ enum Wanted {
 impl Wanted {
     /// Draws what is wanted of an object of this size, and adds it to a request.
     fn draw(rng: &mut Rng, size: u64, request: &mut Request) -> Self {
-        let (first, length) = (rng.below(size + 2), rng.below(size + 2));
+        let first = rng.below(size + 2);
+        let length = rng.below(size + 2);
         let (wanted, range) = match rng.below(8) {
             0 => (Self::Between(first, first + length + 1), format!("{first}-{}", first + length)),
             1 => (Self::Between(first, u64::MAX), format!("{first}-")),
@@ -75,14 +76,17 @@ impl Wanted {
 
 /// `GetObject` or `HeadObject`.
 pub(super) fn get(rng: &mut Rng, now: &State) -> Operation {
-    let (object, is_head) = (Object::draw_from(rng, now), rng.chance(0.25));
+    let object = Object::draw_from(rng, now);
+    let is_head = rng.chance(0.25);
     let mut get = Operation::on(if is_head { Method::HEAD } else { Method::GET }, &object);
     get.downloads = Some(object.clone());
-    let (file, request) = (now.file(&object.name), &mut get.request);
+    let file = now.file(&object.name);
+    let request = &mut get.request;
     let wanted = Wanted::draw(rng, file.map_or(0, File::size), request);
     let has_range = matches!(wanted, Wanted::Between(..) | Wanted::Last(_));
     let if_range = (has_range && rng.chance(0.2)).then(|| draw_etag(rng, file));
-    let (wants_checksum, as_type) = (rng.chance(0.5), rng.chance(0.1).then_some("text/csv"));
+    let wants_checksum = rng.chance(0.5);
+    let as_type = rng.chance(0.1).then_some("text/csv");
     if let Some(etag) = &if_range {
         request.header("if-range", etag);
     }

@@ -47,7 +47,8 @@ pub(super) struct Expected {
 
 impl Reply {
     pub(super) fn new(response: &http::Response<Bytes>, is_to_retry: bool) -> Self {
-        let (mut fields, body) = (Fields::new(), response.body().clone());
+        let mut fields = Fields::new();
+        let body = response.body().clone();
         let headers = response.headers().iter().map(|(name, value)| (name.as_str(), value));
         for (name, value) in BTreeMap::from_iter(headers) {
             let value = String::from_utf8_lossy(value.as_bytes());
@@ -142,7 +143,8 @@ impl Expected {
 
 /// Adds the text of each element that has no children.
 fn read_elements(document: &str, fields: &mut Fields) {
-    let (mut path, mut leaf) = (Vec::new(), None::<&str>);
+    let mut path = Vec::new();
+    let mut leaf = None::<&str>;
     let tags = document.split('<').filter_map(|it| it.split_once('>'));
     // The first two tags are the declaration and the root.
     for (tag, text) in tags.skip(2) {

@@ -93,7 +93,8 @@ impl Request {
         if rng.chance(0.2) {
             self.header("content-md5", content_md5(&body));
         }
-        (self.checksum, self.body) = (algorithm.map(|it| it.checksum(&body)), body);
+        self.checksum = algorithm.map(|it| it.checksum(&body));
+        self.body = body;
     }
 }
 
@@ -124,7 +125,8 @@ impl Invocation {
         };
         let is_url =
             matches!(signing, Signing::Presigned | Signing::PresignedVersion2 | Signing::Browser);
-        let (id, is_host_style) = ((!is_url).then(|| rng.uuid()), !is_bare && rng.chance(0.2));
+        let id = (!is_url).then(|| rng.uuid());
+        let is_host_style = !is_bare && rng.chance(0.2);
         Self { id, key: key.clone(), signing, is_host_style, attempts: 0 }
     }
 
@@ -149,7 +151,8 @@ impl Invocation {
             let time = cluster.wall_clock().as_secs() - request.clock_lag;
             let response = cluster.send(rng, Port::S3, |host| self.sign(request, host, time)).await;
             let outcome = response.map(|it| Reply::new(&it, self.attempts > 0));
-            let (summary, signing) = (outcome.as_ref().map(Reply::summary), self.signing);
+            let summary = outcome.as_ref().map(Reply::summary);
+            let signing = self.signing;
             cluster.note(format_args!("{request} ({signing:?} #{}): {summary:?}", self.attempts));
             self.attempts += u32::from(!matches!(outcome, Err(NoAnswer::NotSent)));
             if let Some(reply) = outcome.ok().filter(Reply::is_final) {

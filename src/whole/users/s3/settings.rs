@@ -43,7 +43,8 @@ fn set(now: &State, bucket: &'static str, is_admin: bool, setting: Setting) -> O
     let (subresource, document, change) = setting;
     let method = if document.is_some() { Method::PUT } else { Method::DELETE };
     let status = if document.is_some() && subresource != "policy" { 200 } else { 204 };
-    let (mut set, meant) = (Operation::within(bucket, method, bucket), Rc::clone(&change));
+    let mut set = Operation::within(bucket, method, bucket);
+    let meant = Rc::clone(&change);
     set.request.parameter(subresource, "").body = document.unwrap_or_default().into();
     let is_idle = move |state: &State| {
         let mut settings = state.settings(bucket);
@@ -72,7 +73,8 @@ fn policy(rng: &mut Rng, bucket: &str) -> Setting {
 /// Draws a rule whose date is the midnight before the run, or the one after it.
 fn lifecycle(rng: &mut Rng) -> Setting {
     let date = (EPOCH.as_secs() / DAY + u64::from(rng.chance(0.2))) * DAY;
-    let (prefix, (tags, tag)) = (*rng.pick(&["", "", "a"]), draw_tag(rng));
+    let prefix = *rng.pick(&["", "", "a"]);
+    let (tags, tag) = draw_tag(rng);
     let document = format!(
         "<LifecycleConfiguration><Rule><ID>old</ID><Status>Enabled</Status>\
          <Filter><And><Prefix>{prefix}</Prefix>{tag}</And></Filter>\
@@ -80,8 +82,10 @@ fn lifecycle(rng: &mut Rng) -> Setting {
         xml_date(date)
     );
     let mut rule = ExpiryRule::default();
-    (rule.id, rule.prefix) = ("old".to_owned(), prefix.to_owned());
-    (rule.tags, rule.date) = (tags, Some(date.cast_signed()));
+    rule.id = "old".to_owned();
+    rule.prefix = prefix.to_owned();
+    rule.tags = tags;
+    rule.date = Some(date.cast_signed());
     ("lifecycle", Some(document), Rc::new(move |it| it.expiry = vec![rule.clone()]))
 }
 
@@ -92,7 +96,8 @@ fn cors(rng: &mut Rng) -> Setting {
          <AllowedMethod>GET</AllowedMethod></CORSRule></CORSConfiguration>"
     );
     let mut rule = CorsRule::default();
-    (rule.origins, rule.methods) = (vec![origin], vec!["GET".to_owned()]);
+    rule.origins = vec![origin];
+    rule.methods = vec!["GET".to_owned()];
     ("cors", Some(document), Rc::new(move |it| it.cors = vec![rule.clone()]))
 }
 

@@ -20,7 +20,8 @@ pub(super) fn any(rng: &mut Rng, now: &State) -> Operation {
             amending(delete, now, object, 204, |it| set_tags(it, &Tags::new()))
         }
         _ => {
-            let (mut put, (tags, tag)) = (Operation::on(Method::PUT, &object), draw_tag(rng));
+            let mut put = Operation::on(Method::PUT, &object);
+            let (tags, tag) = draw_tag(rng);
             let document = format!("<Tagging><TagSet>{tag}</TagSet></Tagging>");
             put.request.parameter("tagging", "").body = document.into();
             amending(put, now, object, 200, move |it| set_tags(it, &tags))
@@ -51,7 +52,8 @@ fn get(object: Object) -> Operation {
 }
 
 fn set_acl(now: &State, object: Object, is_public: bool) -> Operation {
-    let (mut put, bucket) = (Operation::on(Method::PUT, &object), object.bucket);
+    let mut put = Operation::on(Method::PUT, &object);
+    let bucket = object.bucket;
     let acl = if is_public { "public-read" } else { "private" };
     put.request.parameter("acl", "").header("x-amz-acl", acl);
     put.may_refuse_if((400, "AccessControlListNotSupported"), move |state| {
@@ -69,13 +71,15 @@ fn amending(
     status: u16,
     change: impl Fn(&mut Attributes) + 'static,
 ) -> Operation {
-    let (mut wanted, has_level) = (Attributes::default(), now.has_settings());
+    let mut wanted = Attributes::default();
+    let has_level = now.has_settings();
     change(&mut wanted);
     let is_default = wanted == Attributes::default();
     operation.needs_object(&object);
     operation.refuses_if(NOT_IMPLEMENTED, move |state| !is_default && !state.has_settings());
     operation = operation.makes(move |it| {
-        let (old, new) = (it.before.file(&object.name)?, it.after.file(&object.name)?);
+        let old = it.before.file(&object.name)?;
+        let new = it.after.file(&object.name)?;
         let mut attributes = old.attributes.clone();
         attributes.etag = Some(etag(old).trim_matches('"').to_owned());
         change(&mut attributes);

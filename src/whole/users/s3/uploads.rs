@@ -48,7 +48,8 @@ struct Source {
 impl User<'_> {
     pub(super) async fn upload_in_parts(&mut self) -> Check {
         let Some(upload) = self.begin_upload().await? else { return Ok(()) };
-        let (history, mut parts) = (&self.cluster.history, BTreeMap::new());
+        let history = &self.cluster.history;
+        let mut parts = BTreeMap::new();
         let is_large = self.rng.chance(0.01);
         if is_large {
             let size = MIN_PART + *self.rng.pick(&[0, 1, 1000]);
@@ -87,7 +88,8 @@ impl User<'_> {
     }
 
     async fn begin_upload(&mut self) -> Check<Option<Rc<Upload>>> {
-        let (object, algorithm) = (Object::draw(self.rng), Algorithm::draw(self.rng));
+        let object = Object::draw(self.rng);
+        let algorithm = Algorithm::draw(self.rng);
         let mut begin = Operation::on(Method::POST, &object);
         let attributes = draw_attributes(self.rng, begin.request.parameter("uploads", ""));
         let is_composite = match algorithm.map(|it| it.name) {
@@ -125,7 +127,8 @@ impl User<'_> {
         number: u32,
         content: Bytes,
     ) -> Check<Option<Bytes>> {
-        let (mut put, sent) = (upload.operation(Method::PUT), content.clone());
+        let mut put = upload.operation(Method::PUT);
+        let sent = content.clone();
         let algorithm = upload.algorithm.filter(|_| self.rng.chance(0.8));
         put.request.content(self.rng, content.clone(), algorithm);
         put.is_unique = content.len() >= UNIQUE_BYTES;
@@ -136,7 +139,8 @@ impl User<'_> {
 
     /// Copies a part, and returns its content if it was stored.
     async fn copy_part(&mut self, upload: &Rc<Upload>, number: u32) -> Check<Option<Bytes>> {
-        let (mut copy, now) = (upload.operation(Method::PUT), self.cluster.history.latest());
+        let mut copy = upload.operation(Method::PUT);
+        let now = self.cluster.history.latest();
         let mut source = Source { name: copy.draw_source(self.rng, &now).name, range: None };
         if self.rng.chance(0.6) {
             let last = self.rng.below(now.file(&source.name).map_or(0, File::size) + 1);
@@ -171,7 +175,8 @@ impl Upload {
 
     /// Begins an operation that needs the upload to be open.
     fn operation(&self, method: Method) -> Operation {
-        let (mut operation, id) = (Operation::on(method, &self.object), self.id);
+        let mut operation = Operation::on(method, &self.object);
+        let id = self.id;
         operation.request.parameter("uploadId", id.simple());
         operation.refuses_if(NO_SUCH_UPLOAD, move |state| !state.uploads.contains_key(&id));
         operation
@@ -186,7 +191,9 @@ impl Upload {
         fields: (&'static str, fn(Algorithm) -> String),
         content: impl Fn(&State) -> Option<Bytes> + Clone + 'static,
     ) -> Operation {
-        let (id, this, new) = (self.id, Rc::clone(self), content.clone());
+        let id = self.id;
+        let this = Rc::clone(self);
+        let new = content.clone();
         operation.request.parameter("partNumber", number);
         operation.needs_size(move |state| {
             let parts = state.uploads.get(&id).into_iter().flat_map(|it| &it.parts);
@@ -194,9 +201,10 @@ impl Upload {
             Some(others + new(state)?.len() as u64)
         });
         let stored = move |state: &State| {
-            let (part, content) = (this.part(state, number)?, content(state)?);
-            let (etag, checksum) =
-                (plain_etag(&content), this.algorithm.map(|it| it.checksum(&content)));
+            let part = this.part(state, number)?;
+            let content = content(state)?;
+            let etag = plain_etag(&content);
+            let checksum = this.algorithm.map(|it| it.checksum(&content));
             let expected = Expected::status(200).with(fields.0, quoted(&etag));
             (part.label.etag == etag).then(|| expected.with_checksum(fields.1, checksum.as_ref()))
         };
@@ -209,7 +217,9 @@ impl Upload {
     }
 
     fn list_parts(&self, rng: &mut Rng) -> Operation {
-        let (id, after, limit) = (self.id, rng.below(3) as u32, rng.range(1..4) as usize);
+        let id = self.id;
+        let after = rng.below(3) as u32;
+        let limit = rng.range(1..4) as usize;
         let mut list = self.operation(Method::GET);
         list.request.parameter("part-number-marker", after).parameter("max-parts", limit);
         list.answers(move |state| {
@@ -239,7 +249,8 @@ impl Upload {
         parts: &BTreeMap<u32, Bytes>,
     ) -> Operation {
         let contents: Vec<&[u8]> = parts.values().map(|it| &it[..]).collect();
-        let (whole, etag) = (contents.concat(), joined_etag(&contents));
+        let whole = contents.concat();
+        let etag = joined_etag(&contents);
         let checksum = self.algorithm.map(|it| match self.is_composite {
             true => it.composite(&contents),
             false => it.checksum(&whole),
@@ -260,7 +271,8 @@ impl Upload {
         attributes.checksum = checksum.as_ref().map(Checksum::to_stored);
         let reply = Expected::status(200).with("ETag", quoted(attributes.etag.insert(etag)));
         if self.has_tried_to_complete.replace(true) {
-            let (this, reply) = (Rc::clone(self), reply.clone());
+            let this = Rc::clone(self);
+            let reply = reply.clone();
             complete = complete.answers(move |it| this.is_completed(it).then(|| reply.clone()));
         }
         let reply = reply.with_checksum(Algorithm::element, checksum.as_ref());
@@ -278,14 +290,16 @@ impl Upload {
     ) {
         let has_small_part = parts.values().rev().skip(1).any(|it| it.len() < MIN_PART);
         complete.refuses_if((400, "EntityTooSmall"), move |_| has_small_part);
-        let (id, size) = (self.id, parts.values().map(|it| it.len() as u64).sum());
+        let id = self.id;
+        let size = parts.values().map(|it| it.len() as u64).sum();
         complete.needs_size(move |state| state.uploads.get(&id).map(|_| size));
         let this = Rc::clone(self);
         complete.refuses(move |state| {
             conditions.refusal(state.file(&this.object.name)).filter(|_| !this.is_completed(state))
         });
         for (&number, content) in parts {
-            let (this, etag) = (Rc::clone(self), plain_etag(content));
+            let this = Rc::clone(self);
+            let etag = plain_etag(content);
             complete.refuses(move |state| match this.part(state, number) {
                 Some(part) => (part.label.etag != etag).then_some((400, "InvalidPart")),
                 None => (!this.is_completed(state)).then_some(NO_SUCH_UPLOAD),

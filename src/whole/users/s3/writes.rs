@@ -15,7 +15,8 @@ use crate::users::names;
 pub(super) fn put(rng: &mut Rng, now: &State) -> Operation {
     let object = if rng.chance(0.5) { Object::draw_from(rng, now) } else { Object::draw(rng) };
     let mut put = with_content(rng, now, &object, 0);
-    let (content, checksum) = (put.request.body.clone(), put.request.checksum.clone());
+    let content = put.request.body.clone();
+    let checksum = put.request.checksum.clone();
     let mut attributes = draw_attributes(rng, &mut put.request);
     attributes.etag = Some(plain_etag(&content));
     attributes.checksum = checksum.as_ref().map(Checksum::to_stored);
@@ -31,7 +32,8 @@ pub(super) fn append(rng: &mut Rng, now: &State) -> Operation {
     let offset = now.file(&object.name).map_or(0, File::size) + u64::from(rng.chance(0.1));
     let mut append = with_content(rng, now, &object, offset);
     append.request.header("x-amz-write-offset-bytes", offset);
-    let (content, checksum) = (append.request.body.clone(), append.request.checksum.clone());
+    let content = append.request.body.clone();
+    let checksum = append.request.checksum.clone();
     let name = object.name.clone();
     append.refuses(move |state| match state.file(&name) {
         Some(file) => (file.size() != offset).then_some((400, "InvalidWriteOffset")),
@@ -43,7 +45,8 @@ pub(super) fn append(rng: &mut Rng, now: &State) -> Operation {
             None => new.content == content && new.attributes.etag == Some(plain_etag(&content)),
             Some(old) => {
                 let mut kept = old.attributes.clone();
-                (kept.etag, kept.checksum) = (None, None);
+                kept.etag = None;
+                kept.checksum = None;
                 new.version() == (old.uuid, old.revision + 1)
                     && new.content.strip_suffix(&*content) == Some(&old.content)
                     && has_attributes(new, kept)
@@ -59,7 +62,8 @@ fn with_content(rng: &mut Rng, now: &State, object: &Object, offset: u64) -> Ope
     let same = now.file(&object.name).filter(|it| it.size() < 1000 && rng.chance(0.5));
     let content = same.map_or_else(|| names::content(rng), |it| it.content.clone());
     let algorithm = Algorithm::draw(rng);
-    let (mut put, size) = (Operation::on(Method::PUT, object), offset + content.len() as u64);
+    let mut put = Operation::on(Method::PUT, object);
+    let size = offset + content.len() as u64;
     put.request.content(rng, content, algorithm);
     put.draw_conditions(rng, now, "", object);
     put.needs_size(move |_| Some(size));
@@ -71,7 +75,8 @@ fn stored(file: &File, checksum: Option<&Checksum>) -> Expected {
 }
 
 pub(super) fn copy(rng: &mut Rng, now: &State) -> Operation {
-    let (target, algorithm) = (Object::draw(rng), Algorithm::draw(rng));
+    let target = Object::draw(rng);
+    let algorithm = Algorithm::draw(rng);
     let mut copy = Operation::on(Method::PUT, &target);
     let source = copy.draw_source(rng, now);
     copy.draw_conditions(rng, now, "", &target);
@@ -122,7 +127,8 @@ pub(super) fn rename(rng: &mut Rng, now: &State) -> Operation {
     rename.draw_conditions(rng, now, "", &target);
     let stays = source.name == target.name;
     rename.answers(move |_| stays.then(|| Expected::status(200))).makes(move |it| {
-        let (old, new) = (it.before.file(&source.name)?, it.after.file(&target.name)?);
+        let old = it.before.file(&source.name)?;
+        let new = it.after.file(&target.name)?;
         let is_moved = it.changes_exactly([&source.name, &target.name])
             && it.after.file(&source.name).is_none()
             && (new.uuid, &new.content, &new.attributes)

@@ -56,7 +56,8 @@ impl<'a> Audit<'a> {
     }
 
     fn report(&mut self, change: &Change) -> Check {
-        let (prefix, Change { index, kind, name, .. }) = (&self.prefix, change);
+        let prefix = &self.prefix;
+        let Change { index, kind, name, .. } = change;
         self.cluster.note(format_args!("a watch of `{prefix}`: {index} {kind} `{name:.60}`"));
         self.cluster.count("changes watched");
         let fits = |start: &u64| self.due_after(*start).as_ref() == Some(change);
@@ -67,14 +68,16 @@ impl<'a> Audit<'a> {
             "a watch of `{prefix}` reports {change:?}, but the next change is {:?}",
             self.due()
         );
-        (self.starts, self.seen) = (starts, self.seen + 1);
+        self.starts = starts;
+        self.seen = self.seen + 1;
         Ok(())
     }
 
     /// Checks a server's claim that it knows no changes up to `first`, or up to some index after
     /// the start. A run has so few changes that only starting from a snapshot can explain that.
     fn check_gone(&self, first: Option<u64>) -> Check {
-        let (history, start) = (&self.cluster.history, self.starts[0]);
+        let history = &self.cluster.history;
+        let start = self.starts[0];
         self.cluster.count("watches whose changes were gone");
         let mut later =
             (start + 1..=history.committed()).filter(|it| first.is_none_or(|first| first == *it));

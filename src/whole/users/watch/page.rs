@@ -51,13 +51,15 @@ struct Page<'a> {
 
 /// Opens the page in several tabs, so that a fault of one server is likely to meet a watch.
 pub(crate) async fn page(cluster: &Cluster, rng: &mut Rng) -> Check {
-    let (second, third) = (&mut rng.fork(), &mut rng.fork());
+    let second = &mut rng.fork();
+    let third = &mut rng.fork();
     try_join!(biased; tab(cluster, rng), tab(cluster, second), tab(cluster, third)).map(drop)
 }
 
 /// Listens for some seconds, at one server after the other.
 async fn tab(cluster: &Cluster, rng: &mut Rng) -> Check {
-    let (prefix, position) = (draw_prefix(rng), draw_start(cluster, rng));
+    let prefix = draw_prefix(rng);
+    let position = draw_start(cluster, rng);
     let from = position.map(|index| format!("&from={index}")).unwrap_or_default();
     let target = format!("/v1/watch?prefix={}{from}", escape(&prefix));
     let agent = *rng.pick(&["Mozilla/5.0", "curl/8"]);
@@ -78,10 +80,12 @@ async fn tab(cluster: &Cluster, rng: &mut Rng) -> Check {
 
 impl Page<'_> {
     async fn connect(&mut self, server: &Machine, request: Request<Bytes>) -> Check {
-        let (cluster, began) = (self.cluster, self.cluster.history.committed());
+        let cluster = self.cluster;
+        let began = self.cluster.history.committed();
         let opened = timeout(10 * SILENCE, cluster.open(server, Port::Api, |_| request)).await;
         let Ok(Ok(response)) = opened else { return Ok(()) };
-        let (status, mut body) = (response.status().as_u16(), response.into_body());
+        let status = response.status().as_u16();
+        let mut body = response.into_body();
         let starts = self.position.map_or(began..=cluster.history.committed(), |it| it..=it);
         cluster.note(format_args!("a page watches at {server} from {starts:?}: {status}"));
         let mut audit = Audit::new(cluster, &self.prefix, starts);
@@ -97,7 +101,8 @@ impl Page<'_> {
         body: &mut ResponseBody,
         audit: &mut Audit<'_>,
     ) -> Check {
-        let (mut buffer, mut probes) = (BytesMut::new(), Probes::default());
+        let mut buffer = BytesMut::new();
+        let mut probes = Probes::default();
         while self.cluster.now() < self.end {
             let Ok(next) = timeout(SILENCE, body.next()).await else {
                 self.check_silence(server, audit, &mut probes).await?;
@@ -135,7 +140,8 @@ impl Page<'_> {
             self.position,
             audit.due()
         );
-        (self.position, self.last_event_id) = (Some(index), Some(id.to_owned()));
+        self.position = Some(index);
+        self.last_event_id = Some(id.to_owned());
         Ok(())
     }
 
@@ -146,7 +152,8 @@ impl Page<'_> {
         audit: &Audit<'_>,
         probes: &mut Probes,
     ) -> Check {
-        let (due, has_id) = (audit.due(), self.position.is_some());
+        let due = audit.due();
+        let has_id = self.position.is_some();
         ensure!(
             has_id || probes.answered < PROBES_WITHOUT_ID,
             "watch_can_be_resumed",
@@ -162,7 +169,8 @@ impl Page<'_> {
             "stale_watch_ends",
             "{server} was not ready for {LONG_UNREADY:?}, and keeps a watch open"
         );
-        let (began, mut is_ready) = (self.cluster.now(), self.probe(server).await);
+        let began = self.cluster.now();
+        let mut is_ready = self.probe(server).await;
         let counts = is_ready.is_some() && (due.is_some() || !has_id);
         probes.answered = if counts { probes.answered + 1 } else { 0 };
         while is_ready == Some(false) && !probes.was_long_unready {

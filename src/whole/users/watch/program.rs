@@ -23,15 +23,19 @@ struct Watched(Cell<Option<Uuid>>);
 
 /// Watches for some seconds, perhaps slowly, and then catches up.
 pub(crate) async fn program(cluster: &Cluster, rng: &mut Rng) -> Check {
-    let (history, client) = (&cluster.history, cluster.client(rng).with_timeout(TIMEOUT));
-    let (ever, in_era) = (cluster.lasting::<Watched>(), cluster.shared::<Watched>());
+    let history = &cluster.history;
+    let client = cluster.client(rng).with_timeout(TIMEOUT);
+    let ever = cluster.lasting::<Watched>();
+    let in_era = cluster.shared::<Watched>();
     if let (Some(old), None) = (ever.0.get(), in_era.0.get()) {
         watch_in_vain(cluster, &client.of_founding(old), history.committed()).await?;
     } else if rng.chance(0.1) {
         watch_in_vain(cluster, &client, history.committed() + 1_000_000).await?;
     }
 
-    let (prefix, from, began) = (draw_prefix(rng), draw_start(cluster, rng), history.committed());
+    let prefix = draw_prefix(rng);
+    let from = draw_start(cluster, rng);
+    let began = history.committed();
     let opening = Audit::new(cluster, &prefix, [from.unwrap_or(began)]);
     let mut watch = match client.watch(from, &prefix).await {
         Ok(watch) => watch,
@@ -40,7 +44,8 @@ pub(crate) async fn program(cluster: &Cluster, rng: &mut Rng) -> Check {
     let starts = from.map_or(began..=history.committed(), |from| from..=from);
     cluster.note(format_args!("a program watches `{prefix}` from {starts:?}"));
     let mut audit = Audit::new(cluster, &prefix, starts);
-    let (end, slowness) = (cluster.now() + rng.millis(2000..12_000), *rng.pick(&[1, 1, 100, 3000]));
+    let end = cluster.now() + rng.millis(2000..12_000);
+    let slowness = *rng.pick(&[1, 1, 100, 3000]);
     while cluster.now() < end {
         // A wait that is given up must lose no change.
         let waited = timeout(rng.millis(1..3000), advance(&mut watch, &mut audit)).await;

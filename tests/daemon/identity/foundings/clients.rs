@@ -107,7 +107,8 @@ fn a_backup_takes_nothing_from_another_founding() {
     let cluster = RefCell::new(Cluster::alone(&[]));
     put(&cluster.borrow(), 1, "new0");
     let endpoints = vec![endpoints(&cluster.borrow()).parse().unwrap()];
-    let (folder, has_listed) = (tempfile::tempdir().unwrap(), Cell::new(false));
+    let folder = tempfile::tempdir().unwrap();
+    let has_listed = Cell::new(false);
     let progress = |_, _| {
         if !has_listed.replace(true) {
             begin_again(&mut cluster.borrow_mut());
@@ -161,7 +162,8 @@ impl Machine for Total {
 
 #[test]
 fn nor_does_a_client_of_nodes() {
-    let (folder, port) = (tempfile::tempdir().unwrap(), reserve_port(0).unwrap());
+    let folder = tempfile::tempdir().unwrap();
+    let port = reserve_port(0).unwrap();
     let members = [(1, port.local_addr().unwrap().as_socket().unwrap())];
     let data = folder.path().join("1");
     let builder = Node::<Total>::builder(1, &data).cluster("sums").members(members);
@@ -170,11 +172,13 @@ fn nor_does_a_client_of_nodes() {
         let client = node::block_on(connect::<Total>("sums", members).into_future()).unwrap();
         client.with_timeout(PATIENCE)
     };
-    let (first, old) = (start(), client());
+    let first = start();
+    let old = client();
     assert_eq!(node::block_on(old.propose(1)), Ok(1));
     first.stop_blocking().unwrap();
     fs::remove_dir_all(&data).unwrap();
-    let (_second, new) = (start(), client());
+    let _second = start();
+    let new = client();
     assert_eq!([10, 20].map(|it| node::block_on(new.propose(it))), [Ok(10), Ok(30)]);
     let error = node::block_on(old.with_timeout(Duration::from_secs(30)).propose(2)).unwrap_err();
     assert!(error.to_string().contains("different bootstrap ID"), "{error}");

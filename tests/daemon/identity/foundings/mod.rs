@@ -186,11 +186,13 @@ fn salvaging_twice_under_one_uuid_gives_two_foundings() {
     let mut cluster = Cluster::alone(&[]);
     put(&cluster, 1, "a");
     cluster.kill(1);
-    let (data, old) = (cluster.data(1), cluster.path("old"));
+    let data = cluster.data(1);
+    let old = cluster.path("old");
     fs::rename(&data, &old).unwrap();
     cluster.uuid = uuid::Uuid::new_v4().to_string();
     let tokens = [(); 2].map(|()| {
-        let (old, new) = (old.to_str().unwrap(), data.to_str().unwrap());
+        let old = old.to_str().unwrap();
+        let new = data.to_str().unwrap();
         assert_eq!(run(&["salvage", old, new, "--cluster", &cluster.uuid]).0, 0);
         cluster.serve(1, &[]);
         let token = lock(&cluster, 1);
@@ -211,10 +213,12 @@ fn a_salvaged_cluster_that_the_release_has_served_gets_no_id_by_an_upgrade() {
     cluster.leader();
     put(&cluster, 1, "a");
     cluster.kill(1);
-    let (data, old) = (cluster.data(1), cluster.path("old"));
+    let data = cluster.data(1);
+    let old = cluster.path("old");
     fs::rename(&data, &old).unwrap();
     cluster.uuid = uuid::Uuid::new_v4().to_string();
-    let (old, new) = (old.to_str().unwrap(), data.to_str().unwrap());
+    let old = old.to_str().unwrap();
+    let new = data.to_str().unwrap();
     assert_eq!(run(&["salvage", old, new, "--cluster", &cluster.uuid]).0, 0);
     cluster.install(1, Some(&Release::Second.program()));
     cluster.serve(1, &[]);
@@ -232,7 +236,8 @@ fn a_server_of_a_program_takes_the_founding_that_it_meets() {
     let cluster = Cluster::alone(&[]);
     let founding = get(&cluster, 1, "/livez").header("x-jangada-founding").unwrap().parse().ok();
     with_runtime(async {
-        let (uuid, role) = (cluster.uuid.parse().unwrap(), Role::Server(ServerId(2)));
+        let uuid = cluster.uuid.parse().unwrap();
+        let role = Role::Server(ServerId(2));
         let mut config = PeersConfig::new(uuid, role, cluster.security());
         config.peers = cluster.addresses();
         let peers = Peers::start(config, drop).await.unwrap();

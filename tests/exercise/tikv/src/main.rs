@@ -71,7 +71,8 @@ fn handle(node: &mut Node, event: &Value) -> Result<()> {
 }
 
 fn answer(node: &mut Node, event: &Value) -> Result<Value> {
-    let (mut messages, mut committed) = (Vec::new(), Vec::new());
+    let mut messages = Vec::new();
+    let mut committed = Vec::new();
     while node.has_ready() {
         let mut ready = node.ready();
         node.store().wl().append(ready.entries())?;
@@ -81,7 +82,8 @@ fn answer(node: &mut Node, event: &Value) -> Result<Value> {
         messages.extend(rest.take_messages());
         committed.extend(rest.take_committed_entries());
     }
-    let (raft, log) = (&node.raft, node.raft.raft_log.all_entries());
+    let raft = &node.raft;
+    let log = node.raft.raft_log.all_entries();
     let role = match raft.state {
         StateRole::Follower => "follower",
         StateRole::PreCandidate => "pre-candidate",
@@ -90,9 +92,11 @@ fn answer(node: &mut Node, event: &Value) -> Result<Value> {
     };
     let command =
         |it: &Entry| (!it.data.is_empty()).then(|| String::from_utf8_lossy(&it.data).into_owned());
-    let (mut send, mut saved_log) = (Vec::new(), Vec::new());
+    let mut send = Vec::new();
+    let mut saved_log = Vec::new();
     for it in messages {
-        let (kind, body) = (format!("{:?}", it.msg_type), it.write_to_bytes()?);
+        let kind = format!("{:?}", it.msg_type);
+        let body = it.write_to_bytes()?;
         send.push(
             json!({ "to": it.to, "message": { "type": kind, "term": it.term, "body": body } }),
         );

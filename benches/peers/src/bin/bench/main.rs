@@ -58,7 +58,8 @@ fn start<T: DeserializeOwned>(folder: &Path, line: &[String]) -> Result<T, Strin
 /// Measures everything in turn, round by round, so that other load on the machine affects all
 /// alike. Also returns the number of failed runs.
 fn measure_all(plan: &Plan, folder: &Path) -> (Results, usize) {
-    let (mut results, mut failures) = (Results::default(), 0);
+    let mut results = Results::default();
+    let mut failures = 0;
     let mut record_failure = |error: String| {
         eprintln!("failed: {error}");
         failures += 1;

@@ -44,7 +44,8 @@ pub fn all(plan: &Plan) -> Vec<Study> {
         studies.push(Study::Handover { count, latencies: &[10, 50] });
     }
     if plan.includes(Section::Snapshots) {
-        let (mebibytes, clients) = (plan.mebibytes, plan.beside_snapshots);
+        let mebibytes = plan.mebibytes;
+        let clients = plan.beside_snapshots;
         studies.push(Study::Snapshots { mebibytes, clients });
     }
     if plan.includes(Section::Restart) {

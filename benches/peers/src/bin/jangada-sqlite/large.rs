@@ -66,20 +66,24 @@ impl Drop for Process {
 
 pub(super) async fn run(mebibytes: &str) -> Result<(), String> {
     let mebibytes: u64 = mebibytes.parse().map_err(text)?;
-    let (folder, mut nodes, mut addresses) = (tempfile::tempdir().map_err(text)?, vec![], vec![]);
+    let folder = tempfile::tempdir().map_err(text)?;
+    let mut nodes = vec![];
+    let mut addresses = vec![];
     for _ in 0..3 {
         nodes.push(Process::start(folder.path(), &addresses)?);
         addresses.push(nodes[addresses.len()].read_line()?);
     }
     let db = open(folder.path(), &addresses).await?;
-    let (first_term, began) = (nodes[0].ask("term")?, Instant::now());
+    let first_term = nodes[0].ask("term")?;
+    let began = Instant::now();
     for batch in 0..mebibytes {
         let row = |row| sql(INSERT).bind(format!("{:-<1000}", batch * ROWS_PER_MIB + row));
         db.transaction((0..ROWS_PER_MIB).map(row)).await.map_err(text)?;
     }
     let fill = began.elapsed();
 
-    let (killed_peak, applied) = (nodes[2].ask("memory")?, nodes[2].ask("applied")?);
+    let killed_peak = nodes[2].ask("memory")?;
+    let applied = nodes[2].ask("applied")?;
     nodes.pop();
     let began = Instant::now();
     nodes.push(Process::start(folder.path(), &addresses[..2])?);
@@ -87,7 +91,8 @@ pub(super) async fn run(mebibytes: &str) -> Result<(), String> {
     while nodes[2].ask("applied")? < applied {
         sleep(Duration::from_millis(50)).await;
     }
-    let (restart, db) = (began.elapsed(), open(folder.path(), &addresses).await?);
+    let restart = began.elapsed();
+    let db = open(folder.path(), &addresses).await?;
     // The snapshots that the bulk load has caused must end before the next ones are measured.
     nodes.iter_mut().try_for_each(|node| node.ask("snapshot").map(drop))?;
     let calm_term = nodes[0].ask("term")?;
@@ -98,7 +103,8 @@ pub(super) async fn run(mebibytes: &str) -> Result<(), String> {
     let writer = tokio::spawn(longest_write(Notes(db), is_over.clone()));
     let began = Instant::now();
     nodes.iter_mut().try_for_each(|node| node.ask("snapshot").map(drop))?;
-    let (snapshots, began) = (began.elapsed(), Instant::now());
+    let snapshots = began.elapsed();
+    let began = Instant::now();
     nodes.push(Process::start(folder.path(), &addresses)?);
     nodes[3].read_line()?;
     nodes[3].ask("join")?;

@@ -44,7 +44,9 @@ fn builder(id: u64, folder: &Path, earlier: &[String]) -> Builder<Sqlite<Notes>>
 }
 
 async fn inserts(Cli { args }: Cli) -> Result<(), String> {
-    let (folder, mut nodes, mut addresses) = (tempfile::tempdir().map_err(text)?, vec![], vec![]);
+    let folder = tempfile::tempdir().map_err(text)?;
+    let mut nodes = vec![];
+    let mut addresses = vec![];
     for id in 1..=3 {
         let node = builder(id, folder.path(), &addresses).start().await.map_err(text)?;
         addresses.push(node.address().to_owned());

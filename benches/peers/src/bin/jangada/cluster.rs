@@ -71,7 +71,8 @@ pub fn options(servers: u64) -> SandboxOptions {
         ..Timing::default()
     };
     let raft = raft::Options { timing, ..raft::Options::default() };
-    let (record_commands, monitor) = (false, false);
+    let record_commands = false;
+    let monitor = false;
     SandboxOptions { servers, raft, record_commands, monitor, ..SandboxOptions::default() }
 }
 

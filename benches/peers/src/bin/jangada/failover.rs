@@ -57,7 +57,8 @@ pub fn failovers(setting: &Setting) -> Result<ElectionsReport, String> {
             let began = sandbox.clock().now();
             order(&sandbox, Order::Crash(old.into())).await?;
             let waiting = spawn_local({
-                let (client, clock) = (client.clone(), sandbox.clock());
+                let client = client.clone();
+                let clock = sandbox.clock();
                 async move { client.check_writable().await.map(|()| clock.now().since(began)) }
             });
             // Messages that the leader sent before it crashed have arrived by now, and reset the
@@ -90,7 +91,8 @@ pub fn handovers(setting: &Setting) -> Result<ElectionsReport, String> {
         for number in 0..setting.count {
             let (old, term) = setting.settle(&sandbox, number).await?;
             let to = ServerId((old.0 + u64::from(number) % (SERVERS - 1)) % SERVERS + 1);
-            let (stop, answers) = (Rc::new(Cell::new(false)), Rc::default());
+            let stop = Rc::new(Cell::new(false));
+            let answers = Rc::default();
             let writers = spawn_local(write_on(
                 sandbox.clone(),
                 setting.latency / TRIES,
@@ -142,8 +144,10 @@ async fn write_on(
 impl Setting {
     async fn sandbox(&self) -> Result<Sandbox, String> {
         let raft = raft::Options { timing: self.timing, ..raft::Options::default() };
-        let (record_commands, monitor) = (false, false);
-        let (servers, seed) = (SERVERS, self.seed);
+        let record_commands = false;
+        let monitor = false;
+        let servers = SERVERS;
+        let seed = self.seed;
         let sandbox = Sandbox::start(SandboxOptions {
             servers,
             seed,
@@ -153,8 +157,10 @@ impl Setting {
             ..SandboxOptions::default()
         })
         .map_err(|error| error.to_string())?;
-        let (from, to) = (Servers::All, Servers::All);
-        let (latency, jitter) = (self.latency, Duration::ZERO);
+        let from = Servers::All;
+        let to = Servers::All;
+        let latency = self.latency;
+        let jitter = Duration::ZERO;
         order(&sandbox, Order::Delay { from, to, latency, jitter }).await?;
         Ok(sandbox)
     }

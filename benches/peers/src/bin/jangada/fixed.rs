@@ -43,7 +43,8 @@ pub fn typed_writes(args: Args, each: u32) -> Result<u64, String> {
     let write = async {
         let (sandbox, count) = typed::start_counting(&args).await?;
         let client = |_| {
-            let (count, content) = (count.clone(), vec![7; args.bytes as usize]);
+            let count = count.clone();
+            let content = vec![7; args.bytes as usize];
             tokio::spawn(async move {
                 for _ in 0..each {
                     typed::write(count.clone(), Bytes::copy_from_slice(&content)).await?;

@@ -27,7 +27,8 @@ pub fn requests(puts: u32, gets: u32) -> Result<u32, String> {
     let work = async {
         let (sandbox, _) = start(options(SERVERS)).await?;
         let root = RootKey::new(b"only for benchmarks");
-        let (mut key, secret) = (AccessKey::new(KEY, root.check()), root.secret(KEY));
+        let mut key = AccessKey::new(KEY, root.check());
+        let secret = root.secret(KEY);
         key.grants.insert("*".to_owned(), Access::Admin);
         sandbox.client().create_key(key).await.map_err(|error| error.to_string())?;
         let service = Service::new(Rc::new(SandboxHost(sandbox.client())), root, &[]);

@@ -28,7 +28,8 @@ impl Source for Chunks {
 async fn load(path: &Path, bytes: u64) -> Result<LoadReport, String> {
     let (sandbox, _) = start(options(SERVERS)).await?;
     let client = sandbox.client();
-    let (began, cpu) = (Instant::now(), cpu_seconds());
+    let began = Instant::now();
+    let cpu = cpu_seconds();
     let source = Chunks(File::open(path).map_err(|error| format!("cannot read: {error}"))?);
     let loaded = client.load(FILE, bytes, source, false, |_| {}).await;
     loaded.map_err(|error| error.to_string())?;
@@ -63,7 +64,8 @@ fn generate(path: &Path, bytes: u64) -> io::Result<()> {
 /// Copies a file with reads and writes: `std::fs::copy` would only share blocks on some file
 /// systems.
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
-    let (mut source, mut target) = (File::open(from)?, File::create(to)?);
+    let mut source = File::open(from)?;
+    let mut target = File::create(to)?;
     let mut piece = vec![0; 1 << 20];
     loop {
         let length = source.read(&mut piece)?;
@@ -78,7 +80,8 @@ pub fn load_and_copy(mebibytes: u64, folder: Option<PathBuf>) -> Result<LoadRepo
     let folder = folder.unwrap_or_else(std::env::temp_dir);
     let failed = |error: io::Error| format!("{}: {error}", folder.display());
     let temporary = tempfile::tempdir_in(&folder).map_err(failed)?;
-    let (path, bytes) = (temporary.path().join(FILE), mebibytes << 20);
+    let path = temporary.path().join(FILE);
+    let bytes = mebibytes << 20;
     generate(&path, bytes).map_err(failed)?;
     let mut report = in_system(load(&path, bytes))?;
     let began = Instant::now();

@@ -40,7 +40,9 @@ pub async fn writes_beside(clients: u32, mebibytes: u64) -> Result<SnapshotsRepo
     let stop = Rc::new(Cell::new(false));
     let writers: Vec<_> = (0..clients)
         .map(|number| {
-            let (client, watch, stop) = (sandbox.client(), watch.clone(), stop.clone());
+            let client = sandbox.client();
+            let watch = watch.clone();
+            let stop = stop.clone();
             let name = name(u64::from(number) % files);
             spawn_local(async move {
                 while !stop.get() {
@@ -125,7 +127,8 @@ impl Observed {
     /// Carries out the order, and measures until this many snapshots are done and every server has
     /// applied what the leader had committed then.
     async fn during(&self, name: &str, order: Order, snapshots: u64) -> Result<Phase, String> {
-        let (began, until) = (Instant::now(), self.done.get() + snapshots);
+        let began = Instant::now();
+        let until = self.done.get() + snapshots;
         self.sandbox.order(order).await.map_err(|error| error.to_string())?;
         while self.done.get() < until {
             if began.elapsed() > SNAPSHOT_TIMEOUT {
@@ -172,7 +175,9 @@ impl Watch {
     /// Reads a line of the trace: a time, then perhaps `S1 -> S2 #7 AppendEntries term=…`.
     fn read_line(&mut self, line: &[u8]) {
         let mut words = line.split(|byte| *byte == b' ').skip(1);
-        let (from, arrow, to) = (words.next(), words.next(), words.next());
+        let from = words.next();
+        let arrow = words.next();
+        let to = words.next();
         let (Some(from), Some(b"->"), Some(to)) = (from, arrow, to) else { return };
         if !matches!(words.nth(1), Some(b"AppendEntries" | b"InstallSnapshot")) {
             return;

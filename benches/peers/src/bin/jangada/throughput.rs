@@ -20,7 +20,8 @@ pub async fn writes(args: &Args, servers: u64) -> Result<Measured, String> {
     let proposer = sandbox.proposer(leader).ok_or("the leader is gone")?;
     let content = vec![7; args.bytes as usize];
     let clients = (0..args.clients).map(|_| {
-        let (proposer, content) = (proposer.clone(), content.clone());
+        let proposer = proposer.clone();
+        let content = content.clone();
         async move || match proposer.propose(Bytes::copy_from_slice(&content)).await {
             Ok(_) => Ok(()),
             Err(error) => Err(format!("a write failed: {error}")),
@@ -75,10 +76,12 @@ async fn measure<W>(
 where
     W: AsyncFnMut() -> Result<(), String> + 'static,
 {
-    let (stop, answered) = (Rc::new(Cell::new(false)), Rc::new(Cell::new(0)));
+    let stop = Rc::new(Cell::new(false));
+    let answered = Rc::new(Cell::new(0));
     let clients: Vec<JoinHandle<Result<(), String>>> = clients
         .map(|mut write| {
-            let (stop, answered) = (stop.clone(), answered.clone());
+            let stop = stop.clone();
+            let answered = answered.clone();
             spawn_local(async move {
                 while !stop.get() {
                     write().await?;

@@ -128,7 +128,8 @@ impl Missing {
         if self.open.is_empty() {
             return chunks;
         }
-        let (mut walk, mut flat) = (ChunkWalk::new(chunks.into()), Vec::new());
+        let mut walk = ChunkWalk::new(chunks.into());
+        let mut flat = Vec::new();
         while let Some(id) = walk.advance() {
             match self.open.get(&id) {
                 Some(list) => walk.enter(list, 0),

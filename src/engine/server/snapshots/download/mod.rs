@@ -131,7 +131,8 @@ impl SnapshotDownload {
     /// `more_chunks`, some of these are chunks. The list takes no space on the disk: even a full
     /// one may learn that there is a smaller snapshot.
     pub(crate) fn next_requests(&mut self, now: Time, more_chunks: bool) -> Vec<SnapshotPart> {
-        let (mut wants, retry_after) = (Vec::new(), self.retry_after);
+        let mut wants = Vec::new();
+        let retry_after = self.retry_after;
         self.progress_at.get_or_insert(now);
         for (place, (part, requested_at)) in self.requested.iter_mut().enumerate() {
             let waited = now.since(self.moving_at.max(*requested_at));

@@ -64,7 +64,8 @@ impl Files {
 
     /// Adds a file that was [checked](Self::check_new_file).
     pub(crate) fn write(&mut self, uuid: Uuid, file: File) -> Answer {
-        let (modified, etag) = (file.attributes.modified, file.etag(uuid));
+        let modified = file.attributes.modified;
+        let etag = file.etag(uuid);
         let (file, replaced) = self.add_file(uuid, file);
         Answer::Written(Written { file, modified, etag, replaced })
     }
@@ -77,7 +78,8 @@ impl Files {
         replace: bool,
     ) -> Reply {
         let (uuid, file) = self.catalogue.resolve(file)?;
-        let (name, revision) = (extended_name(name)?, file.revision());
+        let name = extended_name(name)?;
+        let revision = file.revision();
         match self.catalogue.named(name.as_str()) {
             Some((uuid, _)) if !replace => return Err(Refusal::NameExists { name, uuid }),
             Some((holder, _)) if holder == uuid => {
@@ -100,7 +102,8 @@ impl Files {
     ) -> Reply {
         let (uuid, file) = self.catalogue.resolve(file)?;
         attributes.check()?;
-        let (before, index) = (Before::changed(file), entry.index);
+        let before = Before::changed(file);
+        let index = entry.index;
         let attributes = file.attributes.replaced(attributes, entry.time);
         let file = self.catalogue.change(uuid, |file| file.set_attributes(attributes, index))?;
         self.changes.push(ChangeRecord::new(index, uuid, file, ChangeKind::AttributesSet, before));
@@ -141,7 +144,8 @@ impl Files {
 
 /// Describes a file that was there before the command.
 pub(crate) fn written(uuid: Uuid, file: &File) -> Answer {
-    let (modified, etag) = (file.attributes.modified, file.etag(uuid));
+    let modified = file.attributes.modified;
+    let etag = file.etag(uuid);
     Answer::Written(Written { file: file.info(uuid), modified, etag, replaced: None })
 }
 

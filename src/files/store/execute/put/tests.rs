@@ -57,7 +57,8 @@ fn attributes_are_bounded_and_could_be_headers() {
     let most = typed(&"t".repeat(MAX_HEADERS)).content_type;
     let largest = Attributes { content_type: most, ..metadata("k", &"v".repeat(MAX_METADATA - 1)) };
     harness.put("a", b"", largest.clone()).unwrap();
-    let (bytes, limit) = (MAX_METADATA as u64 + 1, MAX_METADATA as u64);
+    let bytes = MAX_METADATA as u64 + 1;
+    let limit = MAX_METADATA as u64;
     let refused = harness.put("a", b"", metadata("k", &"v".repeat(MAX_METADATA)));
     assert_eq!(refused, Err(Refusal::MetadataTooLarge { bytes, limit }));
     for bad in [
@@ -104,7 +105,8 @@ fn only_new_commands_take_extended_names() {
 
 #[test]
 fn a_copy_shares_the_chunks_and_outlives_its_original() {
-    let (mut harness, chunks) = (Harness::with_attributes(), MemoryChunkStore::default());
+    let mut harness = Harness::with_attributes();
+    let chunks = MemoryChunkStore::default();
     harness.store.set_chunk_store(Box::new(chunks.clone()));
     let content = [pattern(100_000, 1), b"tail".to_vec()];
     harness.put("a", &content[0], plain()).unwrap();
@@ -203,7 +205,8 @@ fn limits_rise_with_the_level_unless_a_program_has_chosen_them() {
     harness.put("a", b"", plain()).unwrap();
     assert_eq!(harness.store.usage().capacity, Capacity { files: 7, ..Capacity::default() });
 
-    let (mut frozen, mut restore) = (first, harness.store.restore());
+    let mut frozen = first;
+    let mut restore = harness.store.restore();
     while let Some((id, chunk)) = frozen.next_chunk() {
         restore.feed(id, &chunk.unwrap()).unwrap();
     }

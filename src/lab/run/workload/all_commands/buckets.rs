@@ -18,7 +18,8 @@ impl AllCommands {
     }
 
     pub(super) fn configure_bucket(&mut self) -> Command {
-        let (name, mut change) = (self.bucket(), BucketChange::default());
+        let name = self.bucket();
+        let mut change = BucketChange::default();
         if self.one_in(8) {
             change = BucketSettings::default().into();
         } else {
@@ -53,7 +54,8 @@ impl AllCommands {
     /// Draws a rule that is due at once, or only when clocks have jumped. One of 0 days is invalid.
     fn rule(&mut self) -> ExpiryRule {
         let mut rule = ExpiryRule::default();
-        (rule.prefix, rule.disabled) = (self.prefix(), self.one_in(8));
+        rule.prefix = self.prefix();
+        rule.disabled = self.one_in(8);
         match self.one_in(3) {
             true => rule.days = Some(*self.choose(&[0, 1, 1, 1, 7, 8])),
             false => rule.date = Some((FIRST_DATE / DAY + self.choose(&[0, 0, 0, 1, 9])) * DAY),

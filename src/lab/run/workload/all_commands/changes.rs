@@ -43,13 +43,16 @@ impl AllCommands {
             14..16 => (self.configure_bucket(), Bytes::new()),
             _ => (self.on_the_store(), Bytes::new()),
         };
-        let (command, key) = (self.with_condition(command, 3), self.key());
+        let command = self.with_condition(command, 3);
+        let key = self.key();
         self.change(command, data, key).await;
     }
 
     /// Draws a change that can be part of a batch.
     async fn on_a_file(&mut self) -> Change {
-        let (uuid, name, file) = (self.new_uuid(), self.any_name(), self.reference());
+        let uuid = self.new_uuid();
+        let name = self.any_name();
+        let file = self.reference();
         let replace = !self.one_in(4);
         let command = match self.below(15) {
             _ if self.state.files.len() > MANY_FILES => {
@@ -86,7 +89,8 @@ impl AllCommands {
                 self.kind("set acl", Command::SetAcl { file, is_public })
             }
             13 => {
-                let (attributes, tags) = (self.maybe(Self::attributes), self.maybe(Self::tags));
+                let attributes = self.maybe(Self::attributes);
+                let tags = self.maybe(Self::tags);
                 let is_public = self.one_in(2);
                 let copy = Command::CopyObject { file, uuid, name, attributes, tags, is_public };
                 self.kind("copy object", copy)
@@ -109,7 +113,8 @@ impl AllCommands {
     }
 
     async fn on_an_upload(&mut self) -> Change {
-        let (count, known) = (self.state.uploads.len(), self.some_upload());
+        let count = self.state.uploads.len();
+        let known = self.some_upload();
         let Some((upload, open)) = known.filter(|_| count >= MANY_UPLOADS || !self.one_in(6))
         else {
             let upload = Multipart::new(self.any_name(), self.new_uuid());
@@ -164,7 +169,10 @@ impl AllCommands {
             0 => completion.parts.reverse(),
             1 => completion.min_part_bytes = 1024,
             2 => completion.replace = false,
-            3..6 => (completion.etag, completion.checksum) = (Some(self.text()), Some(self.text())),
+            3..6 => {
+                completion.etag = Some(self.text());
+                completion.checksum = Some(self.text());
+            }
             _ => {}
         }
         completion
@@ -232,7 +240,8 @@ impl AllCommands {
         if !self.one_in(4) {
             return (size as u64, None, content);
         }
-        let (upload, cut) = (self.new_uuid(), 1 + self.below(size as u64 - 1) as usize);
+        let upload = self.new_uuid();
+        let cut = 1 + self.below(size as u64 - 1) as usize;
         let kinds = std::mem::take(&mut self.kinds);
         for chunk in [0..cut, cut..size] {
             let (kind, command) = stage(upload, chunk.start as u64);
@@ -250,8 +259,14 @@ impl AllCommands {
         let text = self.text();
         match self.below(6) {
             0 => attributes.modified = Some(Timestamp::from_nanos(self.below(1 << 61) as i64)),
-            1 => (attributes.mode, attributes.content_type) = (Some(0o640), Some(text)),
-            2 => (attributes.etag, attributes.checksum) = (Some(text), self.maybe(Self::text)),
+            1 => {
+                attributes.mode = Some(0o640);
+                attributes.content_type = Some(text);
+            }
+            2 => {
+                attributes.etag = Some(text);
+                attributes.checksum = self.maybe(Self::text);
+            }
             3 => drop(attributes.metadata.insert("by".to_owned(), text)),
             4 => drop(attributes.headers.insert("expires".to_owned(), text)),
             _ => {}
@@ -275,11 +290,13 @@ impl AllCommands {
                 self.kind("if revision", command.if_revision(name, revision))
             }
             2 | 3 => {
-                let (versions, is) = (Vec::from_iter(version), !self.one_in(4));
+                let versions = Vec::from_iter(version);
+                let is = !self.one_in(4);
                 self.kind("if version", command.if_version(name, versions, is))
             }
             4 => {
-                let (key, bucket) = (self.access_key(), self.bucket());
+                let key = self.access_key();
+                let bucket = self.bucket();
                 let granted = Condition::Granted { key, bucket, access: *self.choose(&ACCESS) };
                 self.kind("when granted", command.when(vec![granted]))
             }

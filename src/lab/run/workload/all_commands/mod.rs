@@ -173,7 +173,8 @@ impl AllCommands {
 
     /// Returns a name that usually exists, and its file.
     fn some_file(&mut self) -> (String, Option<Rc<File>>) {
-        let (state, place) = (Rc::clone(&self.state), self.below(1000) as usize);
+        let state = Rc::clone(&self.state);
+        let place = self.below(1000) as usize;
         let existing = state.files.keys().nth(place % state.files.len().max(1));
         let name = existing.filter(|_| !self.one_in(8)).cloned().unwrap_or_else(|| self.any_name());
         let file = state.files.get(&name).cloned();

@@ -15,12 +15,14 @@ impl AllCommands {
             0..2 => return self.watch().await,
             2..4 => self.about_the_past(),
             4 => {
-                let (bucket, query) = (self.bucket(), Box::new(self.about_the_present()));
+                let bucket = self.bucket();
+                let query = Box::new(self.about_the_present());
                 self.kind("in bucket", Query::InBucket { bucket, query })
             }
             5 => {
-                let (key, bucket, access) =
-                    (self.access_key(), self.bucket(), *self.choose(&ACCESS));
+                let key = self.access_key();
+                let bucket = self.bucket();
+                let access = *self.choose(&ACCESS);
                 let query = Box::new(self.about_the_present());
                 self.kind("if granted", Query::Granted { key, bucket, access, query })
             }
@@ -38,7 +40,8 @@ impl AllCommands {
 
     /// Asks for the next page of changes, at whatever server.
     async fn watch(&mut self) {
-        let (after, limit) = (self.watched, *self.choose(&[1, 7, 500]));
+        let after = self.watched;
+        let limit = *self.choose(&[1, 7, 500]);
         let query = self.kind("watch", Query::Changes { after, limit });
         match self.query(query).await {
             Ok(ClientResponse { answer: Answer::Changes { next, .. }, .. })
@@ -75,7 +78,8 @@ impl AllCommands {
             },
             false => self.about_the_present(),
         });
-        let (key, bucket) = (AccessKey::ANONYMOUS.to_owned(), self.bucket());
+        let key = AccessKey::ANONYMOUS.to_owned();
+        let bucket = self.bucket();
         let access = if self.one_in(10) { Access::Write } else { Access::Read };
         self.kind("if public", Query::Granted { key, bucket, access, query })
     }
@@ -105,7 +109,8 @@ impl AllCommands {
             7 => {
                 let known = self.some_upload().map(|(upload, _)| upload);
                 let upload = known.unwrap_or_else(|| Multipart::new(file, Uuid::nil()));
-                let (after, limit) = (self.below(2) as u32, 1 + self.below(3));
+                let after = self.below(2) as u32;
+                let limit = 1 + self.below(3);
                 self.kind("list parts", Query::Parts { upload, after, limit })
             }
             _ => {
@@ -118,11 +123,13 @@ impl AllCommands {
     fn about_the_past(&mut self) -> Query {
         let ago = self.below(12) as usize;
         self.state = self.model.borrow().state(ago);
-        let (index, (file, known)) = (self.state.index, self.some_file());
+        let index = self.state.index;
+        let (file, known) = self.some_file();
         let (offset, limit) = self.range(known.as_ref().map_or(0, |file| file.size()));
         match (self.below(5), known) {
             (0 | 1, Some(known)) => {
-                let (uuid, revision) = (known.uuid, known.revision);
+                let uuid = known.uuid;
+                let revision = known.revision;
                 self.kind(
                     "range of a revision",
                     Query::ReadRevision { uuid, revision, offset, limit },

@@ -260,8 +260,8 @@ fn report_is_the_only_output_and_its_command_replays_the_failure() {
     assert_eq!(output.matches("panicked at").count(), 1, "{output}");
     let command = output.lines().find_map(|line| line.split_once("JANGADA_SCENARIO=")).unwrap().1;
     let (file, command) = command.split_once(" cargo test ").unwrap();
-    let (file, (_, arguments)) =
-        (file.trim_matches(['\'', ';']), command.split_once("-- ").unwrap());
+    let file = file.trim_matches(['\'', ';']);
+    let (_, arguments) = command.split_once("-- ").unwrap();
     let replayed = fail(&Vec::from_iter(arguments.split(' ')), file);
     fs::remove_file(file).unwrap();
     let from = |output: &str, start| {
@@ -277,7 +277,8 @@ fn report_is_the_only_output_and_its_command_replays_the_failure() {
 
 #[test]
 fn worlds_are_scenarios_that_need_no_generator() {
-    let (generators, options) = (bank::<CORRECT>().generators(), bank::<CORRECT>().options);
+    let generators = bank::<CORRECT>().generators();
+    let options = bank::<CORRECT>().options;
     for seed in 0..24 {
         let world = World::expand_for(Some(&generators), seed, options);
         assert_eq!(world, World::expand_for(Some(&generators), seed, options));

@@ -62,7 +62,8 @@ impl<const BUG: u8> Machine for Queue<BUG> {
             }
             Command::Take => {
                 let visible = self.jobs.iter_mut().find(|(_, job)| job.hidden_until.is_none());
-                let ((id, job), now) = (visible.ok_or(Refusal::Empty)?, context.time());
+                let (id, job) = visible.ok_or(Refusal::Empty)?;
+                let now = context.time();
                 let receipt = mix(mix(context.index(), now.as_millis() as u64), self.pushed);
                 *job = Job { receipt: Some(receipt), hidden_until: Some(now + VISIBILITY) };
                 context.wake_at(if BUG == RESTLESS { now } else { now + VISIBILITY });

@@ -206,7 +206,8 @@ fn same_program_passes_as_its_own_upgrade() {
 
 #[test]
 fn worlds_replace_servers_in_every_way() {
-    let (generators, options) = (upgrade::<CORRECT>().generators(), upgrade::<CORRECT>().options);
+    let generators = upgrade::<CORRECT>().generators();
+    let options = upgrade::<CORRECT>().options;
     let worlds = SEEDS.map(|seed| World::expand_for(Some(&generators), seed, options).scenario);
     let text = String::from_iter(worlds.map(|scenario| scenario.to_string()));
     let ways =
