@@ -90,9 +90,10 @@ fn survives_faults() {
     jangada_lab::Simulation::<Bank>::new(|rng| {
         let account = rng.choose(&ACCOUNTS).to_owned();
         let amount = rng.range(1..100);
-        match rng.chance(0.5) {
-            true => Command::Deposit(account, amount),
-            false => Command::Withdraw(account, amount),
+        if rng.chance(0.5) {
+            Command::Deposit(account, amount)
+        } else {
+            Command::Withdraw(account, amount)
         }
     })
     .queries(|rng| rng.choose(&ACCOUNTS).to_owned())

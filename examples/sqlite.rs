@@ -123,9 +123,10 @@ fn survives_faults() {
     jangada_lab::Simulation::<Sqlite<Bank>>::new(|rng| {
         let from = rng.range(1..5);
         let to = rng.range(1..5);
-        match rng.chance(0.3) {
-            true => vec![open_account(rng.choose(&["ada", "bob", "cyd"]))],
-            false => transfer(Transfer { from, to, amount: rng.range(1..150) }),
+        if rng.chance(0.3) {
+            vec![open_account(rng.choose(&["ada", "bob", "cyd"]))]
+        } else {
+            transfer(Transfer { from, to, amount: rng.range(1..150) })
         }
     })
     .queries(|_| sql("SELECT * FROM accounts ORDER BY id"))

@@ -44,9 +44,10 @@ unsafe impl GlobalAlloc for Allocator {
         count_chunks(layout.size());
         count_block(layout, 1);
         // `MiMalloc` always takes the slower way for blocks with a special alignment.
-        match layout.align() <= align_of::<usize>() {
-            true => unsafe { mi_malloc(layout.size()).cast() },
-            false => unsafe { MiMalloc.alloc(layout) },
+        if layout.align() <= align_of::<usize>() {
+            unsafe { mi_malloc(layout.size()).cast() }
+        } else {
+            unsafe { MiMalloc.alloc(layout) }
         }
     }
 

@@ -77,12 +77,13 @@ pub(super) fn file() -> impl TypedValueParser<Value = PathBuf> {
 
 /// Parses the path of a directory.
 pub(super) fn directory() -> impl TypedValueParser<Value = PathBuf> {
-    file().try_map(|path| match jangada_text::is_standard(&path) {
-        true => {
+    file().try_map(|path| {
+        if jangada_text::is_standard(&path) {
             Err("expected a directory, but `-` means standard input or output; write ./- for a \
                  directory with that name")
+        } else {
+            Ok(path)
         }
-        false => Ok(path),
     })
 }
 
@@ -111,9 +112,12 @@ pub(crate) fn init(arguments: &Init) -> Outcome {
     let machine = machine_note(data);
     let data = data.display();
     let voters = voters.join(", ");
-    let message = made.map(|(cluster, is_new)| match is_new {
-        true => format!("{data} is {id} of cluster {cluster}, founded by {voters}"),
-        false => format!("{data} is already {id} of cluster {cluster}{machine}"),
+    let message = made.map(|(cluster, is_new)| {
+        if is_new {
+            format!("{data} is {id} of cluster {cluster}, founded by {voters}")
+        } else {
+            format!("{data} is already {id} of cluster {cluster}{machine}")
+        }
     });
     finish("init", message)
 }
@@ -122,10 +126,7 @@ pub(crate) fn init(arguments: &Init) -> Outcome {
 pub(crate) fn join_cluster(arguments: &Join) -> Outcome {
     let Join { server: ServerArguments { id, data }, cluster, damaged } = arguments;
     let identity = Identity { cluster: *cluster, server: *id };
-    let made = match damaged {
-        true => rejoin(data, &identity),
-        false => join(data, &identity).map(|()| None),
-    };
+    let made = if damaged { rejoin(data, &identity) } else { join(data, &identity).map(|()| None) };
     finish(
         "join",
         made.map(|aside| {

@@ -46,9 +46,12 @@ fn parse_servers(text: &str) -> Result<Servers, String> {
 /// Draws a trace. Exits with 0, or with 2 if it cannot be read, drawn or written.
 pub(crate) fn run(arguments: &Arguments) -> Outcome {
     let Arguments { trace, output, from, to, servers, title } = arguments;
-    let name = || match jangada_text::is_standard(trace) {
-        true => "trace".to_owned(),
-        false => trace.file_stem().unwrap_or_default().to_string_lossy().into_owned(),
+    let name = || {
+        if jangada_text::is_standard(trace) {
+            "trace".to_owned()
+        } else {
+            trace.file_stem().unwrap_or_default().to_string_lossy().into_owned()
+        }
     };
     let view = View {
         title: title.clone().unwrap_or_else(name),

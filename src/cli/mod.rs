@@ -42,9 +42,10 @@ use jangada::files::escape_control;
 use self::remote::lock::watchdog;
 
 /// What the commands whose speed matters say in a build without optimizations.
-const DEBUG_BUILD_NOTE: Option<&str> = match cfg!(debug_assertions) {
-    true => Some("this is a debug build; `cargo build --release` produces a much faster one"),
-    false => None,
+const DEBUG_BUILD_NOTE: Option<&str> = if cfg!(debug_assertions) {
+    Some("this is a debug build; `cargo build --release` produces a much faster one")
+} else {
+    None
 };
 
 /// Raft on the actix actor framework, with a replicated file store on top.

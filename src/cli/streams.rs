@@ -8,16 +8,18 @@ use std::path::Path;
 use jangada_text::{expand_home, is_standard};
 
 pub(super) fn open(path: &Path) -> io::Result<Box<dyn BufRead>> {
-    Ok(match is_standard(path) {
-        true => Box::new(io::stdin().lock()),
-        false => Box::new(BufReader::new(File::open(expand_home(path))?)),
+    Ok(if is_standard(path) {
+        Box::new(io::stdin().lock())
+    } else {
+        Box::new(BufReader::new(File::open(expand_home(path))?))
     })
 }
 
 pub(super) fn create(path: &Path) -> io::Result<BufWriter<Box<dyn Write>>> {
-    Ok(BufWriter::new(match is_standard(path) {
-        true => Box::new(UntilClosed(io::stdout())),
-        false => Box::new(File::create(expand_home(path))?),
+    Ok(BufWriter::new(if is_standard(path) {
+        Box::new(UntilClosed(io::stdout()))
+    } else {
+        Box::new(File::create(expand_home(path))?)
     }))
 }
 

@@ -11,9 +11,8 @@ use jangada::client::AccessKey;
 pub(super) fn ignore_empty(command: clap::Command) -> clap::Command {
     let is_empty = |name: &OsStr| std::env::var_os(name).is_some_and(|value| value.is_empty());
     command
-        .mut_args(|arg| match arg.get_env().is_some_and(is_empty) {
-            true => arg.env(None::<&'static str>),
-            false => arg,
+        .mut_args(|arg| {
+            if arg.get_env().is_some_and(is_empty) { arg.env(None::<&'static str>) } else { arg }
         })
         .mut_subcommands(ignore_empty)
 }
@@ -56,8 +55,9 @@ pub(in crate::cli) fn s3_key_variables(key: &AccessKey) -> [(&'static str, Strin
 /// Writes a text as one word of a POSIX shell.
 pub(crate) fn quote(text: &str) -> Cow<'_, str> {
     let is_plain = |it: char| it.is_ascii_alphanumeric() || "/.,:_-+@".contains(it);
-    match !text.is_empty() && text.chars().all(is_plain) {
-        true => text.into(),
-        false => format!("'{}'", text.replace('\'', r"'\''")).into(),
+    if !text.is_empty() && text.chars().all(is_plain) {
+        text.into()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''")).into()
     }
 }

@@ -397,11 +397,12 @@ fn check(
         }
         _ => false,
     };
-    match fits {
-        true => Ok((found.to_owned(), sent)),
-        false => Err(answer.invalid(
+    if fits {
+        Ok((found.to_owned(), sent))
+    } else {
+        Err(answer.invalid(
             "it sends other bytes than were asked for; does a proxy change or remove `Range`?",
-        )),
+        ))
     }
 }
 

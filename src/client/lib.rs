@@ -125,9 +125,10 @@ jangada_engine::impl_debug!(Client, Download<'_>, FileList<'_>, Lock, Watch<'_>)
 /// # Panics
 /// If the system refuses a runtime.
 pub fn run<F: Future>(program: F) -> F::Output {
-    let done = match is_in_runtime() {
-        true => Background::get().map(|background| background.block_on(program)),
-        false => jangada_engine::run(ClockKind::Real, program),
+    let done = if is_in_runtime() {
+        Background::get().map(|background| background.block_on(program))
+    } else {
+        jangada_engine::run(ClockKind::Real, program)
     };
     done.unwrap_or_else(|error| panic!("cannot create the async runtime: {error}"))
 }

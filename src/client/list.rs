@@ -104,9 +104,10 @@ impl FileList<'_> {
             ("delimiter", self.is_one_level.then(|| "/".to_owned())),
         ];
         let request = Request::get(with_query("/v1/files", &parameters));
-        let answer = match self.is_one_level {
-            true => self.client.call_recent_route(request).await?,
-            false => self.client.call(request).await?,
+        let answer = if self.is_one_level {
+            self.client.call_recent_route(request).await?
+        } else {
+            self.client.call(request).await?
         };
         let page = answer.json()?;
         check_page(&page, self.after.as_deref()).map_err(|reason| answer.invalid(reason))?;

@@ -133,9 +133,10 @@ impl Client {
             whole = whole.header(CONTENT_TYPE, kind);
         }
         let whole = whole.content(&content.pinned().await?, meter);
-        let answer = match options.attributes == Attributes::default() {
-            true => self.call(whole).await,
-            false => self.call_recent_route(whole).await,
+        let answer = if options.attributes == Attributes::default() {
+            self.call(whole).await
+        } else {
+            self.call_recent_route(whole).await
         };
         let answer = answer.map_err(Content::explain)?;
         let stored: FileInfo = answer.json()?;

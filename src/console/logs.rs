@@ -133,10 +133,14 @@ fn rows(after: Index, logs: &[Log]) -> Vec<Row<'_>> {
                 _ => RowKind::Conflict,
             };
             let mark = if committed { "" } else { UNCOMMITTED };
-            let cell = |log: &Log| match log.1.contains(entry) {
-                true => format!("{}{mark}", entry.term),
-                false if place > 0 => String::new(),
-                false => placeholder(log, index).to_owned(),
+            let cell = |log: &Log| {
+                if log.1.contains(entry) {
+                    format!("{}{mark}", entry.term)
+                } else if place > 0 {
+                    String::new()
+                } else {
+                    placeholder(log, index).to_owned()
+                }
             };
             let cells = logs.iter().map(cell).collect();
             rows.push(Row { kind, first: index, last: index, cells, command: &entry.command });

@@ -55,9 +55,10 @@ pub(super) fn open_at_end(
 /// Opens the console in virtual time, on a new cluster of a user's own state machine or of the file
 /// store.
 pub(super) fn open(options: &Options, machine: Option<&Blueprint>) -> ExitCode {
-    exit_code(match is_interactive() {
-        true => run(with_machine(new_timeline(options), machine), Path::new(""), options.session),
-        false => run_piped(prompt::piped_lines(), options, machine),
+    exit_code(if is_interactive() {
+        run(with_machine(new_timeline(options), machine), Path::new(""), options.session)
+    } else {
+        run_piped(prompt::piped_lines(), options, machine)
     })
 }
 
@@ -86,21 +87,20 @@ pub(super) fn run_piped(
     screen.echoes = false;
     let screen = Rc::new(screen);
     let wall_clock = Rc::new(WallClock::new(false)?);
-    let timeline = match wall_clock.block_on(piped::is_scenario(&mut lines))? {
-        false => new_timeline(options),
-        true => {
-            let read = piped::read_scenario(&mut lines, options);
-            let file = Path::new(piped::NAME);
-            let read = wall_clock.block_on(read)?;
-            let read = read.map_err(|error| Failure::Scenario { file: file.into(), error });
-            match read.and_then(|it| check_scenario(&it, file, machine).map(|()| it)) {
-                Ok(scenario) => Timeline::new(&scenario, file),
-                Err(failure) => {
-                    screen.report_failure(&failure, None);
-                    return Ok(EXIT_PARSE_ERROR);
-                }
+    let timeline = if wall_clock.block_on(piped::is_scenario(&mut lines))? {
+        let read = piped::read_scenario(&mut lines, options);
+        let file = Path::new(piped::NAME);
+        let read = wall_clock.block_on(read)?;
+        let read = read.map_err(|error| Failure::Scenario { file: file.into(), error });
+        match read.and_then(|it| check_scenario(&it, file, machine).map(|()| it)) {
+            Ok(scenario) => Timeline::new(&scenario, file),
+            Err(failure) => {
+                screen.report_failure(&failure, None);
+                return Ok(EXIT_PARSE_ERROR);
             }
         }
+    } else {
+        new_timeline(options)
     };
     let timeline = with_machine(timeline, machine);
     let mut session = Session::new(timeline, screen.clone(), wall_clock.clone())?;

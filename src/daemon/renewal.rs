@@ -170,13 +170,12 @@ impl Holdings {
     /// Returns the folder of the new authority, once [`begin`](Self::begin) is complete.
     fn successor(&self) -> Result<PathBuf, String> {
         let next = self.home.join(NEXT);
-        match next.join(CA).exists() && trusted_in(&self.home)?.contains(&trusted_in(&next)?) {
-            true => Ok(next),
-            false => {
-                Err("no CA rotation is in progress: first run the step `begin` of `jangada cert \
+        if next.join(CA).exists() && trusted_in(&self.home)?.contains(&trusted_in(&next)?) {
+            Ok(next)
+        } else {
+            Err("no CA rotation is in progress: first run the step `begin` of `jangada cert \
                      rotate`"
-                    .into())
-            }
+                .into())
         }
     }
 

@@ -89,9 +89,10 @@ impl ReplicatedTokens {
             let is_ready = admin.ready().is_ok();
             let was_current = self.tokens.is_current();
             // A server that has once caught up knows the feature level. A low one has no revocations.
-            self.tokens.set_current(match admin.keeps_authors() {
-                true => is_ready && was_current,
-                false => is_ready || was_current,
+            self.tokens.set_current(if admin.keeps_authors() {
+                is_ready && was_current
+            } else {
+                is_ready || was_current
             });
             let client = match (self.tokens.is_current(), is_ready) {
                 (true, _) => admin.keeps_authors().then(|| here.clone()),

@@ -78,9 +78,10 @@ pub(crate) fn message_of(message: &Message, event: &Event, state: &State) -> raf
         }
         Message::AppendEntriesReply(Outcome { success, match_index, .. }) => {
             let prev = if let Message::AppendEntries(it) = request { it.prev_log_index } else { 0 };
-            let outcome = match success {
-                true => AppendOutcome::Matched(index(match_index)),
-                false => AppendOutcome::Rejected { prev: index(prev), hint: Position::default() },
+            let outcome = if success {
+                AppendOutcome::Matched(index(match_index))
+            } else {
+                AppendOutcome::Rejected { prev: index(prev), hint: Position::default() }
             };
             raft::AppendEntriesReply { term, round, outcome, applied: Index(0), recovering: false }
                 .into()

@@ -141,9 +141,10 @@ fn next_step(data: &Path, identity: Identity, error: &StorageError) -> String {
         StorageError::NotFormatted => "",
         _ => ", unless `jangada log verify` suggests a simpler fix",
     };
-    match error.must_join_again() {
-        true => format!(". {}{less}", rejoin_instructions(data, identity)),
-        false => String::new(),
+    if error.must_join_again() {
+        format!(". {}{less}", rejoin_instructions(data, identity))
+    } else {
+        String::new()
     }
 }
 

@@ -94,10 +94,12 @@ impl Server {
     /// the lost one, and the server does not vote for candidates that lack the entry until it has
     /// it again.
     pub(super) fn keeps(&self, index: Index, chain: Option<u64>) -> bool {
-        match self.recovering {
-            _ if self.unobserved => true,
-            false => self.durable_index >= index && self.has(index, chain),
-            true => Link::find(&self.former, index).map(|link| link.chain) == chain,
+        if self.unobserved {
+            true
+        } else if self.recovering {
+            Link::find(&self.former, index).map(|link| link.chain) == chain
+        } else {
+            self.durable_index >= index && self.has(index, chain)
         }
     }
 
@@ -128,10 +130,8 @@ impl Server {
         disk.log.iter().for_each(|entry| Link::push(&mut fresh.log, *entry));
         // The log may have a later term than the separate record of the term.
         let logged = fresh.log.last().map_or(Term(0), |link| link.term);
-        fresh.vote = match logged > disk.term {
-            true => Vote { term: logged, voted_for: None },
-            false => disk.vote(),
-        };
+        fresh.vote =
+            if logged > disk.term { Vote { term: logged, voted_for: None } } else { disk.vote() };
         fresh.durable_vote = fresh.vote;
         fresh.durable_index = fresh.last();
         fresh.runs = true;

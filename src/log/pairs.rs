@@ -51,9 +51,10 @@ impl<'kvs> VisitSource<'kvs> for Text {
         let text = value.to_string();
         // It may be from others, such as the address of a server, and be shown by a terminal.
         let is_plain = |it: char| it.is_alphanumeric() || it.is_ascii_graphic() && it != '"';
-        self.0 += &match !text.is_empty() && text.chars().all(is_plain) {
-            true => format!(" {key}={text}"),
-            false => format!(" {key}={text:?}"),
+        self.0 += &if !text.is_empty() && text.chars().all(is_plain) {
+            format!(" {key}={text}")
+        } else {
+            format!(" {key}={text:?}")
         };
         Ok(())
     }

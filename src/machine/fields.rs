@@ -76,9 +76,10 @@ macro_rules! field {
 
         impl<const VERSION: u32, T: Serialize> Serialize for $name<VERSION, T> {
             fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-                match Self::is_stored() {
-                    true => self.0.serialize(serializer),
-                    false => Absent::default().serialize(serializer),
+                if Self::is_stored() {
+                    self.0.serialize(serializer)
+                } else {
+                    Absent::default().serialize(serializer)
                 }
             }
         }
@@ -88,9 +89,10 @@ macro_rules! field {
             T: Deserialize<'de> + Default,
         {
             fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                match Self::is_stored() {
-                    true => T::deserialize(deserializer).map(Self),
-                    false => Absent::deserialize(deserializer).map(|[]| Self::default()),
+                if Self::is_stored() {
+                    T::deserialize(deserializer).map(Self)
+                } else {
+                    Absent::deserialize(deserializer).map(|[]| Self::default())
                 }
             }
         }

@@ -90,9 +90,10 @@ impl Skips {
     /// Returns what an operator can do about a call that has panicked, or else returned an error.
     pub(crate) fn advice(&self, skip: Skip, is_panic: bool) -> String {
         let Some(file) = self.file.get() else { return String::new() };
-        let (local, failure) = match is_panic {
-            true => ("", "panic"),
-            false => (". If this node's disk is the cause, fix it and restart the node", "error"),
+        let (local, failure) = if is_panic {
+            ("", "panic")
+        } else {
+            (". If this node's disk is the cause, fix it and restart the node", "error")
         };
         if self.is_applied_before.load(Relaxed) {
             return format!(
@@ -100,10 +101,7 @@ impl Skips {
                  restart this node with that binary"
             );
         }
-        let found = match file.exists() {
-            true => "has no such line",
-            false => "does not exist",
-        };
+        let found = if file.exists() { "has no such line" } else { "does not exist" };
         let alarm = match skip.place {
             0 => ". Skipping this call cancels the alarm until a command calls `wake_at` again",
             _ => "",

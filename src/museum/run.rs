@@ -27,10 +27,9 @@ pub fn replace_bug_of_run(bug: Option<Bug>) -> Option<Bug> {
 /// Whether the code that this thread is executing has this bug.
 #[inline(always)]
 pub fn is_on(bug: Bug) -> bool {
-    match cfg!(feature = "museum") {
-        true => enabled(bug),
-        false => {
-            cfg!(feature = "lessons") && !bug.needs_whole_server() && OF_RUN.get() == Some(bug)
-        }
+    if cfg!(feature = "museum") {
+        enabled(bug)
+    } else {
+        cfg!(feature = "lessons") && !bug.needs_whole_server() && OF_RUN.get() == Some(bug)
     }
 }

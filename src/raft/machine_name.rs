@@ -52,9 +52,10 @@ impl MachineName {
         {
             rest = behind;
         }
-        match rest.is_empty() && !name.is_empty() && name.len() <= Self::MAX_LENGTH {
-            true => Ok(Self::of_valid(name.as_bytes())),
-            false => Err(InvalidMachineName),
+        if rest.is_empty() && !name.is_empty() && name.len() <= Self::MAX_LENGTH {
+            Ok(Self::of_valid(name.as_bytes()))
+        } else {
+            Err(InvalidMachineName)
         }
     }
 

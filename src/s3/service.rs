@@ -225,12 +225,13 @@ impl Service {
     }
 
     fn admit_anonymous(&self, is_preflight: bool) -> S3Result {
-        match self.host.admit_anonymous(is_preflight) {
-            true => Ok(()),
-            false => Err(s3_error!(
+        if self.host.admit_anonymous(is_preflight) {
+            Ok(())
+        } else {
+            Err(s3_error!(
                 SlowDown,
                 "too many unsigned requests: the server's `s3-anonymous-rate` was exceeded"
-            )),
+            ))
         }
     }
 

@@ -70,9 +70,12 @@ pub fn help_for(topic: &str) -> Result<String, String> {
         return Ok(help_for_all());
     }
     if topic.eq_ignore_ascii_case("bugs") {
-        let describe = |bug: &Bug| match bug.needs_whole_server() {
-            true => format!("{bug}\n  {}\n  {ONLY_IN_WHOLE_SERVER}\n", bug.info().what),
-            false => format!("{bug}\n  {}\n", bug.info().what),
+        let describe = |bug: &Bug| {
+            if bug.needs_whole_server() {
+                format!("{bug}\n  {}\n  {ONLY_IN_WHOLE_SERVER}\n", bug.info().what)
+            } else {
+                format!("{bug}\n  {}\n", bug.info().what)
+            }
         };
         return Ok(Bug::ALL.iter().map(describe).collect());
     }

@@ -299,18 +299,24 @@ impl Reader {
             Statement::Machine(_) if has_begun => {
                 Err("`machine` must be at the top of a scenario, among the settings")
             }
-            Statement::Machine(_) => match std::mem::replace(&mut self.names_machine, true) {
-                true => Err("this setting is given twice"),
-                false => Ok(()),
-            },
+            Statement::Machine(_) => {
+                if std::mem::replace(&mut self.names_machine, true) {
+                    Err("this setting is given twice")
+                } else {
+                    Ok(())
+                }
+            }
             Statement::Setting(_) if has_begun => {
                 Err("`servers`, `seed`, `disks`, `snapshots` and `failover` must be at the top of \
                      a scenario, before all other lines")
             }
-            Statement::Setting(setting) => match self.scenario.set(*setting) {
-                true => Err("this setting is given twice"),
-                false => Ok(()),
-            },
+            Statement::Setting(setting) => {
+                if self.scenario.set(*setting) {
+                    Err("this setting is given twice")
+                } else {
+                    Ok(())
+                }
+            }
             Statement::Why(_) | Statement::WhyFailed => Err(
                 "`why` is not allowed in a scenario: use it at the prompt of `jangada replay`, or \
                  run `jangada why`",

@@ -31,9 +31,10 @@ pub fn list_id(bytes: &[u8]) -> ChunkId {
 
 /// Returns whether these are the bytes of the chunk or the list with this ID.
 pub fn matches_id(id: &ChunkId, bytes: &[u8]) -> bool {
-    match is_list(id) {
-        true => bytes.len().is_multiple_of(32) && list_id(bytes) == *id,
-        false => *blake3::hash(bytes).as_bytes() == id.0,
+    if is_list(id) {
+        bytes.len().is_multiple_of(32) && list_id(bytes) == *id
+    } else {
+        *blake3::hash(bytes).as_bytes() == id.0
     }
 }
 

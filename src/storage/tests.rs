@@ -120,10 +120,7 @@ impl<D: DiskHarness> Run<D> {
     }
 
     fn record_write(&mut self, write: WriteId, replaces_log: bool) {
-        let term = match replaces_log {
-            true => self.term(),
-            false => *self.terms.last().expect("a state"),
-        };
+        let term = if replaces_log { self.term() } else { *self.terms.last().expect("a state") };
         self.states.push(self.state(write));
         self.terms.push(term);
     }
@@ -146,18 +143,17 @@ impl<D: DiskHarness> Run<D> {
         let passed = covered - kept.base.index;
         let behind = entries.len() as u64 - passed;
         let own = self.below(4) > 0;
-        let last_included = match own {
-            true if behind == 0 => return,
-            true => {
-                let place = self.below(behind);
-                let entry = entries.iter().nth((passed + place) as usize).expect("an entry");
-                Position::new(entry.term, Index(covered.0 + place + 1))
-            }
+        if own && behind == 0 {
+            return;
+        }
+        let last_included = if own {
+            let place = self.below(behind);
+            let entry = entries.iter().nth((passed + place) as usize).expect("an entry");
+            Position::new(entry.term, Index(covered.0 + place + 1))
+        } else {
             // The log may reach further, and conflict with the snapshot.
-            false => {
-                let index = covered.0 + 1 + self.below(behind + 9);
-                Position::new(kept.current_term, Index(index))
-            }
+            let index = covered.0 + 1 + self.below(behind + 9);
+            Position::new(kept.current_term, Index(index))
         };
         let configuration = Configuration::new([ServerId(1 + self.below(5))]);
         let meta = SnapshotMeta { last_included, configuration, configured_at: Index(0) };

@@ -67,9 +67,8 @@ pub(crate) fn match_spellings(
 
 /// Gives another path to an entry, and to all that is in it.
 fn move_entries(side: &mut Side, old: &str, new: &str) {
-    let is_moved = |path: &[u8]| match is_folder(old) {
-        true => path.starts_with(old.as_bytes()),
-        false => path == old.as_bytes(),
+    let is_moved = |path: &[u8]| {
+        if is_folder(old) { path.starts_with(old.as_bytes()) } else { path == old.as_bytes() }
     };
     let paths = side.entries.range(old.to_owned()..).map(|(path, _)| path.clone());
     for path in paths.take_while(|path| is_moved(path.as_bytes())).collect::<Vec<_>>() {

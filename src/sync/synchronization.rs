@@ -85,9 +85,10 @@ impl Synchronization {
         let local = LocalFolder::new(files, &self.dir);
         let stored = self.stored(client);
         let options = PutOptions::default();
-        let (route, source, dest) = match self.down {
-            true => (Route::Down(&stored, &local), &listed, walked.clone()),
-            false => (Route::Up(&local, &stored, &options), walked, listed),
+        let (route, source, dest) = if self.down {
+            (Route::Down(&stored, &local), &listed, walked.clone())
+        } else {
+            (Route::Up(&local, &stored, &options), walked, listed)
         };
         route.transfer(source, dest, self.settings(), report).await;
     }

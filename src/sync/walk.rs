@@ -36,9 +36,10 @@ impl Side {
                 Err(error) if folder.is_empty() => return Err(local_error(dir, error)),
                 Err(error) => {
                     side.entries.remove(&folder);
-                    let reason = match Path::new(&folder).ends_with("lost+found") {
-                        true => Reason::LostAndFound,
-                        false => Reason::Unreadable(error.to_string()),
+                    let reason = if Path::new(&folder).ends_with("lost+found") {
+                        Reason::LostAndFound
+                    } else {
+                        Reason::Unreadable(error.to_string())
                     };
                     side.left_out.insert(folder.trim_end_matches('/').into(), reason);
                     continue;

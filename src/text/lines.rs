@@ -228,9 +228,10 @@ impl<R: Read> Lines<R> {
             }
         }
         self.total += self.buffer.len() as u64;
-        match self.total > self.limits.bytes {
-            true => Err(Error::TooLarge(self.limits.bytes)),
-            false => Ok(()),
+        if self.total > self.limits.bytes {
+            Err(Error::TooLarge(self.limits.bytes))
+        } else {
+            Ok(())
         }
     }
 

@@ -58,9 +58,10 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     loop {
         let (number, name, after) = quantity(rest)?.ok_or_else(malformed)?;
         if name.is_empty() {
-            return Err(match number == text {
-                true => format!("{number} needs a unit, as in {number}ms or {number}s"),
-                false => malformed(),
+            return Err(if number == text {
+                format!("{number} needs a unit, as in {number}ms or {number}s")
+            } else {
+                malformed()
             });
         }
         let unit = factor(&TIME, name).ok_or_else(|| {

@@ -62,9 +62,10 @@ pub(crate) fn entry(LogLine { index, term, command }: LogLine) -> Entry {
 fn server(it: &ServerStatus, cluster: &ClusterStatus, past: &Past, entries: Vec<Entry>) -> Server {
     let raft = it.raft.as_ref();
     let timer = it.timer.zip(cluster.timing).map(|(left, timing)| {
-        let (kind, longest) = match it.leads() {
-            true => ("heartbeat", timing.heartbeat),
-            false => ("election", timing.election_timeout_max),
+        let (kind, longest) = if it.leads() {
+            ("heartbeat", timing.heartbeat)
+        } else {
+            ("election", timing.election_timeout_max)
         };
         Timer { kind, due: Moment(cluster.at + left), longest: milliseconds(longest.max(left)) }
     });

@@ -35,9 +35,12 @@ fn is_there_and_back(there: &Order, back: &Order) -> bool {
 }
 
 fn sentence(order: &Order, both: bool, all: &BTreeSet<ServerId>) -> String {
-    let link = |from: &Servers, to: &Servers| match both {
-        true => format!("between {} and {}", name(from), name(to)),
-        false => format!("from {} to {}", name(from), name(to)),
+    let link = |from: &Servers, to: &Servers| {
+        if both {
+            format!("between {} and {}", name(from), name(to))
+        } else {
+            format!("from {} to {}", name(from), name(to))
+        }
     };
     match order {
         Order::Speed { servers, latency } if latency.is_zero() => {
@@ -145,9 +148,10 @@ fn partition(groups: &[Servers], all: &BTreeSet<ServerId>) -> String {
 
 fn disk(servers: &Servers, latency: Duration) -> String {
     let servers = name(servers);
-    match latency.is_zero() {
-        true => format!("the disk of {servers} became fast again"),
-        false => format!("the disk of {servers} began to take {} a write", Time(latency)),
+    if latency.is_zero() {
+        format!("the disk of {servers} became fast again")
+    } else {
+        format!("the disk of {servers} began to take {} a write", Time(latency))
     }
 }
 

@@ -246,9 +246,10 @@ impl Symptom {
                 });
             }
         }
-        Err(match observation.run_log.is_whole() {
-            true => format!("{voter} has refused nobody its vote."),
-            false => format!("{voter} has refused nobody its vote {KEPT}."),
+        Err(if observation.run_log.is_whole() {
+            format!("{voter} has refused nobody its vote.")
+        } else {
+            format!("{voter} has refused nobody its vote {KEPT}.")
         })
     }
 

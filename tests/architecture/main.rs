@@ -202,9 +202,12 @@ impl Source {
     /// The source at this path below `src`, without its extension.
     fn new(path: impl Into<PathBuf>, text: &str) -> Self {
         let path = path.into();
-        let code = |line: &str| match line.trim_start().starts_with("//") {
-            true => String::new(),
-            false => line.split(" // ").next().unwrap_or_default().to_owned(),
+        let code = |line: &str| {
+            if line.trim_start().starts_with("//") {
+                String::new()
+            } else {
+                line.split(" // ").next().unwrap_or_default().to_owned()
+            }
         };
         let text = text.split('\n').map(code).collect::<Vec<_>>().join("\n");
         Self { path, text }

@@ -370,11 +370,12 @@ fn a_watch_that_is_ended_goes_on_at_another_server() {
     let change = run_anywhere(&other, &[&watch[..], &["-o", "json"]].concat(), b"").good().json();
     let founding = format!("X-Jangada-Founding: {}", change["founding"].as_str().unwrap());
     let mut watched = false;
-    let stopping = server(move |client, _| match std::mem::replace(&mut watched, true) {
-        false => {
+    let stopping = server(move |client, _| {
+        if std::mem::replace(&mut watched, true) {
+            refuse(client, 500, "internal")
+        } else {
             respond(client, &format!("{WATCH}\r\n{founding}"), "");
         }
-        true => refuse(client, 500, "internal"),
     });
     let output = run_anywhere(&format!("{stopping},{other}"), &watch, b"").good();
     assert!(output.text().contains("created"), "{}", output.text());

@@ -230,9 +230,12 @@ fn a_token_that_may_only_write_stores_and_renames_folders() {
     make_days(path);
     let reader = http(&cluster, 1);
     let behind = http(&cluster, 1);
-    let writer = server(move |client, request| match request.starts_with(b"GET") {
-        true => refuse(client, 403, "forbidden"),
-        false => drop(client.write_all(&answer_of(&behind, request))),
+    let writer = server(move |client, request| {
+        if request.starts_with(b"GET") {
+            refuse(client, 403, "forbidden")
+        } else {
+            drop(client.write_all(&answer_of(&behind, request)))
+        }
     });
     for (command, code) in [
         ("put -r days", 0),

@@ -159,9 +159,12 @@ fn a_restore_ends_if_the_cluster_takes_no_file() {
     let place = Place::new(Cluster::alone(&[]));
     place.sh("mkdir d; touch d/{1..40}; jangada put -r d; jangada backup saved; jangada rm -r d");
     let behind = http(&place.cluster, 1);
-    let read_only = server(move |client, request| match request.starts_with(b"GET") {
-        true => drop(client.write_all(&answer_of(&behind, request))),
-        false => refuse(client, 403, "forbidden"),
+    let read_only = server(move |client, request| {
+        if request.starts_with(b"GET") {
+            drop(client.write_all(&answer_of(&behind, request)))
+        } else {
+            refuse(client, 403, "forbidden")
+        }
     });
     let ran = jangada(&place, &read_only, "restore saved -o json");
     let failed = names_in(&ran.json()["failed"]).len();

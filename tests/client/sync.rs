@@ -104,11 +104,10 @@ fn only_what_is_surely_gone_is_deleted() {
     let real = http(&place.cluster, 1);
     let broken = server(move |client, request| {
         let request = String::from_utf8_lossy(request).replace("limit=500", "limit=1");
-        match request.contains("after=d%2F") {
-            true => refuse(client, 500, "internal"),
-            false => {
-                std::io::Write::write_all(client, &answer_of(&real, request.as_bytes())).unwrap();
-            }
+        if request.contains("after=d%2F") {
+            refuse(client, 500, "internal")
+        } else {
+            std::io::Write::write_all(client, &answer_of(&real, request.as_bytes())).unwrap();
         }
     });
     let failed =

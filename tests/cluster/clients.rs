@@ -423,9 +423,10 @@ fn read_completes_after_version_leaves_history() {
                 received.extend_from_slice(bytes);
                 Ok(())
             };
-            let done = match by_index {
-                true => client.read_at(FILE, now, sink).await,
-                false => client.read_range(FILE, 0..u64::MAX, None, sink).await,
+            let done = if by_index {
+                client.read_at(FILE, now, sink).await
+            } else {
+                client.read_range(FILE, 0..u64::MAX, None, sink).await
             };
             done.unwrap();
             assert!(writer.is_some_and(|writer| writer.is_finished()), "it grew meanwhile");

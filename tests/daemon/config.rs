@@ -185,9 +185,10 @@ fn check_reads_the_certificates() {
         let (code, ..) =
             run(&["init", "--id", "1", "--data", &data, "--voters", "1", "--cluster", &of_it]);
         assert_eq!(code, 0);
-        match of == cluster {
-            true => assert_eq!(check(&["--tls", &certs]).0, 0),
-            false => refused(&["--tls", &certs], &format!("is not for server1.{of}.jangada")),
+        if of == cluster {
+            assert_eq!(check(&["--tls", &certs]).0, 0)
+        } else {
+            refused(&["--tls", &certs], &format!("is not for server1.{of}.jangada"))
         }
     }
     let _ = fs::remove_dir_all(&data);

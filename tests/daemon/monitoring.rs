@@ -58,9 +58,10 @@ impl Prometheus {
             request(&self.address, "POST", "/api/v1/query_range", kind, &form, PATIENCE)?;
         assert!(matches!(status, 200 | 503), "{query}: {body}");
         // A long answer comes in chunks, which begin and end with a line break.
-        let body: String = match body.starts_with('{') {
-            true => body,
-            false => body.split("\r\n").skip(1).step_by(2).collect(),
+        let body: String = if body.starts_with('{') {
+            body
+        } else {
+            body.split("\r\n").skip(1).step_by(2).collect()
         };
         serde_json::from_str::<Value>(&body).ok()?["data"]["result"].as_array().cloned()
     }

@@ -129,12 +129,11 @@ fn token_roles_limit_what_is_allowed() {
             let answer = request(Some(token), method, target, body);
             let reads = who == "watcher" && ["reader", "boss"].contains(&token);
             let may = token == who || reads || (token == "boss" && who == "reader");
-            match may {
-                true => drop(answer.good()),
-                false => {
-                    assert_eq!(answer.problem(), "forbidden", "{token} {method} {target}");
-                    assert!(answer.json()["detail"].as_str().unwrap().contains(token));
-                }
+            if may {
+                drop(answer.good())
+            } else {
+                assert_eq!(answer.problem(), "forbidden", "{token} {method} {target}");
+                assert!(answer.json()["detail"].as_str().unwrap().contains(token));
             }
         }
         let nobody = request(None, method, target, body);

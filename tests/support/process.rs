@@ -276,13 +276,12 @@ impl Cluster {
     /// How the test client connects: with its certificate, if the cluster uses TLS.
     pub(crate) fn security(&self) -> Security {
         let role = Role::Client("test".to_owned());
-        match self.tls {
-            true => {
-                let files = TlsFiles::in_directory(&self.certs(), &role);
-                let cluster = self.uuid.parse().expect("a uuid");
-                Security::Tls(Tls::load(files, cluster, role).expect("certificates"))
-            }
-            false => Security::Insecure,
+        if self.tls {
+            let files = TlsFiles::in_directory(&self.certs(), &role);
+            let cluster = self.uuid.parse().expect("a uuid");
+            Security::Tls(Tls::load(files, cluster, role).expect("certificates"))
+        } else {
+            Security::Insecure
         }
     }
 

@@ -34,9 +34,10 @@ impl Guess {
     pub(super) fn learn(&mut self, id: &ChunkId, length: usize, was_needed: bool) {
         let (skipped, needed) = self.counts.entry(self.class(id, length)).or_default();
         *if was_needed { needed } else { skipped } += 1;
-        match was_needed {
-            true => self.needed_bytes += length as u64,
-            false => self.skipped += 1,
+        if was_needed {
+            self.needed_bytes += length as u64;
+        } else {
+            self.skipped += 1;
         }
     }
 

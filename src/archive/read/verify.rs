@@ -220,11 +220,10 @@ impl Archive {
             let is_current = catalogue.packs[&id].includes(catalogue.next_number() - 1);
             for (name, fault) in report.faults {
                 verdict.objects_to_resend.extend(is_current.then_some(name));
-                match is_current || !damaged.is_empty() {
-                    true => verdict.faults.insert(fault),
-                    false => {
-                        verdict.warnings.insert(format!("{fault}, but its data was uploaded again"))
-                    }
+                if is_current || !damaged.is_empty() {
+                    verdict.faults.insert(fault)
+                } else {
+                    verdict.warnings.insert(format!("{fault}, but its data was uploaded again"))
                 };
             }
         }
@@ -263,9 +262,10 @@ impl Chunks {
     async fn lost_below(&self, points: &[&Point], suspects: &BTreeSet<ChunkId>) -> Result<Lost> {
         let roots = Vec::from_iter(points.iter().map(|it| ChunkId(it.record.root)));
         let lists = self.lists(roots.clone()).await?;
-        let is_doubtful = |id: &ChunkId| match is_list(id) {
-            true => !lists.contains_key(id),
-            false => {
+        let is_doubtful = |id: &ChunkId| {
+            if is_list(id) {
+                !lists.contains_key(id)
+            } else {
                 self.length(id).is_none() || self.sources(*id).any(|it| suspects.contains(&it))
             }
         };

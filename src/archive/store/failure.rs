@@ -181,12 +181,13 @@ pub(super) fn advice_for_archive(message: &str) -> String {
     let message = message
         .replace("such as the cluster's ca.pem, with --cacert", "as AWS_CA_BUNDLE")
         .replace("with --cacert or JANGADA_CACERT", "as AWS_CA_BUNDLE");
-    match message.contains("invalid peer certificate") {
-        true => format!(
+    if message.contains("invalid peer certificate") {
+        format!(
             "{message}; correct the URL, or set AWS_CA_BUNDLE to the certificate of the object \
              store's CA"
-        ),
-        false => message,
+        )
+    } else {
+        message
     }
 }
 

@@ -95,9 +95,12 @@ impl Archiver {
         if is_on(Bug::PointDatedByOwnClock) {
             return own;
         }
-        let date_of = |id| match id == self.server.id() {
-            true => Some(own),
-            false => self.peers.as_ref()?.date_of(id).map(|(date, age)| date + age + RESOLUTION),
+        let date_of = |id| {
+            if id == self.server.id() {
+                Some(own)
+            } else {
+                self.peers.as_ref()?.date_of(id).map(|(date, age)| date + age + RESOLUTION)
+            }
         };
         date_by_majority(own, members, date_of)
     }

@@ -206,9 +206,10 @@ impl Packer<'_, '_> {
             let is_first = self.series.inventory.refer(id);
             let is_missing = is_first && id != root && !self.series.inventory.has(&id);
             if is_first && is_list(&id) {
-                let list = match id == root {
-                    true => top.clone(),
-                    false => archiver.read_chunks(&[id]).await?.remove(0),
+                let list = if id == root {
+                    top.clone()
+                } else {
+                    archiver.read_chunks(&[id]).await?.remove(0)
                 };
                 pending.extend(listed(&list).rev());
                 self.series.inventory.enter(id, list.clone());

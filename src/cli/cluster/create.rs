@@ -234,9 +234,10 @@ impl Plan<'_> {
             1 => String::new(),
             count => format!("founders = [{}]  # never change this\n", joined(1..=count, ", ")),
         };
-        let security = match self.insecure {
-            true => "insecure = true\nhttp-open = true",
-            false => "tls = \".\"\nhttps = true\ntokens = \"tokens\"",
+        let security = if self.insecure {
+            "insecure = true\nhttp-open = true"
+        } else {
+            "tls = \".\"\nhttps = true\ntokens = \"tokens\""
         };
         let s3 = self.s3.then(|| {
             let address = machine.address(machine.listening_host(), S3_PORT_OFFSET);
@@ -264,14 +265,15 @@ impl Plan<'_> {
 
     fn instructions(&self, dir: &Path) -> String {
         let mut lines = vec![format!("created cluster {} in {}", self.cluster, dir.display())];
-        lines.push(match self.insecure {
-            true => "The cluster is insecure: anyone who can reach a server can read and change \
+        lines.push(if self.insecure {
+            "The cluster is insecure: anyone who can reach a server can read and change \
                  everything."
-                .into(),
-            false => format!(
+                .into()
+        } else {
+            format!(
                 "The directory `{AUTHORITY}` contains the CA's key. Keep it secret, and off the \
                  servers."
-            ),
+            )
         });
         lines.extend(
             self.archive.as_ref().map(|_| {

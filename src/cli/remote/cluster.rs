@@ -88,9 +88,10 @@ impl ClientCommand for Status {
         let has_archive =
             |it: &Checkup| it.shared_settings.get("archive").is_some_and(|it| it != "off");
         let has_archive = checkups.clone().any(has_archive);
-        let leader = match has_archive && checkups.clone().all(|it| it.archive.is_none()) {
-            true => client.checkup_of_leader().await.unwrap_or_default(),
-            false => None,
+        let leader = if has_archive && checkups.clone().all(|it| it.archive.is_none()) {
+            client.checkup_of_leader().await.unwrap_or_default()
+        } else {
+            None
         };
         let archive = checkups
             .clone()
@@ -128,9 +129,10 @@ impl ClientCommand for Status {
             .any(|it| it.machine.is_none() && it.level >= FeatureLevel::BUCKET_SETTINGS.get());
         let is_led = answers.iter().any(|it| it.leader.is_some());
         let consistency = if is_led { Consistency::Linearizable } else { Consistency::Stale };
-        let public = match has_settings && missing_data.is_none() {
-            true => buckets::public_buckets(client, consistency).await,
-            false => Ok(BTreeMap::new()),
+        let public = if has_settings && missing_data.is_none() {
+            buckets::public_buckets(client, consistency).await
+        } else {
+            Ok(BTreeMap::new())
         };
         for ((endpoint, status), (_, level)) in all.iter().zip(levels) {
             let address = endpoint.to_string();
@@ -333,12 +335,13 @@ impl ClientCommand for List {
         screen.print_table(&titles, rows.collect())?;
         let source = status.id;
         let index = status.configuration_index;
-        screen.say(match status.leader == Some(source) {
-            true => format!("this is the configuration of log index {index}"),
-            false => format!(
+        screen.say(if status.leader == Some(source) {
+            format!("this is the configuration of log index {index}")
+        } else {
+            format!(
                 "this list comes from S{source}, which is not the leader: a configuration later \
                  than index {index} may exist"
-            ),
+            )
         });
         Ok(())
     }

@@ -165,9 +165,12 @@ async fn in_one_step(client: &Client, names: &[String]) -> Option<Vec<Result<u64
         Err(error) => return Some(vec![Err(error)]),
         Ok(done) => done,
     };
-    let outcome = |(name, deleted): (&String, &bool)| match deleted {
-        true => Ok(done.index),
-        false => Err(absent(format!("no file is named `{}`", name.escape_debug()))),
+    let outcome = |(name, deleted): (&String, &bool)| {
+        if deleted {
+            Ok(done.index)
+        } else {
+            Err(absent(format!("no file is named `{}`", name.escape_debug())))
+        }
     };
     Some(names.iter().zip(&done.deleted).map(outcome).collect())
 }

@@ -138,9 +138,10 @@ impl ClientCommand for Ls {
         if let Some(path) = self.prefix.strip_prefix("s3://") {
             screen.say(format!("a bucket is a top-level folder: write `{path}` without `s3://`"));
         }
-        let mut list = match self.one_level {
-            true => client.list_level(&self.prefix, self.reads.consistency()),
-            false => client.list(&self.prefix, self.reads.consistency()),
+        let mut list = if self.one_level {
+            client.list_level(&self.prefix, self.reads.consistency())
+        } else {
+            client.list(&self.prefix, self.reads.consistency())
         };
         let mut out = screen.out();
         let mut first = true;
@@ -182,9 +183,10 @@ impl ClientCommand for Ls {
 
 impl Ls {
     fn row(&self, [size, revision, mode, modified, kind]: [String; 5], name: &str) -> String {
-        let more = match self.long {
-            true => format!("{mode:<4}  {modified:<20}  {kind:<24}  "),
-            false => String::new(),
+        let more = if self.long {
+            format!("{mode:<4}  {modified:<20}  {kind:<24}  ")
+        } else {
+            String::new()
         };
         escape_control(&format!("{size:>12}  {revision:>8}  {more}{name}")).into_owned()
     }
@@ -246,9 +248,10 @@ impl ClientCommand for Mv {
             return Ok(());
         }
         let condition = self.condition.precondition();
-        let renamed = match self.replace {
-            true => client.rename_over(&self.old, &self.new, condition).await,
-            false => client.rename(&self.old, &self.new, condition).await,
+        let renamed = if self.replace {
+            client.rename_over(&self.old, &self.new, condition).await
+        } else {
+            client.rename(&self.old, &self.new, condition).await
         };
         let done = match renamed {
             Ok(done) => done,

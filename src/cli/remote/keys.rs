@@ -56,9 +56,10 @@ impl ClientCommand for Create {
             });
         wanted.check().map_err(Failure::Usage)?;
         let key = client.create_key(&wanted).await?;
-        let printed = match screen.is_json() {
-            true => screen.print_json(&key),
-            false => print_result(exports(&s3_key_variables(&key)).as_bytes()),
+        let printed = if screen.is_json() {
+            screen.print_json(&key)
+        } else {
+            print_result(exports(&s3_key_variables(&key)).as_bytes())
         };
         if printed.is_err() {
             print_error(&format!(

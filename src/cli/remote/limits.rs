@@ -39,9 +39,10 @@ impl ClientCommand for Limits {
         new.file_bytes = self.file_size;
         new.store_bytes = self.store_size;
         new.files = self.files;
-        let limits = match new == NewLimits::default() {
-            true => client.limits().await?,
-            false => client.set_limits(&new).await?,
+        let limits = if new == NewLimits::default() {
+            client.limits().await?
+        } else {
+            client.set_limits(&new).await?
         };
         self.file_size.inspect(|it| warn_if_tight("file-size", *it, 0));
         self.store_size.inspect(|it| warn_if_tight("store-size", *it, limits.used_bytes));

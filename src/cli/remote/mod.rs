@@ -281,9 +281,10 @@ impl<T: ClientCommand> WithOptions<T> {
                 done = run => done,
                 signal = options::signal(), if !self.command.handles_signals() => {
                     let signal = signal?;
-                    let in_doubt = match client.is_in_doubt() {
-                        true => "; it is not known whether the change was made",
-                        false => "",
+                    let in_doubt = if client.is_in_doubt() {
+                        "; it is not known whether the change was made"
+                    } else {
+                        ""
                     };
                     let advice = self.command.resumption().unwrap_or(in_doubt.to_owned());
                     print_error(&format!("jangada: interrupted{advice}"));

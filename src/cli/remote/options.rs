@@ -143,9 +143,10 @@ impl Options {
     }
 
     pub(super) fn client(&self) -> Result<client::Options, Failure> {
-        let endpoints = match self.uses_default_endpoints() {
-            true => default_client().endpoints,
-            false => List::join(&self.endpoints),
+        let endpoints = if self.uses_default_endpoints() {
+            default_client().endpoints
+        } else {
+            List::join(&self.endpoints)
         };
         let token = client::read_token(self.token_file.as_deref())
             .map_err(|error| Failure::Usage(error.to_string()))?;

@@ -77,9 +77,10 @@ impl ClientCommand for Create {
         let name = &self.name;
         let roles = Vec::from_iter(jangada_text::list(&roles));
         let token = client.create_token(name, &roles, self.rate).await?;
-        let printed = match screen.is_json() {
-            true => screen.print_json(&json!({ "name": name, "token": token })),
-            false => print_result(format!("{token}\n").as_bytes()),
+        let printed = if screen.is_json() {
+            screen.print_json(&json!({ "name": name, "token": token }))
+        } else {
+            print_result(format!("{token}\n").as_bytes())
         };
         Ok(printed.inspect_err(|_| {
             print_error(&format!(

@@ -107,9 +107,10 @@ impl WholeArguments {
         if self.bug.is_some() && !cfg!(feature = "museum") {
             return Err(invalid("`--bug` needs a binary built with `--features museum`"));
         }
-        let (jobs, bar) = match self.trace {
-            true => (1, ProgressBar::hidden()),
-            false => (batch.jobs, ProgressBar::new(batch.seeds.end - batch.seeds.start)),
+        let (jobs, bar) = if self.trace {
+            (1, ProgressBar::hidden())
+        } else {
+            (batch.jobs, ProgressBar::new(batch.seeds.end - batch.seeds.start))
         };
         let this = self.clone();
         let took = stopwatch();

@@ -283,9 +283,10 @@ impl Client {
         let Some((bucket, it)) = deleting.filter(|_| expiry.1 != Expired::Delete) else {
             return Ok(());
         };
-        let (whose, remedy) = match changed.contains(bucket) {
-            true => ("saved", "add `--expired keep` to restore those rules disabled"),
-            false => ("present", "change the rules first with `jangada bucket set`"),
+        let (whose, remedy) = if changed.contains(bucket) {
+            ("saved", "add `--expired keep` to restore those rules disabled")
+        } else {
+            ("present", "change the rules first with `jangada bucket set`")
         };
         Err(Error::InvalidRequest(format!(
             "nothing was restored, because the {whose} expiry rules of `{bucket}` would delete {} at \

@@ -222,8 +222,9 @@ pub(super) fn open_manifest(folder: &Path) -> Result<fs::File, Error> {
 /// Opens a regular file. To open a pipe would block this thread, which could then not be
 /// interrupted, and a device may have no end.
 fn open_regular(path: &Path) -> io::Result<fs::File> {
-    match fs::metadata(path)?.is_file() {
-        true => fs::File::open(path),
-        false => Err(io::Error::other("it is not a regular file")),
+    if fs::metadata(path)?.is_file() {
+        fs::File::open(path)
+    } else {
+        Err(io::Error::other("it is not a regular file"))
     }
 }

@@ -366,9 +366,10 @@ impl Manifest {
         self.attributes(name).map_or(Ok(()), Attributes::check).map_err(|it| it.to_string())?;
         let layout = self.layout(name);
         let sum = layout.iter().try_fold(0_u64, |sum, part| sum.checked_add(part.size));
-        match layout.is_empty() || (sum == Some(*size) && layout.len() <= MAX_PARTS) {
-            true => Ok(()),
-            false => Err(format!("its {} parts cannot add up to {size} bytes", layout.len())),
+        if layout.is_empty() || (sum == Some(*size) && layout.len() <= MAX_PARTS) {
+            Ok(())
+        } else {
+            Err(format!("its {} parts cannot add up to {size} bytes", layout.len()))
         }
     }
 

@@ -369,10 +369,12 @@ impl Client {
                 }
                 let is_other =
                     (replace && !lacks.is_empty()) || !self.has_content(&file, entry).await?;
-                let changes = match is_other {
-                    true => vec!["content"],
-                    false if keeps_all => changed_attributes(&file.name, &lacks, &attributes),
-                    false => Vec::new(),
+                let changes = if is_other {
+                    vec!["content"]
+                } else if keeps_all {
+                    changed_attributes(&file.name, &lacks, &attributes)
+                } else {
+                    Vec::new()
                 };
                 if is_undo && !changes.is_empty() {
                     let what = changes.join(" and ").replace('_', " ");

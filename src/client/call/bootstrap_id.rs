@@ -47,12 +47,13 @@ impl Client {
     pub(super) fn check_founding(&self, answer: &Answer) -> Result<(), Error> {
         let Some(expected) = &self.founding else { return Ok(()) };
         let found = answer.header(FOUNDING).and_then(|id| id.parse().ok());
-        let expected = match answer.status.is_success() {
-            true if is_before_founding(answer) => found,
-            true => *expected.get_or_init(|| found),
+        let expected = if answer.status.is_success() {
+            if is_before_founding(answer) { found } else { *expected.get_or_init(|| found) }
+        } else if found.is_none() || answer.status.is_server_error() {
             // A refusal without an id may be that of a proxy, or of a server that has yet to join.
-            false if found.is_none() || answer.status.is_server_error() => found,
-            false => expected.get().copied().unwrap_or(found),
+            found
+        } else {
+            expected.get().copied().unwrap_or(found)
         };
         if expected == found {
             return Ok(());

@@ -487,10 +487,8 @@ impl Client {
     ) -> Result<Response<ResponseBody>, AttemptError> {
         let began = Instant::now();
         // Large contents are offered to every server, even late, so there must be time to connect.
-        let deadline = match request.is_large() {
-            true => deadline.max(began + self.silence()),
-            false => deadline,
-        };
+        let deadline =
+            if request.is_large() { deadline.max(began + self.silence()) } else { deadline };
         // A request that gets a connection at the last moment would be cut off, with an unknown
         // outcome.
         let patience = deadline.saturating_duration_since(began).min(self.silence()) / 2;

@@ -137,11 +137,12 @@ impl<'a> RetryState<'a> {
 
     /// The error to return if the last attempt had no effect: an earlier one may have had one.
     fn last_attempt_error(&self, reason: String) -> Error {
-        match self.in_doubt {
-            true => Error::Unknown(format!(
+        if self.in_doubt {
+            Error::Unknown(format!(
                 "an earlier attempt may have succeeded, and the last one failed: {reason}"
-            )),
-            false => Error::Unavailable(reason),
+            ))
+        } else {
+            Error::Unavailable(reason)
         }
     }
 
@@ -204,9 +205,10 @@ impl<'a> RetryState<'a> {
         // A server that has refused needs about as long to refuse again. An attempt that may settle
         // an unknown outcome can be faster, and one with a content is not interrupted while that is
         // sent.
-        let needed = match first_round || self.in_doubt || self.request.size() > 0 {
-            true => self.min_attempt_time,
-            false => self.min_attempt_time.max(self.slowest + self.slowest / 8),
+        let needed = if first_round || self.in_doubt || self.request.size() > 0 {
+            self.min_attempt_time
+        } else {
+            self.min_attempt_time.max(self.slowest + self.slowest / 8)
         };
         Instant::now() + pause + needed <= self.deadline
     }

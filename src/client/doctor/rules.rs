@@ -55,12 +55,13 @@ pub(super) fn silence(
         (_, why) => (
             "down",
             format!("S{id} is down or cut off{}", reason(why.as_deref())),
-            match is_led {
-                true => format!(
+            if is_led {
+                format!(
                     "start it, or check its network. If its host is permanently lost, run \
                      `jangada cluster replace {id} HOST --dir DIR`"
-                ),
-                false => "start it, or check its network".to_owned(),
+                )
+            } else {
+                "start it, or check its network".to_owned()
             },
         ),
     };

@@ -149,9 +149,8 @@ impl ResponseBody {
     ) -> Poll<Result<Option<Bytes>, String>> {
         self.driver.drive(context);
         let frame = ready!(Pin::new(&mut self.incoming).poll_frame(context)).transpose();
-        let frame = frame.map_err(|error| match is_closed(&error) {
-            true => "it ended early".to_owned(),
-            false => cause(&error),
+        let frame = frame.map_err(|error| {
+            if is_closed(&error) { "it ended early".to_owned() } else { cause(&error) }
         })?;
         // Trailers come last.
         let bytes = frame.and_then(|frame| frame.into_data().ok());
@@ -183,9 +182,10 @@ impl AsyncRead for Connection {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        match self.has_written {
-            true => Pin::new(&mut self.stream).poll_read(context, buffer),
-            false => Poll::Pending,
+        if self.has_written {
+            Pin::new(&mut self.stream).poll_read(context, buffer)
+        } else {
+            Poll::Pending
         }
     }
 }

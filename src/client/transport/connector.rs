@@ -158,9 +158,10 @@ pub fn read_token(file: Option<&Path>) -> io::Result<Option<String>> {
     let named = |error: io::Error| io::Error::new(error.kind(), format!("{name}: {error}"));
     let text = jangada_text::read(path, MAX_TOKEN_FILE_BYTES).map_err(|it| named(it.into()))?;
     let token = jangada_text::trim(text.lines().next().unwrap_or_default());
-    match is_token(token) {
-        true => Ok(Some(token.to_owned())),
-        false => Err(named(io::Error::other(INVALID_TOKEN))),
+    if is_token(token) {
+        Ok(Some(token.to_owned()))
+    } else {
+        Err(named(io::Error::other(INVALID_TOKEN)))
     }
 }
 

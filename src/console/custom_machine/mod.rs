@@ -169,10 +169,8 @@ async fn run(
         Err(failure) => report(failure),
     }
     end_trace.map(|end_trace| end_trace()).transpose()?;
-    let status = |failure: Failure| match failure.is_parse_error() {
-        true => EXIT_PARSE_ERROR,
-        false => EXIT_FAILED,
-    };
+    let status =
+        |failure: Failure| if failure.is_parse_error() { EXIT_PARSE_ERROR } else { EXIT_FAILED };
     Ok((end, done.map_or_else(status, |()| 0)))
 }
 

@@ -53,9 +53,10 @@ pub fn init_server(
     let mut command = Command::new(program);
     command.args(["init", "--id", &number.to_string(), "--data"]).arg(data);
     command.args(["--cluster", cluster, "--voters", voters]).stdout(Stdio::null());
-    match command.status()?.success() {
-        true => Ok(()),
-        false => Err(io::Error::other(format!("S{number} could not be created"))),
+    if command.status()?.success() {
+        Ok(())
+    } else {
+        Err(io::Error::other(format!("S{number} could not be created")))
     }
 }
 

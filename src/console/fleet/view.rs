@@ -71,10 +71,8 @@ fn configuration(status: &Status) -> Configuration {
         let members = status.members.iter().filter(|member| kinds.contains(&member.membership));
         members.map(|member| ServerId(member.id)).collect::<Vec<_>>()
     };
-    let target = match status.changing {
-        true => of(&[Membership::Voter, Membership::Joining]),
-        false => Vec::new(),
-    };
+    let target =
+        if status.changing { of(&[Membership::Voter, Membership::Joining]) } else { Vec::new() };
     let voters = of(&[Membership::Voter, Membership::Leaving]);
     let learners = of(&[Membership::Learner, Membership::Joining]);
     let priorities = status.members.iter().map(|member| (ServerId(member.id), member.priority));

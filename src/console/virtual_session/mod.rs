@@ -353,9 +353,10 @@ impl Session {
             StopReason::Reached => {
                 let seconds = STEP_TIMEOUT.as_secs();
                 let now = self.debugger.now();
-                let ahead = match self.debugger.has_steps() {
-                    true => "; `play` runs the remaining lines",
-                    false => "",
+                let ahead = if self.debugger.has_steps() {
+                    "; `play` runs the remaining lines"
+                } else {
+                    ""
                 };
                 let message = format!("{nothing} within {seconds} s; still at {now} s{ahead}");
                 Err(Failure::Other(message))

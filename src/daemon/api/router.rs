@@ -107,9 +107,10 @@ mod tests {
         {
             for method in ["GET", "HEAD", "PUT", "POST", "DELETE"] {
                 let found = parse(method, &format!("/v1/files/a/{action}"));
-                match takes.contains(&method) {
-                    true => assert!(found.is_ok(), "{method} {action}"),
-                    false => assert_eq!(found, Err(Code::MethodNotAllowed), "{method} {action}"),
+                if takes.contains(&method) {
+                    assert!(found.is_ok(), "{method} {action}")
+                } else {
+                    assert_eq!(found, Err(Code::MethodNotAllowed), "{method} {action}")
                 }
             }
         }

@@ -456,9 +456,8 @@ impl Requester {
 impl Outcome {
     /// Returns the answer as bytes, which only the state machine understands.
     pub(crate) fn into_raw(self) -> Result<Response, RequestError> {
-        self.answered.map_err(|reason| match self.maybe_applied {
-            true => RequestError::Unknown,
-            false => RequestError::NotDone(reason),
+        self.answered.map_err(|reason| {
+            if self.maybe_applied { RequestError::Unknown } else { RequestError::NotDone(reason) }
         })
     }
 }

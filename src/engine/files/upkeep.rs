@@ -284,9 +284,10 @@ impl FileUpkeep {
         if now >= self.next_sweep {
             self.next_sweep = now + SWEEP_INTERVAL;
             // The servers of earlier levels may not tell their dates.
-            let mut date = match store.level() < FeatureLevel::BUCKET_SETTINGS {
-                true => Some(self.server.local.date(now)),
-                false => self.shared.agreed_date().map(AgreedDate::for_expiry),
+            let mut date = if store.level() < FeatureLevel::BUCKET_SETTINGS {
+                Some(self.server.local.date(now))
+            } else {
+                self.shared.agreed_date().map(AgreedDate::for_expiry)
             };
             if let Some(history) = self.shared.clock_history() {
                 date = date.map(|present| date_for_uploads(store, history, present));

@@ -617,9 +617,10 @@ impl Inner {
         let rng = &mut self.rng;
         match rule.sample(&mut || rand::Rng::next_u64(rng)) {
             LinkOutcome::Dropped(why) => {
-                match rule.cut {
-                    true => self.traffic.cut += 1,
-                    false => self.traffic.lost += 1,
+                if rule.cut {
+                    self.traffic.cut += 1;
+                } else {
+                    self.traffic.lost += 1;
                 }
                 self.trace_loss(to, &Envelope::Peer(from, message), why);
             }

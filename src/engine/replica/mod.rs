@@ -434,9 +434,12 @@ impl ReplicaHandle {
     /// if it knows it.
     pub fn proposer(&self, server: ServerId) -> Proposer {
         let handle = self.clone();
-        Proposer::new(move |call| match server == handle.0.id {
-            true => handle.0.call_queue.push([call]),
-            false => handle.send(server, call),
+        Proposer::new(move |call| {
+            if server == handle.0.id {
+                handle.0.call_queue.push([call])
+            } else {
+                handle.send(server, call)
+            }
         })
     }
 

@@ -137,11 +137,12 @@ impl Server {
             return true;
         }
         let now = self.clock.now();
-        self.node.configuration().reached_by_quorum(|server| match server == self.id {
-            true => own && !self.storage.is_full(),
-            // A server that is down stores nothing, whatever its free space. A recovering server
-            // does not count until a majority of the others has stored an entry.
-            false => {
+        self.node.configuration().reached_by_quorum(|server| {
+            if server == self.id {
+                own && !self.storage.is_full()
+            } else {
+                // A server that is down stores nothing, whatever its free space. A recovering server
+                // does not count until a majority of the others has stored an entry.
                 self.node.counts_on(server, self.local.at(now)) && !self.disk_space.is_full(server)
             }
         })

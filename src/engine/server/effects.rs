@@ -117,9 +117,10 @@ impl Server {
         let server = self.id;
         self.recorder.report(&Fact::WroteRecovered { server, write: write.0 });
         self.record_write(write);
-        self.recorder.record(match self.node.has_bootstrapped() {
-            true => EventKind::Founded { server },
-            false => EventKind::Recovered { server },
+        self.recorder.record(if self.node.has_bootstrapped() {
+            EventKind::Founded { server }
+        } else {
+            EventKind::Recovered { server }
         });
         self.vote = Some(write);
     }

@@ -94,9 +94,10 @@ impl Comparison {
     /// timeout doubles until it is long enough for the slowest server.
     fn successor(&self, is_complete: bool, next: Index, now: Time) -> Option<Duration> {
         let age = now.since(self.began);
-        let is_over = match is_complete {
-            true => next != self.index || age >= INTERVAL,
-            false => now.since(self.advanced) >= self.patience,
+        let is_over = if is_complete {
+            next != self.index || age >= INTERVAL
+        } else {
+            now.since(self.advanced) >= self.patience
         };
         is_over.then(|| INTERVAL.max(2 * age))
     }
@@ -128,9 +129,10 @@ impl Server {
         let mut questions = BTreeSet::new();
         for (slot, needs_all) in [(of_majority, false), (of_all, true)] {
             let patience = slot.as_ref().map_or(Some(INTERVAL), |it| {
-                let is_complete = match needs_all {
-                    true => members.iter().all(|id| it.answers.contains_key(id) || !is_up(*id)),
-                    false => it.verdict(&voters).is_some(),
+                let is_complete = if needs_all {
+                    members.iter().all(|id| it.answers.contains_key(id) || !is_up(*id))
+                } else {
+                    it.verdict(&voters).is_some()
                 };
                 it.successor(is_complete, index, now)
             });
@@ -245,12 +247,15 @@ impl Server {
             }
         }
         for (server, since) in outvoted {
-            match server == self.id {
-                true => self.diverged(since),
-                // No client has the reply yet, and the gate is about to stop this server instead.
-                false if self.shared.yields_to(server) && index > self.shared.confirmed() => {}
-                false => self.network.audit(self.id, server, Audit::Outvoted(since)),
+            if server == self.id {
+                self.diverged(since);
+                continue;
             }
+            // No client has the reply yet, and the gate is about to stop this server instead.
+            if self.shared.yields_to(server) && index > self.shared.confirmed() {
+                continue;
+            }
+            self.network.audit(self.id, server, Audit::Outvoted(since));
         }
     }
 

@@ -23,10 +23,10 @@ impl Supervisor {
         let named = matches!(servers, Servers::Leader | Servers::Only(_));
         let mut awake = Vec::new();
         for (id, server) in self.resolve_running(servers)? {
-            match server.shared().is_paused() {
-                false => awake.push(server),
-                true if named => return Err(OrderError::Paused(id)),
-                true => {}
+            if !server.shared().is_paused() {
+                awake.push(server);
+            } else if named {
+                return Err(OrderError::Paused(id));
             }
         }
         Ok(awake)

@@ -153,17 +153,18 @@ fn check_request(
              equal"
         );
     }
-    match grants {
-        true => require!(
+    if grants {
+        require!(
             step.after.voted_for == Some(from),
             ONE_VOTE,
             "votes for {from}, and does not note that in voted_for"
-        ),
-        false => require!(
+        )
+    } else {
+        require!(
             given.is_some() || step.after.voted_for.is_none(),
             GRANT,
             "refuses {from}, and yet sets voted_for"
-        ),
+        )
     }
     Ok(())
 }

@@ -102,13 +102,12 @@ impl Progress {
         let has_replied = step.received().is_some_and(|(from, _)| from == peer);
         if has_replied && self.stuck.0 >= STUCK_AFTER.0 && step.now >= self.stuck.1 + STUCK_AFTER.1
         {
-            return Err(match self.has_succeeded {
-                true => {
-                    rules::SEND.broken(format!("never brings entry {} to {peer}", confirmed + 1))
-                }
-                false => rules::BACK_UP.broken(format!(
+            return Err(if self.has_succeeded {
+                rules::SEND.broken(format!("never brings entry {} to {peer}", confirmed + 1))
+            } else {
+                rules::BACK_UP.broken(format!(
                     "is refused by {peer} again and again, and never goes further back"
-                )),
+                ))
             });
         }
         Ok(())

@@ -12,9 +12,10 @@ pub fn escape_control(text: &str) -> Cow<'_, str> {
     }
     let mut shown = String::with_capacity(text.len());
     for character in text.chars() {
-        match steers(character) {
-            true => shown.extend(character.escape_unicode()),
-            false => shown.push(character),
+        if steers(character) {
+            shown.extend(character.escape_unicode())
+        } else {
+            shown.push(character)
         }
     }
     shown.into()

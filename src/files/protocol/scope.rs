@@ -92,13 +92,10 @@ impl<'a> Scope<'a> {
     pub(crate) fn view(self, change: &Change, size: u64) -> Option<Change> {
         let is_inside = self.covers(change.name.as_str());
         match &change.kind {
-            ChangeKind::Renamed { from } if self.is_crossed_by(change) => Some(match is_inside {
-                true => {
-                    Change { kind: ChangeKind::Created { size, replaced: None }, ..change.clone() }
-                }
-                false => {
-                    Change { name: from.clone(), kind: ChangeKind::Deleted { size }, ..*change }
-                }
+            ChangeKind::Renamed { from } if self.is_crossed_by(change) => Some(if is_inside {
+                Change { kind: ChangeKind::Created { size, replaced: None }, ..change.clone() }
+            } else {
+                Change { name: from.clone(), kind: ChangeKind::Deleted { size }, ..*change }
             }),
             _ => is_inside.then(|| change.clone()),
         }
@@ -121,9 +118,10 @@ impl<'a> Scope<'a> {
 
     /// Fails unless the scope [covers](Self::covers) this name.
     pub(crate) fn require(self, name: &str) -> Result<(), Refusal> {
-        match self.covers(name) {
-            true => Ok(()),
-            false => Err(self.refuse(&format!("`{}`", printable(&truncated_name(name))))),
+        if self.covers(name) {
+            Ok(())
+        } else {
+            Err(self.refuse(&format!("`{}`", printable(&truncated_name(name)))))
         }
     }
 

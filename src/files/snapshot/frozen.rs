@@ -296,10 +296,8 @@ impl FrozenStore {
             if self.end_subtree() {
                 continue;
             }
-            let chunk = match self.pending.is_empty() {
-                true => Some(self.next_block()?),
-                false => self.next_piece(),
-            };
+            let chunk =
+                if self.pending.is_empty() { Some(self.next_block()?) } else { self.next_piece() };
             let Some((id, bytes)) = chunk else { continue };
             if let Some(lists) = &mut self.lists {
                 lists.tree.add(id);

@@ -271,11 +271,12 @@ impl PendingContent {
             ContentOwner::File(_, file, _) => pieces > 1 || file.size() > 0,
             ContentOwner::Upload(..) | ContentOwner::Part(..) => false,
         };
-        let hash = match needs_hash {
-            true if hash.is_empty() => Some(TreeHash::unknown()),
-            true => Some(TreeHash::from_bytes(bytes, hash).ok_or("it has no hash of its pieces")?),
-            false if hash.is_empty() => None,
-            false => return Err("it has an unneeded hash"),
+        let hash = if hash.is_empty() {
+            needs_hash.then(TreeHash::unknown)
+        } else if needs_hash {
+            Some(TreeHash::from_bytes(bytes, hash).ok_or("it has no hash of its pieces")?)
+        } else {
+            return Err("it has an unneeded hash");
         };
         self.announced = Some(AnnouncedPieces { next: VecDeque::new(), last, hash });
         Ok(())

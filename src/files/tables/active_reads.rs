@@ -165,9 +165,10 @@ mod tests {
             snapshot(&mut harness, &chunk_store, 0);
             snapshot(&mut harness, &chunk_store, 1);
             let rest = read(&harness, 90_000);
-            match begins {
-                true => assert_eq!(rest.unwrap(), &plain()[90_000..90_010]),
-                false => assert_eq!(rest, Err(Refusal::Gone { uuid: uuid(1) })),
+            if begins {
+                assert_eq!(rest.unwrap(), &plain()[90_000..90_010])
+            } else {
+                assert_eq!(rest, Err(Refusal::Gone { uuid: uuid(1) }))
             }
         }
     }

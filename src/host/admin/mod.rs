@@ -109,9 +109,10 @@ impl AdminService {
     }
 
     fn http_of(&self, id: ServerId) -> Option<String> {
-        match id == self.handle.id() {
-            true => Some(self.links.http.clone()),
-            false => self.links.peers.address(id)?.1.http,
+        if id == self.handle.id() {
+            Some(self.links.http.clone())
+        } else {
+            self.links.peers.address(id)?.1.http
         }
     }
 
@@ -119,9 +120,10 @@ impl AdminService {
         let own = id == self.handle.id();
         let Links { peers, peer, .. } = &self.links;
         let stats = peers.stats(id);
-        let peer = match own {
-            true => Some(peer.clone()).filter(|peer| !peer.is_empty()),
-            false => peers.address(id).map(|(address, _)| address),
+        let peer = if own {
+            Some(peer.clone()).filter(|peer| !peer.is_empty())
+        } else {
+            peers.address(id).map(|(address, _)| address)
         };
         let progress = seen.raft.peers.iter().find(|peer| peer.id == id).map(|peer| Progress {
             match_index: peer.match_index.0,
@@ -375,9 +377,10 @@ impl Admin for AdminService {
             Some(sample) => sample.at.elapsed(),
             None => self.began.elapsed(),
         };
-        match silent > LIVENESS_TIMEOUT {
-            true => Err(vec![format!("the server has not responded for {} s", silent.as_secs())]),
-            false => Ok(()),
+        if silent > LIVENESS_TIMEOUT {
+            Err(vec![format!("the server has not responded for {} s", silent.as_secs())])
+        } else {
+            Ok(())
         }
     }
 

@@ -63,9 +63,12 @@ pub(crate) fn track(server: &Replica, directory: &DataDir, has_files: bool) -> A
 
 /// The level, and what the members of the latest configuration understand.
 pub(crate) fn report(seen: &Observation, peers: &Peers) -> ClusterLevel {
-    let member = |id: ServerId| match id == seen.raft.id {
-        true => MemberLevel::new(id.0, Some(NEWEST_LEVEL), true),
-        false => MemberLevel::new(id.0, peers.levels().understood_by(id), peers.is_connected(id)),
+    let member = |id: ServerId| {
+        if id == seen.raft.id {
+            MemberLevel::new(id.0, Some(NEWEST_LEVEL), true)
+        } else {
+            MemberLevel::new(id.0, peers.levels().understood_by(id), peers.is_connected(id))
+        }
     };
     let members = seen.raft.configuration.members().into_iter().map(member);
     ClusterLevel::new(peers.levels().current(), NEWEST_LEVEL, members.collect())

@@ -209,9 +209,12 @@ pub(super) fn months_warnings(layers: &Layers) -> Vec<String> {
 impl Layers {
     /// The settings of the archive, unless it is off.
     pub(super) fn archive(&self) -> Result<Option<ArchiveSettings>, ConfigError> {
-        let url_or_off = |text: &str| match is_word(text, "off") {
-            true => Ok(None),
-            false => text.parse::<Location>().map(|_| Some(trim(text).to_owned())),
+        let url_or_off = |text: &str| {
+            if is_word(text, "off") {
+                Ok(None)
+            } else {
+                text.parse::<Location>().map(|_| Some(trim(text).to_owned()))
+            }
         };
         let Some(url) = self.required("archive", url_or_off)? else { return Ok(None) };
         let key = self.get("archive-key", path)?.ok_or_else(|| {

@@ -26,9 +26,10 @@ pub(super) fn read_file(
         let hint = if text.lines().any(is_curly) { "quotes must be straight: \" or '" } else { "" };
         // The error quotes its line, which may be part of a secret.
         let quoted = error.to_string();
-        let shown = match text.to_ascii_lowercase().replace('_', "-").contains("secret-key") {
-            true => format!("{}: {}\n", quoted.lines().next().unwrap_or_default(), error.message()),
-            false => quoted,
+        let shown = if text.to_ascii_lowercase().replace('_', "-").contains("secret-key") {
+            format!("{}: {}\n", quoted.lines().next().unwrap_or_default(), error.message())
+        } else {
+            quoted
         };
         ConfigError::in_file(path, format!("{shown}{hint}"))
     })?;

@@ -120,10 +120,12 @@ impl Layers {
 
 fn address_or_off(text: &str) -> Result<Option<String>, String> {
     let is_port = trim(text).strip_prefix(':').is_some_and(|port| port.parse::<u16>().is_ok());
-    match is_word(text, "off") {
-        true => Ok(None),
-        false if is_port => Ok(Some(format!("{}{}", everywhere(), trim(text)))),
-        false => parse_address(text).map(Some).map_err(|why| format!("{why}, `:PORT`, or `off`")),
+    if is_word(text, "off") {
+        Ok(None)
+    } else if is_port {
+        Ok(Some(format!("{}{}", everywhere(), trim(text))))
+    } else {
+        parse_address(text).map(Some).map_err(|why| format!("{why}, `:PORT`, or `off`"))
     }
 }
 

@@ -99,12 +99,13 @@ fn check_secret(text: &str) -> Result<String, String> {
     let secret = trim(text);
     let least = SECRET_LENGTH.start();
     let most = SECRET_LENGTH.end();
-    match SECRET_LENGTH.contains(&secret.chars().count()) && !secret.contains(char::is_control) {
-        true => Ok(secret.to_owned()),
-        false => Err(format!(
+    if SECRET_LENGTH.contains(&secret.chars().count()) && !secret.contains(char::is_control) {
+        Ok(secret.to_owned())
+    } else {
+        Err(format!(
             "a secret key must have {least} to {most} characters on one line; `openssl rand -hex \
              20` generates one"
-        )),
+        ))
     }
 }
 

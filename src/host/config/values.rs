@@ -177,8 +177,9 @@ pub(super) fn blackbox_bytes(text: &str) -> Result<Option<u64>, String> {
         return Ok(None);
     }
     let bytes = size(text).map_err(|why| format!("{why}, or `off`"))?;
-    match bytes >= MIN_BYTES {
-        true => Ok(Some(bytes)),
-        false => Err(format!("must be at least {} MiB, or `off`", MIN_BYTES >> 20)),
+    if bytes >= MIN_BYTES {
+        Ok(Some(bytes))
+    } else {
+        Err(format!("must be at least {} MiB, or `off`", MIN_BYTES >> 20))
     }
 }

@@ -64,9 +64,10 @@ impl HttpMetrics {
     /// Answers with the metrics of the server, and these, in the format that the client prefers.
     pub fn answer(&self, request: &HttpRequest, mut text: String) -> HttpResponse {
         self.append_to(&mut text);
-        let (kind, text) = match prefers_open_metrics(request) {
-            true => (OPEN_METRICS, text),
-            false => (PROMETHEUS_TEXT, as_prometheus_text(&text)),
+        let (kind, text) = if prefers_open_metrics(request) {
+            (OPEN_METRICS, text)
+        } else {
+            (PROMETHEUS_TEXT, as_prometheus_text(&text))
         };
         let mut response = HttpResponse::Ok();
         response.insert_header((CONTENT_TYPE, kind)).append_header((VARY, "accept")).body(text)

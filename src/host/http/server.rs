@@ -84,9 +84,10 @@ pub(crate) fn start(
     let [api_tls, s3_tls] = [&config.tls, &config.s3_tls].map(|it| it.as_ref().map(tls_acceptor));
     let shared = Arc::new(Shared::new(config, admin));
     let service = Arc::new(move |address, stopping| {
-        let (port, tls) = match addresses.s3.contains(&address) {
-            true => (Port::S3, s3_tls.clone()),
-            false => (Port::Api, api_tls.clone()),
+        let (port, tls) = if addresses.s3.contains(&address) {
+            (Port::S3, s3_tls.clone())
+        } else {
+            (Port::Api, api_tls.clone())
         };
         let responder = responder(port, Worker::new(Arc::clone(&shared)));
         connection_service(responder, tls, Arc::clone(&shared), stopping)

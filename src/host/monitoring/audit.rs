@@ -212,9 +212,10 @@ impl Queue {
     /// to end the line.
     fn push_json(&mut self, line: &str) {
         for character in line.chars() {
-            match is_control(character) {
-                true => _ = write!(self.lines, "\\u{:04x}", u32::from(character)),
-                false => self.lines.push(character),
+            if is_control(character) {
+                _ = write!(self.lines, "\\u{:04x}", u32::from(character));
+            } else {
+                self.lines.push(character)
             }
         }
         self.lines.push('\n');

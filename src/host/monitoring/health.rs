@@ -135,15 +135,16 @@ impl Notice {
 
 fn log_disk_full(full: bool, data: &Path) {
     let data = data.display();
-    match full {
+    if full {
         // Finding: disk_fills
-        true => log::warn!(
+        log::warn!(
             "the disk of {data} is full: writes wait for space. Reads and deletions still work. \
              While this server is the leader, it refuses other writes, and it transfers the \
              leadership to a server that has free space. Free some disk space, or delete files; \
              no restart is needed"
-        ),
-        false => log::info!("the disk of {data} has space again: writes continue"),
+        )
+    } else {
+        log::info!("the disk of {data} has space again: writes continue")
     }
 }
 
@@ -156,15 +157,16 @@ fn lacks_leader(raft: &Status) -> bool {
 fn log_no_leader(lacking: bool, raft: &Status, peers: &Peers) {
     let server = raft.id;
     let is_connected = |id: ServerId| id == server || peers.is_connected(id);
-    match lacking {
+    if lacking {
         // Finding: no_leader
-        true => log::warn!(
+        log::warn!(
             server = server.0;
             "no leader for {} s: {}",
             NO_LEADER_DELAY.as_secs(),
             explain_no_leader(server, &raft.configuration, is_connected)
-        ),
-        false => log::info!(server = server.0; "there is a leader again"),
+        )
+    } else {
+        log::info!(server = server.0; "there is a leader again")
     }
 }
 
@@ -182,19 +184,20 @@ fn explain_no_leader(
              check that the other servers can reach its `advertise` address"
         );
     }
-    match voters.reached_by_quorum(is_connected) {
+    if voters.reached_by_quorum(is_connected) {
         // A server that was down when it was removed is not notified. One that lost its disk does
         // not vote.
-        true => format!(
+        format!(
             "this server is connected to a majority of {voters}. It may have been removed from \
              the cluster while it was down: check with `jangada member list`. Or a majority has \
              lost its disks, and cannot recover without a leader: in that case, `jangada salvage` \
              creates a new cluster from one server that still has the data"
-        ),
-        false => format!(
+        )
+    } else {
+        format!(
             "writes are refused, and only `stale` reads are served. A majority of these servers \
              must be running and able to reach each other: {voters}"
-        ),
+        )
     }
 }
 

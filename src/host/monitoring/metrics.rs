@@ -82,9 +82,8 @@ impl Metrics {
         let repaired_help = "Missing or corrupted chunks that were repaired";
         let applied =
             register(registry, "applied_entries", "Log entries applied to the state machine");
-        let mut of_store = |name: &str, help: &str| match has_files {
-            true => register(registry, name, help),
-            false => Gauge::default(),
+        let mut of_store = |name: &str, help: &str| {
+            if has_files { register(registry, name, help) } else { Gauge::default() }
         };
         Self {
             apply,

@@ -26,12 +26,13 @@ pub(super) fn is_named(address: &str) -> bool {
 pub(super) fn resolve(network: &dyn Network, address: &str) -> io::Result<Vec<SocketAddr>> {
     let mut found = network.resolve(address)?;
     found.dedup();
-    match found.is_empty() {
-        true => Err(io::Error::new(
+    if found.is_empty() {
+        Err(io::Error::new(
             io::ErrorKind::NotFound,
             "the host name does not resolve to any address",
-        )),
-        false => Ok(found),
+        ))
+    } else {
+        Ok(found)
     }
 }
 

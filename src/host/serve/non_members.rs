@@ -77,12 +77,13 @@ impl MemberGate {
             return true;
         }
         match delivery {
-            Delivery::Message { message, .. } => {
-                self.sample_shows(|it| match self.may_have_missed_a_change(it) {
-                    true => !is_removed || self.is_open,
-                    false => is_harmless(message, it),
-                })
-            }
+            Delivery::Message { message, .. } => self.sample_shows(|it| {
+                if self.may_have_missed_a_change(it) {
+                    !is_removed || self.is_open
+                } else {
+                    is_harmless(message, it)
+                }
+            }),
             Delivery::Call { request, .. } if self.is_node => Order::of(request)
                 .is_some_and(|it| matches!(it, Order::Report) || !is_removed && it.only_adds(from)),
             // A former member learns of revoked tokens that way. It gets only their hashes.

@@ -239,10 +239,8 @@ pub impl BlackBox {
         effects: &mut Vec<Effect>,
     ) {
         // All effects of the previous steps have been carried out.
-        let due = match self.broken {
-            true => self.writer.has_room(now),
-            false => self.bytes >= self.file_bytes,
-        };
+        let due =
+            if self.broken { self.writer.has_room(now) } else { self.bytes >= self.file_bytes };
         if due {
             self.checkpoint(now, node);
         }
@@ -332,9 +330,10 @@ impl Drop for BlackBox {
             self.block.clear();
         } else {
             let out = self.block.records();
-            match self.stepping {
-                true => encode::step_ends(out, &self.draws, None),
-                false => encode::record(out, &Record::End),
+            if self.stepping {
+                encode::step_ends(out, &self.draws, None)
+            } else {
+                encode::record(out, &Record::End)
             }
             self.block.count += 1;
         }

@@ -337,9 +337,10 @@ impl NodeReplayer {
         let server = self.node.id();
         let write = self.write();
         cluster.tell(&Fact::WroteRecovered { server, write });
-        match self.node.has_bootstrapped() {
-            true => cluster.line(format_args!("{server} founds a new cluster")),
-            false => cluster.line(format_args!("{server} recovered from a quorum")),
+        if self.node.has_bootstrapped() {
+            cluster.line(format_args!("{server} founds a new cluster"))
+        } else {
+            cluster.line(format_args!("{server} recovered from a quorum"))
         }
         self.gate = Some(write);
     }

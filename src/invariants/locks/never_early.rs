@@ -74,9 +74,10 @@ impl NeverEarly {
     }
 
     pub(super) fn guard(&mut self, token: u64, believes: bool) -> Check {
-        match believes {
-            true => self.believed.insert(token),
-            false => self.believed.remove(&token),
+        if believes {
+            self.believed.insert(token)
+        } else {
+            self.believed.remove(&token)
         };
         self.check_guard(token)
     }

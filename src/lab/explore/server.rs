@@ -190,9 +190,12 @@ impl Setup {
         let leaves = |id: &ServerId| founds(id) && !wanted.contains(id);
         let may_leave =
             !wanted.is_empty() && (1..=self.servers).map(ServerId).any(|id| leaves(&id));
-        let kind = |id: u64| match may_leave {
-            true => id as u8,
-            false => u8::from(founds(&ServerId(id))) + 2 * u8::from(wanted.contains(&ServerId(id))),
+        let kind = |id: u64| {
+            if may_leave {
+                id as u8
+            } else {
+                u8::from(founds(&ServerId(id))) + 2 * u8::from(wanted.contains(&ServerId(id)))
+            }
         };
         (1..=self.servers).map(kind).collect()
     }
@@ -212,9 +215,10 @@ impl Setup {
 
     /// A server in its initial state, as a founding member or as one that joins.
     pub(crate) fn server(&self, id: ServerId) -> Server {
-        let disk = match self.founding.is_voter(id) {
-            true => Disk { founding: self.founding.clone(), ..Disk::default() },
-            false => Disk { recovering: true, ..Disk::default() },
+        let disk = if self.founding.is_voter(id) {
+            Disk { founding: self.founding.clone(), ..Disk::default() }
+        } else {
+            Disk { recovering: true, ..Disk::default() }
         };
         self.start(id, disk)
     }

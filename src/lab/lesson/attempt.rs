@@ -173,9 +173,10 @@ impl Attempt {
 
     fn hint(&mut self) -> String {
         let Some(hint) = self.lesson.hints.get(self.hints_shown) else {
-            return match self.lesson.solution.is_empty() {
-                true => "there are no more hints".to_owned(),
-                false => "there are no more hints; `solution` shows one way".to_owned(),
+            return if self.lesson.solution.is_empty() {
+                "there are no more hints".to_owned()
+            } else {
+                "there are no more hints; `solution` shows one way".to_owned()
             };
         };
         self.hints_shown += 1;
@@ -192,11 +193,12 @@ impl Attempt {
             Move::Look => matches!(statement, Statement::TimeTravel(TimeTravel::Fork)),
             it => self.lesson.permit(&it).map(|()| true)?,
         };
-        match changes && self.is_in_setup(debugger) {
-            true => Err("you cannot change the lesson's set-up: use `play` to move past it, or \
+        if changes && self.is_in_setup(debugger) {
+            Err("you cannot change the lesson's set-up: use `play` to move past it, or \
                      `again` to restart the lesson"
-                .into()),
-            false => Ok(()),
+                .into())
+        } else {
+            Ok(())
         }
     }
 
@@ -314,13 +316,14 @@ impl Attempt {
         // A move may fail now, such as one with a message that the right code does not send.
         debugger.finish_unseen(right.steps.len());
         self.before_mending = Some(present);
-        Ok(match debugger.violated()() {
-            false => format!(
+        Ok(if debugger.violated()() {
+            "A property is violated without the bug, too. Please report this run.".into()
+        } else {
+            format!(
                 "These were your moves on the right code, and every property held.\n{}\n\n\
                  `events` and `rewind` show where the runs part; `again` brings the bug back.",
                 self.lesson.moral
-            ),
-            true => "A property is violated without the bug, too. Please report this run.".into(),
+            )
         })
     }
 

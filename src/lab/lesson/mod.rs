@@ -79,10 +79,12 @@ impl Lesson {
     /// Returns the task, and how to go about it.
     pub fn introduction(&self) -> String {
         let Lesson { title, section, text, goal, choices, allowed, .. } = self;
-        let mut lines = vec![match section.is_empty() {
-            true => format!("{title}\n\n{text}\n"),
-            false => format!("{title} (section {section} of the paper)\n\n{text}\n"),
-        }];
+        let heading = if section.is_empty() {
+            format!("{title}\n\n{text}\n")
+        } else {
+            format!("{title} (section {section} of the paper)\n\n{text}\n")
+        };
+        let mut lines = vec![heading];
         if self.kind == Kind::Predict {
             lines.extend(
                 choices.iter().enumerate().map(|(at, it)| format!("  {}  {it}", letter(at))),

@@ -107,11 +107,12 @@ impl Lesson {
             // The goal may refer to a variable of the set-up, so the student must not redefine one.
             Move::Let(name) => {
                 let setup = scenario(&[&self.setup])?;
-                match setup.statements().iter().any(|(_, own)| Move::of(own) == *it) {
-                    true => Err(format!(
+                if setup.statements().iter().any(|(_, own)| Move::of(own) == *it) {
+                    Err(format!(
                         "the lesson already uses the variable `${name}`: choose another name"
-                    )),
-                    false => Ok(()),
+                    ))
+                } else {
+                    Ok(())
                 }
             }
             Move::Order(keyword) if self.allowed.iter().any(|it| means(it, keyword)) => Ok(()),

@@ -174,11 +174,12 @@ impl Model {
             return;
         };
         if session.applied.iter().any(|(applied, answer)| applied == call && *answer == told) {
-            match told == Err(NEEDS_LEVEL.to_owned()) {
+            if told == Err(NEEDS_LEVEL.to_owned()) {
                 // The refused call must not be applied once the level is raised.
-                true => drop(session.open.pop_if(|open| open == call)),
+                drop(session.open.pop_if(|open| open == call))
+            } else {
                 // This request has acknowledged those that were given up.
-                false => session.open.clear(),
+                session.open.clear()
             }
             return;
         }

@@ -199,9 +199,10 @@ impl State {
         let mut folders = Vec::new();
         let mut last = None;
         for (name, (is_folder, file)) in rows.iter().take(selection.limit as usize) {
-            match is_folder {
-                true => folders.push(((*name).to_owned(), file.attributes.modified)),
-                false => files.push(file.details()),
+            if is_folder {
+                folders.push(((*name).to_owned(), file.attributes.modified))
+            } else {
+                files.push(file.details())
             }
             last = Some((*name).to_owned());
         }

@@ -413,9 +413,10 @@ impl Debugger {
             // The query must not change what lies ahead.
             let leaves_a_mark =
                 reads(statement) || self.replayer.is_untouched(&self.timeline.steps);
-            let looked = match leaves_a_mark {
-                true => self.scratch_copy()?.look(statement),
-                false => self.replayer.look(statement),
+            let looked = if leaves_a_mark {
+                self.scratch_copy()?.look(statement)
+            } else {
+                self.replayer.look(statement)
             };
             return Ok(looked.map(|_: Flow| Submitted::Inspected));
         }

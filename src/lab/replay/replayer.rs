@@ -448,11 +448,8 @@ impl Replayer {
             while !seen() {
                 let before = clock.now();
                 // This is polled before anything else happens at a new moment.
-                poll_fn(|_| match clock.now() > before {
-                    true => Poll::Ready(()),
-                    false => Poll::Pending,
-                })
-                .await;
+                poll_fn(|_| if clock.now() > before { Poll::Ready(()) } else { Poll::Pending })
+                    .await;
                 time.until_idle().await;
             }
         };

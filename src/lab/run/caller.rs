@@ -307,9 +307,10 @@ impl Caller {
                 (Command::Delete { file: file.clone() }, Bytes::new(), file.clone(), *revision)
             }
             FileCommand::Rename { file, name, replace, revision } if !file.ends_with('/') => {
-                let command = match replace {
-                    true => Command::Move { file: file.clone(), name: name.clone(), replace: true },
-                    false => Command::Rename { file: file.clone(), name: name.clone() },
+                let command = if replace {
+                    Command::Move { file: file.clone(), name: name.clone(), replace: true }
+                } else {
+                    Command::Rename { file: file.clone(), name: name.clone() }
                 };
                 (command, Bytes::new(), file.clone(), *revision)
             }

@@ -110,13 +110,14 @@ pub(crate) fn is_confined() -> bool {
 
 /// Fails if this thread is confined.
 pub(crate) fn check_write(path: &Path) -> Result<(), String> {
-    match is_confined() {
-        true => Err(format!(
+    if is_confined() {
+        Err(format!(
             "cannot write {}: the browser laboratory has no access to local files. Show a file \
              with `cat`, or save the run with the button on the page",
             path.display()
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 

@@ -305,10 +305,9 @@ fn no_longer_waits(claim: &Claim) -> String {
 }
 
 fn taken(lock: &str, waited: Duration) -> String {
-    match waited.is_zero() {
-        true => format!("`{lock}` is taken; `locks` shows by whom, and `wait 30s` waits for it"),
-        false => {
-            format!("`{lock}` is still taken after {}", jangada_script::internal::Time(waited))
-        }
+    if waited.is_zero() {
+        format!("`{lock}` is taken; `locks` shows by whom, and `wait 30s` waits for it")
+    } else {
+        format!("`{lock}` is still taken after {}", jangada_script::internal::Time(waited))
     }
 }

@@ -39,9 +39,10 @@ impl HostError {
 
 /// Finds a path that was typed in this folder. A confined run has no home directory.
 pub(super) fn resolve(folder: &Path, path: &str) -> PathBuf {
-    match confinement::is_confined() {
-        true => folder.join(path),
-        false => jangada_text::resolve(folder, Path::new(path)),
+    if confinement::is_confined() {
+        folder.join(path)
+    } else {
+        jangada_text::resolve(folder, Path::new(path))
     }
 }
 

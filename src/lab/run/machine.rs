@@ -157,9 +157,10 @@ impl Caller {
         let latest = self.calls.borrow().stale_reads.latest();
         let reply = machine.call(command, self).await?;
         let stale_reads = &mut self.calls.borrow_mut().stale_reads;
-        match command.is_write() {
-            true => stale_reads.acknowledge_entry(reply.index),
-            false => stale_reads.check_query(command, latest, reply.index),
+        if command.is_write() {
+            stale_reads.acknowledge_entry(reply.index)
+        } else {
+            stale_reads.check_query(command, latest, reply.index)
         }
         Ok(reply)
     }
@@ -266,9 +267,10 @@ impl MachineClients {
             let time = logged.unwrap_or_else(|| self.time());
             drawer.note(line, Answered { command: request, reply, index, time });
         }
-        let json = match command.is_write() {
-            true => self.blueprint.reply_to_json(&done.answer),
-            false => self.blueprint.answer_to_json(&done.answer),
+        let json = if command.is_write() {
+            self.blueprint.reply_to_json(&done.answer)
+        } else {
+            self.blueprint.answer_to_json(&done.answer)
         };
         Ok(Reply { json, index: done.index })
     }
@@ -394,9 +396,10 @@ pub(super) fn normal_form(
     command: &FileCommand,
     reply: &Json,
 ) -> Result<String, String> {
-    Ok(match command.is_write() {
-        true => blueprint.reply_to_json(&blueprint.reply_from_json(reply.as_str())?),
-        false => blueprint.answer_to_json(&blueprint.answer_from_json(reply.as_str())?),
+    Ok(if command.is_write() {
+        blueprint.reply_to_json(&blueprint.reply_from_json(reply.as_str())?)
+    } else {
+        blueprint.answer_to_json(&blueprint.answer_from_json(reply.as_str())?)
     })
 }
 

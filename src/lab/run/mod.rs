@@ -473,9 +473,10 @@ impl<C: Cluster> Runner<C> {
             }
             Statement::File { call, background: false } => self.call(call, outcome).await?,
             Statement::TryCall { call, background } => {
-                let done = match background {
-                    true => self.start_call(call, None, outcome),
-                    false => self.call(call, outcome).await,
+                let done = if background {
+                    self.start_call(call, None, outcome)
+                } else {
+                    self.call(call, outcome).await
                 };
                 done.unwrap_or_else(|failure| self.screen.info(&failure.to_string()));
             }

@@ -35,9 +35,10 @@ pub fn show_remarks(screen: &dyn Screen, place: &str, line: &str, variables: &Va
 
 pub(super) fn print_remarks(screen: &dyn Screen, place: &str, remarks: &[Remark]) {
     for remark in remarks {
-        match remark.is_warning() {
-            true => screen.print(&format!("{place}note: {}", remark.text)),
-            false => screen.info(&remark.text),
+        if remark.is_warning() {
+            screen.print(&format!("{place}note: {}", remark.text))
+        } else {
+            screen.info(&remark.text)
         }
     }
 }

@@ -36,9 +36,10 @@ impl FaultInjector<'_> {
         }
         self.bursts.push((from, gone, count));
         let every = self.rng.millis(4, 16);
-        let reading = match self.leases && self.rng.below(4) > 0 {
-            true => Consistency::Lease,
-            false => Consistency::Linearizable,
+        let reading = if self.leases && self.rng.below(4) > 0 {
+            Consistency::Lease
+        } else {
+            Consistency::Linearizable
         };
         let at = at.map(OneServer::Number);
         self.script.add(
@@ -71,12 +72,11 @@ impl FaultInjector<'_> {
             // have elected it again.
             deaf = others.len() > 1 && self.rng.below(2) == 0;
             mute |= deaf;
-            let (from, latency) = match deaf {
-                true => {
-                    let few = others[..self.minority() as usize].to_vec();
-                    (Servers::Only(few), self.rng.millis(200, 900))
-                }
-                false => (Servers::All, self.rng.millis(150, 320)),
+            let (from, latency) = if deaf {
+                let few = others[..self.minority() as usize].to_vec();
+                (Servers::Only(few), self.rng.millis(200, 900))
+            } else {
+                (Servers::All, self.rng.millis(150, 320))
             };
             let to = old.into();
             let jitter = Duration::ZERO;

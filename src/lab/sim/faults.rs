@@ -453,9 +453,10 @@ impl<'a> FaultInjector<'a> {
                 continue;
             }
             let order = Order::Cut { from: ServerId(from).into(), to: Servers::Only(to) };
-            match std::mem::replace(&mut begun, true) {
-                false => self.script.add_fault(at, Fault::Chain, order),
-                true => self.script.order(at, order),
+            if std::mem::replace(&mut begun, true) {
+                self.script.order(at, order)
+            } else {
+                self.script.add_fault(at, Fault::Chain, order)
             }
         }
         self.script.order(until, Order::Heal);

@@ -99,9 +99,10 @@ impl LivenessCheck<'_> {
     /// The servers that must be up: all members, unless disks may have lost data. In that case a
     /// server may detect the damage only now, and fail.
     fn sound(&self) -> Servers {
-        match self.faults.iter().any(|fault| fault.loses_data()) {
-            true => Servers::Followers,
-            false => Servers::All,
+        if self.faults.iter().any(|fault| fault.loses_data()) {
+            Servers::Followers
+        } else {
+            Servers::All
         }
     }
 

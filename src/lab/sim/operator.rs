@@ -27,9 +27,10 @@ impl FaultInjector<'_> {
                 // A server that never leads may have entries that the others lack. If one more
                 // server is lost, or there are only a few, nobody could be elected.
                 let barred = self.founders > 2 && self.rng.below(2) == 0 && !self.losses;
-                let (server, priority) = match barred && !self.changes {
-                    true => (ServerId(self.founders), 0),
-                    false => (server, priority),
+                let (server, priority) = if barred && !self.changes {
+                    (ServerId(self.founders), 0)
+                } else {
+                    (server, priority)
                 };
                 let order = Order::Priority { servers: server.into(), priority };
                 self.script.add_fault(at, fault, order);

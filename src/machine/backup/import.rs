@@ -248,9 +248,10 @@ pub async fn abandon_stalled_imports(
     let mut looks = 0;
     loop {
         sleep(LOOK_EVERY).await;
-        let progress: Option<(u64, u64)> = match leads() {
-            true => ask(&servers, own, &Question::Progress).await.ok().flatten().flatten(),
-            false => None,
+        let progress: Option<(u64, u64)> = if leads() {
+            ask(&servers, own, &Question::Progress).await.ok().flatten().flatten()
+        } else {
+            None
         };
         looks = if std::mem::replace(&mut last, progress) == progress { looks + 1 } else { 0 };
         if let Some((id, _)) = progress.filter(|_| looks >= STALLED_LOOKS) {

@@ -185,9 +185,10 @@ impl<R: Replaceable> Staging<R> {
             Err("this node restored a snapshot from a server that could not read the backup"
                 .to_owned())
         };
-        Ok(Some(match has_bytes {
-            true => (Self::new(progress, home, recipe), length),
-            false => (Self { progress, work: lost() }, 0),
+        Ok(Some(if has_bytes {
+            (Self::new(progress, home, recipe), length)
+        } else {
+            (Self { progress, work: lost() }, 0)
         }))
     }
 }

@@ -103,9 +103,10 @@ impl<const VERSION: u32> DiskMachine for InFiles<VERSION> {
     }
 
     fn migrate(&mut self, _: &mut Context<OnDisk<Self>>) -> DiskResult {
-        match self.words.iter().any(|word| word == "poison") {
-            true => Err("it is poisoned".into()),
-            false => self.import(format!("migrated:{}", self.words.len())),
+        if self.words.iter().any(|word| word == "poison") {
+            Err("it is poisoned".into())
+        } else {
+            self.import(format!("migrated:{}", self.words.len()))
         }
     }
 

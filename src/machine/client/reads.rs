@@ -139,9 +139,10 @@ impl Reader {
         let patience = PATIENCE.min(*timeout / 2);
         let before = *timeout;
         let answered = self.servers.query_once(server, request, patience, timeout).await;
-        match before - *timeout >= patience / 2 && answered.is_err() {
-            true => self.slow.borrow_mut().insert(server, Instant::now()),
-            false => self.slow.borrow_mut().remove(&server),
+        if before - *timeout >= patience / 2 && answered.is_err() {
+            self.slow.borrow_mut().insert(server, Instant::now())
+        } else {
+            self.slow.borrow_mut().remove(&server)
         };
         answered
     }

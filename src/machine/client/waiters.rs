@@ -146,9 +146,10 @@ impl Waiters {
             let Some(timeout) = calls.iter().map(|call| call.timeout).max() else {
                 return drop(self.due.borrow_mut().remove(&question));
             };
-            let answered = match self.has_ended() {
-                true => Err(Error::Stopped),
-                false => self.ask(&question, timeout.max(POLL_TIMEOUT)).await,
+            let answered = if self.has_ended() {
+                Err(Error::Stopped)
+            } else {
+                self.ask(&question, timeout.max(POLL_TIMEOUT)).await
             };
             match answered {
                 Err(Error::NotDone(reason)) if !is_final(reason) => sleep(RETRY_DELAY).await,

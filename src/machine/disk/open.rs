@@ -73,9 +73,10 @@ impl<D: DiskMachine> MachineOpener for Opener<D> {
 
 /// Names a directory in an error.
 fn place(path: &Path) -> String {
-    match path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(TEMPORARY)) {
-        true => "its temporary directory".to_owned(),
-        false => path.display().to_string(),
+    if path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(TEMPORARY)) {
+        "its temporary directory".to_owned()
+    } else {
+        path.display().to_string()
     }
 }
 

@@ -234,13 +234,12 @@ impl MachineControls for Controls {
         let needs_time = self.needs_time(message);
         let entry = struck.unwrap_or(entry);
         let mut now = || (date().nanos() / NANOS_PER_MILLISECOND).max(0) as u64;
-        let entry = match needs_time && !entry.is_empty() {
-            true => wire::timed(now(), &entry),
-            false => entry,
-        };
-        match self.is_renumbering() {
-            true => wire::renumbered(index_at(Duration::from_millis(now())), &entry),
-            false => entry,
+        let entry =
+            if needs_time && !entry.is_empty() { wire::timed(now(), &entry) } else { entry };
+        if self.is_renumbering() {
+            wire::renumbered(index_at(Duration::from_millis(now())), &entry)
+        } else {
+            entry
         }
     }
 

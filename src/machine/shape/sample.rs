@@ -220,10 +220,11 @@ impl<'de> Deserializer<'de> for Sample<'_> {
         _: &str,
         visitor: V,
     ) -> Result<V::Value, Error> {
-        match self.is_cautious {
+        if self.is_cautious {
             // Derived code takes a newtype as a sequence, too, and then names the type inside.
-            true => self.repeated(1, visitor),
-            false => visitor.visit_newtype_struct(self.deeper()?),
+            self.repeated(1, visitor)
+        } else {
+            visitor.visit_newtype_struct(self.deeper()?)
         }
     }
 

@@ -530,9 +530,10 @@ pub impl Peers {
     /// The room that this server, or a connected one, has last reported. Servers of releases 0.1.0
     /// (2026-12-25) and 0.1.0 (2026-12-26) report none.
     fn room_of(&self, id: ServerId) -> Option<Room> {
-        match self.shared.config.role == Role::Server(id) {
-            true => *lock(&self.shared.room),
-            false => *lock(&self.shared.peer(id)?.load.room),
+        if self.shared.config.role == Role::Server(id) {
+            *lock(&self.shared.room)
+        } else {
+            *lock(&self.shared.peer(id)?.load.room)
         }
     }
 
@@ -546,9 +547,10 @@ pub impl Peers {
 
     /// Returns the date that this server or another one has last told, and how long ago it did.
     fn date_of(&self, id: ServerId) -> Option<(Duration, Duration)> {
-        let told = match self.shared.config.role == Role::Server(id) {
-            true => *lock(&self.shared.date),
-            false => *lock(&self.shared.peer(id)?.load.date),
+        let told = if self.shared.config.role == Role::Server(id) {
+            *lock(&self.shared.date)
+        } else {
+            *lock(&self.shared.peer(id)?.load.date)
         };
         told.map(ToldDate::with_age)
     }

@@ -168,9 +168,10 @@ impl Link {
     }
 
     fn describe(&self, is_own: bool) -> String {
-        match is_own {
-            true => "the certificate".to_owned(),
-            false => format!("the certificate of the CA {:?}", self.subject),
+        if is_own {
+            "the certificate".to_owned()
+        } else {
+            format!("the certificate of the CA {:?}", self.subject)
         }
     }
 }

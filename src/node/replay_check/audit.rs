@@ -182,18 +182,15 @@ fn compare(
             differ(&camp)
         ),
         Verdict::Disputed(ids) if leader.is_some_and(|it| ids.contains(&it)) => {
-            let advice = match others.len() + 1 < voters {
-                true => {
-                    "Do not remove any data. Start the voters that are down, so that a majority \
+            let advice = if others.len() + 1 < voters {
+                "Do not remove any data. Start the voters that are down, so that a majority \
                     can decide which node is right"
-                }
-                false => {
-                    "`apply` or `migrate` may use a clock or a random number, or the records \
+            } else {
+                "`apply` or `migrate` may use a clock or a random number, or the records \
                     may need `DiskMachine::normalize`. Fix that, transfer the leadership to the \
                     node whose data you trust, and run `jangada snapshot`. Then start each follower \
                     in turn with an empty data directory, so that it copies the leader's state. \
                     Keep the old directories until you have checked the result"
-                }
             };
             return warn(format!("{}, and no majority agrees. {advice}", differ(&ids)));
         }

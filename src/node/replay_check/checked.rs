@@ -324,9 +324,10 @@ impl<M: AnyMachine> OpenMachine for Checked<M> {
 
     fn commit(&mut self, checkpoint: Checkpoint) -> Result<(), String> {
         self.inner.commit(checkpoint)?;
-        match std::mem::take(&mut self.records.is_importing) {
-            true => self.restored(checkpoint.index),
-            false => Ok(()),
+        if std::mem::take(&mut self.records.is_importing) {
+            self.restored(checkpoint.index)
+        } else {
+            Ok(())
         }
     }
 
@@ -353,12 +354,15 @@ impl<M: AnyMachine> OpenMachine for Checked<M> {
     }
 
     fn import(&mut self, chunk: &Bytes) -> Result<(), String> {
-        self.inner.import(chunk).map_err(|why| match M::IS_ON_DISK {
-            true => format!(
-                "{why}. No data is lost. If this binary is new, roll back to the previous one. \
+        self.inner.import(chunk).map_err(|why| {
+            if M::IS_ON_DISK {
+                format!(
+                    "{why}. No data is lost. If this binary is new, roll back to the previous one. \
                  Otherwise fix the cause, and restart the node"
-            ),
-            false => why,
+                )
+            } else {
+                why
+            }
         })
     }
 }

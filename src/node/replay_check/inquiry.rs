@@ -161,19 +161,20 @@ impl Inquiry {
                 .to_owned();
         }
         let awaited = ServerId::comma_separated(&self.awaited);
-        match has_program {
-            false => format!(
-                "the node is waiting for a leader or for {awaited}, to verify its state against \
-                 theirs"
-            ),
-            true => format!(
+        if has_program {
+            format!(
                 "this node runs a new binary, and waits to hear from {awaited} what was \
                  acknowledged after entry {}. Start those nodes, or roll this node back to the \
                  previous binary. If they are permanently lost, remove {} to continue without \
                  this check",
                 self.journal_end(),
                 folder.display()
-            ),
+            )
+        } else {
+            format!(
+                "the node is waiting for a leader or for {awaited}, to verify its state against \
+                 theirs"
+            )
         }
     }
 }

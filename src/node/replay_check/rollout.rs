@@ -314,10 +314,12 @@ async fn is_confirmed(
     loop {
         let awaits_elder =
             elders != Elders::Away && silent.iter().any(is_elder) && !agree.iter().any(is_elder);
-        let next = match cluster.reached_by_quorum(|id| agree.contains(&id)) {
-            false => asking.join_next().await,
-            true if awaits_elder => timeout_at(deadline, asking.join_next()).await.ok().flatten(),
-            true => None,
+        let next = if !cluster.reached_by_quorum(|id| agree.contains(&id)) {
+            asking.join_next().await
+        } else if awaits_elder {
+            timeout_at(deadline, asking.join_next()).await.ok().flatten()
+        } else {
+            None
         };
         let Some(Ok((id, answer))) = next else { break };
         silent.retain(|it| *it != id);

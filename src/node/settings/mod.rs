@@ -164,13 +164,14 @@ pub(crate) fn check_nodes<'a>(
 
 /// Fails unless plain text to this address stays on this machine.
 pub(crate) fn check_loopback(address: &str) -> Result<(), NodeError> {
-    match is_loopback(address) {
-        true => Ok(()),
-        false => Err(Invalid(format!(
+    if is_loopback(address) {
+        Ok(())
+    } else {
+        Err(Invalid(format!(
             "{address} is not a loopback address, and there are no certificates: add `.tls(..)` \
              with a directory of certificates from `jangada cert`. Or add `.insecure()`, which \
              lets anyone who can reach a node read and change all data"
-        ))),
+        )))
     }
 }
 

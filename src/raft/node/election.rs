@@ -111,10 +111,7 @@ impl Node {
             // cluster already has entries, reply with `LogBehind`, which it cannot ignore.
             let empty = Position::default();
             let is_founded = request.last_log == empty && self.log.last() > empty;
-            return Some(match is_founded {
-                true => VoteRefusal::LogBehind,
-                false => VoteRefusal::Recovering,
-            });
+            return Some(if is_founded { VoteRefusal::LogBehind } else { VoteRefusal::Recovering });
         }
         if stickiness_refusal.is_some() {
             return stickiness_refusal;
@@ -218,9 +215,10 @@ impl Node {
     fn on_pre_votes_won(&mut self, context: &mut Context<'_>) {
         let Role::PreCandidate(campaign) = &self.role else { return };
         let forced = campaign.forced;
-        let may_stand = match self.may_bootstrap() {
-            true => self.is_unopposed(campaign, context.now),
-            false => self.may_campaign(),
+        let may_stand = if self.may_bootstrap() {
+            self.is_unopposed(campaign, context.now)
+        } else {
+            self.may_campaign()
         };
         if may_stand {
             self.end_recovery(context);

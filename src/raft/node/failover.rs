@@ -36,9 +36,10 @@ impl Node {
         if !may_campaign {
             return;
         }
-        let free = match self.options.leases && self.options.check_quorum {
-            true => self.promise.until.max(leader.heard_at + timing.election_timeout_min),
-            false => context.now,
+        let free = if self.options.leases && self.options.check_quorum {
+            self.promise.until.max(leader.heard_at + timing.election_timeout_min)
+        } else {
+            context.now
         };
         let free = free.max(context.now);
         let turn = free + timing.heartbeat.saturating_mul(1 + 2 * rank) / 8;
@@ -58,9 +59,10 @@ impl Node {
     /// bound on how long it takes to ask the others and receive their replies.
     pub(super) fn fast_failover_elapsed(&self, now: Time) -> Duration {
         let left = self.fast_failover_until.since(now);
-        match left.is_zero() {
-            true => Duration::ZERO,
-            false => self.options.timing.election_timeout_min.saturating_sub(left),
+        if left.is_zero() {
+            Duration::ZERO
+        } else {
+            self.options.timing.election_timeout_min.saturating_sub(left)
         }
     }
 

@@ -133,9 +133,10 @@ impl Node {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(handover) = leader.handover.as_mut().filter(|it| it.to == to) else { return };
         let Some(peer) = leader.peers.iter().find(|peer| peer.id == to) else { return };
-        let ready = match handover.timeout_now_sent {
-            true => peer.match_index == last_log.index,
-            false => peer.has_been_sent(last_log.index),
+        let ready = if handover.timeout_now_sent {
+            peer.match_index == last_log.index
+        } else {
+            peer.has_been_sent(last_log.index)
         };
         // If an operator deposed the previous leader, wait for that leader's lease to expire. The
         // target would not know that it has to wait.
@@ -207,9 +208,10 @@ impl Node {
         let forced = Some(ForcedBy::Leader(order.round));
         let configuration = self.log.configuration();
         let is_preferred = configuration.priority(self.id) > configuration.priority(from);
-        match self.options.pre_vote && is_preferred {
-            true => self.become_pre_candidate(forced, why, context),
-            false => self.become_candidate(forced, why, context),
+        if self.options.pre_vote && is_preferred {
+            self.become_pre_candidate(forced, why, context)
+        } else {
+            self.become_candidate(forced, why, context)
         }
     }
 

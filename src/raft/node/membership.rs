@@ -128,9 +128,10 @@ impl Node {
         if alive.len() < needed {
             return Err(ChangeRefusal::LosesMajority { voters, alive, needed });
         }
-        match alive.iter().all(|voter| wanted.priority(*voter) == 0) {
-            true => Err(ChangeRefusal::NobodyLeads),
-            false => Ok(()),
+        if alive.iter().all(|voter| wanted.priority(*voter) == 0) {
+            Err(ChangeRefusal::NobodyLeads)
+        } else {
+            Ok(())
         }
     }
 
@@ -166,16 +167,14 @@ impl Node {
         }
         peers.sort_unstable_by_key(|peer| peer.id);
         for peer in peers {
-            peer.removal_notice_until = match configuration.is_member(peer.id) {
-                true => None,
-                false => peer.removal_notice_until.or(Some(now + notice_period)),
+            peer.removal_notice_until = if configuration.is_member(peer.id) {
+                None
+            } else {
+                peer.removal_notice_until.or(Some(now + notice_period))
             };
             let joins =
                 configuration.target().contains(&peer.id) && !configuration.is_voter(peer.id);
-            peer.catching_up = match joins {
-                true => peer.catching_up.or(Some((last, now))),
-                false => None,
-            };
+            peer.catching_up = if joins { peer.catching_up.or(Some((last, now))) } else { None };
             peer.caught_up &= joins;
         }
     }

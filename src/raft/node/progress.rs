@@ -193,9 +193,10 @@ impl Progress {
     /// writes nor old arrivals show how fast the link is now.
     pub(crate) fn adjust_window(&mut self, before: u64, late: bool) {
         let arrived = before.saturating_sub(self.bytes_in_flight());
-        self.window = match late {
-            true => MIN_WINDOW_BYTES,
-            false => MIN_WINDOW_BYTES.max(self.window / 2).max(before + arrived),
+        self.window = if late {
+            MIN_WINDOW_BYTES
+        } else {
+            MIN_WINDOW_BYTES.max(self.window / 2).max(before + arrived)
         };
     }
 
@@ -344,10 +345,7 @@ impl Progress {
         if is_on(Bug::CountsRecoveringServers) {
             return self.match_index;
         }
-        match self.counts_for_quorum() {
-            true => self.match_index,
-            false => Index(0),
-        }
+        if self.counts_for_quorum() { self.match_index } else { Index(0) }
     }
 
     pub(crate) fn counts_for_quorum(&self) -> bool {

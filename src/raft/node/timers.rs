@@ -74,9 +74,10 @@ impl Node {
         if is_on(Bug::NoCheckQuorum) {
             asks = false;
         }
-        let patience = match self.options.check_quorum && asks {
-            true => self.options.timing.election_timeout_max,
-            false => Duration::MAX,
+        let patience = if self.options.check_quorum && asks {
+            self.options.timing.election_timeout_max
+        } else {
+            Duration::MAX
         };
         leader.confirmed.1 + patience
     }

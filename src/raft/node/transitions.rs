@@ -200,9 +200,10 @@ impl Node {
             Role::PreCandidate(campaign) | Role::Candidate(campaign) => Some(campaign.votes.len()),
             Role::Follower(_) | Role::Leader(_) => None,
         };
-        let election_deadline = match context.now < self.fast_failover_until {
-            true => self.fast_failover_deadline(context),
-            false => self.new_election_deadline(context),
+        let election_deadline = if context.now < self.fast_failover_until {
+            self.fast_failover_deadline(context)
+        } else {
+            self.new_election_deadline(context)
         };
         Campaign {
             election_deadline,

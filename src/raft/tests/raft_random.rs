@@ -271,9 +271,10 @@ impl Schedule {
                 }
                 self.seen.remove(&one);
                 self.votes.retain(|(voter, _), _| *voter != one);
-                match self.below(2) == 0 && self.others_have_entries(one) {
-                    true => self.cluster.bootstrap_again(one, &self.founding),
-                    false => self.join(one),
+                if self.below(2) == 0 && self.others_have_entries(one) {
+                    self.cluster.bootstrap_again(one, &self.founding)
+                } else {
+                    self.join(one)
                 }
             }
             219 => {

@@ -149,10 +149,12 @@ pub(super) fn parse_ownership(body: &[u8]) -> S3Result<String> {
 }
 
 pub(super) fn show_ownership(has_acls: bool, wording: &str) -> Response {
-    let ownership = match has_acls {
-        true if WITH_ACLS.contains(&wording) => wording,
-        true => WITH_ACLS[0],
-        false => ENFORCED,
+    let ownership = if !has_acls {
+        ENFORCED
+    } else if WITH_ACLS.contains(&wording) {
+        wording
+    } else {
+        WITH_ACLS[0]
     };
     document("OwnershipControls", |xml| {
         xml.element("Rule", |xml| xml.text("ObjectOwnership", ownership));

@@ -168,11 +168,10 @@ fn generate(bucket: &str, settings: &BucketSettings) -> Value {
 
 /// Checks that a value is an object with no other fields than these.
 fn object(value: &Value, fields: &[&str]) -> S3Result {
-    match value.as_object().is_some_and(|it| it.keys().all(|key| fields.contains(&key.as_str()))) {
-        true => Ok(()),
-        false => {
-            Err(s3_error!(MalformedPolicy, "expected an object with only the fields {fields:?}"))
-        }
+    if value.as_object().is_some_and(|it| it.keys().all(|key| fields.contains(&key.as_str()))) {
+        Ok(())
+    } else {
+        Err(s3_error!(MalformedPolicy, "expected an object with only the fields {fields:?}"))
     }
 }
 

@@ -99,9 +99,10 @@ impl Head {
         let scheme = if is_secure { "https" } else { "http" };
         let host = self.header(HOST.as_str()).unwrap_or_default();
         let key = url_encode(&self.key);
-        match self.has_bucket_in_host {
-            true => format!("{scheme}://{host}/{key}"),
-            false => format!("{scheme}://{host}/{}/{key}", self.bucket),
+        if self.has_bucket_in_host {
+            format!("{scheme}://{host}/{key}")
+        } else {
+            format!("{scheme}://{host}/{}/{key}", self.bucket)
         }
     }
 

@@ -237,11 +237,15 @@ fn subresources_v2(head: &Head, also: fn(&str) -> bool) -> String {
             || V2_SUBRESOURCES.split_ascii_whitespace().any(|listed| listed == *name)
             || also(name)
     });
-    let pairs: Vec<_> = signed
-        .map(|(name, value)| match value.is_empty() {
-            true => Cow::from(name),
-            false => Cow::from(format!("{name}={value}")),
-        })
-        .collect();
+    let pairs: Vec<_> =
+        signed
+            .map(|(name, value)| {
+                if value.is_empty() {
+                    Cow::from(name)
+                } else {
+                    Cow::from(format!("{name}={value}"))
+                }
+            })
+            .collect();
     if pairs.is_empty() { String::new() } else { format!("?{}", pairs.join("&")) }
 }

@@ -110,16 +110,10 @@ impl Call<'_> {
         let file = format!("/{}", original.name);
         let uuid = self.host.local().new_uuid();
         let attributes = attributes.map(Box::new);
-        let copy = match self.has_settings().await? {
-            true => Command::CopyObject {
-                file,
-                uuid,
-                name: name.to_owned(),
-                attributes,
-                tags,
-                is_public,
-            },
-            false => Command::Copy { file, uuid, name: name.to_owned(), replace: true, attributes },
+        let copy = if self.has_settings().await? {
+            Command::CopyObject { file, uuid, name: name.to_owned(), attributes, tags, is_public }
+        } else {
+            Command::Copy { file, uuid, name: name.to_owned(), replace: true, attributes }
         };
         let conditions = tests.map(|test| Condition::on(name, test));
         Ok((self.copying(original, hashed.as_ref(), conditions, copy)?, computed))

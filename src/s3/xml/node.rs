@@ -102,9 +102,10 @@ impl Node {
 
     pub(crate) fn write_children(&self, xml: &mut Xml) {
         for child in &self.children {
-            match child.children.is_empty() {
-                true => xml.text(&child.name, &child.text),
-                false => xml.element(&child.name, |xml| child.write_children(xml)),
+            if child.children.is_empty() {
+                xml.text(&child.name, &child.text)
+            } else {
+                xml.element(&child.name, |xml| child.write_children(xml))
             }
         }
     }

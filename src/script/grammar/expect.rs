@@ -312,17 +312,19 @@ fn only_times_follow(c: &Cursor<'_>) -> bool {
 }
 
 fn leader(c: &mut Cursor<'_>) -> Result<Statement> {
-    let server = match only_times_follow(c) {
-        true => None,
-        false => Some(value::server_number(c, "a server's number, `within` or `for`")?),
+    let server = if only_times_follow(c) {
+        None
+    } else {
+        Some(value::server_number(c, "a server's number, `within` or `for`")?)
     };
     expected_state(c, ClusterState::Leader(server))
 }
 
 fn sign(c: &mut Cursor<'_>) -> Option<&'static str> {
-    match c.eat_symbol("==") {
-        true => Some("="),
-        false => Bound::SIGNS.into_iter().find(|sign| c.eat_symbol(sign)),
+    if c.eat_symbol("==") {
+        Some("=")
+    } else {
+        Bound::SIGNS.into_iter().find(|sign| c.eat_symbol(sign))
     }
 }
 

@@ -138,9 +138,10 @@ fn message_number(c: &mut Cursor<'_>) -> Result<u64> {
 
 /// Parses what follows `duplicate`: either a choice of messages, or a probability for links.
 pub(super) fn duplicate(c: &mut Cursor<'_>) -> Result<Statement> {
-    match ["message", "next", "every"].iter().any(|word| c.clone().eat_keyword(word)) {
-        true => on_messages(c, MessageAction::Duplicate),
-        false => orders::duplicate(c),
+    if ["message", "next", "every"].iter().any(|word| c.clone().eat_keyword(word)) {
+        on_messages(c, MessageAction::Duplicate)
+    } else {
+        orders::duplicate(c)
     }
 }
 

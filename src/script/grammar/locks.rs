@@ -187,9 +187,10 @@ fn lock(c: &mut Cursor<'_>) -> Result<FileCommand> {
 
 fn if_lock(c: &mut Cursor<'_>) -> Result<FileCommand> {
     let claim = claim(c)?;
-    let change = match c.eat_keyword("batch") {
-        true => files::batch(c)?,
-        false => files::change(c, "`if-lock` can precede `batch`,")?,
+    let change = if c.eat_keyword("batch") {
+        files::batch(c)?
+    } else {
+        files::change(c, "`if-lock` can precede `batch`,")?
     };
     Ok(FileCommand::IfLock(claim, Box::new(change)))
 }

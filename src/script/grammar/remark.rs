@@ -127,12 +127,13 @@ pub(crate) fn refuse_condition(text: &Token) -> Result<()> {
         }
         _ => false,
     };
-    match (0..words.len()).any(is_condition) {
-        true => Err(text.error(
+    if (0..words.len()).any(is_condition) {
+        Err(text.error(
             "`if revision` can be a condition or a part of the text: put the text between double \
              quotes",
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 

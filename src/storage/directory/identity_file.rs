@@ -198,10 +198,9 @@ pub(super) fn read(
         cluster: expected.cluster.unwrap_or(found.cluster),
         server: expected.server.unwrap_or(found.server),
     };
-    match found == expected {
-        true => Ok(found),
-        false => {
-            Err(DataDirError::IdentityMismatch { path: directory.path.clone(), found, expected })
-        }
+    if found == expected {
+        Ok(found)
+    } else {
+        Err(DataDirError::IdentityMismatch { path: directory.path.clone(), found, expected })
     }
 }

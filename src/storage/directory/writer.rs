@@ -173,9 +173,10 @@ impl<F: Vfs> Writer<F> {
     }
 
     fn try_apply(&mut self, changes: &[Change]) -> Result<(), BatchError> {
-        self.zeros_wait = match bytes_written(changes) > LARGE_BATCH_BYTES {
-            true => BATCHES_WITHOUT_ZEROS,
-            false => self.zeros_wait.saturating_sub(1),
+        self.zeros_wait = if bytes_written(changes) > LARGE_BATCH_BYTES {
+            BATCHES_WITHOUT_ZEROS
+        } else {
+            self.zeros_wait.saturating_sub(1)
         };
         self.streamed.clear();
         let mut dirty = BTreeSet::new();

@@ -73,9 +73,10 @@ impl<D: Disk> SegmentLog<D> {
 
     /// Returns when the next batch is to be submitted, if anything waits for one.
     pub(super) fn next_batch(&self) -> Option<Time> {
-        match self.batch_requested {
-            true => Some(self.retry_at.unwrap_or_default()),
-            false => self.next_removal(),
+        if self.batch_requested {
+            Some(self.retry_at.unwrap_or_default())
+        } else {
+            self.next_removal()
         }
     }
 

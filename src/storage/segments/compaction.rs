@@ -184,9 +184,10 @@ impl Segments {
     /// Removes the segments that are no longer needed, and that no crash can revert to. Returns
     /// each once, with its size.
     pub(super) fn take_obsolete(&mut self, synced: u64) -> Vec<(u64, u64)> {
-        let obsolete = match self.header <= synced {
-            true => self.files.partition_point(|segment| segment.number < self.stated.file),
-            false => 0,
+        let obsolete = if self.header <= synced {
+            self.files.partition_point(|segment| segment.number < self.stated.file)
+        } else {
+            0
         };
         self.files.drain(..obsolete).map(|segment| (segment.number, segment.bytes)).collect()
     }

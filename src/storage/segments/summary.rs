@@ -300,9 +300,10 @@ impl fmt::Display for LogSummary {
         }
         writeln!(f, "records     {}", self.records)?;
         for Hole { file, at, first, last, .. } in &self.holes {
-            match first == last {
-                true => write!(f, "unreadable  record {first}")?,
-                false => write!(f, "unreadable  records {first} to {last}")?,
+            if first == last {
+                write!(f, "unreadable  record {first}")?
+            } else {
+                write!(f, "unreadable  records {first} to {last}")?
             }
             writeln!(f, ", from byte {at} of {file} on")?;
         }

@@ -108,9 +108,10 @@ impl Target {
             return Ok(self.hash == blake3::hash(&RealFileSystem.read_link(&self.path)?).into());
         }
         let mut file = File::open(&self.path)?;
-        match self.hash.is_known() {
-            true => Ok(self.hash == blake3::Hasher::new().update_reader(file)?.finalize().into()),
-            false => Ok(intact_extents(&mut file, &self.extents) == self.extents.len()),
+        if self.hash.is_known() {
+            Ok(self.hash == blake3::Hasher::new().update_reader(file)?.finalize().into())
+        } else {
+            Ok(intact_extents(&mut file, &self.extents) == self.extents.len())
         }
     }
 

@@ -23,9 +23,10 @@ enum Outcome {
 
 impl Run<'_> {
     pub(super) async fn take(&self, (path, difference): Step<'_>) {
-        let outcome = match self.report.is_stopped() {
-            true => Ok(Outcome::Skipped(Reason::NotTried)),
-            false => self.copy_or_update(path, difference).await,
+        let outcome = if self.report.is_stopped() {
+            Ok(Outcome::Skipped(Reason::NotTried))
+        } else {
+            self.copy_or_update(path, difference).await
         };
         self.report.finish_step();
         match outcome {
@@ -116,9 +117,10 @@ impl Run<'_> {
             Some(Obstacle::OtherKind(other)) => {
                 let (has, needs) =
                     if is_folder(&other) { ("folder", "file") } else { ("file", "folder") };
-                let advice = match self.settings.delete {
-                    true => "it could not be deleted, or contains excluded or skipped files",
-                    false => "delete it first, as `sync --delete` does",
+                let advice = if self.settings.delete {
+                    "it could not be deleted, or contains excluded or skipped files"
+                } else {
+                    "delete it first, as `sync --delete` does"
                 };
                 format!(
                     "the destination has the {has} `{other}` in the place of a {needs}: {advice}"

@@ -89,9 +89,10 @@ pub(crate) fn of_line(
             Happening { transition: arrow(server, "follower"), ..notable(server, None, text) }
         }
         TraceKind::Started { server, .. } => {
-            let text = match line.at == Time::default() {
-                true => "Servers start as followers, and wait to hear from a leader.".to_owned(),
-                false => format!("{server} starts as a follower, and waits to hear from a leader."),
+            let text = if line.at == Time::default() {
+                "Servers start as followers, and wait to hear from a leader.".to_owned()
+            } else {
+                format!("{server} starts as a follower, and waits to hear from a leader.")
             };
             Happening { transition: arrow(server, "follower"), ..notable(server, None, text) }
         }
@@ -343,8 +344,9 @@ pub(crate) fn of_status(
 }
 
 fn entries(range: &RangeInclusive<Index>) -> String {
-    match range.start() == range.end() {
-        true => format!("entry {}", range.start()),
-        false => format!("entries {} to {}", range.start(), range.end()),
+    if range.start() == range.end() {
+        format!("entry {}", range.start())
+    } else {
+        format!("entries {} to {}", range.start(), range.end())
     }
 }

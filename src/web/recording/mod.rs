@@ -345,9 +345,10 @@ impl RecordingEngine {
                 (stops, Time::default(), self.incident.end)
             }
         };
-        match back {
-            true => stops.into_iter().rfind(|at| *at < self.now).unwrap_or(first),
-            false => stops.into_iter().find(|at| *at > self.now).unwrap_or(last),
+        if back {
+            stops.into_iter().rfind(|at| *at < self.now).unwrap_or(first)
+        } else {
+            stops.into_iter().find(|at| *at > self.now).unwrap_or(last)
         }
     }
 

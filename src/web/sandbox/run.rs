@@ -198,9 +198,10 @@ impl Run {
     }
 
     fn check_lines(&self) -> Result<(), String> {
-        match self.chronicle.borrow().track.lines > self.budget.limits.lines {
-            true => Err(self.budget.at_limit()),
-            false => Ok(()),
+        if self.chronicle.borrow().track.lines > self.budget.limits.lines {
+            Err(self.budget.at_limit())
+        } else {
+            Ok(())
         }
     }
 
@@ -381,11 +382,9 @@ impl Run {
         }
         self.complete_moment();
         self.keep_text();
-        let stopped =
-            self.check_lines().and_then(|()| match self.now() < self.budget.limits.end() {
-                true => Ok(()),
-                false => Err(self.budget.at_limit()),
-            });
+        let stopped = self.check_lines().and_then(|()| {
+            if self.now() < self.budget.limits.end() { Ok(()) } else { Err(self.budget.at_limit()) }
+        });
         self.show(done.map(drop).map_err(text).and(stopped))
     }
 

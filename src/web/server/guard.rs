@@ -21,12 +21,11 @@ pub(super) fn check<'a>(request: &'a HttpRequest, secret: &str) -> Result<&'a st
     let path = request.path().strip_prefix('/').unwrap_or_default();
     let (given, rest) = path.split_at(path.find('/').unwrap_or(path.len()));
     // Hashes are compared in constant time.
-    match blake3::hash(given.as_bytes()) == blake3::hash(secret.as_bytes()) {
-        true => Ok(rest),
-        false => {
-            Err("the access token is missing or wrong: open the whole address that `jangada web` \
+    if blake3::hash(given.as_bytes()) == blake3::hash(secret.as_bytes()) {
+        Ok(rest)
+    } else {
+        Err("the access token is missing or wrong: open the whole address that `jangada web` \
              printed")
-        }
     }
 }
 

@@ -40,9 +40,10 @@ pub(super) fn check(claims: &[Claim], transitions: &[Rc<Transition>]) -> Check {
             continue;
         }
         if !changes.add(fitting.iter().map(|(number, _)| *number).collect()) {
-            let reason = match fitting.is_empty() {
-                true => "no call meant this, or its caller was told that it had failed",
-                false => "a call took effect twice",
+            let reason = if fitting.is_empty() {
+                "no call meant this, or its caller was told that it had failed"
+            } else {
+                "a call took effect twice"
             };
             return Err(Violation::new(
                 "every_change_has_a_call",

@@ -17,9 +17,12 @@ impl<M: AnyLedger> Service<'_, M> {
     pub(super) async fn save_and_restore(&self, saved: &[u64], rng: &mut Rng) -> Check {
         let [from, to] = [(); 2].map(|()| self.running_founder(rng));
         let is_archived = rng.chance(0.5);
-        let save = async || match is_archived {
-            true => self.archived(from.id().0).await,
-            false => self.ask(from.id().0, "GET", "/v1/machine/backup", Bytes::new()).await,
+        let save = async || {
+            if is_archived {
+                self.archived(from.id().0).await
+            } else {
+                self.ask(from.id().0, "GET", "/v1/machine/backup", Bytes::new()).await
+            }
         };
         let backup = eventually("tool_ends", save).await?;
         let later = rng.seed();

@@ -54,9 +54,10 @@ impl DiskMachine for DiskLedger {
 
     fn open(directory: &Path) -> DiskResult<Self> {
         let file = directory.join(FILE);
-        let committed: Stored = match file.try_exists()? {
-            true => serde_json::from_slice(&fs::read(&file)?)?,
-            false => Stored::default(),
+        let committed: Stored = if file.try_exists()? {
+            serde_json::from_slice(&fs::read(&file)?)?
+        } else {
+            Stored::default()
         };
         Ok(Self { file, rows: committed.rows.clone(), committed })
     }

@@ -252,9 +252,12 @@ impl<'a, M: AnyLedger> Service<'a, M> {
         if joins {
             spare.start(self.cluster, &self.network, rng).await?;
         }
-        let change = async || match joins {
-            true => at.add_member(id, peer_address(id)).await.map_err(|it| it.to_string()),
-            false => at.remove_member(id).await.map_err(|it| it.to_string()),
+        let change = async || {
+            if joins {
+                at.add_member(id, peer_address(id)).await.map_err(|it| it.to_string())
+            } else {
+                at.remove_member(id).await.map_err(|it| it.to_string())
+            }
         };
         eventually("members_change", change).await?;
         if joins { Ok(()) } else { spare.stop(Signal::Terminate).await }

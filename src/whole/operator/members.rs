@@ -96,9 +96,10 @@ pub(super) async fn add(cluster: &Cluster, rng: &mut Rng) -> Check<Rc<Machine>> 
         carry_out(cluster, rng, add(true), |now| now.members.iter().any(|it| it.id == id)).await?;
         sleep(duration(rng)).await;
     }
-    match rng.chance(0.5) {
-        true => admit(cluster, rng, id, None).await?,
-        false => carry_out(cluster, rng, add(false), |now| voters(now).contains(&id)).await?,
+    if rng.chance(0.5) {
+        admit(cluster, rng, id, None).await?
+    } else {
+        carry_out(cluster, rng, add(false), |now| voters(now).contains(&id)).await?
     }
     Ok(machine)
 }

@@ -81,9 +81,10 @@ impl Program<'_> {
         let replaces = self.rng.chance(0.1);
         let wait = self.rng.millis(0..6000) * u32::from(self.rng.chance(0.7));
         let call = cluster.history.begin(format!("locking `{name:.60}` as {value}"));
-        let taken = match replaces {
-            true => self.client.announce(name, &value, ttl).await,
-            false => self.client.lock(name, &value, ttl, wait).await,
+        let taken = if replaces {
+            self.client.announce(name, &value, ttl).await
+        } else {
+            self.client.lock(name, &value, ttl, wait).await
         };
         let outcome = taken.as_ref().map(Lock::token);
         self.note(&call, outcome)?;

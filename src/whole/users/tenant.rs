@@ -51,17 +51,18 @@ pub(crate) async fn tenant(cluster: &Cluster, rng: &mut Rng) -> Check {
         // The history reports a change that nobody has claimed, and so any outside the scope.
         let name = names::name(rng);
         let call = cluster.history.begin(format!("a tenant deletes {name}"));
-        let (is_done, is_refused) = match rng.chance(0.5) {
-            true => match http.delete(&name, Precondition::Always).await {
+        let (is_done, is_refused) = if rng.chance(0.5) {
+            match http.delete(&name, Precondition::Always).await {
                 Err(Error::Refused(refusal)) => (false, refusal.status == 403),
                 done => (done.is_ok(), false),
-            },
-            false => match native.delete(&format!("/{name}")).await {
+            }
+        } else {
+            match native.delete(&format!("/{name}")).await {
                 Err(ClientError::Refused(why)) => {
                     (false, why.to_string().contains("token's scope"))
                 }
                 done => (done.is_ok(), false),
-            },
+            }
         };
         let is_inside = is_own(&name);
         ensure!(if is_inside { !is_refused } else { !is_done }, "scope_is_kept", "{}", call.what);

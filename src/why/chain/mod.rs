@@ -218,9 +218,10 @@ impl<'a> ChainBuilder<'a> {
     ) {
         let text = match how {
             Loss::Ended(how) => {
-                let what = match self.ends.contains(&at) {
-                    true => format!("{server}'s leadership of term {term} ended with that"),
-                    false => format!("{server} {how}, and its leadership of term {term} ended"),
+                let what = if self.ends.contains(&at) {
+                    format!("{server}'s leadership of term {term} ended with that")
+                } else {
+                    format!("{server} {how}, and its leadership of term {term} ended")
                 };
                 format!("{what}: a server restarts as a follower")
             }
@@ -408,9 +409,10 @@ impl<'a> ChainBuilder<'a> {
         let Message::AppendEntries(append) = news.what.message else { return };
         let leader = news.what.from;
         let term = append.term;
-        let text = match leader == other {
-            true => format!("{other} sent entry {}, as the leader of term {term}", append.last),
-            false => format!("{other} got entry {} from {leader}", append.last),
+        let text = if leader == other {
+            format!("{other} sent entry {}, as the leader of term {term}", append.last)
+        } else {
+            format!("{other} got entry {} from {leader}", append.last)
         };
         self.add(Rank::Near, news.seq, news.at, text);
         // Once a later message has arrived, what was lost before it does not matter any more.

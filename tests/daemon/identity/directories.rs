@@ -36,9 +36,12 @@ fn refusal(cluster: &mut Cluster) -> String {
 
 /// Returns when each file below a folder was written last.
 fn written(folder: &Path) -> BTreeMap<PathBuf, SystemTime> {
-    let of_entry = |path: PathBuf| match path.is_dir() {
-        true => written(&path),
-        false => [(path.clone(), path.metadata().unwrap().modified().unwrap())].into(),
+    let of_entry = |path: PathBuf| {
+        if path.is_dir() {
+            written(&path)
+        } else {
+            [(path.clone(), path.metadata().unwrap().modified().unwrap())].into()
+        }
     };
     fs::read_dir(folder).unwrap().flat_map(|entry| of_entry(entry.unwrap().path())).collect()
 }

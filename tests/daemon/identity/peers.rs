@@ -110,9 +110,10 @@ fn an_unnamed_bank_joins_an_old_one_but_no_old_file_store() {
         let new = Program::start(&cluster.data(2), Kind::Unnamed).unwrap();
         new.peers.set_address(S1, old.address());
         until("it leads", || old.handle.cluster_view().leader);
-        match is_bank {
-            true => old.deposit(),
-            false => old.write("notes.txt"),
+        if is_bank {
+            old.deposit()
+        } else {
+            old.write("notes.txt")
         }
         let last = old.seen().raft.last_log.index;
         let add = ChangeRequest { change: Change::AddLearner(S2), expected: None };

@@ -94,9 +94,10 @@ impl Worker {
                 };
                 let replace = self.below(2) == 0;
                 let call = self.begin(round, create(name, &line, replace));
-                let answer = match replace {
-                    true => self.ask("POST", &target, &[], &parts),
-                    false => self.insist("POST", &target, &[("if-none-match", "*")], &parts),
+                let answer = if replace {
+                    self.ask("POST", &target, &[], &parts)
+                } else {
+                    self.insist("POST", &target, &[("if-none-match", "*")], &parts)
                 };
                 ("parts", self.end(call, Ok(outcome_of(answer, &[(412, Outcome::NameExists)]))))
             }

@@ -61,9 +61,10 @@ struct Clients {
 }
 
 pub(crate) async fn measure(arguments: &Arguments) -> Result<Table> {
-    let (rounds, time, keys) = match arguments.quick {
-        true => (3, Duration::from_millis(1500), 10_000),
-        false => (5, Duration::from_secs(3), 100_000),
+    let (rounds, time, keys) = if arguments.quick {
+        (3, Duration::from_millis(1500), 10_000)
+    } else {
+        (5, Duration::from_secs(3), 100_000)
     };
     let keys = arguments.keys.unwrap_or(keys);
     let size = arguments.mib * MIB;

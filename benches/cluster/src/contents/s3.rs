@@ -141,9 +141,10 @@ pub(crate) fn elements<'a>(xml: &'a str, name: &'a str) -> impl Iterator<Item = 
 fn encoded(text: &str) -> String {
     let mut encoded = String::new();
     for byte in text.bytes() {
-        let _ = match byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            true => encoded.write_char(byte.into()),
-            false => write!(encoded, "%{byte:02X}"),
+        let _ = if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+            encoded.write_char(byte.into())
+        } else {
+            write!(encoded, "%{byte:02X}")
         };
     }
     encoded

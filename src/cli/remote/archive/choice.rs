@@ -102,9 +102,10 @@ fn patience(screen: &Screen) -> Patience {
             print_error(&format!("jangada: {error}; still trying"));
         }
     };
-    let (at_first, later) = match screen.has_timeout {
-        true => (screen.timeout, screen.timeout),
-        false => (FIRST_CONTACT, LONGEST_OUTAGE),
+    let (at_first, later) = if screen.has_timeout {
+        (screen.timeout, screen.timeout)
+    } else {
+        (FIRST_CONTACT, LONGEST_OUTAGE)
     };
     Patience { at_first, later, on_retry: Arc::new(on_retry) }
 }
@@ -120,11 +121,12 @@ impl Choice {
             return Ok(points);
         }
         check_complete(&points)?;
-        match wanted.is_empty() {
-            true => Err(self.source.no_point()),
-            false => Err(not_found(format!(
+        if wanted.is_empty() {
+            Err(self.source.no_point())
+        } else {
+            Err(not_found(format!(
                 "there is no series `{wanted}` in the archive; see `jangada archive list`"
-            ))),
+            )))
         }
     }
 
@@ -257,12 +259,11 @@ fn by_time<'a>(
         Some((_, own)) if time.is_some() || earlier.is_empty() || is_undo => Ok(own),
         None if is_successor && is_predecessor => Ok(point),
         _ => {
-            let doubt = match have_ended && is_partial {
-                true => {
-                    ", and the newest series may be an unfinished restore, since it has never \
+            let doubt = if have_ended && is_partial {
+                ", and the newest series may be an unfinished restore, since it has never \
                      been as large as an earlier one"
-                }
-                false => "",
+            } else {
+                ""
             };
             let whose = |it: &Point| if Some(it.series()) == own { " by this cluster" } else { "" };
             let each =

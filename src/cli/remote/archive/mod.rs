@@ -347,11 +347,14 @@ async fn files_of(point: &Point, prefix: Option<&str>, screen: &Screen) -> Resul
                 && found.loss.is_none()
                 && !name.is_empty() =>
         {
-            let advice = match name.contains(['*', '?']) {
-                true => "wildcards are not supported, so name a folder, without a pattern",
-                false if found.is_lock => "that was a lock, and locks are not restored",
-                false if name.starts_with(point.series()) => "to select a restore point, use --at",
-                false => "if it was deleted, give an earlier time with --at",
+            let advice = if name.contains(['*', '?']) {
+                "wildcards are not supported, so name a folder, without a pattern"
+            } else if found.is_lock {
+                "that was a lock, and locks are not restored"
+            } else if name.starts_with(point.series()) {
+                "to select a restore point, use --at"
+            } else {
+                "if it was deleted, give an earlier time with --at"
             };
             let id = &point.summary.id;
             Err(not_found(format!(

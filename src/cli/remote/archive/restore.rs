@@ -187,12 +187,11 @@ impl Restore {
         let errors =
             failed.iter().map(|(name, error)| json!({ "name": name, "error": error.to_string() }));
         let errors = Vec::from_iter(errors);
-        match self.rules.dry_run {
-            true => dry_run(screen, &written, present, (Vec::new(), json!({ "failed": errors })))?,
-            false => screen.show(
-                &json!({ "stored": stored, "present": present, "failed": errors }),
-                message,
-            )?,
+        if self.rules.dry_run {
+            dry_run(screen, &written, present, (Vec::new(), json!({ "failed": errors })))?
+        } else {
+            screen
+                .show(&json!({ "stored": stored, "present": present, "failed": errors }), message)?
         }
         let code = failed
             .values()

@@ -129,9 +129,10 @@ impl RestoreRules {
                     .to_owned(),
             ));
         }
-        match self.dry_run {
-            true => machine::describe_restore(client, screen, source, self.replace).await,
-            false => machine::restore(client, screen, source, self.replace).await,
+        if self.dry_run {
+            machine::describe_restore(client, screen, source, self.replace).await
+        } else {
+            machine::restore(client, screen, source, self.replace).await
         }
     }
 

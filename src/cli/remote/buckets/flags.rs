@@ -11,9 +11,10 @@ const MAX_FILE: u64 = 1 << 20;
 
 pub(super) fn parse_name(text: &str) -> Result<String, String> {
     let name = text.trim_start_matches("s3://").trim_end_matches('/');
-    match name.is_empty() || name.contains('/') {
-        true => Err("expected a bucket name without `/`, such as `media`".to_owned()),
-        false => Ok(name.to_owned()),
+    if name.is_empty() || name.contains('/') {
+        Err("expected a bucket name without `/`, such as `media`".to_owned())
+    } else {
+        Ok(name.to_owned())
     }
 }
 
@@ -24,11 +25,12 @@ pub(super) fn parse_prefix(text: &str) -> Result<String, String> {
                     prefix, end it with `*`"
             .to_owned());
     }
-    match text.is_empty() || is_none(text) || prefix.starts_with('/') || prefix.contains('*') {
-        true => Err("write a prefix such as `avatars/`, or '*' for all files; to remove public \
+    if text.is_empty() || is_none(text) || prefix.starts_with('/') || prefix.contains('*') {
+        Err("write a prefix such as `avatars/`, or '*' for all files; to remove public \
                  access, use --private"
-            .to_owned()),
-        false => Ok(prefix.to_owned()),
+            .to_owned())
+    } else {
+        Ok(prefix.to_owned())
     }
 }
 

@@ -365,10 +365,12 @@ async fn supervise(
                 Err(loss) => break Err(loss),
             },
             () = sleep_until(deadline - grace) => break Err(Loss::Unconfirmed),
-            status = job.wait(signals) => match Instant::now() < deadline {
-                true => break Ok(status),
+            status = job.wait(signals) => {
+                if Instant::now() < deadline {
+                    break Ok(status);
+                }
                 // This process was stopped, and the watchdog has done its work.
-                false => break Err(Loss::Unconfirmed),
+                break Err(Loss::Unconfirmed);
             },
         }
     };
@@ -467,9 +469,10 @@ async fn observe(client: &Client, screen: &Screen, name: &str) -> Result<(), Fai
 }
 
 fn print_line(screen: &Screen, data: &impl serde::Serialize, text: &str) -> io::Result<()> {
-    match screen.is_json() {
-        true => screen.print_json(data),
-        false => print_result(format!("{text}\n").as_bytes()),
+    if screen.is_json() {
+        screen.print_json(data)
+    } else {
+        print_result(format!("{text}\n").as_bytes())
     }
 }
 

@@ -59,9 +59,12 @@ impl Signals {
 /// Stops this process, or its whole job, as Ctrl+Z does. Returns when it is continued, or at once
 /// if no shell could do that.
 pub(super) fn suspend(whole_job: bool) {
-    with_disposition(Signal::TSTP, libc::SIG_DFL, || match whole_job {
-        true => kill_current_process_group(Signal::TSTP),
-        false => kill_process(getpid(), Signal::TSTP),
+    with_disposition(Signal::TSTP, libc::SIG_DFL, || {
+        if whole_job {
+            kill_current_process_group(Signal::TSTP)
+        } else {
+            kill_process(getpid(), Signal::TSTP)
+        }
     })
     .expect("invariant: a process may signal itself");
 }

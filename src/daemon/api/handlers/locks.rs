@@ -137,11 +137,10 @@ impl FileApi {
         let HolderParameters { wait } = query::from_request(request)?;
         let token = fence::token(request)?;
         let until = Instant::now() + wait;
-        let mut waiting = match wait.is_zero() {
-            true => None,
-            false => {
-                Some((self.wait(request, Wait::Change)?, Subscription::new(self, name).await?))
-            }
+        let mut waiting = if wait.is_zero() {
+            None
+        } else {
+            Some((self.wait(request, Wait::Change)?, Subscription::new(self, name).await?))
         };
         loop {
             let (answer, is_news) = match (self.occupant(request, name).await?, token) {

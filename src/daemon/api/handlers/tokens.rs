@@ -128,9 +128,10 @@ impl FileApi {
     /// Fails unless the sender's token is valid at the leader.
     pub(crate) async fn confirm_token(&self, auth: &AuthContext) -> Result<(), Problem> {
         self.all_tokens().await?;
-        match auth.token.as_deref().is_some_and(Token::is_withdrawn) {
-            true => Err(Problem::new(Code::Unauthorized, "the token has been revoked")),
-            false => Ok(()),
+        if auth.token.as_deref().is_some_and(Token::is_withdrawn) {
+            Err(Problem::new(Code::Unauthorized, "the token has been revoked"))
+        } else {
+            Ok(())
         }
     }
 

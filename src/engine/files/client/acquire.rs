@@ -139,13 +139,12 @@ pub impl Client {
         let wait = Timeout { from: Instant::now(), length: wait };
         let mut place = None;
         loop {
-            let turn = match wait.has_expired() {
-                true => Ok(()),
+            let turn = if wait.has_expired() {
+                Ok(())
+            } else {
                 // One more attempt follows the time limit, and says why there is no lock.
-                false => {
-                    let turn = self.wait_for_turn(request.name, &mut place);
-                    timeout_at(wait.end(), turn).await.unwrap_or(Ok(()))
-                }
+                let turn = self.wait_for_turn(request.name, &mut place);
+                timeout_at(wait.end(), turn).await.unwrap_or(Ok(()))
             };
             let error = match turn {
                 Ok(()) => match self.try_acquire(request, &wait).await {

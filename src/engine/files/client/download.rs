@@ -163,9 +163,10 @@ impl ContentSource {
             // A slice would keep its whole chunk in memory.
             page = Bytes::copy_from_slice(&page);
         }
-        match page.is_empty() {
-            true => Err(io::Error::other("the download ended before the whole file was received")),
-            false => Ok(page),
+        if page.is_empty() {
+            Err(io::Error::other("the download ended before the whole file was received"))
+        } else {
+            Ok(page)
         }
     }
 }

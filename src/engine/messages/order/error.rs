@@ -30,10 +30,7 @@ pub enum OrderError {
     /// The server cannot start from its disk.
     #[error(
         "{0} cannot start: {1}{next}",
-        next = match .1.must_join_again() {
-            true => format!("; use `rejoin {}`", .0.0),
-            false => String::new(),
-        }
+        next = if .1.must_join_again() { format!("; use `rejoin {}`", .0.0) } else { String::new() }
     )]
     Failed(ServerId, StorageError),
     /// The server's disk is plain memory, which cannot simulate this fault.

@@ -105,11 +105,10 @@ struct OneLine<W>(W);
 
 impl<W: Write> Write for OneLine<W> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
-        match text.bytes().any(|byte| matches!(byte, b'\n' | b'\r' | 0)) {
-            true => self
-                .0
-                .write_str(&text.replace('\n', "\\n").replace('\r', "\\r").replace('\0', "\\0")),
-            false => self.0.write_str(text),
+        if text.bytes().any(|byte| matches!(byte, b'\n' | b'\r' | 0)) {
+            self.0.write_str(&text.replace('\n', "\\n").replace('\r', "\\r").replace('\0', "\\0"))
+        } else {
+            self.0.write_str(text)
         }
     }
 }

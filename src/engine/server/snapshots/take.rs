@@ -50,9 +50,10 @@ impl Server {
                 || bytes >= growth.bytes.saturating_mul(times)
         };
         // What is left of a full disk is reserved for deletions.
-        let mut due = match quiet && !self.is_out_of_space() {
-            true => self.snapshots.due_when_idle(),
-            false => self.snapshots.due(),
+        let mut due = if quiet && !self.is_out_of_space() {
+            self.snapshots.due_when_idle()
+        } else {
+            self.snapshots.due()
         };
         due = self.snapshot_pace().growth(due, self.snapshots.state_bytes);
         if self.snapshots.are_automatic() && !self.is_out_of_space() {

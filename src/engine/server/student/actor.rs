@@ -133,9 +133,10 @@ impl StudentServer {
 
     fn restart_timer(&mut self, ctx: &mut Context<Self>) {
         let Timing { election_timeout_min, election_timeout_max, heartbeat } = self.timing;
-        let time = match self.leads() {
-            true => heartbeat,
-            false => self.rng.random_range(election_timeout_min..=election_timeout_max),
+        let time = if self.leads() {
+            heartbeat
+        } else {
+            self.rng.random_range(election_timeout_min..=election_timeout_max)
         };
         self.deadline = self.recorder.clock().now() + time;
         self.set_timer(ctx);

@@ -62,9 +62,10 @@ impl Queries {
 }
 
 fn respond(reply: Reply, output: Bytes, index: Index) {
-    match output.len() > MAX_ANSWER {
-        true => answer(reply, Err(CallError::Refused(Refusal::TooLarge))),
-        false => answer(reply, Ok(Response { index, answer: output })),
+    if output.len() > MAX_ANSWER {
+        answer(reply, Err(CallError::Refused(Refusal::TooLarge)))
+    } else {
+        answer(reply, Ok(Response { index, answer: output }))
     }
 }
 

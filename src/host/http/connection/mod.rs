@@ -442,9 +442,10 @@ impl AsyncRead for Connection {
                     // actix-web takes this for the end of the input: it flushes, and closes the
                     // connection.
                     buffer.set_filled(before);
-                    let problem = match this.arriving.has_first_line {
-                        true => Problem::new(Code::HeadersTooLarge, HEADERS_TOO_LARGE),
-                        false => Problem::new(Code::UriTooLong, "the URL is too long"),
+                    let problem = if this.arriving.has_first_line {
+                        Problem::new(Code::HeadersTooLarge, HEADERS_TOO_LARGE)
+                    } else {
+                        Problem::new(Code::UriTooLong, "the URL is too long")
                     };
                     this.refuse_with(&problem);
                 }

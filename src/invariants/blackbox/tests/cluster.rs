@@ -110,9 +110,10 @@ impl TestCluster {
         let server = self.servers.get_mut(&id).unwrap();
         let log = std::mem::take(&mut server.log);
         let vote = server.vote;
-        match with_all {
-            true => self.begin(id, log, vote),
-            false => self.begin(id, Vec::new(), (Term(0), None)),
+        if with_all {
+            self.begin(id, log, vote)
+        } else {
+            self.begin(id, Vec::new(), (Term(0), None))
         }
     }
 

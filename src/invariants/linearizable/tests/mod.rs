@@ -651,9 +651,10 @@ fn random_history(seed: u64, world: &World) -> History {
         }
         let client = rng.random_range(0..world.clients);
         let waiting = clients.iter().flatten().count();
-        outage = match outage {
-            true => calls < world.calls && waiting < world.clients,
-            false => world.outages && rng.random_ratio(1, 100) && calls < world.calls,
+        outage = if outage {
+            calls < world.calls && waiting < world.clients
+        } else {
+            world.outages && rng.random_ratio(1, 100) && calls < world.calls
         };
         clients[client] = match clients[client].take() {
             None if calls == world.calls => None,
@@ -674,9 +675,10 @@ fn random_history(seed: u64, world: &World) -> History {
                 None
             }
             Some((pending, operation, None)) => {
-                let outcome = match rng.random_ratio(1, 40) {
-                    true => Outcome::NotDone,
-                    false => operation.perform(&mut files),
+                let outcome = if rng.random_ratio(1, 40) {
+                    Outcome::NotDone
+                } else {
+                    operation.perform(&mut files)
                 };
                 Some((pending, operation, Some(outcome)))
             }
@@ -732,9 +734,10 @@ fn small_history(rng: &mut impl Rng, distinct: bool) -> Vec<Call> {
     let mut calls: Vec<Call> = (0..rng.random_range(1..8_u64))
         .map(|client| {
             let name = ["a", "b"][rng.random_range(0..2) * rng.random_range(0..2)].to_owned();
-            let content = match distinct {
-                true => client.to_string().as_str().into(),
-                false => Content::from(["", "x", "y", "xy", "yx"][rng.random_range(0..5)]),
+            let content = if distinct {
+                client.to_string().as_str().into()
+            } else {
+                Content::from(["", "x", "y", "xy", "yx"][rng.random_range(0..5)])
             };
             let operation = match rng.random_range(0..14) {
                 0..4 => Operation::Append { name, content },

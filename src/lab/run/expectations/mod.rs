@@ -236,9 +236,10 @@ impl<C: Cluster> Runner<C> {
         match calls.check() {
             Ok(checked) => {
                 // Say what the check does not cover, so that its result is not trusted too far.
-                match checked.gaps.is_empty() {
-                    true => self.screen.info(&checked.to_string()),
-                    false => self.screen.print(&checked.to_string()),
+                if checked.gaps.is_empty() {
+                    self.screen.info(&checked.to_string())
+                } else {
+                    self.screen.print(&checked.to_string())
                 }
                 Ok(Ok(()))
             }
@@ -306,9 +307,10 @@ impl<C: Cluster> Runner<C> {
     fn resolve(&self, servers: &Servers) -> Result<Vec<ServerId>, String> {
         let resolve = |servers| self.cluster.resolve(servers).map_err(|error| error.to_string());
         let meant = resolve(servers)?;
-        match meant.is_empty() && resolve(&Servers::All)?.len() > 1 {
-            true => Err("no follower is up".to_owned()),
-            false => Ok(meant),
+        if meant.is_empty() && resolve(&Servers::All)?.len() > 1 {
+            Err("no follower is up".to_owned())
+        } else {
+            Ok(meant)
         }
     }
 

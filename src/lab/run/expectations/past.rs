@@ -56,9 +56,10 @@ impl<C: Cluster> Runner<C> {
             return Ok(Ok(()));
         }
         let others: Vec<_> = violations.iter().map(|it| it.property.name()).collect();
-        Ok(Err(match others.is_empty() {
-            true => "every property holds".to_owned(),
-            false => format!("only this is violated: {}", others.join(", ")),
+        Ok(Err(if others.is_empty() {
+            "every property holds".to_owned()
+        } else {
+            format!("only this is violated: {}", others.join(", "))
         }))
     }
 }

@@ -85,9 +85,10 @@ impl Contender {
     async fn stall(&mut self, renewed: Time) {
         self.count("holder stalled");
         let mut millis = |limit| Duration::from_millis(self.client.random_below(limit));
-        let time = match millis(2).is_zero() {
-            true => self.ttl.saturating_sub(millis(30)),
-            false => self.ttl + millis(1000),
+        let time = if millis(2).is_zero() {
+            self.ttl.saturating_sub(millis(30))
+        } else {
+            self.ttl + millis(1000)
         };
         self.client.caller.clock.sleep_until(renewed + time).await;
     }

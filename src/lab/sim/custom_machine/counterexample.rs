@@ -178,9 +178,10 @@ impl Counterexample {
             Ok(file) => file.to_string_lossy(),
             Err(error) => return write!(f, "The scenario could not be saved: {error}"),
         };
-        let variable = match cfg!(windows) {
-            true => format!("$env:{SCENARIO_VARIABLE}='{}';", file.replace('\'', "''")),
-            false => format!("{SCENARIO_VARIABLE}={}", shell_word(&file)),
+        let variable = if cfg!(windows) {
+            format!("$env:{SCENARIO_VARIABLE}='{}';", file.replace('\'', "''"))
+        } else {
+            format!("{SCENARIO_VARIABLE}={}", shell_word(&file))
         };
         let Some(test) = &self.0.test else {
             return write!(f, "To replay it, run this program again with:\n\n    {variable}");
@@ -281,8 +282,9 @@ fn target_option() -> Option<String> {
 }
 
 fn shell_word(text: &str) -> String {
-    match text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-:".contains(c)) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
+    if text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-:".contains(c)) {
+        text.to_owned()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
     }
 }

@@ -160,9 +160,10 @@ impl Trials<'_> {
             return Ok(found);
         }
         let as_before = record.fill_in(scenario);
-        match drawn.panic.is_none() && drawn.fill_in(scenario) == as_before {
-            true => Ok(None),
-            false => reproduce(self.subject, &as_before, pause, wanted),
+        if drawn.panic.is_none() && drawn.fill_in(scenario) == as_before {
+            Ok(None)
+        } else {
+            reproduce(self.subject, &as_before, pause, wanted)
         }
     }
 

@@ -227,9 +227,8 @@ impl Adapter<'_> {
             .or_else(|| (self.rng.below(6) == 0).then(|| OneServer::Number(self.server())));
         let Generators { commands, queries, numbers_lines, .. } = self.generators;
         self.calls += 1;
-        let mut draw = |generator: &Generator| match numbers_lines {
-            true => numbered(self.calls),
-            false => generator(&mut self.random),
+        let mut draw = |generator: &Generator| {
+            if numbers_lines { numbered(self.calls) } else { generator(&mut self.random) }
         };
         let command = match queries {
             Some(queries) if self.rng.below(3) == 0 => {

@@ -195,9 +195,10 @@ impl Agreement {
         let mut disks = latest.disks.clone();
         disks.extend(empty().filter_map(|(id, other)| Some((*id, other.disk?))));
         disks.insert(*server, self.own.disk?);
-        let next = match disks == latest.disks {
-            true => latest,
-            false => Charter { round: latest.round.checked_add(1)?, disks },
+        let next = if disks == latest.disks {
+            latest
+        } else {
+            Charter { round: latest.round.checked_add(1)?, disks }
         };
         (next.disks.len() >= self.majority() && Some(&next) != own).then_some(next)
     }

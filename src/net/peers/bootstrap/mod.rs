@@ -382,12 +382,11 @@ impl fmt::Display for OtherFounding {
             "the cluster was bootstrapped twice: the other end has {other}, but this process has \
              {own}. "
         )?;
-        f.write_str(match self.is_client {
-            true => "The client's sessions are not valid in the other cluster: restart the client",
-            false => {
-                "Keep the servers that have the data that you need. Stop the others, move their \
+        f.write_str(if self.is_client {
+            "The client's sessions are not valid in the other cluster: restart the client"
+        } else {
+            "Keep the servers that have the data that you need. Stop the others, move their \
                  data directories away, and create new ones with `jangada join`"
-            }
         })
     }
 }

@@ -180,9 +180,10 @@ fn a_migration_adopts_a_table_that_a_statement_has_created() {
         const NAME: &str = Shop::NAME;
         const MIGRATIONS: &[&str] = &[
             Shop::MIGRATIONS[0],
-            match ADOPTS {
-                true => "CREATE TABLE IF NOT EXISTS late (a); ALTER TABLE late ADD b DEFAULT 2",
-                false => "ALTER TABLE late ADD b DEFAULT 2",
+            if ADOPTS {
+                "CREATE TABLE IF NOT EXISTS late (a); ALTER TABLE late ADD b DEFAULT 2"
+            } else {
+                "ALTER TABLE late ADD b DEFAULT 2"
             },
         ];
     }

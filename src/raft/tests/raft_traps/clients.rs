@@ -199,10 +199,12 @@ impl SlowLinks {
         let duration = Duration::from_nanos(entries * bytes * self.nanoseconds);
         let idle_at = self.idle_at.entry(to).or_default();
         *idle_at = (*idle_at).max(self.leader.now) + duration;
-        let stored = match self.stalled.contains(&to) {
-            true if entries > 0 => return,
-            true => 1,
-            false => append.last.0,
+        let stored = if !self.stalled.contains(&to) {
+            append.last.0
+        } else if entries > 0 {
+            return;
+        } else {
+            1
         };
         let answer = matched(1, stored, append.round.0);
         self.answers.insert((*idle_at, append.round, append.last, to), answer);

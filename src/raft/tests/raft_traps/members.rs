@@ -360,9 +360,10 @@ fn trap_34_server_with_lost_disk_does_not_vote() {
         cluster.deliver_all();
         assert_eq!(cluster.applied(S1), ["x"]);
         cluster.crash(S1);
-        match reinitialized {
-            true => cluster.bootstrap_again(S3, &Configuration::new([S1, S2, S3])),
-            false => cluster.join(S3),
+        if reinitialized {
+            cluster.bootstrap_again(S3, &Configuration::new([S1, S2, S3]))
+        } else {
+            cluster.join(S3)
         }
         cluster.heal();
         cluster.campaign(S2);
@@ -883,10 +884,13 @@ fn a_heartbeat_does_not_end_a_handover() {
     let mut cluster = led(3);
     cluster.change(S1, Change::Priority(S3, 2)).expect("S1 leads");
     for _ in 0..10_000 {
-        match cluster.network.is_empty() {
-            _ if cluster.role(S3) == RoleKind::PreCandidate => break,
-            true => cluster.wake(S1),
-            false => cluster.deliver(0),
+        if cluster.role(S3) == RoleKind::PreCandidate {
+            break;
+        }
+        if cluster.network.is_empty() {
+            cluster.wake(S1);
+        } else {
+            cluster.deliver(0);
         }
     }
     cluster.wake(S1);

@@ -425,9 +425,10 @@ impl Packs {
         while self.in_flight.is_empty() || bytes > 0 {
             let Some((id, _)) = self.queue.front().copied() else { break };
             let chunk = self.waiting[&id].clone();
-            let (kind, length) = match is_list(&id) {
-                true => (RecordKind::List, list_length(&chunk)),
-                false => (RecordKind::Chunk, chunk.len()),
+            let (kind, length) = if is_list(&id) {
+                (RecordKind::List, list_length(&chunk))
+            } else {
+                (RecordKind::Chunk, chunk.len())
             };
             let size = record_bytes(length);
             if bytes > 0 && bytes + size > BATCH_BYTES {

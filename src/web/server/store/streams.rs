@@ -64,9 +64,10 @@ pub(super) async fn content(client: &Client, query: &str) -> Result<HttpResponse
 /// Returns a file to download, which the page may also show if it is a `picture` of that subtype.
 pub(super) fn attachment(name: &str, picture: &str, content: Pieces) -> HttpResponse {
     let mut response = HttpResponse::Ok();
-    match PICTURES.contains(&picture) {
-        true => response.content_type(format!("image/{picture}")),
-        false => response.content_type("application/octet-stream"),
+    if PICTURES.contains(&picture) {
+        response.content_type(format!("image/{picture}"))
+    } else {
+        response.content_type("application/octet-stream")
     };
     let file = encode(name.rsplit('/').next().unwrap_or_default());
     response.insert_header((CONTENT_DISPOSITION, format!("attachment; filename*=UTF-8''{file}")));

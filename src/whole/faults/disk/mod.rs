@@ -99,9 +99,10 @@ pub(crate) async fn damage_snapshot(cluster: &Cluster, rng: &mut Rng) -> Check {
 /// Damages a few sectors of any kind in the data directory of a machine, or many of its contents.
 pub(crate) fn rot(cluster: &Cluster, rng: &mut Rng, machine: &Machine) {
     let Machine { drive, data, .. } = machine;
-    let damages = match rng.chance(0.5) {
-        true => drive.damage_contents(rng, data),
-        false => (0..*rng.pick(&[1, 1, 3, 8])).filter_map(|_| drive.damage(rng, data)).collect(),
+    let damages = if rng.chance(0.5) {
+        drive.damage_contents(rng, data)
+    } else {
+        (0..*rng.pick(&[1, 1, 3, 8])).filter_map(|_| drive.damage(rng, data)).collect()
     };
     damages.iter().for_each(|damage| note_damage(cluster, machine, damage));
 }

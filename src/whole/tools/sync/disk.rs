@@ -221,9 +221,10 @@ impl FileSystem for Disk {
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
-        match self.children(path)?.is_empty() {
-            true => self.remove_all(path),
-            false => Err(ErrorKind::DirectoryNotEmpty.into()),
+        if self.children(path)?.is_empty() {
+            self.remove_all(path)
+        } else {
+            Err(ErrorKind::DirectoryNotEmpty.into())
         }
     }
 }

@@ -65,9 +65,10 @@ impl User<'_> {
             });
             files = outdated.take(10).collect();
         }
-        match files.is_empty() || self.rng.chance(0.3) {
-            true => Action::DeleteEach { names },
-            false => Action::DeleteUnchanged { files },
+        if files.is_empty() || self.rng.chance(0.3) {
+            Action::DeleteEach { names }
+        } else {
+            Action::DeleteUnchanged { files }
         }
     }
 

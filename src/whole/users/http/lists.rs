@@ -113,9 +113,10 @@ impl User<'_> {
         is_one_level: bool,
         consistency: Consistency,
     ) -> Check<Outcome<Vec<FileDetails>>> {
-        let (mut pages, delimiter) = match is_one_level {
-            true => (self.client.list_level(prefix, consistency), Some("/")),
-            false => (self.client.list(prefix, consistency), None),
+        let (mut pages, delimiter) = if is_one_level {
+            (self.client.list_level(prefix, consistency), Some("/"))
+        } else {
+            (self.client.list(prefix, consistency), None)
         };
         let view = View { consistency, at: None };
         let mut all = Vec::new();

@@ -111,10 +111,7 @@ pub(crate) async fn lose_answers(cluster: &Cluster, rng: &mut Rng) -> Check {
 pub(crate) async fn blunderer(cluster: &Cluster, rng: &mut Rng) -> Check {
     let mut user = User::new(cluster, rng, Tool::Curl);
     while user.goes_on().await {
-        match user.rng.chance(0.7) {
-            true => user.blunder().await?,
-            false => user.browse().await?,
-        }
+        if user.rng.chance(0.7) { user.blunder().await? } else { user.browse().await? }
     }
     Ok(())
 }

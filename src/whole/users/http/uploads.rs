@@ -95,9 +95,10 @@ impl User<'_> {
         let call = self.begin(format_args!("list the parts of `{:.40}`", upload.name));
         let outcome = outcome::of_call(self.client.parts(upload).await)?;
         self.account_for_read(call, View::default(), &outcome, |state, answer| {
-            match state.uploads.contains_key(&upload.id) {
-                true => answer == Ok(&parts_of(state, upload)),
-                false => answer == Err("no_such_upload"),
+            if state.uploads.contains_key(&upload.id) {
+                answer == Ok(&parts_of(state, upload))
+            } else {
+                answer == Err("no_such_upload")
             }
         })
     }

@@ -70,12 +70,11 @@ async fn write_fenced(
 /// Asks who holds the lock, or all locks. Each answer must have been true during the call.
 async fn observe(cluster: &Cluster, client: &Client, rng: &mut Rng) -> Check {
     let call = cluster.history.begin("natively reading the holders".to_owned());
-    let holders = match rng.chance(0.5) {
-        true => client.holders("locks/").await.unwrap_or_default(),
-        false => {
-            let next = timeout(rng.millis(0..1000), client.next_holder(NAME, None)).await;
-            next.into_iter().flatten().collect()
-        }
+    let holders = if rng.chance(0.5) {
+        client.holders("locks/").await.unwrap_or_default()
+    } else {
+        let next = timeout(rng.millis(0..1000), client.next_holder(NAME, None)).await;
+        next.into_iter().flatten().collect()
     };
     holders.iter().try_for_each(|holder @ Holder { name, value, token, .. }| {
         let is_shown = |it: &File| has_token(it, *token) && it.content.starts_with(value);

@@ -20,9 +20,12 @@ pub(super) fn get(rng: &mut Rng, now: &State) -> Operation {
     let object = Object::draw_from(rng, now);
     let mut get = Operation::anonymous(Method::GET, &object.name);
     let name = object.name.clone();
-    get.refuses(move |state| match object.is_public(state) {
-        true => state.file(&object.name).is_none().then_some(NO_SUCH_KEY),
-        false => Some(ACCESS_DENIED),
+    get.refuses(move |state| {
+        if object.is_public(state) {
+            state.file(&object.name).is_none().then_some(NO_SUCH_KEY)
+        } else {
+            Some(ACCESS_DENIED)
+        }
     });
     get.answers(move |state| {
         let file = state.file(&name)?;

@@ -150,9 +150,12 @@ impl Page {
 
     /// Goes on after the last item of a reply, by the markers of that reply.
     fn turn(&mut self, reply: &Reply) {
-        let decoded = |field: &str| match self.is_encoded {
-            true => percent_decode_str(reply.last(field)).decode_utf8_lossy().into_owned(),
-            false => reply.last(field).to_owned(),
+        let decoded = |field: &str| {
+            if self.is_encoded {
+                percent_decode_str(reply.last(field)).decode_utf8_lossy().into_owned()
+            } else {
+                reply.last(field).to_owned()
+            }
         };
         let id = reply.last("Upload/UploadId").parse().unwrap_or(Uuid::max());
         self.after = (decoded(&self.kind.field("Key")), id).max((decoded(FOLDERS), Uuid::max()));

@@ -123,9 +123,12 @@ fn with_headers(mut expected: Expected, file: &File) -> Expected {
     for name in ["cache-control", "content-disposition", "content-language", "expires"] {
         expected = expected.with_all(name, file.attributes.headers.get(name));
     }
-    let metadata = file.attributes.metadata.iter().map(|(name, value)| match value.is_ascii() {
-        true => format!("{name}={}", value.trim()),
-        false => format!("{name}==?UTF-8?B?{}?=", BASE64.encode(value)),
+    let metadata = file.attributes.metadata.iter().map(|(name, value)| {
+        if value.is_ascii() {
+            format!("{name}={}", value.trim())
+        } else {
+            format!("{name}==?UTF-8?B?{}?=", BASE64.encode(value))
+        }
     });
     expected.with("etag", etag(file)).with_all(METADATA, metadata)
 }

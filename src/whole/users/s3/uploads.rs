@@ -61,9 +61,10 @@ impl User<'_> {
             // A snapshot keeps only larger parts on the disk, where they can rot.
             let size = names::size(self.rng) + *self.rng.pick(&[0, 0, 0, 16 << 10]);
             let content = self.rng.bytes(size);
-            let stored = match self.rng.chance(0.6) {
-                true => self.put_part(&upload, number, content).await?,
-                false => self.copy_part(&upload, number).await?,
+            let stored = if self.rng.chance(0.6) {
+                self.put_part(&upload, number, content).await?
+            } else {
+                self.copy_part(&upload, number).await?
             };
             let Some(content) = stored else { break };
             parts.insert(number, content);
@@ -251,9 +252,8 @@ impl Upload {
         let contents: Vec<&[u8]> = parts.values().map(|it| &it[..]).collect();
         let whole = contents.concat();
         let etag = joined_etag(&contents);
-        let checksum = self.algorithm.map(|it| match self.is_composite {
-            true => it.composite(&contents),
-            false => it.checksum(&whole),
+        let checksum = self.algorithm.map(|it| {
+            if self.is_composite { it.composite(&contents) } else { it.checksum(&whole) }
         });
         let mut complete = Operation::on(Method::POST, &self.object);
         let request = complete.request.parameter("uploadId", self.id.simple());

@@ -295,12 +295,11 @@ impl Run {
             Work::Appends => add(&["appends"]),
             Work::Reads { lease } => {
                 let by = if lease { "lease" } else { "index" };
-                match *system == JANGADA {
-                    true => add(&["reads", "--by", by]),
-                    false => {
-                        add(arguments);
-                        add(&["--reads", by]);
-                    }
+                if *system == JANGADA {
+                    add(&["reads", "--by", by])
+                } else {
+                    add(arguments);
+                    add(&["--reads", by]);
                 }
             }
         }

@@ -66,9 +66,10 @@ pub fn rows(plan: &Plan, results: &Results) -> Vec<Row> {
         .flat_map(|it| plan.readers.iter().map(move |clients| (it, *clients)))
     {
         let cell = (Work::Reads { lease }, clients, BYTES);
-        let (name, per_cpu) = match lease {
-            false => ("linearizable reads", "linearizable reads per CPU second"),
-            true => ("lease reads", "lease reads per CPU second"),
+        let (name, per_cpu) = if lease {
+            ("lease reads", "lease reads per CPU second")
+        } else {
+            ("linearizable reads", "linearizable reads per CPU second")
         };
         rows.extend(beside_peers(results, name, cell, Measure::ReadRate));
         rows.extend(beside_peers(results, per_cpu, cell, Measure::ReadCpuRate));
@@ -253,9 +254,10 @@ pub fn grid(heading: &str, head: &[&str], left: &[usize], rows: &[Vec<String>]) 
     let mut text = format!("\n### {heading}\n\n");
     for (number, line) in lines.iter().enumerate() {
         for (column, (cell, width)) in line.iter().zip(&widths).enumerate() {
-            let _ = match left.contains(&column) {
-                true => write!(text, "| {cell:<width$} "),
-                false => write!(text, "| {cell:>width$} "),
+            let _ = if left.contains(&column) {
+                write!(text, "| {cell:<width$} ")
+            } else {
+                write!(text, "| {cell:>width$} ")
             };
         }
         text.push_str("|\n");

@@ -56,9 +56,10 @@ impl AllCommands {
         let mut rule = ExpiryRule::default();
         rule.prefix = self.prefix();
         rule.disabled = self.one_in(8);
-        match self.one_in(3) {
-            true => rule.days = Some(*self.choose(&[0, 1, 1, 1, 7, 8])),
-            false => rule.date = Some((FIRST_DATE / DAY + self.choose(&[0, 0, 0, 1, 9])) * DAY),
+        if self.one_in(3) {
+            rule.days = Some(*self.choose(&[0, 1, 1, 1, 7, 8]));
+        } else {
+            rule.date = Some((FIRST_DATE / DAY + self.choose(&[0, 0, 0, 1, 9])) * DAY);
         }
         match self.below(6) {
             0 => rule.tags = self.tags(),

@@ -70,13 +70,10 @@ impl AllCommands {
     }
 
     fn without_a_key(&mut self) -> Query {
-        let query = Box::new(match self.one_in(2) {
-            true => Query::Get {
-                file: format!("/{}", self.some_file().0),
-                span: Span::From(0),
-                limit: 9,
-            },
-            false => self.about_the_present(),
+        let query = Box::new(if self.one_in(2) {
+            Query::Get { file: format!("/{}", self.some_file().0), span: Span::From(0), limit: 9 }
+        } else {
+            self.about_the_present()
         });
         let key = AccessKey::ANONYMOUS.to_owned();
         let bucket = self.bucket();

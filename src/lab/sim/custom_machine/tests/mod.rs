@@ -84,9 +84,10 @@ impl<const BUG: u8> Bank<BUG> {
         let share = if BUG == PANICS && left > 0 { left / others } else { left / others.max(1) };
         self.accounts.values_mut().for_each(|balance| *balance += share);
         self.total -= left - share * others;
-        match self.frozen().remove(name) && BUG == READS_THE_CLOCK {
-            true => Ok(format!("closed at {}", now().as_millis())),
-            false => Ok("closed".to_owned()),
+        if self.frozen().remove(name) && BUG == READS_THE_CLOCK {
+            Ok(format!("closed at {}", now().as_millis()))
+        } else {
+            Ok("closed".to_owned())
         }
     }
 }

@@ -27,9 +27,10 @@ impl<const BUG: u8> DiskMachine for FileBank<BUG> {
 
     fn open(directory: &Path) -> DiskResult<Self> {
         let file = directory.join("bank.json");
-        let (checkpoint, bank) = match file.exists() {
-            true => serde_json::from_slice(&fs::read(&file)?)?,
-            false => Default::default(),
+        let (checkpoint, bank) = if file.exists() {
+            serde_json::from_slice(&fs::read(&file)?)?
+        } else {
+            Default::default()
         };
         Ok(Self { file, checkpoint, bank })
     }
