@@ -92,8 +92,12 @@ fn writes_over_http_and_s3_survive_kill_9() {
     cluster.serve(leader, &[]);
     wait_for_writes(&cluster);
 
-    SERVERS.into_iter().for_each(|id| cluster.kill(id));
-    SERVERS.into_iter().for_each(|id| cluster.serve(id, &[]));
+    for id in SERVERS {
+        cluster.kill(id);
+    }
+    for id in SERVERS {
+        cluster.serve(id, &[]);
+    }
     wait_for_writes(&cluster);
     drop(writers);
 

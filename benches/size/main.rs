@@ -180,7 +180,9 @@ impl Source for Pages {
         let mut bytes = vec![1; CHUNK_BYTES.min((self.size - self.offset) as usize)];
         for page in bytes.chunks_mut(4096) {
             let mark = self.offset.to_le_bytes().into_iter().chain(self.file.into_bytes());
-            page.iter_mut().zip(mark).for_each(|(byte, new)| *byte = new);
+            for (byte, new) in page.iter_mut().zip(mark) {
+                *byte = new;
+            }
             self.offset += page.len() as u64;
         }
         Ok((!bytes.is_empty()).then(|| bytes.into()))

@@ -80,7 +80,9 @@ struct Cluster {
 impl Cluster {
     fn start(version: u32) -> Self {
         let cluster = Self { processes: Mutex::default(), directory: tempfile::tempdir().unwrap() };
-        (1..=3).for_each(|id| cluster.start_node(id, version));
+        for id in 1..=3 {
+            cluster.start_node(id, version);
+        }
         cluster.wait_until_ready();
         cluster
     }

@@ -224,7 +224,9 @@ impl CheckArguments {
             let checked = match &self.scenario {
                 Some(OwnScenario { path, scenario, .. }) => {
                     Check::run_own(&program, mode, path, scenario).inspect(|failure| {
-                        failure.iter().for_each(|it| found(stage, path, &it.finding));
+                        for failure in failure.iter() {
+                            found(stage, path, &failure.finding);
+                        }
                     })
                 }
                 None => Check::run(&program, mode, self.seeds, jobs, |origin, it| {
@@ -324,7 +326,9 @@ impl Show {
         let program = build(&self.dir)?;
         if self.trace {
             let finding = trace(&program, &scenario, self.mode(&text), print).map_err(failed)?;
-            finding.iter().for_each(|finding| print(format_args!("\n{finding:#}\n")));
+            for finding in finding.iter() {
+                print(format_args!("\n{finding:#}\n"));
+            }
             return Ok(exit_code(finding.is_none()));
         }
         // Each tab begins anew, so reloading the page shows the latest code and the latest failure.

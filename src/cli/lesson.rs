@@ -86,9 +86,9 @@ pub(super) fn find(name: &str) -> Result<Lesson, super::Failure> {
     };
     lesson.try_setup().map_err(invalid)?;
     if Lesson::named(name).is_err() {
-        jangada_console::internal::doubts_about(&lesson)
-            .iter()
-            .for_each(|doubt| print_error(doubt));
+        for doubt in jangada_console::internal::doubts_about(&lesson).iter() {
+            print_error(doubt);
+        }
     }
     Ok(lesson)
 }

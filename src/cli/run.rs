@@ -102,7 +102,9 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     if arguments.cluster.is_some() {
         for (path, scenario) in &scenarios {
             let found = unsupported_lines(scenario, path);
-            found.iter().for_each(|line| print_error(line));
+            for line in found.iter() {
+                print_error(line);
+            }
             all_valid &= found.is_empty();
         }
     }
@@ -152,7 +154,9 @@ fn check_talk(arguments: &Arguments, path: &Path, first: &Scenario) -> Result<()
         return Ok(());
     }
     let talk = Talk::parse(&jangada_text::read(path, MAX_BYTES as u64).unwrap_or_default());
-    talk.doubts().for_each(|doubt| print_error(&format!("{}: {doubt}", path.display())));
+    for doubt in talk.doubts() {
+        print_error(&format!("{}: {doubt}", path.display()));
+    }
     for ending in talk.other_endings() {
         let ending = Scenario::parse(ending.as_bytes());
         let ending = ending.map_err(|error| Failure::Scenario { file: path.to_owned(), error })?;

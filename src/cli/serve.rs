@@ -122,7 +122,9 @@ pub(crate) fn serve(Arguments { check, given }: Arguments) -> Outcome {
     let served = config.map_err(ServerError::Config).and_then(|(config, warnings)| {
         start_logging(&config.settings.log, config.settings.log_format);
         print_panics_after_log();
-        warnings.iter().for_each(|warning| log::warn!("{warning}"));
+        for warning in warnings.iter() {
+            log::warn!("{warning}");
+        }
         warn_of_misspelled_variables();
         if ["MINIO_DEFAULT_BUCKETS", "JANGADA_BUCKETS"].map(|it| std::env::var_os(it).is_some())
             == [true, false]

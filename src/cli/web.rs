@@ -95,7 +95,9 @@ fn subject(arguments: &Arguments) -> Result<Subject, super::Failure> {
         files if arguments.exam || files.iter().any(|file| is_lesson(file)) => {
             let subject = Subject::lessons(files, arguments.exam).map_err(invalid)?;
             // Loading a lesson prints what seems wrong with it.
-            files.iter().for_each(|file| _ = super::lesson::find(&file.to_string_lossy()));
+            for file in files.iter() {
+                _ = super::lesson::find(&file.to_string_lossy());
+            }
             Ok(subject)
         }
         [file] => Subject::scenario(file).map_err(invalid),

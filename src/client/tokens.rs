@@ -65,13 +65,13 @@ impl Client {
                     .members
                     .iter()
                     .filter(|it| roster.endpoints.iter().all(|(id, _)| *id != it.id));
-                unasked.for_each(|it| {
+                for server in unasked {
                     log::warn!(
-                        "cannot confirm that S{} has applied the token change: it is not among \
+                        "cannot confirm that S{} has applied the token change: server is not among \
                          the endpoints",
-                        it.id
+                        server.id
                     );
-                });
+                }
                 self.of_members(&roster)
             }
             Err(error) if error.code() == "forbidden" => self.clone(),

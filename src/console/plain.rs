@@ -64,7 +64,9 @@ impl<W: Write> Screen for PlainScreen<W> {
     }
 
     fn step(&self, step: &Step) {
-        step.comment.lines().for_each(|line| self.info(line));
+        for line in step.comment.lines() {
+            self.info(line);
+        }
         if self.verbose {
             self.show(&format!("{:>4}  {}", step.number, step.text.trim_end()));
         }

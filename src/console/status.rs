@@ -369,7 +369,9 @@ mod tests {
     #[test]
     fn columns_that_processes_do_not_report_are_left_out() {
         let mut cluster = cluster();
-        cluster.servers.iter_mut().for_each(|server| server.timer = None);
+        for server in cluster.servers.iter_mut() {
+            server.timer = None;
+        }
         let text = status(&cluster, 130, Paint::PLAIN);
         let titles: Vec<&str> = text.lines().nth(1).unwrap().split_whitespace().collect();
         assert_eq!(titles, ["server", "role", "term", "leader", "log", "commit", "applied"]);

@@ -83,7 +83,9 @@ impl Node {
             let Some(answer) = answer else {
                 return Ok(finding.map(|it| it.to_string()).unwrap_or_default());
             };
-            printed.lines().for_each(|line| (self.say)(format!("  {line}")));
+            for line in printed.lines() {
+                (self.say)(format!("  {line}"));
+            }
             if let Some(finding) = finding.filter(|it| !reported.contains(&it.name)) {
                 (self.say)(format!("{finding:#}"));
                 reported.push(finding.name);
@@ -153,7 +155,9 @@ impl Node {
                     stream.write_all(&json)
                 });
         }
-        apply.iter().flatten().for_each(|it| (self.say)(format!("S{} applies {it:?}", self.id)));
+        for entry in apply.iter().flatten() {
+            (self.say)(format!("S{} applies {entry:?}", self.id));
+        }
         Ok(())
     }
 }

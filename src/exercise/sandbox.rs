@@ -111,8 +111,9 @@ pub fn trace(
 ) -> io::Result<Option<Finding>> {
     let watch = move |at: Duration, id, Exchange { input, printed, output, .. }: &Exchange| {
         for (mark, text) in [('<', input), ('#', printed), ('>', output)] {
-            text.lines()
-                .for_each(|line| print(format!("{:.3} {id} {mark} {line}\n", at.as_secs_f64())));
+            for line in text.lines() {
+                print(format!("{:.3} {id} {mark} {line}\n", at.as_secs_f64()));
+            }
         }
         None
     };

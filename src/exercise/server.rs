@@ -72,7 +72,9 @@ impl Server {
         let starts = matches!(event, Event::Start { .. });
         let judged = self.ask(starts, &mut exchange).and_then(|answer| {
             let after = self.referee.complete(&answer.state, starts, committed)?;
-            answer.save.iter().for_each(|saved| self.saved.clone_from(saved));
+            for saved in answer.save.iter() {
+                self.saved.clone_from(saved);
+            }
             self.referee.judge(now, event, exchange.answer.insert(answer), after)
         });
         let broken = judged.as_ref().err().map(|it| it.rule);
@@ -80,7 +82,9 @@ impl Server {
         let Err(Breach { mut rule, what, design }) = judged else {
             // A flood is safe, so the relaxed check only drops the excess, as a real network would.
             if self.referee.is_flooding() && matches!(event, Event::Message { .. }) {
-                exchange.answer.iter_mut().for_each(|answer| answer.send.clear());
+                for answer in exchange.answer.iter_mut() {
+                    answer.send.clear();
+                }
             }
             return exchange;
         };

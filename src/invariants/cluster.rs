@@ -69,7 +69,9 @@ impl Cluster {
             let place = cluster.add(id);
             cluster.servers[place] = Server::new(id, cluster.founding.clone());
         }
-        committed.iter().for_each(|entry| Link::push(&mut cluster.committed, *entry));
+        for entry in committed.iter() {
+            Link::push(&mut cluster.committed, *entry);
+        }
         let mut after = (Index(0), 0);
         for (at, configuration) in configurations {
             let Some(link) = cluster.committed_link(*at) else { continue };

@@ -127,7 +127,9 @@ impl Server {
         let mut fresh = Self::new(self.id, founding);
         fresh.log.reserve(committed.len() + disk.log.len());
         fresh.log.extend(committed);
-        disk.log.iter().for_each(|entry| Link::push(&mut fresh.log, *entry));
+        for entry in disk.log.iter() {
+            Link::push(&mut fresh.log, *entry);
+        }
         // The log may have a later term than the separate record of the term.
         let logged = fresh.log.last().map_or(Term(0), |link| link.term);
         fresh.vote =
@@ -181,7 +183,9 @@ impl Server {
 
     pub(super) fn write_entries(&mut self, number: u64, first: Index, entries: &[EntryDigest]) {
         self.cut(first);
-        entries.iter().for_each(|entry| Link::push(&mut self.log, *entry));
+        for entry in entries.iter() {
+            Link::push(&mut self.log, *entry);
+        }
         self.unsynced.push_back((number, Write::Entries { first, last: self.last() }));
     }
 

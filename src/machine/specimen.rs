@@ -34,11 +34,15 @@ pub fn inputs<'a>(log: impl Iterator<Item = (Index, &'a [u8])>) -> Vec<(Index, I
     let mut inputs = Vec::new();
     for (index, entry) in log {
         let mut add = |input| inputs.push((index, input));
-        wire::time_of(entry).map(Input::Time).into_iter().for_each(&mut add);
+        for input in wire::time_of(entry).map(Input::Time) {
+            add(input);
+        }
         match Message::parse(entry) {
             Some(Message::Open { founds_at, .. }) => {
                 let version = founds_at.filter(|_| sessions.is_empty());
-                version.map(Input::Found).into_iter().for_each(add);
+                for input in version.map(Input::Found) {
+                    add(input);
+                }
                 sessions.open(index);
             }
             Some(Message::Request { session, serial, commands })

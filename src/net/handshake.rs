@@ -262,7 +262,9 @@ impl Hello {
         if !self.founders.is_empty() || appendix.is_some() {
             out.extend(to_postcard(&self.founders));
         }
-        appendix.into_iter().for_each(|it| it.encode(out));
+        for it in appendix {
+            it.encode(out);
+        }
     }
 
     /// Decodes a greeting, and chooses the latest wire version that both ends speak.

@@ -156,7 +156,9 @@ impl Entries {
         if self.slices.is_empty() {
             self.slices = other.slices;
         } else {
-            other.slices.into_iter().for_each(|slice| self.slices.push(slice));
+            for slice in other.slices {
+                self.slices.push(slice);
+            }
         }
     }
 }

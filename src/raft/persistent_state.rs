@@ -40,7 +40,9 @@ impl PersistentState {
     /// Makes every member a voter. Only a deliberate bug (see `jangada-museum`) calls this.
     pub(super) fn make_learners_voters(&mut self) {
         let entries = self.log.iter_mut().filter_map(|entry| entry.configuration.as_mut());
-        entries.for_each(|it| *it = std::sync::Arc::new(Configuration::new(it.members())));
+        for it in entries {
+            *it = std::sync::Arc::new(Configuration::new(it.members()));
+        }
         self.snapshot.configuration = Configuration::new(self.snapshot.configuration.members());
     }
 }

@@ -240,7 +240,9 @@ impl Default for Hasher {
 impl Hasher {
     pub(crate) fn with(algorithms: impl IntoIterator<Item = Algorithm>) -> Self {
         let mut hasher = Self::default();
-        algorithms.into_iter().for_each(|algorithm| hasher.add(algorithm));
+        for algorithm in algorithms {
+            hasher.add(algorithm);
+        }
         hasher
     }
 
@@ -253,7 +255,9 @@ impl Hasher {
 
     pub(crate) fn update(&mut self, bytes: &[u8]) {
         self.md5.update(bytes);
-        self.others.iter_mut().for_each(|(_, running)| running.update(bytes));
+        for (_, running) in self.others.iter_mut() {
+            running.update(bytes);
+        }
     }
 
     pub(crate) fn finish(self) -> Digests {
@@ -354,7 +358,9 @@ mod tests {
         assert_eq!(hex(&md5(all.as_flattened())), "4f2eb1ccc4502f958fb6a3176a0a173c");
         for size in 1..=bytes.len() {
             let mut hasher = Hasher::default();
-            bytes.chunks(size).for_each(|piece| hasher.update(piece));
+            for piece in bytes.chunks(size) {
+                hasher.update(piece);
+            }
             assert_eq!(hasher.finish().md5, md5(&bytes), "pieces of {size} B");
         }
     }

@@ -51,7 +51,9 @@ fn help_for_all() -> String {
     for (title, words) in SECTIONS {
         text.push_str(title);
         text.push('\n');
-        words.iter().for_each(|word| text.push_str(&entry(word)));
+        for word in words.iter() {
+            text.push_str(&entry(word));
+        }
         text.push('\n');
     }
     text.push_str(
@@ -116,7 +118,9 @@ pub fn help_for(topic: &str) -> Result<String, String> {
         );
     }
     if word.name() == "expect" {
-        EXPECTATIONS.iter().for_each(|word| text.push_str(&entry(word)));
+        for word in EXPECTATIONS.iter() {
+            text.push_str(&entry(word));
+        }
         text.push_str(
             "COMPARISON is =, !=, <, <=, > or >= and a number. `within DURATION` waits for the \
              condition.\nWhere `within` is optional, `for DURATION` requires the condition to \

@@ -824,6 +824,8 @@ fn completion_candidates_parse() {
     ] {
         let candidates = completions(before);
         assert!(!candidates.is_empty(), "{before}");
-        candidates.iter().for_each(|word| drop(parsed(&format!("{before}{word}{after}"))));
+        for word in candidates.iter() {
+            drop(parsed(&format!("{before}{word}{after}")));
+        }
     }
 }

@@ -50,14 +50,14 @@ impl MemoryLog {
         if entries.is_empty() {
             return;
         }
-        entries.iter().for_each(|entry| {
+        for entry in entries.iter() {
             self.last.index = self.last.index.next();
             self.bytes += entry.bytes();
             if entry.term != self.last.term {
                 self.last.term = entry.term;
                 self.terms.push_back(self.last);
             }
-        });
+        }
         self.runs.push_back((first, entries));
         self.unpacked += 1;
         if self.unpacked == 2 * UNPACKED_RUNS {
@@ -237,7 +237,9 @@ fn packed(runs: &[(Index, Entries)]) -> (Index, Entries) {
     }
     let entries = || runs.iter().flat_map(|(_, run)| run.iter());
     let mut buffer = Vec::with_capacity(entries().filter_map(small).map(Bytes::len).sum());
-    entries().filter_map(small).for_each(|bytes| buffer.extend_from_slice(bytes));
+    for bytes in entries().filter_map(small) {
+        buffer.extend_from_slice(bytes);
+    }
     let mut rest = Bytes::from(buffer);
     let mut repack = |entry: &Entry| match small(entry) {
         Some(bytes) => {

@@ -365,7 +365,9 @@ mod tests {
             let mut all = [0; 32];
             for (at, length, byte) in writes {
                 file.write(at, &vec![byte; length]);
-                all.iter_mut().skip(at).take(length).for_each(|place| *place = byte);
+                for place in all.iter_mut().skip(at).take(length) {
+                    *place = byte;
+                }
             }
             let part: Vec<_> = all.iter().copied().skip(at).take(length).collect();
             prop_assert_eq!(file.read(at, length), part);

@@ -299,7 +299,9 @@ impl<D: DiskHarness> Run<D> {
         self.terms = vec![term];
         self.arrived.retain(|(_, id)| self.storage.has_chunk(id));
         self.durable = ChunkWrite(0);
-        self.arrived.iter_mut().for_each(|(write, _)| *write = ChunkWrite(0));
+        for (write, _) in self.arrived.iter_mut() {
+            *write = ChunkWrite(0);
+        }
     }
 }
 

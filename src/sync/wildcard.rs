@@ -100,7 +100,9 @@ fn class(rest: &mut &[u8]) -> Result<[bool; 256], String> {
     loop {
         if let Some(name) = class_name(rest) {
             let has = named_class(name)?;
-            (0..=u8::MAX).filter(has).for_each(|byte| table[usize::from(byte)] = true);
+            for byte in (0..=u8::MAX).filter(has) {
+                table[usize::from(byte)] = true;
+            }
             *rest = &rest[name.len() + "[::]".len()..];
             range_start = None;
         } else if let (Some(first), [b'-', next, ..]) = (range_start, *rest)
@@ -108,7 +110,9 @@ fn class(rest: &mut &[u8]) -> Result<[bool; 256], String> {
         {
             *rest = &rest[1..];
             range_start = None;
-            (first..=member(rest)?).for_each(|byte| table[usize::from(byte)] = true);
+            for byte in (first..=member(rest)?) {
+                table[usize::from(byte)] = true;
+            }
         } else {
             let byte = member(rest)?;
             table[usize::from(byte)] = true;

@@ -56,7 +56,9 @@ impl Plan {
                 self.run_era(1, &cluster, rng).await?;
             }
         }
-        (0..cluster.history.expired_files()).for_each(|_| cluster.count("files expired"));
+        for _ in (0..cluster.history.expired_files()) {
+            cluster.count("files expired");
+        }
         users::quotas::lift(&cluster, rng).await?;
         users::expiry::check_all_expire(&cluster, rng).await?;
         users::native::check_abandoned_upload(&cluster, rng).await?;

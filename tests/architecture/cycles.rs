@@ -87,7 +87,9 @@ fn in_cycles(mut imports: Imports) -> Imports {
     };
     while let Some(module) = imports.keys().find(|it| is_outside(&imports, it)).cloned() {
         imports.remove(&module);
-        imports.values_mut().for_each(|used| _ = used.remove(&module));
+        for used in imports.values_mut() {
+            _ = used.remove(&module);
+        }
     }
     imports
 }

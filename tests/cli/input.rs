@@ -46,7 +46,9 @@ fn saved_forms_run_as_the_clean_one() {
         };
         let expected = shown(clean.as_bytes());
         assert!(expected.contains("a b\n5 of 5 up"), "{expected}");
-        forms.iter().for_each(|form| assert_eq!(shown(form), expected));
+        for form in forms.iter() {
+            assert_eq!(shown(form), expected);
+        }
     }
 }
 

@@ -167,7 +167,9 @@ fn a_backup_fetches_a_file_at_once_if_it_changes() {
     let endpoint = http(&cluster, 1);
     let large = vec![7; (1 << 20) + 1];
     run_anywhere(&endpoint, &["put", "-", "joined", "--part-size", "1MiB"], &large).good();
-    (0..8).for_each(|number| change(&endpoint, &format!("put - slow{number}")));
+    for number in 0..8 {
+        change(&endpoint, &format!("put - slow{number}"));
+    }
     let expected = backup(&endpoint);
     assert_eq!(expected["layouts"]["joined"][1]["size"], 1);
     let (proxy, url) = Proxy::start(&endpoint, |proxy, target| {

@@ -164,7 +164,9 @@ fn a_backup_leaves_out_locks_that_are_taken_meanwhile() {
         }
         if request.contains("after=m") {
             let changes = ["PUT /v1/locks/a?ttl=1h", "PUT /v1/locks/b?ttl=1h", "PUT /v1/files/c"];
-            changes.into_iter().for_each(meanwhile);
+            for change in changes {
+                meanwhile(change);
+            }
         }
         client.write_all(&answer_of(&behind, request.as_bytes())).unwrap();
     });

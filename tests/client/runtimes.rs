@@ -267,7 +267,9 @@ fn a_connection_serves_one_runtime_after_the_other() {
     thread::spawn(move || {
         let mut only = listener.accept().unwrap().0;
         drop(listener);
-        (0..4).for_each(|_| accept_request(&mut only));
+        for _ in 0..4 {
+            accept_request(&mut only);
+        }
     });
     let client = client_of(&endpoint);
     let resting = one_thread();

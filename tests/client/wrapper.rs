@@ -234,7 +234,9 @@ fn trap_77_a_leader_without_a_majority_confirms_no_renewal() {
     let mut wrapper =
         Holder::start(&http(&cluster, leader), &format!("lock a --ttl 3s -- {FAMILY}"));
     wrapper.line(0);
-    (1..=3).filter(|id| *id != leader).for_each(|id| cluster.signal(id, "STOP"));
+    for id in (1..=3).filter(|id| *id != leader) {
+        cluster.signal(id, "STOP");
+    }
     wrapper.assert_exits(123, "no renewal was confirmed in time");
 }
 

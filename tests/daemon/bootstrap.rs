@@ -115,7 +115,9 @@ fn init_if_missing_takes_only_its_own_directory() {
 fn init_if_missing_founds_nothing_over_lost_disks() {
     let mut cluster = Cluster::insecure(3);
     cluster.leader();
-    (1..=3).for_each(|id| cluster.kill(id));
+    for id in 1..=3 {
+        cluster.kill(id);
+    }
     for id in [2, 3] {
         std::fs::remove_dir_all(cluster.data(id)).expect("it had a disk");
         cluster.make("init", id, &["--voters", "1,2,3", "--if-missing"]);
@@ -144,7 +146,9 @@ fn a_sole_founder_recovers_once_the_cluster_has_grown() {
     with_runtime(async {
         patient(&cluster).await.load_bytes("notes.txt", "precious").await.expect("a write");
     });
-    (1..=3).for_each(|id| cluster.kill(id));
+    for id in 1..=3 {
+        cluster.kill(id);
+    }
     std::fs::remove_dir_all(cluster.data(1)).expect("it had a disk");
     cluster.serve(1, &founders);
     let members = until("it answers", || cluster.status(1))["members"].clone();

@@ -164,14 +164,18 @@ fn add_learner(cluster: &mut Cluster, id: u64) {
 #[test]
 fn a_new_cluster_has_locks_at_once_and_so_have_latecomers() {
     let mut cluster = founders(&[], &[]);
-    (1..=2).for_each(|id| cluster.serve(id, &[]));
+    for id in 1..=2 {
+        cluster.serve(id, &[]);
+    }
     let usage = with_runtime(async { patient(&cluster).await.capacity().await.unwrap() });
     assert_eq!(usage.capacity, files::Capacity::default());
     assert!(has_locks(&cluster) && has_times(&cluster));
     cluster.serve(3, &[]);
     add_learner(&mut cluster, 4);
     cluster.leader();
-    (1..=4).for_each(|id| await_newest_level(&cluster, id));
+    for id in 1..=4 {
+        await_newest_level(&cluster, id);
+    }
     let (_, table, _) = run(&["status", "--endpoints", &endpoints(&cluster)]);
     let levels: Vec<_> = table.lines().filter_map(|row| row.split_whitespace().nth(7)).collect();
     let newest = NEWEST_LEVEL.to_string();
@@ -219,14 +223,18 @@ fn only_the_operator_raises_the_level_when_every_member_is_there() {
     // Before a new session would bring it.
     assert_eq!(replicated_level(&cluster, 4), Ok(Answer::Level(FeatureLevel::NEWEST)));
     assert!(has_locks(&cluster) && has_times(&cluster));
-    (1..=4).for_each(|id| await_newest_level(&cluster, id));
+    for id in 1..=4 {
+        await_newest_level(&cluster, id);
+    }
 }
 
 #[test]
 #[ignore = "needs the released program: scripts/check upgrade"]
 fn a_cluster_that_needs_an_old_founder_begins_at_its_level() {
     let mut cluster = founders(&[1], &[]);
-    (1..=2).for_each(|id| cluster.serve(id, &[]));
+    for id in 1..=2 {
+        cluster.serve(id, &[]);
+    }
     cluster.leader();
     // The old program can use what the new one has made.
     cluster.install(3, Some(released()));
@@ -245,7 +253,9 @@ fn a_cluster_that_needs_an_old_founder_begins_at_its_level() {
 #[ignore = "needs the released program: scripts/check upgrade"]
 fn an_old_server_remembers_what_a_new_one_has_refused() {
     let mut cluster = founders(&[1], &[]);
-    (1..=3).for_each(|id| cluster.serve(id, &[]));
+    for id in 1..=3 {
+        cluster.serve(id, &[]);
+    }
     cluster.transfer_leadership(cluster.leader(), 1);
     let put = |cluster: &Cluster| {
         let url = format!("http://{}/v1/files/a?type=text/csv", cluster.http(2));
@@ -269,7 +279,9 @@ fn an_old_server_remembers_what_a_new_one_has_refused() {
 #[ignore = "needs the released program: scripts/check upgrade"]
 fn an_old_server_is_refused_in_its_own_words() {
     let mut cluster = founders(&[3], &[]);
-    (1..=2).for_each(|id| cluster.serve(id, &[]));
+    for id in 1..=2 {
+        cluster.serve(id, &[]);
+    }
     assert!(has_locks(&cluster));
     cluster.serve(3, &[]);
     for (id, says) in [

@@ -117,7 +117,9 @@ fn operators_have_their_commands() {
     let files = web.ask(&json!({ "op": "files", "server": 2 }));
     assert!(files["error"].to_string().contains("the state machine `bank`"), "{files}");
 
-    nodes.iter().for_each(|node| node.stop_blocking().unwrap());
+    for node in nodes.iter() {
+        node.stop_blocking().unwrap();
+    }
     let [one, two, three, trace] =
         ["1", "2", "3", "trace"].map(|it| folder.path().join(it).display().to_string());
     good(&["replay", &one, &two, &three, "--trace", &trace]);

@@ -217,7 +217,9 @@ fn why_explains_lost_leadership() {
 fn why_explains_a_lost_quorum() {
     let mut cluster = Cluster::steady(3);
     let leader = cluster.leader();
-    [1, 2, 3].into_iter().filter(|id| *id != leader).for_each(|id| cluster.kill(id));
+    for id in [1, 2, 3].into_iter().filter(|id| *id != leader) {
+        cluster.kill(id);
+    }
     let question = format!("/v1/cluster/why?q=why+S{leader}+lost+leadership");
     let answer = until("it steps down", || {
         let answer = String::from_utf8(get(&cluster, leader, &question).good().body).unwrap();

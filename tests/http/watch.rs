@@ -228,12 +228,16 @@ fn eventsource_and_httpx_sse_miss_nothing() {
     let wait_for = |text| followers.each_ref().map(|follower| follower.wait_for(text));
     // While they are stopped, they cannot come back before the change.
     let while_away = |cluster: &mut Cluster, signal, name: &str| {
-        followers.iter().for_each(|follower| send_signal(follower.0.id(), "STOP"));
+        for follower in followers.iter() {
+            send_signal(follower.0.id(), "STOP");
+        }
         cluster.signal(1, signal);
         cluster.wait(1);
         cluster.serve(1, &[]);
         ask(cluster, 1, "PUT", &format!("/v1/files/{name}"), &[], b"x").good();
-        followers.iter().for_each(|follower| send_signal(follower.0.id(), "CONT"));
+        for follower in followers.iter() {
+            send_signal(follower.0.id(), "CONT");
+        }
     };
     wait_for("progress");
     while_away(&mut cluster, "KILL", "a1");

@@ -226,10 +226,18 @@ impl Cluster {
         }
         let voters: Vec<_> = (1..=count).map(|id| id.to_string()).collect();
         let voters = voters.join(",");
-        (1..=count).for_each(|id| cluster.make("init", id, &["--voters", &voters]));
-        (1..=count).for_each(|id| cluster.prepare(id));
-        (1..=count).for_each(|id| cluster.spawn(id, &[]));
-        (1..=count).for_each(|id| cluster.await_serving(id));
+        for id in 1..=count {
+            cluster.make("init", id, &["--voters", &voters]);
+        }
+        for id in 1..=count {
+            cluster.prepare(id);
+        }
+        for id in 1..=count {
+            cluster.spawn(id, &[]);
+        }
+        for id in 1..=count {
+            cluster.await_serving(id);
+        }
         cluster
     }
 
@@ -306,7 +314,9 @@ impl Cluster {
 
     /// Fills the small disks, or frees the space again. Returns false if there are none.
     pub(crate) fn fill_small_disks(&self, full: bool) -> bool {
-        self.small_disks.iter().for_each(|disk| disk.fill(full));
+        for disk in self.small_disks.iter() {
+            disk.fill(full);
+        }
         self.has_small_disks()
     }
 

@@ -7,7 +7,9 @@ const CUT_OFF: &str = "raft paper\nlatency 15ms\ntimer 1 expire\nwrite f a\nwait
 
 fn assert_says(scenario: &str, question: &str, parts: &[&str]) {
     let text = ask(scenario, question).to_string();
-    parts.iter().for_each(|part| assert!(text.contains(part), "{part}: {text}"));
+    for part in parts.iter() {
+        assert!(text.contains(part), "{part}: {text}");
+    }
 }
 
 #[test]

@@ -51,7 +51,9 @@ pub(crate) async fn failover(cluster: &mut Cluster, port: Port) -> Result<f64> {
         }));
     }
     let answered = tokio::time::timeout(Duration::from_secs(30), first.recv()).await;
-    tasks.iter().for_each(|task| task.abort());
+    for task in tasks.iter() {
+        task.abort();
+    }
     let answered = answered.ok().flatten();
     let answered = answered.with_context(|| format!("{:?}: no leader in 30 s", cluster.system))?;
     cluster.spawn(leader)?;

@@ -135,7 +135,9 @@ impl Archive {
         let mut pack = Vec::with_capacity(start + bytes + chunks.len() * TAG_BYTES);
         pack.extend(salt.into_iter().chain((entries as u32).to_le_bytes()));
         cipher.seal(0, &index, &mut pack);
-        (1..).zip(chunks).for_each(|(number, (_, chunk))| cipher.seal(number, chunk, &mut pack));
+        for (number, (_, chunk)) in (1..).zip(chunks) {
+            cipher.seal(number, chunk, &mut pack);
+        }
         (pack.into(), PackIndex { salt, start, chunks: lengths, ..PackIndex::default() })
     }
 

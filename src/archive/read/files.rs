@@ -104,7 +104,9 @@ impl Point {
             .filter(|it| is_in(it.details.info.name.as_str(), name))
             .partition(|it| it.details.lock.is_some());
         lost.retain(|it, _| if is_file { it == name } else { is_in(it, name) });
-        locks.iter().for_each(|it| drop(lost.remove(it.details.info.name.as_str())));
+        for lock in locks.iter() {
+            drop(lost.remove(lock.details.info.name.as_str()));
+        }
         let lost_versions = files
             .extract_if(.., |it| lost.contains_key(it.details.info.name.as_str()))
             .map(|it| it.details.info)

@@ -64,9 +64,13 @@ mod tests {
         guess.learn(ANY, 200 << 10, true);
         assert!(guess.is_likely(ANY, 9 << 10) && !guess.is_likely(ANY, 300 << 10));
         guess.learn(ANY, 40 << 10, true);
-        (0..10).for_each(|_| guess.learn(ANY, 40 << 10, false));
+        for _ in 0..10 {
+            guess.learn(ANY, 40 << 10, false);
+        }
         assert!(guess.is_likely(ANY, 150 << 10) && guess.is_likely(ANY, 40 << 10));
-        (0..10).for_each(|_| guess.learn(ANY, 40 << 10, false));
+        for _ in 0..10 {
+            guess.learn(ANY, 40 << 10, false);
+        }
         assert!(!guess.is_likely(ANY, 40 << 10) && !guess.is_likely(ANY, 1 << 20));
     }
 

@@ -287,8 +287,12 @@ impl Trial {
         sleep(INTERVAL * 6).await;
         let unasked = trial.cluster.progress.status().unwrap();
         let asked = trial.cluster.round().await;
-        unasked.error.iter().chain(&unasked.warning).for_each(|it| assert_is_named(it));
-        asked.error.iter().chain(&asked.warning).for_each(|it| assert_is_named(it));
+        for message in unasked.error.iter().chain(&unasked.warning) {
+            assert_is_named(message);
+        }
+        for message in asked.error.iter().chain(&asked.warning) {
+            assert_is_named(message);
+        }
 
         let restored = trial.restore().await;
         if asked.error.is_none() {
@@ -306,7 +310,9 @@ impl Trial {
             Err(error) => assert_is_named(&error.to_string()),
             Ok(verdict) if fault.name().is_some() && !verdict.faults.is_empty() => {
                 assert!(verdict.has_only_store_errors(), "{case}: {verdict:?}");
-                verdict.faults.iter().for_each(|it| assert_is_named(it));
+                for fault in verdict.faults.iter() {
+                    assert_is_named(fault);
+                }
             }
             Ok(_) => {}
         }

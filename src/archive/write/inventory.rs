@@ -117,7 +117,9 @@ impl Inventory {
             None => self.splices.remove(&id),
         };
         if is_referenced {
-            self.blobs_of(&id).into_iter().for_each(|blob| _ = self.refer(blob));
+            for blob in self.blobs_of(&id) {
+                _ = self.refer(blob);
+            }
             self.release(before);
         }
     }
@@ -151,7 +153,9 @@ impl Inventory {
             pack.chunks.push(id);
             pack.bytes += bytes;
             let place = self.chunks.get_mut(&id).and_then(|it| it.place.as_mut());
-            place.filter(|it| it.0 == old).into_iter().for_each(|it| it.0 = new);
+            for place in place.filter(|it| it.0 == old) {
+                place.0 = new;
+            }
         }
         self.packs.insert(new, pack);
     }
@@ -186,7 +190,9 @@ impl Inventory {
         }
         chunk.count(&mut self.packs, 1);
         let is_placed = chunk.place.is_some();
-        self.blobs_of(&id).into_iter().for_each(|blob| _ = self.refer(blob));
+        for blob in self.blobs_of(&id) {
+            _ = self.refer(blob);
+        }
         if is_placed && self.splices.contains_key(&id) && !self.has(&id) {
             // Its pack has outlived that of a blob.
             self.begin_to_store(id, None);
@@ -224,7 +230,9 @@ impl Inventory {
     /// Drops all references, so that the next point visits its whole tree.
     pub(super) fn forget_references(&mut self) {
         (self.root, self.lists) = Default::default();
-        self.packs.values_mut().for_each(|pack| pack.live = 0);
+        for pack in self.packs.values_mut() {
+            pack.live = 0;
+        }
         self.chunks.retain(|_, chunk| {
             chunk.references = 0;
             chunk.place.is_some()
@@ -242,7 +250,9 @@ impl Inventory {
         let used = || self.packs.iter().filter(|(_, pack)| pack.live > 0);
         let class = |pack: &Pack| pack.live.ilog(MERGED as u64) as usize;
         let mut counts = [0; u64::BITS as usize];
-        used().for_each(|(_, pack)| counts[class(pack)] += 1);
+        for (_, pack) in used() {
+            counts[class(pack)] += 1;
+        }
         let mut chunks = Vec::new();
         let mut budget = MAX_REPACKED * pack_bytes;
         for (id, pack) in used() {
@@ -315,7 +325,9 @@ mod tests {
             let chunks = Vec::from_iter(again.chain([new]).map(|id| (id, 999)));
             stored += chunks.len();
             inventory.add_pack(pack(number), PackIndex { chunks, ..PackIndex::default() });
-            inventory.unused_packs().into_iter().for_each(|it| inventory.remove_pack(it));
+            for pack in inventory.unused_packs() {
+                inventory.remove_pack(pack);
+            }
         }
         assert_eq!(inventory.packs.values().map(|it| it.live).sum::<u64>(), 2000 * 1000);
         assert!(inventory.packs.len() <= 4 * MERGED && stored <= 4 * 2000, "{stored}");

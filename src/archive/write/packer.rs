@@ -115,7 +115,9 @@ impl<'a, 'b> Packer<'a, 'b> {
             let life =
                 Lifetime { first: series.catalogue.next_number(), end: None, unneeded_since: None };
             series.catalogue.packs.insert(pack, life);
-            index.chunks.iter().for_each(|(id, _)| _ = self.under_way.remove(id));
+            for (id, _) in index.chunks.iter() {
+                _ = self.under_way.remove(id);
+            }
             series.inventory.add_pack(pack, index);
             series.is_dirty = true;
             self.stored = self.stored + 1;

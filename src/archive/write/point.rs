@@ -284,7 +284,9 @@ impl Packer<'_, '_> {
 
         let StateSummary { index, items, bytes, checksum } = state;
         let series = &mut *self.series;
-        series.inventory.unused_packs().into_iter().for_each(|pack| series.close(pack));
+        for pack in series.inventory.unused_packs() {
+            series.close(pack);
+        }
         series.catalogue.points.push(PointRecord { index: index.0, files: items, bytes, ..point });
         series.catalogue.checksum = is_complete.then_some(checksum);
         series.is_dirty = true;

@@ -95,7 +95,9 @@ impl Series<'_> {
         lost.retain(|it| packs[it].end.is_none());
         if !lost.is_empty() {
             self.inventory.forget_references();
-            lost.into_iter().for_each(|pack| self.note_lost(pack));
+            for pack in lost {
+                self.note_lost(pack);
+            }
         }
         // Unknown packs are left from failed uploads, unless a successor has written them.
         for pack in listed.keys().chain(copied.keys()).filter(|it| it.term <= self.version.term) {

@@ -79,7 +79,9 @@ fn backup(seed: u8, round: usize) -> Vec<u8> {
     random.fill(&mut state);
     if seed % 2 == 1 {
         let shared = state[..3000].to_vec();
-        state.chunks_exact_mut(3040).for_each(|it| it[..3000].copy_from_slice(&shared));
+        for record in state.chunks_exact_mut(3040) {
+            record[..3000].copy_from_slice(&shared);
+        }
     }
     for _ in 0..round * 290 {
         let mut place = [0; 4];

@@ -38,7 +38,9 @@ pub(super) fn run(dir: &Path, shape: Shape, program: &Path, number: &str) -> Res
         loop {
             tokio::select! {
                 Some((role, term, leader)) = changes.recv() => {
-                    narrator.line(role, term, leader).into_iter().for_each(say);
+                    if let Some(line) = narrator.line(role, term, leader) {
+                        say(line);
+                    }
                 }
                 // Ctrl+C stands for a crash: the leadership is not handed over, and nothing is
                 // flushed.

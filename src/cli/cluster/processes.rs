@@ -134,7 +134,9 @@ pub(super) fn up(dir: &Path, shape: Shape, program: &Path, next_steps: &str) -> 
             while is_claimed() {
                 // This collects the exit status of servers that have ended, which would otherwise
                 // stay as zombies.
-                all.iter_mut().for_each(|process| _ = process.own_pid());
+                for process in all.iter_mut() {
+                    _ = process.own_pid();
+                }
                 sleep(IDLE_INTERVAL).await;
             }
             Ok(())
@@ -243,7 +245,9 @@ async fn stop(folder: &Folder, all: &mut [Process<'_>]) {
 /// Ends the processes that `find` returns in good order, and kills those that take too long.
 async fn end<'a>(all: &mut [Process<'a>], find: impl Fn(&mut Process<'a>) -> Option<u32>) {
     // A signal fails if the process has just ended by itself.
-    all.iter_mut().filter_map(&find).for_each(|pid| _ = send(pid, Signal::TERM));
+    for pid in all.iter_mut().filter_map(&find) {
+        _ = send(pid, Signal::TERM);
+    }
     let deadline = Instant::now() + STOP_TIMEOUT;
     for process in all {
         if let Some(pid) = wait_for_end(deadline, || find(process)).await {

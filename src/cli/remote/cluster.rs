@@ -215,7 +215,9 @@ impl ClientCommand for Status {
                 print_error(&format!("jangada: warning: {warning}"));
             }
             let troubles = troubles(&answers, current, &silent);
-            troubles.iter().for_each(|trouble| screen.say(trouble));
+            for trouble in troubles.iter() {
+                screen.say(trouble);
+            }
             return if troubles.is_empty() {
                 Ok(())
             } else {

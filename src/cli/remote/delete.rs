@@ -72,11 +72,15 @@ impl Rm {
         // The marker of a folder, which has its mode, goes after what is in it.
         let (locks, files): (Vec<_>, Vec<_>) =
             found.values().rev().partition(|it| it.ttl_ms.is_some());
-        locks.iter().for_each(|lock| report.skip(lock.file.name.as_bytes(), &Reason::TimeToLive));
+        for lock in locks.iter() {
+            report.skip(lock.file.name.as_bytes(), &Reason::TimeToLive);
+        }
         delete_listed(client, &files, "", &report).await;
         let deleted = report.finish();
         if !screen.is_json() {
-            notes.iter().for_each(|note| screen.say(note));
+            for note in notes.iter() {
+                screen.say(note);
+            }
         }
         failed.map_or(deleted, |code| Err(Failure::AlreadyReported(code)))
     }

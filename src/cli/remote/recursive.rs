@@ -90,9 +90,9 @@ impl Tree {
             Err(error) => {
                 report.fail("", &error);
                 let paths = self.names.iter().map(|name| &name[self.prefix.len()..]);
-                paths
-                    .filter(|it| !it.is_empty())
-                    .for_each(|it| report.skip(it.as_bytes(), &Reason::NotTried));
+                for path in paths.filter(|it| !it.is_empty()) {
+                    report.skip(path.as_bytes(), &Reason::NotTried);
+                }
             }
         }
         report.finish()

@@ -76,7 +76,9 @@ impl<'a> Names<'a> {
                 let is_twin = |name: &&String| {
                     given.get(&*twins::composed(name)).is_some_and(|own| own != name)
                 };
-                files.iter().map(|file| &file.name).filter(is_twin).for_each(|twin| warn(twin));
+                for twin in files.iter().map(|file| &file.name).filter(is_twin) {
+                    warn(twin);
+                }
             }
         }
     }

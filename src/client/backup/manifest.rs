@@ -314,7 +314,9 @@ impl Manifest {
             return Err(format!("the manifest has format `{found}`; this version reads {known}"));
         }
         let mut manifest = Self::from_parts(backup, additions);
-        manifest.backup.files.iter_mut().for_each(|entry| entry.hash.make_ascii_lowercase());
+        for entry in manifest.backup.files.iter_mut() {
+            entry.hash.make_ascii_lowercase();
+        }
         manifest.doubt = manifest.check_checksum().err();
         manifest.warn_of_scope();
         let mut names = BTreeSet::new();

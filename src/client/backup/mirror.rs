@@ -282,7 +282,9 @@ mod tests {
         ) {
             let mut store = Store::new();
             let make = |store: &mut Store, changes: &[(String, String, String)]| {
-                changes.iter().for_each(|(kind, name, other)| store.change(kind, name, other));
+                for (kind, name, other) in &changes {
+                    store.change(kind, name, other);
+                }
             };
             make(&mut store, &at_first);
             let mut mirror = Mirror::new(store.index());

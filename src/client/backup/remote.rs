@@ -59,7 +59,9 @@ pub fn remote_backup(
     let source = |buckets, credentials, left_out| {
         let mut manifest =
             Manifest::new(index, saved.collect(), buckets, credentials, left_out, None);
-        lost.for_each(|(version, name, why)| manifest.add_lost(name, version, &why));
+        for (version, name, why) in lost {
+            manifest.add_lost(name, version, &why);
+        }
         BackupSource { manifest, place: Place::Remote(contents) }
     };
     let Some(StoreSettings {

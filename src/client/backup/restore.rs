@@ -493,7 +493,9 @@ impl RestoreReport {
                  or were skipped"
             );
         }
-        self.doubts.iter().for_each(|doubt| log::warn!("{doubt}"));
+        for doubt in self.doubts.iter() {
+            log::warn!("{doubt}");
+        }
         Ok(RestoreSummary { stored: self.stored, present: self.present })
     }
 }

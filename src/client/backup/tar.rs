@@ -197,7 +197,9 @@ pub impl BackupSource {
             (copy, 0, found)
         };
         let (manifest, mut contents) = found?;
-        contents.values_mut().for_each(|(at, _)| *at += start);
+        for (at, _) in contents.values_mut() {
+            *at += start;
+        }
         let place = Place::Archive { file: Arc::new(file), what: what.to_owned(), contents };
         Ok(Self { manifest, place })
     }

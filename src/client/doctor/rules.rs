@@ -545,7 +545,9 @@ fn is_nearly_full(used: u64, limit: u64) -> bool {
 
 fn grouped<T: Ord>(values: impl Iterator<Item = (u64, T)>) -> BTreeMap<T, Vec<u64>> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
-    values.for_each(|(id, value)| groups.entry(value).or_default().push(id));
+    for (id, value) in values {
+        groups.entry(value).or_default().push(id);
+    }
     groups
 }
 

@@ -137,7 +137,11 @@ fn each_problem_is_named_alone() {
             status.members[2].progress =
                 Some(Progress { match_index: 0, alive: true, snapshot: false });
         }),
-        ("level_low []", |it| it.iter_mut().for_each(|it| it.checkup.level = Some(3))),
+        ("level_low []", |it| {
+            for server in it.iter_mut() {
+                server.checkup.level = Some(3);
+            }
+        }),
     ];
     for (expected, plant) in cases {
         let mut reports = [1, 2, 3].map(healthy);

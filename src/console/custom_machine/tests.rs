@@ -106,7 +106,9 @@ impl Console {
 
 #[track_caller]
 fn assert_has(text: &str, parts: &[&str]) {
-    parts.iter().for_each(|part| assert!(text.contains(part), "`{part}` is not in:\n{text}"));
+    for part in parts.iter() {
+        assert!(text.contains(part), "`{part}` is not in:\n{text}");
+    }
 }
 
 #[test]

@@ -206,7 +206,9 @@ impl LocalCluster {
     fn reap_exited(&self) {
         let ended: Vec<_> =
             self.processes.borrow_mut().values_mut().filter_map(Process::reap).collect();
-        ended.iter().for_each(|why| log::warn!("{why}"));
+        for why in ended.iter() {
+            log::warn!("{why}");
+        }
         self.update_voters_up();
     }
 

@@ -221,7 +221,9 @@ impl Cluster for RemoteCluster {
         let answered = self.connections.refresh(&self.connections.all()).await;
         let statuses: Vec<_> =
             answered.iter().filter_map(|id| self.connections.last_status(*id)).collect();
-        statuses.iter().for_each(|status| self.add_members(&status.members));
+        for status in statuses.iter() {
+            self.add_members(&status.members);
+        }
         *self.up.borrow_mut() = answered;
     }
 

@@ -265,7 +265,9 @@ impl FileUpkeep {
         let mut proposals = Vec::new();
         let next = self.countdown.collect_due(term, ages, self.server.local_time(), &mut proposals);
         // They queue behind the renewals that have arrived. One that is refused is made again.
-        proposals.into_iter().for_each(|payload| self.server.propose(payload));
+        for payload in proposals {
+            self.server.propose(payload);
+        }
         Some(self.server.local.when(next))
     }
 

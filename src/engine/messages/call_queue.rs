@@ -60,7 +60,11 @@ impl CallQueue {
         let mut calls = calls.into_iter();
         if queue.closed {
             drop(queue);
-            return calls.for_each(|call| answer(call.reply, Err(CallError::Unreachable)));
+            return {
+                for call in calls {
+                    answer(call.reply, Err(CallError::Unreachable));
+                }
+            };
         }
         while queue.calls.len() < MAX_CALLS && queue.bytes < MAX_BYTES {
             let Some(call) = calls.next() else { break };
@@ -69,7 +73,9 @@ impl CallQueue {
         }
         let notify = !queue.calls.is_empty() && !std::mem::replace(&mut queue.notified, true);
         drop(queue);
-        calls.for_each(|call| call.refuse(Refusal::Busy));
+        for call in calls {
+            call.refuse(Refusal::Busy);
+        }
         if notify {
             self.server.do_send(CallsQueued);
         }

@@ -25,7 +25,9 @@ impl Network {
                 let pipe = inner.pipes.entry((from, to)).or_insert_with(|| Pipe::new(rate, now));
                 pipe.set_rate(rate);
             } else if let Some(mut pipe) = inner.pipes.remove(&(from, to)) {
-                pipe.drain().into_iter().for_each(|sent| inner.send_over_link(from, to, sent));
+                for sent in pipe.drain() {
+                    inner.send_over_link(from, to, sent);
+                }
             }
         }
         inner.update_fast_path();
@@ -69,7 +71,9 @@ impl Inner {
             PeerMessage::Gone => (Lane::Consensus, 0),
         };
         let dropped = pipe.push(lane, bytes as u64, message);
-        sent.into_iter().for_each(|sent| self.send_over_link(from, to, sent));
+        for sent in sent {
+            self.send_over_link(from, to, sent);
+        }
         for message in dropped {
             self.trace_loss(to, &Envelope::Peer(from, message), "the link's queue is full");
         }
@@ -97,7 +101,9 @@ impl Inner {
         let sent: Vec<_> =
             self.pipes.iter_mut().map(|(link, pipe)| (*link, pipe.advance(now))).collect();
         for ((from, to), sent) in sent {
-            sent.into_iter().for_each(|sent| self.send_over_link(from, to, sent));
+            for sent in sent {
+                self.send_over_link(from, to, sent);
+            }
         }
     }
 

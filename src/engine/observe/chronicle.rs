@@ -64,7 +64,9 @@ impl Terms {
     }
 
     fn append(&mut self, terms: impl Iterator<Item = Term>) {
-        terms.for_each(|term| self.extend_to(Position::new(term, self.last().next())));
+        for term in terms {
+            self.extend_to(Position::new(term, self.last().next()));
+        }
     }
 
     /// Adds what `other` has beyond the end of these, up to `last`.

@@ -453,7 +453,9 @@ mod tests {
         for repeated in events {
             let recorder = Recorder::new(Clock::start(), false, None, None);
             recorder.record(stands(RoleChangeReason::LeaderEnded));
-            (1..=2 * MAX_EVENTS as u64).for_each(|index| recorder.record(repeated(index)));
+            for index in 1..=2 * MAX_EVENTS as u64 {
+                recorder.record(repeated(index));
+            }
             let events = recorder.latest(usize::MAX);
             let oldest = &stands(RoleChangeReason::LeaderEnded);
             assert_eq!((events.len(), &events[0].kind), (MAX_EVENTS, oldest));

@@ -66,7 +66,9 @@ fn has_budget() -> bool {
     }
     let is_used_up = !has_budget_remaining();
     // Each restores the budget as it found it.
-    borrowed.into_iter().rev().for_each(drop);
+    for guard in borrowed.into_iter().rev() {
+        drop(guard);
+    }
     is_used_up
 }
 

@@ -79,7 +79,9 @@ impl<H: Send + 'static> OffloadedHasher<H> {
         let hasher = self.hasher.take();
         let hash = move || {
             let mut hasher = hasher?;
-            batch.iter().for_each(|piece| update(&mut hasher, piece));
+            for piece in batch.iter() {
+                update(&mut hasher, piece);
+            }
             Some(hasher)
         };
         let Some(threads) = self.threads.as_ref().filter(|_| is_large) else {

@@ -332,7 +332,9 @@ mod tests {
         let shared = SharedStatus::default();
         assert_eq!((shared.latest_state_hash(), shared.state_hash_at(Index(0))), (None, None));
         let count = MAX_STATE_HASHES as u64 + 10;
-        (1..=count).for_each(|index| shared.record_state_hash(Index(index), 2 * index));
+        for index in 1..=count {
+            shared.record_state_hash(Index(index), 2 * index);
+        }
         assert_eq!(shared.latest_state_hash(), Some((Index(count), 2 * count)));
         let known: Vec<_> =
             [9, 10, 11, count, count + 1].map(Index).map(|at| shared.state_hash_at(at)).into();

@@ -41,7 +41,9 @@ impl Server {
         let entries = self.entries_of([command.clone()].into_iter());
         let new = (self.node.last_log().index, &entries);
         let is_other = (self.is_foreign)(*own, &*self.storage, new);
-        nameless.iter().for_each(|peer| self.network.set_foreign(*peer, is_other));
+        for peer in nameless.iter() {
+            self.network.set_foreign(*peer, is_other);
+        }
         is_other
     }
 }

@@ -127,7 +127,9 @@ impl Server {
         let mut metas = std::mem::take(&mut self.scratch.metas);
         metas.clear();
         if let Attachment::Entries(entries) = attachment {
-            entries.iter().for_each(|entry| metas.push(entry.meta()));
+            for entry in entries.iter() {
+                metas.push(entry.meta());
+            }
         }
         let input = Input::Message { from, message, entries: &metas };
         self.step(input, InputData::Message(attachment), ctx);

@@ -25,7 +25,9 @@ impl Handler<Probe> for Supervisor {
             return Ok(());
         };
         let leader = self.student_servers(&Servers::Leader).map_err(|it| it.to_string())?;
-        leader.iter().for_each(|leader| leader.do_send(Request(command.clone())));
+        for leader in leader.iter() {
+            leader.do_send(Request(command.clone()));
+        }
         Err(missing)
     }
 }
@@ -39,7 +41,9 @@ impl Supervisor {
     pub(super) fn request(&self, servers: &Servers, count: u64) -> Result<(), OrderError> {
         let first = self.staging.borrow().requests + 1;
         for server in self.student_servers(servers)? {
-            (first..first + count).for_each(|number| server.do_send(Request(command(number))));
+            for number in first..first + count {
+                server.do_send(Request(command(number)));
+            }
         }
         self.staging.borrow_mut().requests += count;
         Ok(())
@@ -58,7 +62,9 @@ impl Supervisor {
         }
         let requests = &mut self.staging.borrow_mut().requests;
         *requests += 1;
-        servers.iter().for_each(|server| server.do_send(CallService(*requests, call.clone())));
+        for server in servers.iter() {
+            server.do_send(CallService(*requests, call.clone()));
+        }
         Ok(())
     }
 

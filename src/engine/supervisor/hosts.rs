@@ -82,7 +82,11 @@ impl Supervisor {
     pub(super) fn create_missing(&mut self, order: &Order) {
         match order {
             Order::Add { server, .. } => self.create_joining(*server),
-            Order::Members(voters) => voters.iter().for_each(|id| self.create_joining(*id)),
+            Order::Members(voters) => {
+                for id in voters.iter() {
+                    self.create_joining(*id);
+                }
+            }
             _ => {}
         }
     }

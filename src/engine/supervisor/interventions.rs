@@ -81,7 +81,9 @@ impl Handler<Intervene> for Supervisor {
                     return Err(OrderError::BacksLease(*id));
                 }
             }
-            expiring.iter().for_each(|(_, server)| server.tell(ByHand::ExpireTimer));
+            for (_, server) in expiring.iter() {
+                server.tell(ByHand::ExpireTimer);
+            }
             Ok((meant, messages))
         };
         Box::pin(async move { work.await.inspect_err(|error| trace_refusal(&recorder, error)) })

@@ -101,6 +101,8 @@ fn may_be_refused(scenario: &Scenario) -> bool {
 
 fn rewritten(scenario: &Scenario, change: impl Fn(&str) -> String) -> Scenario {
     let mut scenario = scenario.clone();
-    scenario.steps.iter_mut().for_each(|step| step.text = change(&step.text));
+    for step in scenario.steps.iter_mut() {
+        step.text = change(&step.text);
+    }
     scenario
 }

@@ -431,11 +431,9 @@ mod tests {
     #[should_panic(expected = "invariant")]
     fn corrupt_tail_panics_instead_of_truncating() {
         let (mut harness, chunk_store, _) = harness();
-        chunk_store
-            .chunks
-            .borrow_mut()
-            .values_mut()
-            .for_each(|chunk| *chunk = "other bytes".into());
+        for chunk in chunk_store.chunks.borrow_mut().values_mut() {
+            *chunk = "other bytes".into();
+        }
         let _ = harness.append("large", b"!");
     }
 

@@ -507,7 +507,9 @@ impl Content {
             // An upload may have millions.
             frozen.clone_from(&added);
         } else {
-            added.pieces.from(0).for_each(|placed| frozen.push(placed.piece));
+            for placed in added.pieces.from(0) {
+                frozen.push(placed.piece);
+            }
         }
         frozen.hash = added.hash.clone();
         frozen.hashed = frozen.pieces.len();

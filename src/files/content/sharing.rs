@@ -53,7 +53,9 @@ mod tests {
     fn values_whose_checksums_collide_stay_apart() {
         let mut originals = Originals::default();
         let mut values = ["one", "other", "one"].map(Rc::new);
-        values.iter_mut().for_each(|value| originals.share(value, 7, PartialEq::eq));
+        for value in values.iter_mut() {
+            originals.share(value, 7, PartialEq::eq);
+        }
         assert!(Rc::ptr_eq(&values[0], &values[2]));
         assert_eq!(*values[1], "other");
     }

@@ -247,7 +247,9 @@ mod tests {
             let mut at = 0;
             for size in sizes {
                 let mut part = TreeHash::at(at as u64);
-                bytes[at..at + size].chunks(5000).for_each(|piece| part.update(piece));
+                for piece in bytes[at..at + size].chunks(5000) {
+                    part.update(piece);
+                }
                 let read = TreeHash::part_from_bytes(at as u64, size as u64, &part.to_bytes());
                 prop_assert_eq!(read.as_ref(), Some(&part));
                 whole.append(&part);

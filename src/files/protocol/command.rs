@@ -474,7 +474,9 @@ impl Command {
                 command.raise_to_needed(level);
             }
             Self::Batch { parts } => {
-                parts.iter().for_each(|part| part.command.raise_to_needed(level));
+                for part in parts.iter() {
+                    part.command.raise_to_needed(level);
+                }
             }
             Self::Acquire { .. } | Self::Release { .. } => *level = FeatureLevel::LOCKS.max(*level),
             Self::IfLock { command, .. } => {

@@ -366,7 +366,9 @@ impl FrozenStore {
     /// [`FileStore::evict_next_block`].
     pub fn mark_durable(self) {
         if self.cache.has_store() {
-            self.sent_pieces.values().filter_map(Weak::upgrade).for_each(|piece| piece.evict());
+            for piece in self.sent_pieces.values().filter_map(Weak::upgrade) {
+                piece.evict();
+            }
             self.durable_blocks.borrow_mut().extend(self.sent_blocks);
             self.cache.clear();
             self.cache.forget_stored_pieces();

@@ -219,8 +219,12 @@ mod tests {
     #[test]
     fn readers_beyond_the_limit_keep_their_file() {
         let mut active_reads = ActiveReads::default();
-        (0..=MAX_READERS).for_each(|_| active_reads.expect(uuid(1), 7, None));
-        (0..MAX_READERS).for_each(|_| active_reads.arrive(uuid(1), 7));
+        for _ in 0..=MAX_READERS {
+            active_reads.expect(uuid(1), 7, None);
+        }
+        for _ in 0..MAX_READERS {
+            active_reads.arrive(uuid(1), 7);
+        }
         assert_eq!(active_reads.files[0].readers.len(), MAX_READERS);
     }
 
@@ -243,7 +247,9 @@ mod tests {
     fn deleted_files_are_kept_within_limits() {
         let file = |piece: &Rc<Piece>, mebibytes: u64| {
             let mut content = Content::default();
-            (0..mebibytes).for_each(|_| content.append_piece(Rc::clone(piece)));
+            for _ in 0..mebibytes {
+                content.append_piece(Rc::clone(piece));
+            }
             Some(Rc::new(File::new(FileName::new("f").unwrap(), content, 1)))
         };
         let piece = || Rc::new(Piece::new(vec![7; 1 << 20].into()));

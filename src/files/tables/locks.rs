@@ -123,7 +123,9 @@ impl Locks {
                 self.remove(lock.info.uuid);
             }
         }
-        changed.into_values().flatten().for_each(|lock| self.put(lock));
+        for lock in changed.into_values().flatten() {
+            self.put(lock);
+        }
         self.clear_touched();
     }
 

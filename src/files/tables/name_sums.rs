@@ -214,7 +214,9 @@ mod tests {
                 .inspect(|_| visits.update(|it| it + 1))
         };
         let mut sums = NameSums::default();
-        files.iter().for_each(|file| sums.add(file));
+        for file in files.iter() {
+            sums.add(file);
+        }
         sums.balance(files_from);
         visits.set(0);
         assert_eq!(sums.below("a/", files_from).files, 2001);

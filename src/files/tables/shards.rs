@@ -175,7 +175,9 @@ mod tests {
     #[test]
     fn clones_do_not_see_later_writes_and_share_the_rest() {
         let mut files = Shards::default();
-        (0..20_000).for_each(|number| files.insert(uuid(number), file("a")));
+        for number in 0..20_000 {
+            files.insert(uuid(number), file("a"));
+        }
         let copy = files.clone();
         files.get_mut(uuid(0)).unwrap().rename(FileName::new("b").unwrap(), 2);
         files.remove(uuid(1));
@@ -218,7 +220,9 @@ mod tests {
                 let found = files.range(from, to).map(|(uuid, _)| uuid);
                 prop_assert!(found.eq(model.range(from..=to).copied()));
             }
-            model.into_iter().for_each(|uuid| drop(files.remove(uuid)));
+            for uuid in model {
+                files.remove(uuid);
+            }
             prop_assert!(files.root.is_none());
         }
     }

@@ -207,7 +207,9 @@ impl PreVoteGate {
                 ..
             } => {
                 let passed = lock(&this).pass(delivery, Instant::now());
-                passed.into_iter().for_each(|delivery| server.deliver(delivery));
+                for delivery in passed {
+                    server.deliver(delivery);
+                }
             }
             _ => server.deliver(delivery),
         }

@@ -157,7 +157,11 @@ impl AuditLog {
         };
         let queue = &mut lock(&self.queue);
         match lines {
-            Some(lines) => lines.iter().for_each(|line| queue.push_json(line)),
+            Some(lines) => {
+                for line in lines.iter() {
+                    queue.push_json(line);
+                }
+            }
             None => queue.push(&json!({
                 "kind": "gap", "time": self.now(), "after": position, "until": next
             })),

@@ -103,7 +103,9 @@ impl Log for ReloadableLogger {
     }
 
     fn flush(&self) {
-        STDERR.iter().for_each(QueuedOutput::flush);
+        for output in STDERR.iter() {
+            output.flush();
+        }
     }
 }
 

@@ -115,7 +115,9 @@ mod tests {
         let mut same_pipe = writer.try_clone().unwrap();
         let on_dropped = move |count| report.send(count).unwrap();
         let output = QueuedOutput::start(writer, on_dropped).unwrap();
-        (0..LINES).for_each(|number| output.write(format!("{number:01023}\n").as_bytes()));
+        for number in 0..LINES {
+            output.write(format!("{number:01023}\n").as_bytes());
+        }
         output.flush();
 
         std::thread::scope(|scope| {

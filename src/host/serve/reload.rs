@@ -97,7 +97,11 @@ impl WatchedFiles {
             self.https.poll(asked, |_| https.iter().try_for_each(|it| it.reload())),
             self.s3.poll(asked, |_| s3.iter().try_for_each(|it| it.reload())),
             self.tokens.poll(asked, |path| {
-                read_tokens(files, path).map(|read| tokens.iter().for_each(|it| it.replace(&read)))
+                read_tokens(files, path).map(|read| {
+                    for it in tokens.iter() {
+                        it.replace(&read);
+                    }
+                })
             }),
         ];
         news.contains(&true)

@@ -242,10 +242,14 @@ impl<'a> ClusterView<'a> {
         let mut shifted = *fact;
         match &mut shifted {
             Fact::Started { disk: DiskState { snapshot, configuration, base, .. }, .. } => {
-                [snapshot, &mut configuration.0, &mut base.index].into_iter().for_each(shift);
+                for index in [snapshot, &mut configuration.0, &mut base.index] {
+                    shift(index);
+                }
             }
             Fact::WroteSnapshot { last_included, configuration, .. } => {
-                [&mut last_included.index, &mut configuration.0].into_iter().for_each(shift);
+                for index in [&mut last_included.index, &mut configuration.0] {
+                    shift(index);
+                }
             }
             Fact::Sent { message: Message::AppendEntriesReply(reply), .. } => {
                 if let AppendOutcome::Matched(index) = &mut reply.outcome {
@@ -291,9 +295,9 @@ impl<'a> ClusterView<'a> {
         {
             // The configuration may have new members without a recording.
             let members = configuration.members().into_iter();
-            members
-                .filter(|id| !self.recorded.contains(id))
-                .for_each(|id| monitor.mark_unobserved(id));
+            for id in members.filter(|id| !self.recorded.contains(id)) {
+                monitor.mark_unobserved(id);
+            }
         }
         if self.is_beyond(fact) {
             self.mute(fact.server());

@@ -51,7 +51,9 @@ pub(super) fn step_begins(
             match payloads {
                 Payloads::Entries(carried) => {
                     number(out, carried.len() as u64);
-                    carried.iter().for_each(|it| hashes.push(entry(out, it)));
+                    for it in carried.iter() {
+                        hashes.push(entry(out, it));
+                    }
                 }
                 _ => out.push(0),
             }
@@ -80,7 +82,9 @@ pub(super) fn step_begins(
 #[inline]
 pub(super) fn step_ends(out: &mut Vec<u8>, draws: &[u64], digest: Option<u32>) {
     number(out, draws.len() as u64);
-    draws.iter().for_each(|draw| number(out, *draw));
+    for draw in draws.iter() {
+        number(out, *draw);
+    }
     match digest {
         Some(digest) => {
             out.push(1);

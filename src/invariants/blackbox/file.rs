@@ -225,7 +225,9 @@ pub(super) fn file_of(header: &Header, records: &[Record]) -> Vec<u8> {
     let (first, others) = records.split_at(records.len().min(1));
     for (number, records) in (0..).zip([first, others]) {
         let mut block = Block::default();
-        records.iter().for_each(|it| super::encode::record(block.records(), it));
+        for it in records.iter() {
+            super::encode::record(block.records(), it);
+        }
         if !block.is_empty() {
             bytes.extend(seal.seal(number, &mut block));
         }

@@ -22,7 +22,9 @@ impl Hashes {
 
     pub(super) fn replace(&mut self, first: Index, hashes: &[u32]) {
         self.hashes.truncate((first.previous() - self.base) as usize);
-        hashes.iter().for_each(|hash| self.hashes.push_back(*hash));
+        for hash in hashes.iter() {
+            self.hashes.push_back(*hash);
+        }
     }
 
     /// Drops the hashes of entries that are no longer in the node's log.

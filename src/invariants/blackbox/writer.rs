@@ -115,7 +115,11 @@ impl WriterHandle {
         let Queue::Inline(mut writer) = self.queue else { return Ok(self) };
         let (queue, items) = channel();
         let thread = std::thread::Builder::new().name("blackbox".to_owned());
-        thread.spawn(move || items.into_iter().for_each(|item| writer.handle(item)))?;
+        thread.spawn(move || {
+            for item in items {
+                writer.handle(item);
+            }
+        })?;
         Ok(Self { queue: Queue::Thread(queue), ..self })
     }
 

@@ -176,7 +176,9 @@ fn partition_by_files<'h>(calls: &'h [Call], locks: &'h [LockUse]) -> Vec<Vec<Re
     let mut groups = Groups::default();
     for call in calls.clone() {
         if let Some(first) = call.touched().next() {
-            call.touched().for_each(|name| groups.join(first, name));
+            for name in call.touched() {
+                groups.join(first, name);
+            }
         }
     }
     let mut found: BTreeMap<usize, Vec<Recorded<'h>>> = BTreeMap::new();

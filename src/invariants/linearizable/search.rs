@@ -173,7 +173,9 @@ impl<'m, 'h> Search<'m, 'h> {
             shared: 0,
             steps,
         };
-        (0..search.steps.len()).for_each(|step| search.count_open(step, true));
+        for step in (0..search.steps.len()) {
+            search.count_open(step, true);
+        }
         search
     }
 

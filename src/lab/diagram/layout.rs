@@ -156,7 +156,9 @@ pub(super) fn lay_out(timeline: &Timeline, view: &View) -> Scene {
     let mut layout = Layout::new(timeline);
     layout.names(TOP - 20);
     layout.headings(TOP - 16);
-    timeline.before.values().for_each(|state| layout.note_term(state.term));
+    for state in timeline.before.values() {
+        layout.note_term(state.term);
+    }
     layout.skyline.fill(TOP);
     let mut before: Option<Time> = None;
     let mut cut = timeline.rest;

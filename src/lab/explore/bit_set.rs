@@ -74,7 +74,9 @@ fn ones(mut word: u64) -> impl Iterator<Item = u32> {
 impl FromIterator<u32> for BitSet {
     fn from_iter<I: IntoIterator<Item = u32>>(numbers: I) -> Self {
         let mut bits = Self::default();
-        numbers.into_iter().for_each(|number| bits.insert(number));
+        for number in numbers {
+            bits.insert(number);
+        }
         bits
     }
 }

@@ -123,9 +123,9 @@ impl World {
                 add(Action::Restart);
             }
             let addressed = &self.cache.addressed[place];
-            state.network.intersection_without(addressed, &summary.ignored).for_each(|packet| {
+            for packet in state.network.intersection_without(addressed, &summary.ignored) {
                 add(Action::Deliver(packet));
-            });
+            }
         }
         moves
     }

@@ -181,7 +181,9 @@ fn what_was_called_solved_passes_whatever_follows() {
     ] {
         let mut student = Student::at(name);
         student.solves();
-        afterwards.iter().for_each(|line| _ = student.types(line).unwrap());
+        for line in afterwards.iter() {
+            _ = student.types(line).unwrap();
+        }
         assert!(student.types("check").unwrap().contains("Solved. The goal does not hold at"));
         let text = student.attempt.hand_in(&student.debugger).unwrap();
         assert_eq!(grade(name, &text), Ok(true), "{text}");

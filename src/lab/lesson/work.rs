@@ -90,7 +90,9 @@ impl Lesson {
             for it in &error.errors {
                 let number = it.number.saturating_sub(bound.len()).max(1);
                 mistakes.entry(number).or_insert(it.error.to_string());
-                rest.get_mut(number - 1).into_iter().for_each(|line| *line = "");
+                for line in rest.get_mut(number - 1) {
+                    *line = "";
+                }
             }
             // The parser lists only so many errors. Ignore the text from the next one on.
             parse(&rest).or_else(|error| {

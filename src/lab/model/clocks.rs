@@ -52,9 +52,9 @@ impl Clocks {
             EventKind::OrderIssued(Order::ClockJump { servers, by, back: false }) => {
                 match servers {
                     Servers::Only(servers) => {
-                        servers
-                            .iter()
-                            .for_each(|it| *self.own_jumps.entry(*it).or_default() += *by);
+                        for it in servers.iter() {
+                            *self.own_jumps.entry(*it).or_default() += *by;
+                        }
                     }
                     _ => self.common_jumps += *by,
                 }
@@ -66,7 +66,9 @@ impl Clocks {
                     Servers::Leader => vec![Some(ServerId(0))],
                     _ => vec![None],
                 };
-                named.into_iter().for_each(|it| *self.jumps_back.entry(it).or_default() += *by);
+                for it in named {
+                    *self.jumps_back.entry(it).or_default() += *by;
+                }
             }
             EventKind::Configured { configuration, .. } => {
                 self.voters.insert(configuration.incoming().to_vec());

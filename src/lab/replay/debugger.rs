@@ -160,7 +160,9 @@ impl Debugger {
     /// Returns the timeline without the steps that a [horizon](Self::set_horizon) holds back.
     pub fn shown_timeline(&self) -> Timeline {
         let mut shown = self.timeline.clone();
-        self.horizon.into_iter().for_each(|(_, steps)| shown.truncate(steps));
+        for (_, steps) in self.horizon {
+            shown.truncate(steps);
+        }
         shown
     }
 

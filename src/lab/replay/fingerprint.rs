@@ -90,12 +90,16 @@ mod tests {
 
     fn trace(lines: u64, word: &str) -> Fingerprint {
         let mut trace = Fingerprint::default();
-        (0..lines).for_each(|_| trace.add(word.as_bytes()));
+        for _ in 0..lines {
+            trace.add(word.as_bytes());
+        }
         trace
     }
 
     fn follow(checkpoints: &mut TraceCheckpoints, lines: u64, word: &str) {
-        (1..=lines).for_each(|line| checkpoints.pass(trace(line, word)));
+        for line in 1..=lines {
+            checkpoints.pass(trace(line, word));
+        }
         checkpoints.stop(Time::from_nanos(lines), trace(lines, word));
     }
 

@@ -169,7 +169,9 @@ impl Replayer {
     /// Has orders go to those of their servers that can carry them out. Call it before the first
     /// step.
     pub(crate) fn narrow_orders(&mut self) {
-        self.runner.iter_mut().for_each(|runner| runner.narrows_orders = true);
+        for runner in self.runner.iter_mut() {
+            runner.narrows_orders = true;
+        }
     }
 
     /// Returns the current time.

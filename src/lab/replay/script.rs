@@ -114,7 +114,9 @@ impl Script {
     }
 
     fn wait_until(&mut self, moment: Time) {
-        waits(moment.since(self.reached)).for_each(|wait| self.line(&wait));
+        for wait in waits(moment.since(self.reached)) {
+            self.line(&wait);
+        }
     }
 }
 

@@ -195,7 +195,9 @@ mod tests {
                      0.151000 S2 <- S1 #1\n\
                      0.152000 order: crash 1\n\
                      0.152000 S1 crashed\n";
-        trace.lines().for_each(|line| trace_sink.add(&line.parse().unwrap()));
+        for line in trace.lines() {
+            trace_sink.add(&line.parse().unwrap());
+        }
         let lost = "   0.150 s  S1 -x S3  again: lost, cut";
         assert!(matches!(trace_sink.take(), Some(ReplayOutput::Lost(line)) if line == lost));
         let arrived = "   0.151 s  S1 -> S2  RequestVote term=1 last=0@0";
@@ -206,7 +208,9 @@ mod tests {
         assert!(matches!(trace_sink.take(), Some(ReplayOutput::Event(line)) if line == event));
         assert!(trace_sink.take().is_none());
         let mut whole = Fingerprint::default();
-        trace.lines().for_each(|line| whole.add(line.as_bytes()));
+        for line in trace.lines() {
+            whole.add(line.as_bytes());
+        }
         assert_eq!(trace_sink.fingerprint(), whole);
     }
 }

@@ -556,7 +556,9 @@ mod tests {
     fn checks_the_end_of_a_long_history() {
         let mut calls = CallHistory::default();
         create(&mut calls, "a", Some(b"a"));
-        (0..30_000).for_each(|_| read(&mut calls, "a", "a"));
+        for _ in 0..30_000 {
+            read(&mut calls, "a", "a");
+        }
         read(&mut calls, "a", "b");
         assert!(calls.check().is_err());
     }

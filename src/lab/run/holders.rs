@@ -116,7 +116,9 @@ impl<C: Cluster> Runner<C> {
                  `pause` and `resume`"
             )));
         }
-        own.iter().for_each(|standing| standing.send_modify(|it| it.stalled = stalled));
+        for standing in own.iter() {
+            standing.send_modify(|it| it.stalled = stalled);
+        }
         Ok(())
     }
 
@@ -124,7 +126,9 @@ impl<C: Cluster> Runner<C> {
     /// wait for them to expire.
     pub(super) async fn dismiss_holders(&self) {
         let all = self.holders.borrow().all();
-        all.iter().for_each(|it| self.holders.borrow_mut().remove(&it.claim));
+        for it in all.iter() {
+            self.holders.borrow_mut().remove(&it.claim);
+        }
         let held = all.iter().filter(|it| it.believes_it_holds() && self.cluster.is_shared());
         for token in held.filter_map(|it| it.token) {
             if !matches!(self.client.release(token).await, Ok(()) | Err(ClientError::Refused(_))) {

@@ -169,17 +169,25 @@ impl Recording {
         let mut line = |statement: &Statement| {
             writeln!(text, "{statement}").expect("invariant: a string takes every text");
         };
-        settings.iter().for_each(&mut line);
+        for statement in settings.iter() {
+            line(statement);
+        }
         for entry in &self.entries {
-            waits(rounded(entry.pause)).for_each(|wait| line(&wait));
+            for wait in waits(rounded(entry.pause)) {
+                line(&wait);
+            }
             if let Some(server) = entry.leader {
-                leadership_statements(server).iter().for_each(&mut line);
+                for statement in leadership_statements(server).iter() {
+                    line(statement);
+                }
             }
             let mut statement = entry.expected_statement();
             relocate(&mut statement, Path::new(""), folder);
             line(&statement);
         }
-        waits(rounded(now.since(self.ended))).for_each(|wait| line(&wait));
+        for wait in waits(rounded(now.since(self.ended))) {
+            line(&wait);
+        }
         if still_running {
             line(&Statement::AsTyped);
         }

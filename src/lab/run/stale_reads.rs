@@ -41,7 +41,13 @@ impl StaleReads {
             Answer::Created { file, .. } => &file.name,
             Answer::Written(written) => &written.file.name,
             Answer::Appended { name, .. } | Answer::Deleted { name, .. } => name,
-            Answer::Batch(parts) => return parts.iter().for_each(|it| self.acknowledge(it, index)),
+            Answer::Batch(parts) => {
+                return {
+                    for it in parts.iter() {
+                        self.acknowledge(it, index);
+                    }
+                };
+            }
             _ => return,
         };
         if let Some(change) = self.changes.get_mut(name.as_str()) {

@@ -40,7 +40,9 @@ impl<C: Cluster> Runner<C> {
             let mut pause = POLL;
             match news {
                 Ok(Ok((changes, next))) => {
-                    changes.iter().for_each(|change| self.screen.print(&line(change)));
+                    for change in changes.iter() {
+                        self.screen.print(&line(change));
+                    }
                     if !changes.is_empty() {
                         pause = Duration::ZERO;
                     }

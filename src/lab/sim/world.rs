@@ -85,7 +85,9 @@ impl World {
 
         let mut script = ScenarioBuilder::default();
         if let Some(machine) = machine {
-            machine.heading().into_iter().for_each(|line| script.add(Duration::ZERO, line));
+            for line in machine.heading() {
+                script.add(Duration::ZERO, line);
+            }
         }
         let has_locks =
             machine.is_none() && locks::add_contenders(seed, &mut script, fault_duration);

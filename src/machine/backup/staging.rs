@@ -63,7 +63,9 @@ struct Folder(Option<PathBuf>);
 impl Drop for Folder {
     fn drop(&mut self) {
         // What is left is removed before the next import, or at the next start.
-        self.0.iter().for_each(|path| drop(fs::remove_dir_all(path)));
+        for path in self.0.iter() {
+            drop(fs::remove_dir_all(path));
+        }
     }
 }
 

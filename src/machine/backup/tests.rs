@@ -477,7 +477,9 @@ impl Driven {
 
     fn restored(chunks: &[Bytes], index: Index) -> Self {
         let mut copy = Self::new();
-        chunks.iter().for_each(|chunk| copy.0.import(chunk).unwrap());
+        for chunk in chunks.iter() {
+            copy.0.import(chunk).unwrap();
+        }
         copy.0.commit(Checkpoint { index, fingerprint: None }).unwrap();
         Self { 1: index, ..copy }
     }

@@ -168,7 +168,9 @@ impl Inbox {
             self.calls.close();
             while self.calls.recv_many(&mut calls, MAX_QUEUED).await > 0 {}
             let unsent = driver.unsent.take().into_iter().map(|(_, call)| call);
-            unsent.chain(calls).for_each(|call| call.finish(Err(Error::Stopped)));
+            for call in unsent.chain(calls) {
+                call.finish(Err(Error::Stopped));
+            }
         }
     }
 }
@@ -231,8 +233,16 @@ impl Driver {
             let done = self.client.request(commands, timeout).await;
             let mut waiting = calls.into_iter();
             match done {
-                Ok(done) => done.results().zip(&mut waiting).for_each(|(it, call)| call.finish(it)),
-                Err(error) => waiting.by_ref().for_each(|call| call.finish(Err(error.clone()))),
+                Ok(done) => {
+                    for (it, call) in done.results().zip(&mut waiting) {
+                        call.finish(it);
+                    }
+                }
+                Err(error) => {
+                    for call in waiting.by_ref() {
+                        call.finish(Err(error.clone()));
+                    }
+                }
             }
             // The outcome had no space for the replies of the remaining commands, which were
             // therefore not applied and are proposed again.

@@ -99,7 +99,9 @@ impl Waiters {
     }
 
     fn release(self: &Rc<Self>) {
-        self.parked.take().into_iter().for_each(|(question, call)| self.make_due(question, call));
+        for (question, call) in self.parked.take() {
+            self.make_due(question, call);
+        }
     }
 
     fn make_due(self: &Rc<Self>, question: Question, call: Call) {
@@ -153,7 +155,11 @@ impl Waiters {
             };
             match answered {
                 Err(Error::NotDone(reason)) if !is_final(reason) => sleep(RETRY_DELAY).await,
-                _ => calls.drain(..).for_each(|call| call.finish(answered.clone())),
+                _ => {
+                    for call in calls.drain(..) {
+                        call.finish(answered.clone());
+                    }
+                }
             }
         }
     }

@@ -78,7 +78,9 @@ impl<M: AnyMachine> Recipe<M> {
     }
 
     pub(crate) fn set_up(&self, mut state: M::State) -> M::State {
-        self.arguments.setup.iter().for_each(|setup| setup(&mut state));
+        for setup in self.arguments.setup.iter() {
+            setup(&mut state);
+        }
         state
     }
 

@@ -68,7 +68,9 @@ fn check<M: Machine>(
         return Ok(());
     }
     // The setup may have side effects, so it is called only if the hash may depend on it.
-    arguments.setup.iter().for_each(|setup| setup(&mut copy));
+    for setup in arguments.setup.iter() {
+        setup(&mut copy);
+    }
     has_hash(&copy).then_some(()).ok_or_else(|| {
         cannot_be_stored::<M>(
             &"the restored state has another hash, as when a float is stored as text (serde_json \
@@ -95,7 +97,9 @@ fn meanwhile(
     Ok(Box::new(iter::from_fn(move || {
         match outcome.try_recv() {
             Err(TryRecvError::Empty) => {
-                work.take().into_iter().for_each(|work| work());
+                for work in work.take() {
+                    work();
+                }
                 return Some(Ok(Bytes::new()));
             }
             Ok(Ok(Ok(snapshot))) => made = snapshot,

@@ -58,7 +58,9 @@ fn format_2_is_as_in_its_golden_files() {
         writeln!(text, "{} {} {hash:016x}", hex(&entry), hex(&outcome)).unwrap();
     };
     let mut raised = Replica::of::<versions::Third>();
-    [versions::push(1), wire::raise(3)].into_iter().for_each(|entry| apply(&mut raised, entry));
+    for entry in [versions::push(1), wire::raise(3)] {
+        apply(&mut raised, entry);
+    }
     let machine = Blueprint::of::<versions::Third>().fresh();
     apply(&mut Replica { machine, index: Index(0), seconds: 0 }, wire::open("list"));
     let mut bell = Replica::of::<time::Bell>();

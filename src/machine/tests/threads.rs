@@ -108,7 +108,11 @@ fn plain_threads_block_until_the_server_has_stopped() {
     let tally = server.client().blocking();
     thread::scope(|scope| {
         for _ in 0..4 {
-            scope.spawn(|| (0..25).for_each(|_| drop(tally.propose(add("a")).unwrap())));
+            scope.spawn(|| {
+                for _ in 0..25 {
+                    drop(tally.propose(add("a")).unwrap());
+                }
+            });
         }
     });
     assert_eq!(tally.query("a".to_owned()), Ok(100));

@@ -34,7 +34,9 @@ impl Machine for Bell {
     fn wake(&mut self, context: &mut Context<Self>) {
         let now = context.time();
         self.late.extend(self.due.extract_if(.., |due| *due <= now).map(|due| now - due));
-        self.due.iter().for_each(|due| context.wake_at(*due));
+        for due in self.due.iter() {
+            context.wake_at(*due);
+        }
     }
 
     fn query(&self, (): ()) -> Vec<Duration> {

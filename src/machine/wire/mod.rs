@@ -270,7 +270,9 @@ pub fn request<'a>(
     bytes.extend([MAGIC, FORMAT, 1]);
     put_number(session, &mut bytes);
     put_number(serial, &mut bytes);
-    commands.for_each(|command| command.put(&mut bytes));
+    for command in commands {
+        command.put(&mut bytes);
+    }
     bytes.into()
 }
 

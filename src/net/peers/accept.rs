@@ -285,7 +285,9 @@ async fn reply(
     let mut bytes = Vec::new();
     write_frame(&mut bytes, |out| {
         encode_reply(reply, out);
-        appendix.into_iter().for_each(|it| it.encode(out));
+        for it in appendix {
+            it.encode(out);
+        }
     });
     stream.write_all(&bytes).await?;
     stream.flush().await

@@ -325,7 +325,9 @@ impl Peers {
             // The result only says that the listener was aborted.
             let _ = listener.await;
         }
-        self.known().into_iter().for_each(|id| self.remove(id));
+        for id in self.known() {
+            self.remove(id);
+        }
     }
 
     /// The address it listens on.
@@ -407,7 +409,9 @@ impl Peers {
             let since = *lock(&lane.connected_since);
             stats.connected = stats.connected.or(since.map(|since| since.elapsed()));
         }
-        peer.incoming.iter().for_each(|lane| lane.counters.add_to(&mut stats));
+        for lane in peer.incoming.iter() {
+            lane.counters.add_to(&mut stats);
+        }
         Some(stats)
     }
 
@@ -736,7 +740,9 @@ impl Peer {
     }
 
     fn retry_now(&self) {
-        self.lanes.iter().for_each(|lane| lane.retry_now.notify_one());
+        for lane in self.lanes.iter() {
+            lane.retry_now.notify_one();
+        }
     }
 
     fn set_address(&self, address: String) {
@@ -745,7 +751,9 @@ impl Peer {
     }
 
     fn disconnect(&self) {
-        lock(&self.tasks).iter().for_each(AbortHandle::abort);
+        for task in lock(&self.tasks).iter() {
+            task.abort();
+        }
         for incoming in &self.incoming {
             if let Some(close) = lock(&incoming.close).take() {
                 // Fails if the connection has ended by now.
@@ -757,8 +765,12 @@ impl Peer {
 
 impl Drop for CloseGuard {
     fn drop(&mut self) {
-        lock(&self.listener).iter().for_each(JoinHandle::abort);
-        self.shared.peers().values().for_each(|peer| peer.disconnect());
+        for listener in lock(&self.listener).iter() {
+            listener.abort();
+        }
+        for peer in self.shared.peers().values() {
+            peer.disconnect();
+        }
     }
 }
 

@@ -487,12 +487,16 @@ mod tests {
         };
         let greedy = client();
         let other = client();
-        (0..50).for_each(|_| answer(&greedy, 1 << 20));
+        for _ in 0..50 {
+            answer(&greedy, 1 << 20);
+        }
         assert!((4 << 20..5 << 20).contains(&greedy.usage().0), "{}", greedy.usage().0);
         answer(&other, 900 << 10);
         assert!(other.usage().0 > 900 << 10, "it has taken its answers");
         assert!(drain(&greedy).len() == 50 && memory.available_permits() == 4 << 20);
-        (0..3).for_each(|_| answer(&greedy, 1 << 20));
+        for _ in 0..3 {
+            answer(&greedy, 1 << 20);
+        }
         greedy.close();
         assert_eq!(memory.available_permits(), 4 << 20);
     }
@@ -519,7 +523,9 @@ mod tests {
         for _ in 0..2 {
             outbox.open();
             let mut batch = Vec::new();
-            (0..2).for_each(|_| _ = outbox.try_next_batch(&mut batch));
+            for _ in 0..2 {
+                _ = outbox.try_next_batch(&mut batch);
+            }
             assert_eq!(batch, [Frame::Ping(7)]);
             outbox.close();
         }

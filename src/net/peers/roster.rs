@@ -105,7 +105,9 @@ mod tests {
         assert_eq!(pings[4..], [0x114c_6000_0000_0007, 0x115c_7fff_ffff_ffff]);
         let mut received = ReceivedRoster::default();
         received.roster.members = ids(&[3, 99]);
-        pings.into_iter().for_each(|ping| received.update(ping));
+        for ping in pings {
+            received.update(ping);
+        }
         assert_eq!(received.roster, sent);
     }
 }

@@ -318,7 +318,9 @@ fn write_files(files: &IdentityFiles, certificate: &str, key: &KeyPair) -> Resul
         })
     });
     if written.is_err() {
-        made.into_iter().for_each(|path| drop(fs::remove_file(path)));
+        for path in made {
+            drop(fs::remove_file(path));
+        }
     }
     written
 }

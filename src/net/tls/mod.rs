@@ -211,7 +211,9 @@ impl Tls {
 
     fn warn(&self) {
         // Finding: certificate_ends
-        self.warnings().iter().for_each(|warning| log::warn!("{warning}"));
+        for warning in self.warnings().iter() {
+            log::warn!("{warning}");
+        }
     }
 
     /// The name in the certificate of a server of this cluster.

@@ -156,13 +156,15 @@ fn compare(
     };
     let Some(own) = own else {
         let error = lock(&audit.scan_error).clone().filter(|_| !others.is_empty());
-        return error.into_iter().for_each(|error| {
-            warn(format!(
-                "{error}. Other nodes can read all their records, so this database may be \
+        return {
+            for error in error {
+                warn(format!(
+                    "{error}. Other nodes can read all their records, so this database may be \
                  corrupted. Stop the node, move `machine/` out of its data directory, and restart \
                  it, so that it builds another"
-            ));
-        });
+                ));
+            }
+        };
     };
     let differ = |ids: &[ServerId]| {
         let ids = ServerId::comma_separated(ids);

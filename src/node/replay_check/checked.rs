@@ -280,11 +280,11 @@ impl<M: AnyMachine> OpenMachine for Checked<M> {
             return Err(failure.clone());
         }
         let is_complete = !self.records.proof.is_incomplete.load(SeqCst);
-        match self.is_open() {
-            _ if self.records.is_importing => Ok(()),
-            true if is_complete && !self.records.are_types_outdated() => Ok(()),
-            _ => self.advance(applied.0),
+        let is_checked = self.is_open() && is_complete && !self.records.are_types_outdated();
+        if self.records.is_importing || is_checked {
+            return Ok(());
         }
+        self.advance(applied.0)
     }
 
     fn mark_diverged(&mut self) {

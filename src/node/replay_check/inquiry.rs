@@ -246,7 +246,9 @@ mod tests {
         let mut inquiry = Inquiry::default();
         let empty = Testimony { marks: Vec::new(), ..testimony(0, false) };
         inquiry.begin(empty.clone(), false);
-        S[2..].iter().for_each(|id| inquiry.hear(*id, Answer::Testimony(empty.clone().into())));
+        for id in S[2..].iter() {
+            inquiry.hear(*id, Answer::Testimony(empty.clone().into()));
+        }
         assert!(!is_complete(&mut inquiry, 2));
         assert!(is_complete(&mut inquiry, 1));
     }

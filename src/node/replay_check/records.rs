@@ -84,10 +84,14 @@ impl<M: AnyMachine> Records<M> {
         let source = format!("in {}", proof.data.display());
         let checked = types.iter().try_for_each(|types| types.check::<M>(&source));
         checked.map_err(|why| format!("{why}. Nothing was changed"))?;
-        program.iter().for_each(|program| controls.skips.add(&program.skips));
+        for program in program.iter() {
+            controls.skips.add(&program.skips);
+        }
 
         let prepared = folder.ensure_dir().and_then(|()| Journal::finish_salvage(&folder));
-        prepared.iter().flatten().for_each(|last| controls.renumber_after(Index(*last)));
+        for last in prepared.iter().flatten() {
+            controls.renumber_after(Index(*last));
+        }
         let (journal, marks) = match prepared.and_then(|_| Journal::open(&folder)) {
             Ok((journal, marks)) => (Some(journal), marks),
             // A node must start on a full disk.
@@ -138,7 +142,9 @@ impl<M: AnyMachine> Records<M> {
         };
         let version = types.as_ref().map_or(1, |types| types.version);
         records.expect(marks.into_values(), HashSource { node: None, version, is_same_program });
-        types.into_iter().for_each(|types| records.adopt(types, is_same_program));
+        for types in types {
+            records.adopt(types, is_same_program);
+        }
         Ok(records)
     }
 
@@ -180,7 +186,9 @@ impl<M: AnyMachine> Records<M> {
     /// Takes the types that the directory or another node has, which fit this program.
     fn adopt(&mut self, types: Types, is_same_program: bool) {
         let types = if is_same_program { types } else { types.for_a_successor() };
-        types.shapes.examples.iter().for_each(|example| _ = self.controls.examples.add(example));
+        for example in types.shapes.examples.iter() {
+            _ = self.controls.examples.add(example);
+        }
         self.commands = self.controls.examples.in_commands::<M>();
         // The earliest program at the latest version in force has the fewest commands.
         let rank = |it: &Types| (it.in_force, Reverse(it.fallback.version));

@@ -114,7 +114,9 @@ async fn question(proof: Arc<Proof>, handle: ReplicaHandle, peer: ServerId) {
     while lock(&proof.inquiry).needs_evidence() {
         let answer = ask(&handle, peer, Question::State(handle.id())).await;
         let is_old = matches!(answer, Some(Answer::Old(_)));
-        answer.into_iter().for_each(|answer| lock(&proof.inquiry).hear(peer, answer));
+        for answer in answer {
+            lock(&proof.inquiry).hear(peer, answer);
+        }
         if is_old && handle.cluster_view().leader == Some(peer) {
             // An empty entry makes the old leader send a hash, and changes nothing.
             let _ = timeout(PATIENCE, handle.proposer(peer).propose(Bytes::new())).await;

@@ -218,7 +218,9 @@ impl Sources {
                 arguments.insert(place, now);
             }
             let is_now = |it: ValueRef<'_>| is(it, "now") || !has_modifiers && is_subsec(it);
-            arguments.iter_mut().skip(place).filter(|it| is_now(**it)).for_each(|it| *it = now);
+            for it in arguments.iter_mut().skip(place).filter(|it| is_now(**it)) {
+                *it = now;
+            }
             self.has_used_entry |= arguments.contains(&now);
         }
         self.call_original(original, arguments)

@@ -60,7 +60,9 @@ impl Statement {
     /// Returns a copy of a transaction that fails unless it is small.
     pub(super) fn untried(transaction: &[Self]) -> Vec<Self> {
         let mut copy = transaction.to_vec();
-        copy.iter_mut().take(1).for_each(|it| it.options.push(StatementOption::Untried));
+        for it in copy.iter_mut().take(1) {
+            it.options.push(StatementOption::Untried);
+        }
         copy
     }
 

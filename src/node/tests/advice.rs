@@ -35,8 +35,12 @@ fn a_command_that_returns_an_error_on_every_node_can_be_skipped() {
     assert_eq!(patient(leader).propose(Edit::Fail), Err(Error::Unknown));
     let why = failure(leader);
     assert_has(&why, &["no such column", "the command \"Fail\"", "If every node stops"]);
-    nodes.iter().for_each(|node| _ = node.stop_blocking());
-    (1..=3).for_each(|id| skip(&trio.0, id, &why));
+    for node in nodes.iter() {
+        _ = node.stop_blocking();
+    }
+    for id in 1..=3 {
+        skip(&trio.0, id, &why);
+    }
     assert_serves(&[1, 2, 3].map(|id| trio.start::<Tables<0>>(id))[1], &[7]);
 }
 
@@ -165,7 +169,9 @@ fn a_snapshot_that_a_new_binary_cannot_import_needs_only_a_rollback() {
 fn a_version_is_raised_only_when_a_deploy_is_complete() {
     let mut trio = Trio::new();
     let old = [1, 2, 3].map(|id| trio.start::<Tables<0>>(id));
-    old.iter().for_each(|node| catch_up(node, &old[0]));
+    for node in old.iter() {
+        catch_up(node, &old[0]);
+    }
     let [one, two, three] = old.map(|old| trio.replace::<_, Tables<0, 2>>(&old));
     let [one, _two] = [one, two].map(|old| trio.replace::<_, Tables<1, 2>>(&old));
     let why = wait(one.raise_version()).unwrap_err().to_string();
@@ -183,7 +189,9 @@ fn an_import_succeeds_once_every_member_runs_and_has_the_version_of_the_backup()
     assert_serves(&newer, &[]);
     wait(newer.export(&backup)).unwrap();
     let old = [1, 2, 3].map(|id| trio.start::<Tables<0>>(id));
-    old.iter().for_each(|node| catch_up(node, &old[0]));
+    for node in old.iter() {
+        catch_up(node, &old[0]);
+    }
     let why = wait(old[0].import(&backup)).unwrap_err().to_string();
     assert_has(&why, &["upgrade every member first"]);
     let new = old.map(|old| trio.replace::<_, Tables<0, 2>>(&old));
@@ -299,11 +307,15 @@ fn new_binaries_stop_waiting_for_a_lost_voter() {
     let mut trio = Trio::new();
     let old = [1, 2, 3].map(|id| trio.start::<Jobs<1000>>(id));
     assert_eq!(patient(&old[0]).propose(5), Ok(true));
-    old.iter().for_each(|node| catch_up(node, &old[0]));
+    for node in old.iter() {
+        catch_up(node, &old[0]);
+    }
     // The others log a command that the first one has not applied.
     old[0].stop_blocking().unwrap();
     assert_eq!(patient(&old[1]).propose(6), Ok(true));
-    old[1..].iter().for_each(|node| node.stop_blocking().unwrap());
+    for node in old[1..].iter() {
+        node.stop_blocking().unwrap();
+    }
     fs::remove_dir_all(trio.0.path("2/applied")).unwrap();
     let first = trio.start::<Jobs<100>>(1);
     until(|| unready(&first).is_some_and(|it| it.contains("If they are permanently lost, remove")));
@@ -318,14 +330,18 @@ fn a_node_whose_replay_differs_copies_the_state_from_a_snapshot() {
     let mut trio = Trio::new();
     let old = [1, 2, 3].map(|id| trio.start::<Jobs<1000>>(id));
     assert_eq!(patient(&old[0]).propose(99), Ok(true));
-    old.iter().for_each(|node| catch_up(node, &old[0]));
+    for node in old.iter() {
+        catch_up(node, &old[0]);
+    }
     old[2].stop_blocking().unwrap();
     fs::remove_dir_all(trio.0.path("3")).unwrap();
     assert_has(
         &failure(&trio.start::<Jobs<5>>(3)),
         &["run `jangada snapshot`", "empty data directory"],
     );
-    old[..2].iter().for_each(|node| _ = wait(node.snapshot()).unwrap());
+    for node in old[..2].iter() {
+        _ = wait(node.snapshot()).unwrap();
+    }
     fs::remove_dir_all(trio.0.path("3")).unwrap();
     let new = trio.start::<Jobs<5>>(3);
     catch_up(&new, &old[0]);
@@ -355,7 +371,9 @@ fn a_node_whose_replies_have_diverged_needs_only_a_restart() {
     let members = nodes.iter().map(|it| (it.id().0, it.address())).chain([(3, ANY)]);
     let builder = trio.0.builder::<Sum>(3).members(members);
     let third = builder.clone().setup(|sum| sum.1 = true).start_blocking().unwrap();
-    nodes.iter().chain([&third]).for_each(|node| catch_up(node, &nodes[0]));
+    for node in nodes.iter().chain([&third]) {
+        catch_up(node, &nodes[0]);
+    }
     wait(nodes[0].transfer_leadership(1)).unwrap();
     patient(&nodes[0]).propose(2).unwrap();
     assert_has(&failure(&third), &["differs from that of the other nodes", "restart the node"]);

@@ -49,7 +49,9 @@ fn trio_with(edit: Edit) -> (Trio, [Node<Tables<0>>; 3]) {
     let mut trio = Trio::new();
     let nodes = [1, 2, 3].map(|id| trio.start(id));
     patient(&nodes[0]).propose(edit).unwrap();
-    nodes.iter().for_each(|node| _ = wait(node.snapshot()).unwrap());
+    for node in nodes.iter() {
+        _ = wait(node.snapshot()).unwrap();
+    }
     (trio, nodes)
 }
 
@@ -70,7 +72,9 @@ fn a_node_whose_snapshot_has_the_corrupted_row_copies_the_state_of_the_others() 
     assert_has(&failure(&nodes[2]), &["differ from those of S1, S2", "Restart"]);
     let again = failure(&trio.start::<Tables<0>>(3));
     assert_has(&again, &["If it fails again, run `jangada snapshot`", "empty data directory"]);
-    nodes[..2].iter().for_each(|node| _ = wait(node.snapshot()).unwrap());
+    for node in nodes[..2].iter() {
+        _ = wait(node.snapshot()).unwrap();
+    }
     fs::remove_dir_all(trio.0.path("3")).unwrap();
     let new = trio.start::<Tables<0>>(3);
     catch_up(&new, &nodes[0]);

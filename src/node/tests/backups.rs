@@ -87,7 +87,9 @@ fn golden() -> &'static Path {
     if std::env::var_os("JANGADA_BLESS").is_some() && !path.exists() {
         let site = Site::new();
         let node = site.alone::<Pair>().start_blocking().unwrap();
-        [3, 4].into_iter().for_each(|left| patient(&node).propose(left).unwrap());
+        for left in [3, 4] {
+            patient(&node).propose(left).unwrap();
+        }
         wait(node.export(path)).unwrap();
     }
     path

@@ -16,7 +16,9 @@ struct Held<const STEP: usize>(u64);
 impl<const STEP: usize> Held<STEP> {
     fn pass(step: usize, sum: u64) {
         let barrier = HOLD[STEP].lock().unwrap().take_if(|_| step == STEP && sum > 0);
-        barrier.into_iter().for_each(|it| _ = (it.wait(), it.wait()));
+        for it in barrier {
+            _ = (it.wait(), it.wait());
+        }
     }
 }
 

@@ -92,7 +92,9 @@ fn cluster() -> (Trio, [Node<Counters>; 3], BlockingClient<Counters>) {
     let remote = connect(trio.0.name(), nodes.iter().map(|it| (it.id(), it.address())));
     let remote = remote.blocking().unwrap().with_timeout(PATIENCE);
     remote.propose(()).unwrap();
-    nodes.iter().for_each(|node| assert_eq!(patient(node).query(Ask::Count), Ok(1)));
+    for node in nodes.iter() {
+        assert_eq!(patient(node).query(Ask::Count), Ok(1));
+    }
     (trio, nodes, remote)
 }
 

@@ -33,9 +33,13 @@ fn followers_stop_if_a_migration_gives_each_node_another_state() {
     let mut trio = Trio::new();
     let old = [1, 2, 3].map(|id| trio.start::<Drawn<1>>(id));
     patient(&old[0]).propose(()).unwrap();
-    old.iter().for_each(|node| node.stop_blocking().unwrap());
+    for node in old.iter() {
+        node.stop_blocking().unwrap();
+    }
     let new = [1, 2, 3].map(|id| trio.start::<Drawn<2>>(id));
-    new.iter().for_each(|node| catch_up(node, &new[0]));
+    for node in new.iter() {
+        catch_up(node, &new[0]);
+    }
     let failed = wait(async {
         tokio::select! {
             failed = async { _ = new[0].raise_version().await; new[0].failed().await } => failed,
@@ -67,7 +71,9 @@ fn a_restart_hashes_the_whole_state_once_and_keeps_that_hash() {
     }
     let site = Site::new();
     let node = site.alone::<Counted>().start_blocking().unwrap();
-    [0, 7].into_iter().for_each(|number| patient(&node).propose(number).unwrap());
+    for number in [0, 7] {
+        patient(&node).propose(number).unwrap();
+    }
     wait(node.snapshot()).unwrap();
     node.stop_blocking().unwrap();
     let noted = fs::read(journal(&site, 1)).unwrap();
@@ -156,11 +162,17 @@ fn the_same_program_without_a_majority_answers_stale_queries_from_its_snapshot()
     let mut trio = Trio::new();
     let nodes = [1, 2, 3].map(|id| trio.start::<Jobs<1000>>(id));
     assert_eq!(patient(&nodes[0]).propose(1), Ok(true));
-    nodes.iter().for_each(|other| catch_up(&nodes[0], other));
+    for other in nodes.iter() {
+        catch_up(&nodes[0], other);
+    }
     wait(nodes[0].snapshot()).unwrap();
     assert_eq!(patient(&nodes[0]).propose(2), Ok(true));
-    nodes.iter().for_each(|other| catch_up(&nodes[0], other));
-    nodes.iter().for_each(|node| node.stop_blocking().unwrap());
+    for other in nodes.iter() {
+        catch_up(&nodes[0], other);
+    }
+    for node in nodes.iter() {
+        node.stop_blocking().unwrap();
+    }
     let alone = trio.start::<Jobs<1000>>(1);
     assert_eq!(patient(&alone).query_with((), Consistency::Stale), Ok(1));
 }

@@ -170,7 +170,9 @@ fn a_migration_runs_only_if_all_nodes_have_the_same_text() {
     let mut trio = Trio::new();
     let [one, two, three] = [1, 2, 3].map(|id| trio.start::<Sqlite<First>>(id));
     wait(database(&one).execute(sql("INSERT INTO t DEFAULT VALUES"))).unwrap();
-    [&two, &three].into_iter().for_each(|node| catch_up(node, &one));
+    for node in [&two, &three] {
+        catch_up(node, &one);
+    }
     let [one, _two] = [one, two].map(|old| trio.replace::<_, Sqlite<Three>>(&old));
     let three = trio.replace::<_, Sqlite<Four>>(&three);
     let why = wait(one.raise_version()).unwrap_err().to_string();
@@ -225,7 +227,9 @@ fn a_database_file_is_migrated_by_its_import_and_a_refused_one_changes_nothing()
 
     let mut trio = Trio::new();
     let nodes = [1, 2, 3].map(|id| trio.start::<Sqlite<Three>>(id));
-    nodes.iter().for_each(|node| until(|| unready(node).is_none()));
+    for node in nodes.iter() {
+        until(|| unready(node).is_none());
+    }
     assert_has(
         &wait(nodes[0].import(&file)).unwrap_err().to_string(),
         &["`Node::import_database`"],

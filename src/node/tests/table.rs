@@ -154,7 +154,9 @@ pub(super) fn assert_serves<const FEE: u64, const V: u32>(
 pub(super) fn site_with(rows: &[u64]) -> Site {
     let site = Site::new();
     let node = sole::<Tables<0>>(&site);
-    rows.iter().for_each(|row| upgrades::patient(&node).propose(Edit::Add(*row)).unwrap());
+    for row in rows.iter() {
+        upgrades::patient(&node).propose(Edit::Add(*row)).unwrap();
+    }
     node.stop_blocking().unwrap();
     site
 }

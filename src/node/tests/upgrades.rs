@@ -167,7 +167,9 @@ fn a_change_that_no_reply_shows_is_found_in_a_large_state() {
     let site = Site::new();
     let old = site.alone::<Quiet<1>>().start_blocking().unwrap();
     // The running hash covers the state as of the first command.
-    [0, 7, 0].into_iter().for_each(|number| patient(&old).propose(number).unwrap());
+    for number in [0, 7, 0] {
+        patient(&old).propose(number).unwrap();
+    }
     old.stop_blocking().unwrap();
     let new = site.alone::<Quiet<2>>().start_blocking().unwrap();
     assert_has(&failure(&new), &["change the past of `quiet`"]);
@@ -193,13 +195,25 @@ fn a_majority_waits_for_the_only_node_that_knows_what_was_acknowledged() {
     let old = [1, 2, 3].map(|id| trio.start::<Jobs<1000>>(id));
     assert_eq!(patient(&old[0]).propose(1), Ok(true));
     assert_eq!(patient(&old[0]).query(()), Ok(1));
-    old.iter().for_each(|node| old.iter().for_each(|other| catch_up(node, other)));
+    for node in old.iter() {
+        for other in old.iter() {
+            catch_up(node, other);
+        }
+    }
     let before = [2, 3].map(|id| (id, fs::read(journal(&trio.0, id)).unwrap()));
     assert_eq!(patient(&old[0]).propose(99), Ok(true));
-    old.iter().for_each(|node| old.iter().for_each(|other| catch_up(node, other)));
-    old.iter().for_each(|node| node.stop_blocking().unwrap());
+    for node in old.iter() {
+        for other in old.iter() {
+            catch_up(node, other);
+        }
+    }
+    for node in old.iter() {
+        node.stop_blocking().unwrap();
+    }
     // As if all were killed when only S1 had applied the command.
-    before.iter().for_each(|(id, bytes)| fs::write(journal(&trio.0, *id), bytes).unwrap());
+    for (id, bytes) in before.iter() {
+        fs::write(journal(&trio.0, *id), bytes).unwrap();
+    }
 
     trio.2 = 1;
     let new = [2, 3].map(|id| trio.start::<Jobs<5>>(id));
@@ -222,7 +236,9 @@ fn a_majority_waits_for_the_only_node_that_knows_what_was_acknowledged() {
 fn mid_rollout(trio: &mut Trio) -> (Node<Jobs<1000>>, [Node<Jobs<5>>; 2]) {
     let [one, two, three] = [1, 2, 3].map(|id| trio.start::<Jobs<1000>>(id));
     assert_eq!(patient(&one).propose(1), Ok(true));
-    [&two, &three].into_iter().for_each(|node| catch_up(node, &one));
+    for node in [&two, &three] {
+        catch_up(node, &one);
+    }
     wait(one.transfer_leadership(1)).unwrap();
     let new = [two, three].map(|old| {
         old.stop_blocking().unwrap();
@@ -251,7 +267,9 @@ fn a_leader_acknowledges_nothing_that_a_majority_of_new_programs_would_undo() {
     one.stop_blocking().unwrap();
     let again = [2, 3].map(|id| trio.start::<Jobs<5>>(id));
     until(|| unready(&again[0]).expect("it is ready").contains("waits to hear from S1"));
-    again.iter().for_each(|node| node.stop_blocking().unwrap());
+    for node in again.iter() {
+        node.stop_blocking().unwrap();
+    }
     let back = [1, 2, 3].map(|id| trio.start::<Jobs<1000>>(id));
     assert_eq!(patient(&back[1]).query(()), Ok(102));
 }
@@ -568,7 +586,9 @@ fn a_cluster_takes_a_new_version_node_by_node_and_can_go_back_until_the_raise() 
     let mut trio = Trio::new();
     let [one, two, three] = [1, 2, 3].map(|id| trio.start::<First>(id));
     assert_eq!(patient(&one).propose(FirstCommand::Add(99)), Ok(99));
-    [&two, &three].into_iter().for_each(|node| catch_up(node, &one));
+    for node in [&two, &three] {
+        catch_up(node, &one);
+    }
     let [one, two] = [one, two].map(|old| {
         old.stop_blocking().unwrap();
         let new = trio.start::<Second>(old.id().0);
@@ -577,8 +597,9 @@ fn a_cluster_takes_a_new_version_node_by_node_and_can_go_back_until_the_raise() 
     });
     wait(one.transfer_leadership(1)).unwrap();
     // Enough for a snapshot, which the earlier program must read.
-    (1..=50)
-        .for_each(|it| assert_eq!(patient(&one).propose(SecondCommand::Add(10)), Ok(99 + 10 * it)));
+    for it in 1..=50 {
+        assert_eq!(patient(&one).propose(SecondCommand::Add(10)), Ok(99 + 10 * it));
+    }
     assert_eq!(patient(&two).propose(SecondCommand::Reset), Err(Error::NotUnderstood));
     assert_has(
         &wait(two.raise_version()).unwrap_err().to_string(),
@@ -606,7 +627,9 @@ fn a_cluster_takes_a_new_version_node_by_node_and_can_go_back_until_the_raise() 
         (versions.in_force, versions.members.into_values().collect()),
         (2, vec![Some(2); 3])
     );
-    [&one, &two].into_iter().for_each(|node| catch_up(&three, node));
+    for node in [&one, &two] {
+        catch_up(&three, node);
+    }
     three.stop_blocking().unwrap();
     let refused = trio.try_start::<First>(3).unwrap_err().to_string();
     assert_has(&refused, &["version 2 of `sum` is active, but this binary has version 1"]);

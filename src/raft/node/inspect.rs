@@ -181,7 +181,9 @@ pub impl Node {
     fn normalize_for_exploration(&mut self) {
         match &mut self.role {
             Role::Follower(follower) => {
-                follower.leader.iter_mut().for_each(|leader| leader.round = Round(0));
+                for leader in follower.leader.iter_mut() {
+                    leader.round = Round(0);
+                }
             }
             Role::PreCandidate(campaign) | Role::Candidate(campaign) => {
                 campaign.votes.retain(|(_, granted)| *granted);
@@ -201,7 +203,9 @@ pub impl Node {
                 for peer in &mut leader.peers {
                     peer.heard_at = Some(now);
                     if let ProgressState::Replicate { in_flight } = &mut peer.state {
-                        in_flight.iter_mut().for_each(|sent| sent.round = Round(0));
+                        for sent in in_flight.iter_mut() {
+                            sent.round = Round(0);
+                        }
                     }
                     if peer.caught_up {
                         // While time stands still, every later catch-up round is fast enough, too.

@@ -126,7 +126,11 @@ impl Node {
         };
         match want {
             [] => reply(None),
-            parts => parts.iter().for_each(|part| reply(Some(*part))),
+            parts => {
+                for part in parts.iter() {
+                    reply(Some(*part));
+                }
+            }
         }
     }
 

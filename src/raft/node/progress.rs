@@ -376,7 +376,9 @@ mod tests {
     fn replicating(matched: u64, sent: &[u64]) -> Progress {
         let mut progress = Progress::new(ServerId(2), Index(matched));
         progress.on_matched(Index(matched));
-        sent.iter().for_each(|last| progress.on_sent(message(*last)));
+        for last in sent.iter() {
+            progress.on_sent(message(*last));
+        }
         progress
     }
 

@@ -128,7 +128,9 @@ impl Node {
         match &mut self.role {
             Role::Follower(Follower { leader: Some(leader), .. }) => {
                 leader.heard_at = now.min(leader.heard_at);
-                leader.reads.iter_mut().for_each(|(_, asked_at)| *asked_at = now.min(*asked_at));
+                for (_, asked_at) in leader.reads.iter_mut() {
+                    *asked_at = now.min(*asked_at);
+                }
             }
             Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => {}
             Role::Leader(leader) => {
@@ -150,7 +152,9 @@ impl Node {
                     peer.catching_up = peer.catching_up.map(|(goal, _)| (goal, now));
                 }
                 leader.confirmed.1 = now.min(leader.confirmed.1);
-                leader.rounds.iter_mut().for_each(|(_, began)| *began = now.min(*began));
+                for (_, began) in leader.rounds.iter_mut() {
+                    *began = now.min(*began);
+                }
             }
         }
     }

@@ -151,7 +151,9 @@ impl Node {
         });
         self.refresh_peers(context.now);
         if let Role::Leader(leader) = &mut self.role {
-            leader.peers.iter_mut().for_each(Progress::become_replicate);
+            for progress in leader.peers.iter_mut() {
+                progress.become_replicate();
+            }
         }
         self.report_role(RoleChangeReason::VotesWon, context);
         self.append_no_op(context);

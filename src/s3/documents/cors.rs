@@ -37,7 +37,9 @@ pub(super) fn show(rules: &[CorsRule]) -> Response {
             xml.element("CORSRule", |xml| {
                 xml.optional("ID", Some(id).filter(|id| !id.is_empty()));
                 for (name, list) in LISTS.iter().zip([origins, methods, headers, expose_headers]) {
-                    list.iter().for_each(|item| xml.text(name, item));
+                    for item in list.iter() {
+                        xml.text(name, item);
+                    }
                 }
                 xml.optional("MaxAgeSeconds", *max_age);
             });

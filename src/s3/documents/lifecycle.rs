@@ -95,7 +95,9 @@ pub(super) fn show(rules: &[ExpiryRule], wording: &str) -> Response {
     let response = match parse(wording.as_bytes()) {
         Ok((worded, text)) if worded == rules => of_xml(text.into()),
         _ => document(ROOT, |xml| {
-            rules.iter().for_each(|rule| xml.element("Rule", |xml| write_rule(xml, rule)));
+            for rule in rules.iter() {
+                xml.element("Rule", |xml| write_rule(xml, rule));
+            }
         }),
     };
     // Amazon's default, which OpenTofu waits to read back.

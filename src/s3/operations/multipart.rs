@@ -107,7 +107,9 @@ impl Call<'_> {
         let Answer::Part(part) = answer else { return Err(unexpected()) };
         let kept = Checksum::from_stored(part.label.checksum.as_deref());
         let mut response = empty(StatusCode::OK).with("etag", &quoted(&part.label.etag));
-        sent.iter().chain(&kept).for_each(|checksum| checksum.set_header(&mut response));
+        for checksum in sent.iter().chain(&kept) {
+            checksum.set_header(&mut response);
+        }
         Ok(response)
     }
 

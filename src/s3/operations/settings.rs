@@ -37,7 +37,11 @@ impl Call<'_> {
         let settings = self.settings(Access::Read).await?;
         let missing = |code| Err(documents::missing(subresource, code));
         let show = |root, content: &[Element]| {
-            Ok(document(root, |xml| content.iter().for_each(|(name, text)| xml.text(name, text))))
+            Ok(document(root, |xml| {
+                for (name, text) in content.iter() {
+                    xml.text(name, text);
+                }
+            }))
         };
         match default {
             _ if *subresource == BLOCK && self.note(BLOCK_NOTE).await?.is_some() => {

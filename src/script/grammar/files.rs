@@ -360,7 +360,11 @@ impl FileCommand {
             | Self::Copy { file, .. }
             | Self::Attribute { file, .. }
             | Self::Stat { file, .. } => visit(Reference::File(file)),
-            Self::Batch(parts) => parts.iter_mut().for_each(|part| part.for_each_reference(visit)),
+            Self::Batch(parts) => {
+                for part in parts.iter_mut() {
+                    part.for_each_reference(visit);
+                }
+            }
         }
     }
 }

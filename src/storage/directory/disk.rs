@@ -94,7 +94,11 @@ impl Worker {
 
     fn spawn(mut self) -> io::Result<Runner> {
         let (orders, batches) = sync_channel(1);
-        let work = move || batches.into_iter().for_each(|job| self.apply(job, None));
+        let work = move || {
+            for job in batches {
+                self.apply(job, None);
+            }
+        };
         let thread = thread::Builder::new().name("jangada-disk".to_owned()).spawn(work)?;
         Ok(Runner::Thread(orders, thread))
     }

@@ -484,8 +484,9 @@ impl<D: Disk> Storage for SegmentLog<D> {
             recovering = false;
         }
         let mut log = Vec::with_capacity((self.log.last.index - self.log.base.index) as usize);
-        read_in_batches(self, self.log.base.index)
-            .for_each(|it| log.extend(it.iter().map(Entry::meta)));
+        for it in read_in_batches(self, self.log.base.index) {
+            log.extend(it.iter().map(Entry::meta));
+        }
         let persistent = PersistentState {
             current_term: term,
             voted_for,

@@ -202,7 +202,9 @@ impl Extraction<'_> {
             }
         }));
         let outcomes = on_thread(|| Vec::from_iter(jobs.into_iter().map(|job| job()))).await;
-        batch.iter().zip(outcomes).for_each(|(file, outcome)| self.record(name_of(file), outcome));
+        for (file, outcome) in batch.iter().zip(outcomes) {
+            self.record(name_of(file), outcome);
+        }
         (self.progress)(batch.iter().map(|it| it.details.info.size).sum());
         Ok(())
     }

@@ -213,7 +213,9 @@ impl<'a> Run<'a> {
              the source, or raise --max-delete"
         );
         self.report.fail("", &Error::Conflict(reason));
-        doomed().for_each(|path| self.report.skip(path.as_bytes(), &Reason::MaxDelete));
+        for path in doomed() {
+            self.report.skip(path.as_bytes(), &Reason::MaxDelete);
+        }
         BTreeSet::new()
     }
 
@@ -233,13 +235,19 @@ impl<'a> Run<'a> {
             };
             match self.route {
                 _ if self.report.has_failures() => {
-                    entries
-                        .iter()
-                        .for_each(|it| self.report.skip(it.0.as_bytes(), &Reason::AfterFailure));
+                    for it in entries.iter() {
+                        self.report.skip(it.0.as_bytes(), &Reason::AfterFailure);
+                    }
                 }
-                _ if self.settings.dry_run => entries.iter().for_each(|it| record(it.0, Ok(()))),
+                _ if self.settings.dry_run => {
+                    for it in entries.iter() {
+                        record(it.0, Ok(()));
+                    }
+                }
                 Route::Down(_, local) => {
-                    entries.iter().for_each(|(path, it)| record(path, local.delete(path, it)));
+                    for (path, it) in entries.iter() {
+                        record(path, local.delete(path, it));
+                    }
                 }
                 Route::Up(_, stored, _) | Route::Within(_, stored, _) => {
                     let files: Vec<_> = entries.iter().filter_map(|it| it.1.stored()).collect();

@@ -163,7 +163,9 @@ impl Incident {
             };
             if number < first {
                 window.covers.start = at;
-                kept.iter().for_each(|kept| window.before.apply(kept));
+                for kept in kept.iter() {
+                    window.before.apply(kept);
+                }
             } else {
                 window.items.extend(kept);
             }

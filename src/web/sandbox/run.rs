@@ -69,7 +69,9 @@ impl Run {
         let Some(lesson) = lessons::worked_on_in(&text) else {
             let run = Self::at_ending(title, Talk::parse(&text), 0, budget)?;
             let run = Self { wall, text, ..run }.play_through(0, script.at.0)?;
-            run.talk.doubts().for_each(|doubt| run.transcript.add(LineKind::Error, doubt));
+            for doubt in run.talk.doubts() {
+                run.transcript.add(LineKind::Error, doubt);
+            }
             return Ok(run);
         };
         let text = jangada_console::internal::as_saved(&lesson, &text)?;
@@ -123,7 +125,9 @@ impl Run {
         self.talk.time(stop, debugger.timeline().steps(), debugger.now());
         self.jump(at)?;
         self.transcript.take();
-        failed.into_iter().for_each(|(step, failure)| self.report(step, failure));
+        for (step, failure) in failed {
+            self.report(step, failure);
+        }
         Ok(self)
     }
 

@@ -54,7 +54,9 @@ impl Talk {
             }
             stop.caption.text.truncate(stop.caption.text.trim_end().len());
             if !stop.caption.text.is_empty() {
-                stops.last_mut().into_iter().for_each(|last| last.lines.end = first);
+                for last in stops.last_mut() {
+                    last.lines.end = first;
+                }
                 stops.push(stop);
             } else if let Some(last) = stops.last_mut() {
                 last.add_line(line);
@@ -99,7 +101,9 @@ impl Talk {
     pub(super) fn scenario_with(&self, stop: usize) -> String {
         let mut lines: Vec<&str> = self.source.split('\n').collect();
         let mut is_kept = vec![false; self.stops.len()];
-        self.path_through(stop).into_iter().for_each(|place| is_kept[place] = true);
+        for place in self.path_through(stop) {
+            is_kept[place] = true;
+        }
         for (other, _) in self.stops.iter().zip(is_kept).filter(|(_, is_kept)| !is_kept) {
             let end = lines.len().min(other.lines.end - 1);
             lines[other.lines.start - 1..end].fill("");

@@ -41,7 +41,9 @@ pub(crate) async fn eventually<T>(
 pub(crate) async fn heal(cluster: &Cluster, rng: &mut Rng) -> Check {
     let sound: Vec<_> = cluster.machines().into_iter().filter(|it| !it.is_damaged.get()).collect();
     eventually("heals", async || health(cluster).await).await?;
-    sound.iter().for_each(|it| it.is_unreliable.set(false));
+    for it in sound.iter() {
+        it.is_unreliable.set(false);
+    }
     restore_limits(cluster, rng).await?;
     cluster.note("the cluster is healthy");
     cluster.healed.set(true);

@@ -136,7 +136,9 @@ impl Folder {
     }
 
     pub(super) fn sync(&mut self) {
-        self.changes.drain(..).for_each(|change| change.apply(&mut self.durable));
+        for change in self.changes.drain(..) {
+            change.apply(&mut self.durable);
+        }
     }
 
     fn change(&mut self, change: NameChange) {
@@ -148,7 +150,9 @@ impl Folder {
         self.changes.retain(|_| rng.chance(0.5));
         self.sync();
         self.names.clone_from(&self.durable);
-        self.names.values().for_each(|node| node.crash(rng));
+        for node in self.names.values() {
+            node.crash(rng);
+        }
     }
 }
 

@@ -98,7 +98,9 @@ impl History {
 
     /// Commits all that another cluster has committed since its founding.
     pub(crate) fn repeat(&self, other: &Self) {
-        other.0.borrow().log.values().for_each(|entry| self.0.borrow_mut().append(entry));
+        for entry in other.0.borrow().log.values() {
+            self.0.borrow_mut().append(entry);
+        }
     }
 
     /// Opens the window of a call, which is about to make its first attempt.

@@ -169,7 +169,9 @@ impl Drop for Fault {
     fn drop(&mut self) {
         let mut state = self.0.state();
         state.links.faults.remove(&self.1);
-        state.connections.values_mut().flatten().for_each(End::wake);
+        for end in state.connections.values_mut().flatten() {
+            end.wake();
+        }
     }
 }
 

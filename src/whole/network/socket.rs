@@ -58,7 +58,9 @@ impl Waiter {
     }
 
     fn wake(&mut self) {
-        self.waker.take().into_iter().for_each(Waker::wake);
+        for waker in self.waker.take() {
+            waker.wake();
+        }
     }
 }
 

@@ -210,7 +210,9 @@ impl Restore<'_> {
         let RestoreReport { stored, present, failed, not_tried, skipped_markers, losses, .. } =
             report;
         run.note(format_args!("{stored} stored, {present} present, {} failed", failed.len()));
-        (0..*stored).for_each(|_| self.cluster.count("files restored"));
+        for _ in 0..*stored {
+            self.cluster.count("files restored");
+        }
         let counted = stored + present + failed.len() + not_tried + skipped_markers.len();
         let all = self.saved.files.len();
         ensure!(counted == all, BRINGS_ALL_BACK, "{all} files were saved: {report:?}");

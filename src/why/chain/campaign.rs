@@ -99,7 +99,9 @@ impl ChainBuilder<'_> {
             // The last leader may have lost its majority through servers that are back by now.
             let then = self.run_log().events().find(|it| it.at > since).map(|it| it.seq);
             if let Some(then) = then.filter(|then| self.outage(last, *then).is_none()) {
-                self.members.voters().into_iter().for_each(|id| self.add_outage(id, then));
+                for id in self.members.voters() {
+                    self.add_outage(id, then);
+                }
             }
         }
         let status = self.observation.statuses.last();

@@ -177,20 +177,26 @@ impl RunLog {
     /// Records what a fact from a sandbox's server says about the watched index.
     pub fn record_fact(&mut self, at: Time, fact: &Fact<'_>) {
         let events = self.watch.as_mut().map(|watch| watch.see_fact(fact));
-        events.into_iter().flatten().for_each(|event| self.add_event(at, event));
+        for event in events.into_iter().flatten() {
+            self.add_event(at, event);
+        }
     }
 
     /// Records the commit index of a replayed core, and its entry at the watched index.
     pub fn record_core(&mut self, at: Time, node: &Node) {
         self.committed = self.committed.max(node.commit_index());
         let events = self.watch.as_mut().map(|watch| watch.see_core(node));
-        events.into_iter().flatten().for_each(|event| self.add_event(at, event));
+        for event in events.into_iter().flatten() {
+            self.add_event(at, event);
+        }
     }
 
     /// Records these lines of a trace, up to this moment.
     pub fn of(lines: &[TraceEvent], until: Time) -> Self {
         let mut run_log = Self::new(true);
-        lines.iter().filter(|line| line.at <= until).for_each(|line| run_log.line(line));
+        for line in lines.iter().filter(|line| line.at <= until) {
+            run_log.line(line);
+        }
         run_log
     }
 
@@ -440,7 +446,9 @@ impl RunLog {
 
     fn ended(&mut self, server: ServerId, how: &str) -> Event {
         self.roles.remove(&server);
-        self.watch.iter_mut().for_each(|watch| watch.forget(server));
+        for watch in self.watch.iter_mut() {
+            watch.forget(server);
+        }
         // The advice after the first sentence is not part of what happened.
         let how = how.split(". ").next().unwrap_or(how).to_owned();
         Event::Ended { server, how }

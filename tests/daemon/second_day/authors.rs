@@ -66,6 +66,8 @@ fn every_change_and_administrative_act_has_its_author() {
     site.servers.remove(&1);
     site.run("rmdir disk/1/audit; jangada mv blocked missed");
     site.start(1, 1, "");
-    ["blocked", "missed"].into_iter().for_each(|name| drop(logged(&site, 1, &[("name", name)])));
+    for name in ["blocked", "missed"] {
+        drop(logged(&site, 1, &[("name", name)]));
+    }
     assert!(!site.read("disk/1/audit").contains("box/a"));
 }

@@ -69,7 +69,9 @@ fn no_write_fails_during_the_chores_of_the_manual() {
     site.servers.clear();
     site.start(1, 1, "");
     site.run("grep '^6 10.0.0.6:4006' disk/1/data/addresses");
-    [5, 6].into_iter().for_each(|id| site.start(id, id, ""));
+    for id in [5, 6] {
+        site.start(id, id, "");
+    }
     assert_eq!(site.run("jangada cat logs/a/numbers"), load.text());
 }
 

@@ -51,7 +51,9 @@ impl Site {
     fn of_three() -> Option<Self> {
         let mut site = Self::create("10.0.0.1,10.0.0.2,10.0.0.3 --s3 --host all.example")?;
         site.run(r#"echo 'audit-log = "audit"' | tee -a prod/?/?.toml"#);
-        (1..=3).for_each(|id| site.start(id, id, ""));
+        for id in 1..=3 {
+            site.start(id, id, "");
+        }
         site.expect_findings(&[]);
         Some(site)
     }

@@ -15,7 +15,9 @@ const REVOKE: &str =
 impl Site {
     fn with_archive() -> Option<Self> {
         let mut site = Self::create(&format!("{HOSTS} {ARCHIVE}"))?;
-        (1..=3).for_each(|id| site.start(id, id, ""));
+        for id in 1..=3 {
+            site.start(id, id, "");
+        }
         site.expect_findings(&[]);
         Some(site)
     }
@@ -27,7 +29,9 @@ impl Site {
             "rm -r disk/*; mv prod/archive saved; rm -r prod
             jangada cluster create {HOSTS} --dir prod {ARCHIVE} --archive-key saved/archive-key"
         ));
-        (1..=3).for_each(|id| self.start(id, id, ""));
+        for id in 1..=3 {
+            self.start(id, id, "");
+        }
         self.expect_findings(&["data_missing"]);
     }
 
@@ -56,7 +60,9 @@ fn a_salvage_keeps_the_revocations_that_only_the_archive_has() {
     site.run("echo later | jangada put - docs/b; jangada archive now");
     site.servers.clear();
     site.run("rm -r disk/[12]/data");
-    (1..=3).for_each(|id| site.start(id, id, ""));
+    for id in 1..=3 {
+        site.start(id, id, "");
+    }
     site.expect_refusal("jangada doctor", "The archive has later writes");
     site.servers.clear();
 
@@ -125,7 +131,9 @@ fn each_step_after_the_loss_of_all_servers_can_be_interrupted() {
     // Step 3 is interrupted before the last server has started, and after that.
     for servers in [2, 3, 3] {
         site.servers.clear();
-        (1..=servers).for_each(|id| site.start(id, id, ""));
+        for id in 1..=servers {
+            site.start(id, id, "");
+        }
     }
     site.expect_findings(&["data_missing"]);
 
@@ -135,7 +143,9 @@ fn each_step_after_the_loss_of_all_servers_can_be_interrupted() {
     let list = "jangada ls many/ --names 2>/dev/null || true";
     until("a file is restored", || site.run(list).find("many/"));
     drop(running);
-    (1..=3).for_each(|id| site.start(id, id, ""));
+    for id in 1..=3 {
+        site.start(id, id, "");
+    }
 
     site.run(restore);
     site.run("jangada sync --down many restored; diff -r many restored; jangada archive now");
@@ -153,7 +163,9 @@ fn a_restore_is_reported_until_it_is_complete_and_can_be_repeated() {
     let restore = "jangada archive restore --credentials";
     site.expect(&format!("trap '' XFSZ; ulimit -f 1000; ! TMPDIR=$PWD {restore}"), "1 failed");
     site.run("jangada archive now");
-    (1..=3).for_each(|id| site.start(id, id, ""));
+    for id in 1..=3 {
+        site.start(id, id, "");
+    }
     site.expect_findings(&["not_restored", "unfinished"]);
     assert_eq!(site.access(), [true; 3]);
     site.expect_refusal("jangada archive restore --replace", "several clusters");
@@ -205,7 +217,9 @@ fn a_disk_that_was_rolled_back_is_reported_until_that_is_dismissed() {
     until("the incident is saved", || site.run("cat disk/?/data/incidents || true").find("rolled"));
     site.wait_until_all_have_applied();
 
-    (1..=3).for_each(|id| site.start(id, id, ""));
+    for id in 1..=3 {
+        site.start(id, id, "");
+    }
     site.expect_findings(&["disk_rolled_back"]);
     site.run("jangada token create reader read,write >reader.token");
     site.expect_refusal(
@@ -214,7 +228,9 @@ fn a_disk_that_was_rolled_back_is_reported_until_that_is_dismissed() {
     );
     site.expect_refusal("jangada doctor --dismiss rollback", "no finding has the name");
     site.run("jangada doctor --dismiss rollback-of-S2");
-    (1..=3).for_each(|id| site.start(id, id, ""));
+    for id in 1..=3 {
+        site.start(id, id, "");
+    }
     site.expect_findings(&[]);
 }
 
@@ -252,7 +268,9 @@ fn nobody_recommends_a_removed_server_without_a_warning() {
     until("S3 knows of its removal", || site.read("disk/3/data/removed").find("\n3\n"));
     site.servers.clear();
     site.run("rm -r disk/[12]/data");
-    (1..=2).for_each(|id| site.start(id, id, ""));
+    for id in 1..=2 {
+        site.start(id, id, "");
+    }
     site.expect_refusal("jangada doctor", "the server at https://10.0.0.4:3004, which did not");
     site.servers.clear();
     site.expect_refusal("jangada salvage disk/1/data --in-place", "has no data");

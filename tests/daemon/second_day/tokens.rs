@@ -58,7 +58,9 @@ fn applications_keep_their_credentials_after_a_restore_into_a_new_cluster() {
     site.servers.clear();
     site.run("rm -r disk/*; mv prod old");
     site.run("jangada cluster create 10.0.0.1,10.0.0.2,10.0.0.3 --s3 --dir prod");
-    (1..=3).for_each(|id| site.start(id, id, ""));
+    for id in 1..=3 {
+        site.start(id, id, "");
+    }
     site.expect("jangada restore saved", "--credentials");
     assert_eq!(answers(&site, "app.token"), "401 401 401 ");
     site.expect_refusal("jangada restore plain --credentials", "has no keys and tokens");
@@ -68,7 +70,9 @@ fn applications_keep_their_credentials_after_a_restore_into_a_new_cluster() {
         "jangada restore saved --credentials --partial",
         "is not the secret of the access key `web`",
     );
-    (1..=3).for_each(|id| site.start(id, id, "--s3-secret ../old/1/s3-secret"));
+    for id in 1..=3 {
+        site.start(id, id, "--s3-secret ../old/1/s3-secret");
+    }
     site.expect("jangada restore saved --credentials", "the access key `web` is accepted again");
     site.expect("jangada limits -o json", r#""files":77"#);
     site.run(&s3_put("box/a"));
@@ -135,15 +139,21 @@ fn a_server_that_has_missed_a_revocation_neither_writes_nor_reads_for_the_token(
     site.start(3, 3, "");
     let commands = ["rm a", "cat a"]
         .map(|it| site.spawn(&format!("exec jangada {it} --endpoints https://10.0.0.3:3003")));
-    (1..=2).for_each(|id| site.start(id, id, ""));
-    commands.iter().for_each(|command| drop(command.wait_for("has been revoked")));
+    for id in 1..=2 {
+        site.start(id, id, "");
+    }
+    for command in commands.iter() {
+        drop(command.wait_for("has been revoked"));
+    }
 
     // A new cluster from the same folder has only the revoked token, which must last through the
     // restore.
     site.run("jangada backup saved --token-file new.token");
     site.servers.clear();
     site.run("rm -r disk/*");
-    (1..=3).for_each(|id| site.start(id, id, ""));
+    for id in 1..=3 {
+        site.start(id, id, "");
+    }
     site.expect_refusal("jangada restore saved --credentials", "create another token");
     site.expect_refusal(
         "jangada restore saved --credentials --partial",
@@ -181,7 +191,9 @@ fn a_scope_holds_at_every_server_and_after_a_restore() {
     check(&site);
     site.servers.clear();
     site.run("rm -r disk/* prod; jangada cluster create 10.0.0.1,10.0.0.2,10.0.0.3 --dir prod");
-    (1..=3).for_each(|id| site.start(id, id, ""));
+    for id in 1..=3 {
+        site.start(id, id, "");
+    }
     site.run("jangada restore saved --credentials");
     site.expect("jangada token list", "read,write,prefix=app/,prefix=shared/app/");
     check(&site);

@@ -131,7 +131,9 @@ impl Rig {
                 }
             }
         }
-        probes.iter().for_each(Probe::stop);
+        for probe in probes.iter() {
+            probe.stop();
+        }
         table.add(&format!("beside {title}: s"), JANGADA, began.elapsed().as_secs_f64());
         for (request, probe) in REQUESTS.into_iter().zip(probes) {
             let latency = probe.finish().context(request)?;

@@ -82,7 +82,9 @@ impl Probe {
     /// Lets no more requests become due.
     pub(crate) fn stop(&self) {
         self.end.get_or_init(Instant::now);
-        self.threads.iter().for_each(|it| it.thread().unpark());
+        for handle in self.threads.iter() {
+            handle.thread().unpark();
+        }
     }
 }
 

@@ -85,8 +85,12 @@ impl Processes {
     }
 
     pub(crate) fn stop(&mut self) {
-        self.children.iter_mut().for_each(|child| child.signal(self.signal));
-        self.children.drain(..).for_each(|mut child| child.wait());
+        for child in self.children.iter_mut() {
+            child.signal(self.signal);
+        }
+        for mut child in self.children.drain(..) {
+            child.wait();
+        }
         self.servers.clear();
     }
 }

@@ -235,8 +235,12 @@ impl ClientCommand for Verify {
         let verdict = archive.verify(&points, &progress_on(&bar)).await;
         bar.finish_and_clear();
         let verdict = verdict?;
-        verdict.faults.iter().for_each(|fault| print_error(&format!("jangada: {fault}")));
-        verdict.warnings.iter().for_each(|it| screen.say(format_args!("jangada: warning: {it}")));
+        for fault in verdict.faults.iter() {
+            print_error(&format!("jangada: {fault}"));
+        }
+        for it in verdict.warnings.iter() {
+            screen.say(format_args!("jangada: warning: {it}"));
+        }
         for name in &verdict.damaged_files {
             print_error(&format!("jangada: `{name}` cannot be restored"));
         }

@@ -254,9 +254,10 @@ impl Backup {
 
     /// Says what was saved, but not on standard output if the backup is there.
     fn show(&self, screen: &Screen, summary: &Value, message: String) -> Result<(), Failure> {
-        match is_standard_output(&self.dir) {
-            true if screen.is_json() => screen.say(summary),
-            _ => screen.show(summary, message)?,
+        if is_standard_output(&self.dir) && screen.is_json() {
+            screen.say(summary);
+        } else {
+            screen.show(summary, message)?;
         }
         Ok(())
     }

@@ -27,7 +27,9 @@ pub(super) fn verification(
 ) -> Result<(), Failure> {
     let Verification { backup, damaged, doubt, .. } = found;
     print_failures(damaged);
-    doubt.iter().for_each(|doubt| warn(format!("{what}: {doubt}")));
+    for doubt in doubt.iter() {
+        warn(format!("{what}: {doubt}"));
+    }
     if let Some(why) = backup.staleness() {
         warn(format!("{what} may lack acknowledged writes: {why}"));
     }
@@ -75,7 +77,9 @@ pub(super) fn require_complete(backup: &Backup) -> Result<(), Failure> {
 /// Reports what a restore has done to keys, tokens and limits, and returns the failure with which
 /// to end.
 pub(super) fn credentials(done: &RestoredCredentials) -> Result<(), Failure> {
-    done.effects.iter().for_each(|effect| print_error(effect));
+    for effect in done.effects.iter() {
+        print_error(effect);
+    }
     for FailedFile { name, error, .. } in &done.refused {
         warn(format!("not restored: the key or token `{name}`: {error}"));
     }
@@ -113,7 +117,9 @@ pub(super) fn plan(screen: &Screen, plan: &RestorePlan<'_>) -> Result<(), Failur
         Vec::from_iter(plan.files().map(|(entry, replaces)| (&*entry.name, replaces)));
     written.sort_unstable();
     let buckets = Vec::from_iter(plan.changed_buckets().map(|(name, _)| name));
-    doubts.iter().for_each(warn);
+    for doubt in doubts.iter() {
+        warn(doubt);
+    }
     print_failures(failed);
     print_unconfigured(unconfigured_buckets);
     let mut lines = Vec::new();
@@ -168,10 +174,14 @@ pub(in crate::cli) fn dry_run(
 
 pub(super) fn restore(screen: &Screen, report: &RestoreReport) -> Result<(), Failure> {
     let RestoreReport { stored, present, failed, not_tried, skipped_markers, .. } = report;
-    report.doubts.iter().for_each(warn);
+    for doubt in report.doubts.iter() {
+        warn(doubt);
+    }
     let mut lacking = BTreeMap::<_, Vec<_>>::new();
     for loss in &report.losses {
-        loss.lacks.iter().for_each(|what| lacking.entry(*what).or_default().push(&loss.name));
+        for what in loss.lacks.iter() {
+            lacking.entry(*what).or_default().push(&loss.name);
+        }
     }
     for (what, names) in &lacking {
         warn(format!("not restored: `{what}` of {}: {}", files(names.len()), some_of(names)));
@@ -193,7 +203,9 @@ pub(super) fn restore(screen: &Screen, report: &RestoreReport) -> Result<(), Fai
         );
     }
     if !screen.is_json() {
-        left_out(&report.left_out).for_each(|it| screen.say(format!("left out: {it}")));
+        for line in left_out(&report.left_out) {
+            screen.say(format!("left out: {line}"));
+        }
     }
     print_failures(failed);
     print_unconfigured(&report.unconfigured_buckets);

@@ -132,7 +132,9 @@ impl Set {
                 )?);
             }
         };
-        describe(&bucket).iter().for_each(|line| screen.say(line));
+        for line in describe(&bucket).iter() {
+            screen.say(line);
+        }
         let BucketSettings { public_read, public_list, expiry, .. } = &bucket.settings;
         let name = &self.name;
         let mut prefixes =

@@ -189,11 +189,9 @@ impl FileApi {
                 .query(Query::Tokens { known: None })
                 .await?;
             let Answer::Tokens { tokens, .. } = found.answer else { return Err(unexpected()) };
-            self.shared
-                .config
-                .tokens
-                .iter()
-                .for_each(|own| own.set_replicated(found.index.0, &tokens));
+            for own in self.shared.config.tokens.iter() {
+                own.set_replicated(found.index.0, &tokens);
+            }
             all = tokens;
         }
         let mut in_file = self.tokens_in_file();

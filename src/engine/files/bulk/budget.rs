@@ -235,7 +235,9 @@ mod tests {
     fn after_slow_probes() -> Leader {
         let mut leader = Leader::default();
         leader.commit(100, 1);
-        (0..50).for_each(|_| leader.commit_chunk(10));
+        for _ in 0..50 {
+            leader.commit_chunk(10);
+        }
         assert_eq!(leader.probe(true, 50), PROBES);
         leader
     }
@@ -245,7 +247,9 @@ mod tests {
         let mut leader = after_slow_probes();
         leader.commit_chunk(10);
         assert_eq!(leader.probe(false, 1), PROBES);
-        (0..5).for_each(|_| leader.commit_chunk(10));
+        for _ in 0..5 {
+            leader.commit_chunk(10);
+        }
         assert!(leader.budget.limit.unwrap() < MIB, "{:?}", leader.budget.limit);
     }
 

@@ -76,7 +76,9 @@ impl MachineHome {
                     let _runtime = runtime.enter();
                     let local = LocalSet::new();
                     let _local = local.enter();
-                    system.into_iter().for_each(System::set_current);
+                    for system in system {
+                        System::set_current(system);
+                    }
                     let jobs =
                         std::iter::from_fn(|| runtime.block_on(local.run_until(jobs.recv())));
                     thread.get_or_init(|| std::thread::current().id());

@@ -98,7 +98,9 @@ impl StudentServer {
             Err(why) => return self.fail(why, ctx),
         };
         self.shared.set_role(step.state.role, step.state.term);
-        step.violations.into_iter().for_each(|it| self.recorder.record_violation(it));
+        for violation in step.violations {
+            self.recorder.record_violation(violation);
+        }
         let applied_before = self.reporter.applied_since_snapshot();
         self.reporter.update(input, step.state, step.log, !step.sent.is_empty());
         for (to, message, encoded) in step.sent {

@@ -53,7 +53,9 @@ impl Reporter {
             self.start(log.unwrap_or_default());
         } else {
             self.vote_and_role(&old, input);
-            log.into_iter().for_each(|log| self.replace_log(log));
+            for log in log {
+                self.replace_log(log);
+            }
         }
         self.storage.sync(self.recorder.clock().now());
         let server = self.server;

@@ -151,7 +151,9 @@ impl OnDisk {
         match opened {
             Ok((runner, reports)) => {
                 self.runner = Some(runner);
-                reports.into_iter().for_each(|report| self.on_report(report, ctx));
+                for report in reports {
+                    self.on_report(report, ctx);
+                }
             }
             Err(reason) => self.fail_machine(reason),
         }
@@ -183,7 +185,9 @@ impl OnDisk {
         {
             self.is_idle = false;
             self.job_began = Instant::now();
-            runner.run(job).into_iter().for_each(|report| self.on_report(report, ctx));
+            for report in runner.run(job) {
+                self.on_report(report, ctx);
+            }
         }
     }
 

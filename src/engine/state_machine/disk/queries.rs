@@ -94,10 +94,14 @@ impl OnDisk {
         let is_blocked = !self.is_idle && self.job_began.elapsed() >= BLOCKED_AFTER;
         let is_stuck =
             |it: &mut Query| probe.is_for(&it.query) && (is_blocked || !queries.is_ready(it, *at));
-        base.waiting.extract_if(.., is_stuck).for_each(|it| answer(it.reply, BUSY));
+        for query in base.waiting.extract_if(.., is_stuck) {
+            answer(query.reply, BUSY);
+        }
         let mut is_queued = base.waiting.iter().any(|it| probe.is_for(&it.query));
         for (.., reply) in queries.in_job.iter_mut().filter(|(it, ..)| probe.is_for(it)) {
-            reply.take_if(|_| is_blocked).into_iter().for_each(|reply| answer(reply, BUSY));
+            for reply in reply.take_if(|_| is_blocked) {
+                answer(reply, BUSY);
+            }
             is_queued |= reply.is_some();
         }
         if is_queued { Progress::Queued } else { Progress::Absent }
@@ -108,7 +112,9 @@ impl OnDisk {
         let Self { queries, base, at, .. } = self;
         // The gate may have stopped allowing stale reads since the server accepted these queries.
         if base.shared.closed_gate().is_some_and(|gate| !gate.admits_stale_reads()) {
-            base.waiting.drain(..).for_each(|query| answer(query.reply, BUSY));
+            for query in base.waiting.drain(..) {
+                answer(query.reply, BUSY);
+            }
         }
         let is_long = queries.is_long(base.waiting.iter().find(|it| queries.is_ready(it, *at))?);
         let fits = |it: &mut Query| it.index <= *at && queries.is_long(it) == is_long;

@@ -127,7 +127,9 @@ fn replacing_a_small_file_costs_little_however_many_there_are() {
     disk.check(&harness.store);
 
     let mut before = disk.chunks.chunks.borrow().clone();
-    (0..100).for_each(|number| drop(harness.delete(&format!("file/{}", 1 + number * 293))));
+    for number in 0..100 {
+        drop(harness.delete(&format!("file/{}", 1 + number * 293)));
+    }
     disk.take_snapshot(&mut harness.store);
     let mut new = disk.chunks.chunks.borrow().clone();
     new.retain(|id, _| before.remove(id).is_none());
@@ -159,7 +161,9 @@ fn a_new_part_does_not_visit_the_others() {
         harness.run(part, &pattern(100, seed)).unwrap();
     };
     create_files(&mut harness, 64, 1);
-    (1..=4000).for_each(|number| put(&mut harness, number, number as usize));
+    for number in 1..=4000 {
+        put(&mut harness, number, number as usize);
+    }
     assert!(disk.take_snapshot(&mut harness.store).handed_out > 4000);
     for (number, seed) in [(4001, 1), (2000, 7)] {
         put(&mut harness, number, seed);

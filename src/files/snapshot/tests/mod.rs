@@ -278,7 +278,9 @@ fn restored_upload_is_hashed_incrementally() {
     let stage = |harness: &mut Harness, offset: usize| {
         harness.stage(9, offset as u64, &plain[offset..][..20_000]).unwrap();
     };
-    (0..4).for_each(|place| stage(&mut harness, place * 20_000));
+    for place in 0..4 {
+        stage(&mut harness, place * 20_000);
+    }
     let (chunk_store, read) = count_reads(&mut harness);
     chunk_store.take_snapshot(&mut harness.store);
     harness.store = chunk_store.restored(&harness.store, harness.log.len() as u64);
@@ -317,10 +319,9 @@ fn restored_upload_is_not_read_again() {
             // Reading any of its pieces would give a wrong hash.
             let is_staged = |bytes: &Bytes| bytes.len() == 20_000;
             let mut chunks = chunk_store.chunks.borrow_mut();
-            chunks
-                .values_mut()
-                .filter(|it| is_staged(it))
-                .for_each(|it| *it = vec![0; 20_000].into());
+            for chunk in chunks.values_mut().filter(|it| is_staged(it)) {
+                *chunk = vec![0; 20_000].into();
+            }
         }
         let append = Command::AppendStaged { file: "a".into(), upload: uuid(9), size: 100_000 };
         harness.run(append, b"").unwrap();

@@ -133,7 +133,9 @@ fn everybody_sees_only_what_the_settings_name() {
     let mut harness =
         with(BucketSettings { public_read, public_list, ..BucketSettings::default() });
     let names = ["b/read/a", "b/reader", "b/list/a", "b/acl", "bb/read/a"];
-    names.iter().for_each(|name| harness.write(name, 1));
+    for name in names.iter() {
+        harness.write(name, 1);
+    }
     harness.run_timed(Command::SetAcl { file: "b/acl".to_owned(), is_public: true }, b"").unwrap();
     let get = |name| Query::Get { file: format!("/{name}"), span: Span::From(0), limit: 1 };
     let readable = |harness: &Harness| names.map(|name| harness.shows_everybody(get(name)));
@@ -203,7 +205,9 @@ fn a_sweep_reaches_every_file_and_upload_but_spares_locks_and_records() {
         harness.write(&format!("b/{number}"), 0);
         harness.begin("b/upload");
     }
-    ["b/", "b-2/a"].iter().for_each(|name| harness.write(name, 0));
+    for name in ["b/", "b-2/a"].iter() {
+        harness.write(name, 0);
+    }
     harness.run_timed(acquire(1 << 100, "b/lock"), b"").unwrap();
     assert_eq!(harness.sweep_at(2 * DAY), ["b/", "b/lock"]);
     assert_eq!(harness.store.files.multiparts.counts(), (0, 0));
@@ -246,13 +250,17 @@ fn an_invalid_change_changes_nothing() {
 #[test]
 fn folders_are_measured_in_pages_and_follow_every_change() {
     let mut harness = with_quota(0);
-    (0..3000).for_each(|number| harness.write(&format!("b/in/{}/{number}", 100 + number % 150), 2));
-    ["b/in/", "b/in/loose", "b/other"].iter().for_each(|name| harness.write(name, 0));
+    for number in 0..3000 {
+        harness.write(&format!("b/in/{}/{number}", 100 + number % 150), 2);
+    }
+    for name in ["b/in/", "b/in/loose", "b/other"].iter() {
+        harness.write(name, 0);
+    }
     harness.append("b/in/100/0", b"123").unwrap();
     harness.rename("b/in/101/1", "b/in/100/1").unwrap();
-    (2..3000)
-        .step_by(150)
-        .for_each(|number| drop(harness.delete(&format!("b/in/102/{number}")).unwrap()));
+    for number in (2..3000).step_by(150) {
+        drop(harness.delete(&format!("b/in/102/{number}")).unwrap());
+    }
     for _ in 0..2 {
         let first = harness.store.files.folder_size(crate::internal::Scope::ALL, "b/in/", Some(""));
         let sizes: Vec<_> = [&first]

@@ -115,7 +115,9 @@ fn the_most_deletions_of_the_longest_names_are_one_entry_that_makes_room() {
     let mut harness = Harness::with_attributes();
     let name = |number| format!("{:b<63}/{number:01024}", "");
     assert_eq!(name(0).len(), FileName::MAX_EXTENDED_BYTES);
-    (0..=MAX_DELETIONS).for_each(|number| touch(&mut harness, &name(number)));
+    for number in 0..=MAX_DELETIONS {
+        touch(&mut harness, &name(number));
+    }
     let delete =
         |count| Command::DeleteEach { files: (0..count).map(name).map(Deletion::new).collect() };
     let refused = harness.run_timed(delete(MAX_DELETIONS + 1), b"");

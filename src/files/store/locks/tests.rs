@@ -273,7 +273,9 @@ proptest! {
                     prop_assert_eq!(reply.is_ok(), is_held);
                     if let Ok(Answer::Renewed(lock)) = reply {
                         let renewed = holders.values_mut().filter(|it| it.token == token);
-                        renewed.for_each(|it| *it = lock);
+                        for it in renewed {
+                            *it = lock;
+                        }
                         known.push(lock);
                     }
                 }

@@ -361,7 +361,9 @@ fn assert_readable(golden: &[u8], links_watched: bool) {
     assert_eq!(kinds(|it| matches!(it, Record::End)), 1);
     // The records that are encoded by hand are equal to those of postcard.
     let mut again = Vec::new();
-    records.iter().for_each(|it| encode::record(&mut again, it));
+    for it in records.iter() {
+        encode::record(&mut again, it);
+    }
     assert!(records_of(golden) == again, "the same bytes again");
 }
 

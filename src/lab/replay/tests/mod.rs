@@ -144,7 +144,9 @@ fn stops_do_not_change_the_trace() {
     });
     let mut expected = Fingerprint::default();
     let trace = std::fs::read_to_string(written).unwrap();
-    trace.lines().for_each(|line| expected.add(line.as_bytes()));
+    for line in trace.lines() {
+        expected.add(line.as_bytes());
+    }
     assert!(expected.lines > 500, "{expected:?}");
 
     let mut whole = folder.debugger(SCENARIO);

@@ -73,7 +73,9 @@ impl Counts {
     pub(super) fn add(&mut self, other: Self) {
         tally::add(&mut self.calls, &other.calls);
         self.effective.extend(other.effective);
-        other.replies.into_iter().for_each(|(kind, replies)| self.keep_replies(kind, replies));
+        for (kind, replies) in other.replies {
+            self.keep_replies(kind, replies);
+        }
         self.wakes += other.wakes;
     }
 

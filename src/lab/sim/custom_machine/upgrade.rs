@@ -202,7 +202,9 @@ fn check_hidden_types<Old: AnyMachine, New: AnyMachine>(
             _ => {}
         }
         copy.take(index, input)?;
-        copy.stored(version)?.iter().for_each(|(_, it)| states.look_at(it));
+        for (_, it) in copy.stored(version)?.iter() {
+            states.look_at(it);
+        }
     }
     let checked = Shapes::traced_with::<Old>(version, examples.all()).check_read_by::<New>(version);
     Ok(checked.err().map(|difference| OTHER_TYPES.with(&difference)))

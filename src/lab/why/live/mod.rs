@@ -86,7 +86,9 @@ pub fn explain_live(
         let mut meant = lines.to_vec();
         let forced = added.map(|added| (added, meant.remove(added)));
         let mut meant = resolved(meant, &observation.run_log);
-        forced.into_iter().for_each(|(added, line)| meant.insert(added, line));
+        for (added, line) in forced {
+            meant.insert(added, line);
+        }
         for cause in answer.verdict.causes_mut() {
             cause.text.clone_from(&meant[cause.step].1);
         }

@@ -177,7 +177,9 @@ fn import_that_was_killed_leaves_an_empty_machine() {
     let to = tempfile::tempdir().unwrap();
     let chunks = exported(&*filled(from.path(), &vec!["x".repeat(1 << 20); 18]));
     let mut machine = filled(to.path(), &["old".to_owned()]).clear().unwrap();
-    chunks[..chunks.len() - 1].iter().for_each(|chunk| machine.import(chunk).unwrap());
+    for chunk in chunks[..chunks.len() - 1].iter() {
+        machine.import(chunk).unwrap();
+    }
     drop(machine);
     let committed = fs::metadata(to.path().join("state/journal")).unwrap().len();
     assert!(committed > 14 << 20, "a long import commits on its way");

@@ -51,7 +51,9 @@ impl World {
         let (founders, ends, elected, committed) = Default::default();
         let rng = ChaCha8Rng::seed_from_u64(seed);
         let mut world = Self { rng, ids: ids.clone(), founders, ends, elected, committed };
-        ids.into_iter().for_each(|id| world.replace_disk(id));
+        for id in ids {
+            world.replace_disk(id);
+        }
         world
     }
 
@@ -73,7 +75,9 @@ impl World {
     }
 
     fn restart(&mut self, id: ServerId) {
-        self.ids.clone().into_iter().for_each(|other| self.disconnect(id, other));
+        for other in self.ids.clone() {
+            self.disconnect(id, other);
+        }
         let founder = self.founders.get_mut(&id).unwrap();
         let founding = PersistentState::founding(Configuration::new(self.ids.iter().copied()));
         let state = PersistentState { recovering: !founder.has_voted, ..founding };
@@ -131,7 +135,9 @@ impl World {
         let length = u64::from(founder.has_entries);
         let last_log = Position::new(Term(length), Index(length));
         let request = RequestVote { term, last_log, pre_vote: false, forced: None };
-        self.ids.clone().into_iter().for_each(|to| self.send(id, to, Some(request.into())));
+        for to in self.ids.clone() {
+            self.send(id, to, Some(request.into()));
+        }
     }
 
     fn replicate(&mut self, from: ServerId, to: ServerId) {
@@ -154,7 +160,11 @@ impl World {
             }
         };
         match passed {
-            Ok(message) => message.into_iter().for_each(|it| self.step(at, from, it)),
+            Ok(message) => {
+                for it in message {
+                    self.step(at, from, it);
+                }
+            }
             Err(_) => self.disconnect(at, from),
         }
     }
@@ -282,7 +292,9 @@ fn a_founder_says_once_for_whom_it_waits() {
         world.disconnect(a, b);
         world.connect(a, b);
         world.campaign(a);
-        (0..2).for_each(|_| world.receive(b, a));
+        for _ in 0..2 {
+            world.receive(b, a);
+        }
         assert!(world.founders[&b].has_voted && WARNINGS.take().is_empty());
 
         world.disconnect(a, b);

@@ -71,7 +71,9 @@ impl Replica {
     fn restored(&mut self) -> Self {
         let mut copy = Self::new();
         self.0.commit(b"").unwrap();
-        self.0.export().unwrap().for_each(|it| copy.0.import(it.unwrap()).unwrap());
+        for it in self.0.export().unwrap() {
+            copy.0.import(it.unwrap()).unwrap();
+        }
         copy.0.commit(b"").unwrap();
         copy
     }
@@ -165,7 +167,9 @@ fn a_write_between_two_transactions_is_an_error_and_a_checkpoint_is_not() {
     let Replica(mut machine, directory) = Replica::new();
     let script = directory.path().join("other.sql");
     fs::write(&script, "PRAGMA wal_checkpoint").unwrap();
-    (0..3).for_each(|number| machine.commit(&[number]).unwrap());
+    for number in 0..3 {
+        machine.commit(&[number]).unwrap();
+    }
     fs::write(&script, "CREATE TABLE mine (a)").unwrap();
     for _ in 0..2 {
         let error = machine.commit(b"").unwrap_err().to_string();

@@ -175,12 +175,16 @@ fn a_snapshot_has_one_commit_while_the_wal_and_the_file_change() {
         let earlier = has_earlier_reader.then(|| {
             Box::new(replica.0.long_query(sql("SELECT 1")).unwrap()) as Box<dyn FnOnce() -> _>
         });
-        (0..commits).for_each(|_| grow(&mut replica));
+        for _ in 0..commits {
+            grow(&mut replica);
+        }
         let probe = "SELECT rowid, length(tag), substr(tag, 1, 9), substr(tag, -9) FROM tags";
         let expected = replica.execute(probe);
         let export = replica.0.export().unwrap();
         drop(earlier);
-        (0..3).for_each(|_| grow(&mut replica));
+        for _ in 0..3 {
+            grow(&mut replica);
+        }
 
         let mut copy = Replica::new();
         for record in export {
@@ -206,7 +210,9 @@ fn a_snapshot_has_no_deleted_data_and_is_of_no_use_without_its_last_page() {
 
     let mut copy = Replica::new();
     records.pop();
-    records.into_iter().for_each(|it| copy.0.import(it).unwrap());
+    for it in records {
+        copy.0.import(it).unwrap();
+    }
     assert!(
         copy.0.query(sql("SELECT 1")).unwrap_err().to_string().contains("before its last page")
     );

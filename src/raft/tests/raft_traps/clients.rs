@@ -221,7 +221,9 @@ fn large_entries_on_slow_links_do_not_depose_the_leader() {
     links.propose(64, 256 << 10, 1_000);
     links.nanoseconds = 320;
     // The answers to small entries make no room for large ones.
-    (0..60).for_each(|_| links.propose(1, 4 << 10, 0));
+    for _ in 0..60 {
+        links.propose(1, 4 << 10, 0);
+    }
     links.propose(64, 256 << 10, 10_000);
     assert_eq!(links.leader.commit(), 189);
 }
@@ -242,7 +244,9 @@ fn stalled_disks_do_not_depose_the_leader_when_they_go_on() {
 fn follower_with_full_disk_still_receives_entries() {
     let mut links = SlowLinks::new(&[S3]);
     links.propose(28, 256 << 10, 5_000);
-    (0..100).for_each(|_| links.propose(1, 10, 10));
+    for _ in 0..100 {
+        links.propose(1, 10, 10);
+    }
     let third = &links.leader.status().peers[1];
     assert_eq!((third.match_index, third.next_index), (Index(1), Index(130)));
 }
@@ -253,7 +257,9 @@ fn handover_works_while_clients_upload_over_slow_links() {
     let mut links = SlowLinks::new(&[]);
     links.propose(4, 256 << 10, 0);
     links.leader.step(Input::HandOver { to: Some(S3) });
-    (0..20).for_each(|_| links.propose(1, 256 << 10, 10));
+    for _ in 0..20 {
+        links.propose(1, 256 << 10, 10);
+    }
     assert_eq!(links.leader.propose(1), [Effect::Refused(Refusal::HandingOver(S3))]);
 }
 

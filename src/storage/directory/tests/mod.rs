@@ -478,7 +478,9 @@ fn trap_73_damaged_header_is_reported_in_its_own_segment() {
         // The checksum, the salt, a sector.
         for harmed in [0..2, 36..38, 0..512] {
             let mut bytes = sound.clone();
-            bytes[harmed.clone()].iter_mut().for_each(|byte| *byte ^= 0x5a);
+            for byte in bytes[harmed.clone()].iter_mut() {
+                *byte ^= 0x5a;
+            }
             fs::write(&place, bytes).unwrap();
             let refused =
                 open_small(&path).err().map(|error| error.to_string()).unwrap_or_default();

@@ -92,7 +92,9 @@ mod tests {
         };
         for mut cursor in [0, 1 | 5 << 8, u64::MAX] {
             let mut chunks = Chunks::default();
-            (0..100).for_each(|number| chunks.entry(id(number)).references += 1);
+            for number in 0..100 {
+                chunks.entry(id(number)).references += 1;
+            }
             let mut unseen: BTreeSet<_> = (50..100).map(id).collect();
             for step in 0..150 {
                 unseen.remove(&chunks.next(&mut cursor).unwrap());

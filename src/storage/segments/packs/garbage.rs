@@ -49,7 +49,9 @@ impl Packs {
 
     /// Adds a reference to each of these chunks, stored or not.
     pub(in crate::segments) fn retain(&mut self, ids: impl IntoIterator<Item = ChunkId>) {
-        ids.into_iter().for_each(|id| self.chunks.entry(id).references += 1);
+        for id in ids {
+            self.chunks.entry(id).references += 1;
+        }
     }
 
     /// Queues one reference to each of these chunks for [removal](Self::release_some).
@@ -118,7 +120,9 @@ impl Packs {
         // Only keep the packs that they are written to.
         let awaited: BTreeSet<_> = self.in_flight.iter().map(|(_, place)| place.pack).collect();
         let dead: Vec<_> = self.files.empty().filter(|file| !awaited.contains(file)).collect();
-        dead.iter().for_each(|file| self.files.remove(*file));
+        for file in dead.iter() {
+            self.files.remove(*file);
+        }
         self.open.take_if(|open| dead.contains(open));
         if self.waiting.is_empty() && !self.is_releasing() {
             self.rewrite_worst(disk, room);

@@ -563,7 +563,9 @@ fn recover_skipping(
             state.visit(number, bytes, record)
         })?;
         // Nothing looks at the files before the end again.
-        files.files[passed..end.place].iter_mut().for_each(|file| file.bytes = Bytes::new());
+        for file in files.files[passed..end.place].iter_mut() {
+            file.bytes = Bytes::new();
+        }
         if !options.shares_payloads {
             state.payloads = PayloadIndex::default();
             state.log.evict_entries(state.log.last.index, options.cached_bytes);

@@ -32,7 +32,9 @@ fn changed(disk: &TestDisk, text: &str, bits: &[u8]) -> TestDisk {
         let at = bytes.windows(text.len()).position(|it| it == text.as_bytes())?;
         Some(&mut bytes[at..])
     });
-    found.unwrap().iter_mut().zip(bits).for_each(|(byte, bits)| *byte ^= bits);
+    for (byte, bits) in found.unwrap().iter_mut().zip(bits) {
+        *byte ^= bits;
+    }
     disk
 }
 
@@ -139,8 +141,16 @@ fn no_corruption_changes_the_snapshot_or_a_later_entry() {
         |bytes| bytes[0] ^= 1,
         |bytes| bytes[0] ^= 2,
         |bytes| bytes[0] ^= 128,
-        |bytes| bytes.iter_mut().take(20).for_each(|byte| *byte = 0),
-        |bytes| bytes.iter_mut().take(90).for_each(|byte| *byte = 0),
+        |bytes| {
+            for byte in bytes.iter_mut().take(20) {
+                *byte = 0;
+            }
+        },
+        |bytes| {
+            for byte in bytes.iter_mut().take(90) {
+                *byte = 0;
+            }
+        },
     ];
     for (file, bytes) in &intact.disk.files {
         for (at, change) in

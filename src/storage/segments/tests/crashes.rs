@@ -178,7 +178,9 @@ fn every_crash_point_of_snapshots_with_lists_recovers() {
             Wait,
         ];
         let mut run = Run::new(seed);
-        script.into_iter().for_each(|op| run.act(op));
+        for op in script {
+            run.act(op);
+        }
         assert!(run.removed > 50 && run.crashes > 300, "{} {}", run.removed, run.crashes);
         assert!(!run.log.has_chunk(&chunk(WEATHER).0) && run.log.has_chunk(&chunk(FLAG).0));
     }

@@ -134,7 +134,9 @@ fn without_shared_payloads_large_entries_leave_the_memory_and_a_restart_keeps_no
     let options = Options { segment_bytes, backlog_bytes, shares_payloads: false, ..SMALL };
     let mut log = SegmentLog::open(disk, identity(), options).unwrap();
     let large = entries(1, &[&"x".repeat(payload::MIN_UNCOPIED)]);
-    (1..=50).for_each(|index| _ = log.append(Index(index), large.clone()));
+    for index in 1..=50 {
+        _ = log.append(Index(index), large.clone());
+    }
     log.flush(ms(0));
     log.evict_entries(Index(50));
     let reopened = SegmentLog::open(log.disk.clone(), identity(), options).unwrap();

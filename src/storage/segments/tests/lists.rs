@@ -81,7 +81,9 @@ fn chunks_of_a_large_tree_are_dropped_in_steps() {
         assert!(log.deadline().is_some_and(|moment| moment <= log.release_at));
         now = log.release_at.max(now);
         // Only the first of these takes a step.
-        (0..3).for_each(|_| log.sync(now));
+        for _ in 0..3 {
+            log.sync(now);
+        }
         assert!((1..=RELEASE_STEP).contains(&(before - log.chunk_count())));
         steps += 1;
     }
@@ -92,7 +94,9 @@ fn chunks_of_a_large_tree_are_dropped_in_steps() {
 fn chunk_is_kept_while_any_list_has_it() {
     let mut log = new_log();
     extend(&mut log, 1);
-    ["hold", "deck", "crew"].into_iter().for_each(|text| _ = put(&mut log, text));
+    for text in ["hold", "deck", "crew"] {
+        _ = put(&mut log, text);
+    }
     let first = put_tree(&mut log, &[&["hold", "deck"], &["crew", "hold"]]);
     save(&mut log, &[first]);
     log.flush(ms(0));

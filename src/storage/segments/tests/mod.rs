@@ -688,7 +688,9 @@ fn trap_71_a_batch_covers_what_was_written_before_it_began() {
     log.sync(ms(1));
     assert!(log.durable(ms(1)).unwrap().write < vote);
     let mut disk = log.disk.clone();
-    disk.batch.take().unwrap().into_iter().for_each(|change| disk.apply(change));
+    for change in disk.batch.take().unwrap() {
+        disk.apply(change);
+    }
     assert_eq!(state(&open(disk).unwrap()), (3, Some(2), vec![]));
     log.disk.mode = DiskMode::Finish;
     assert_eq!(log.durable(ms(2)).unwrap().last, Index(1), "the second began with the first's end");

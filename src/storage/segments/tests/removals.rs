@@ -19,7 +19,9 @@ fn append_small(log: &mut Log) {
 fn with_obsolete_segments() -> Log {
     let options = Options { segment_bytes: SEGMENT_BYTES, backlog_bytes: 64 << 20, ..SMALL };
     let mut log = new_log_with(&PersistentState::founding(members(3)), options);
-    (0..24).for_each(|_| append_large(&mut log));
+    for _ in 0..24 {
+        append_large(&mut log);
+    }
     save(&mut log, 24, &["hold"]);
     log.compact(Index(24));
     log.sync(ms(0));

@@ -50,9 +50,9 @@ pub(super) fn extend(log: &mut Log, count: u64) {
 }
 
 pub(super) fn save(log: &mut Log, index: u64, texts: &[&str]) {
-    texts.iter().for_each(|text| {
+    for text in texts.iter() {
         put(log, text);
-    });
+    }
     log.flush(ms(0));
     log.save_snapshot(snapshot(index, 1, texts), true);
     log.flush(ms(0));
@@ -159,7 +159,9 @@ fn trap_55_the_log_does_not_wait_for_chunks() {
 #[test]
 fn the_log_does_not_wait_for_many_removals() {
     let mut log = new_log();
-    (0..5).for_each(|_| extend(&mut log, 20));
+    for _ in 0..5 {
+        extend(&mut log, 20);
+    }
     save(&mut log, 100, &["hold"]);
     let before = segments(&log);
     let mut most = 0;
@@ -231,10 +233,10 @@ fn trap_60_interrupted_snapshot_transfer_resumes() {
     assert_eq!(put(&mut log, "arrived"), ChunkWrite(0), "nothing to wait for");
     let many: Vec<String> = (0..40).map(|number| format!("{number:060}")).collect();
     let texts: Vec<&str> = many.iter().map(String::as_str).collect();
-    texts.iter().for_each(|text| {
+    for text in texts.iter() {
         put(&mut log, text);
         log.flush(ms(0));
-    });
+    }
     let mut log = reopened(&log).unwrap();
     let kept = texts.iter().filter(|text| has(&log, text)).count();
     assert!((5..20).contains(&kept), "{kept} fit into {} bytes", SMALL.unreferenced_bytes);
@@ -425,7 +427,9 @@ fn no_more_than_a_batch_is_read_of_a_damaged_pack() {
     let (mut log, next) = with_large_pack();
     let record = record::size(payload::CHUNK_NAME + 60_000);
     let pack = log.disk.files.get_mut(&FileId::Pack(1)).unwrap();
-    pack.chunks_exact_mut(record).for_each(|chunk| chunk[record - 8] ^= 1);
+    for chunk in pack.chunks_exact_mut(record) {
+        chunk[record - 8] ^= 1;
+    }
     log.disk.reads.set(0);
     log.disk.mode = DiskMode::Step;
     log.save_snapshot(next, true);
@@ -513,10 +517,10 @@ fn large_snapshot_record_does_not_exceed_backlog() {
     extend(&mut log, 20);
     let texts: Vec<_> = (0..200).map(|number| format!("chunk {number}")).collect();
     let texts: Vec<_> = texts.iter().map(String::as_str).collect();
-    texts.iter().for_each(|text| {
+    for text in texts.iter() {
         put(&mut log, text);
         log.flush(ms(0));
-    });
+    }
     assert!(texts.len() * 32 > SMALL.backlog_bytes as usize);
     log.save_snapshot(snapshot(20, 1, &texts), true);
     log.append(Index(21), entries(1, &["behind it"]));

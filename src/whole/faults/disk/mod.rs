@@ -56,13 +56,19 @@ pub(crate) async fn fill_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
     let is_greedy = rng.chance(0.3);
     for _ in 0..rng.range(5..120) {
         sleep(Duration::from_millis(100)).await;
-        machines.iter().filter(|_| is_greedy).for_each(|it| it.drive.set_free(0));
+        for it in machines.iter().filter(|_| is_greedy) {
+            it.drive.set_free(0);
+        }
     }
     cluster.note("the disks have space again");
-    machines.iter().for_each(|it| it.drive.set_capacity(CAPACITY));
+    for it in machines.iter() {
+        it.drive.set_capacity(CAPACITY);
+    }
     // The servers take a moment to notice, and to tell each other.
     sleep(Duration::from_secs(2)).await;
-    machines.iter().for_each(|it| it.is_full.set(false));
+    for it in machines.iter() {
+        it.is_full.set(false);
+    }
     Ok(())
 }
 
@@ -104,7 +110,9 @@ pub(crate) fn rot(cluster: &Cluster, rng: &mut Rng, machine: &Machine) {
     } else {
         (0..*rng.pick(&[1, 1, 3, 8])).filter_map(|_| drive.damage(rng, data)).collect()
     };
-    damages.iter().for_each(|damage| note_damage(cluster, machine, damage));
+    for damage in damages.iter() {
+        note_damage(cluster, machine, damage);
+    }
 }
 
 fn note_damage(cluster: &Cluster, machine: &Machine, damage: &str) {

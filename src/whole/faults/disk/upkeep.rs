@@ -57,9 +57,13 @@ async fn check_sudden_shortage(cluster: &Cluster, rng: &mut Rng) -> Check {
     cluster.count("disks filled at once");
     let mut ballast = Ballast::new(cluster, rng);
     let size = rng.range(5_000..200_000) as usize;
-    cluster.machines().iter().for_each(|it| it.drive.set_free(0));
+    for it in cluster.machines().iter() {
+        it.drive.set_free(0);
+    }
     while ballast.names.len() < 20 && ballast.put(rng.bytes(size)).await?.is_ok() {}
-    cluster.machines().iter().for_each(|it| it.drive.set_capacity(CAPACITY));
+    for it in cluster.machines().iter() {
+        it.drive.set_capacity(CAPACITY);
+    }
     heal(cluster, rng).await?;
     ballast.delete("space_returns").await
 }
@@ -121,10 +125,14 @@ async fn check_small_disks(cluster: &Cluster, rng: &mut Rng) -> Check {
     succeeds(PROPERTY, ballast.put(rng.bytes(100)).await?)?;
     if rng.chance(0.3) {
         // Another program takes the rest, so that only the reserves are left.
-        cluster.machines().iter().for_each(|it| it.drive.set_free(0));
+        for it in cluster.machines().iter() {
+            it.drive.set_free(0);
+        }
         while ballast.names.len() < 100 && ballast.put(rng.bytes(15_000)).await?.is_ok() {}
         ballast.delete("full_disks_take_deletions").await?;
-        cluster.machines().iter().for_each(|it| it.drive.set_capacity(CAPACITY));
+        for it in cluster.machines().iter() {
+            it.drive.set_capacity(CAPACITY);
+        }
     }
     ballast.delete(PROPERTY).await?;
     let content = rng.bytes(size);
@@ -133,7 +141,9 @@ async fn check_small_disks(cluster: &Cluster, rng: &mut Rng) -> Check {
         ensure!(cluster.now() - began < FREEING_TIME, "space_returns", "no file is left: {error}");
         sleep(SECOND).await;
     }
-    cluster.machines().iter().for_each(|it| it.drive.set_capacity(CAPACITY));
+    for it in cluster.machines().iter() {
+        it.drive.set_capacity(CAPACITY);
+    }
     ballast.delete(PROPERTY).await
 }
 

@@ -158,7 +158,9 @@ impl Operation {
             request.header("x-amz-server-side-encryption", "AES256");
             &[NOT_IMPLEMENTED]
         };
-        refusals.iter().for_each(|refusal| self.refuses_if(*refusal, |_| true));
+        for refusal in refusals.iter() {
+            self.refuses_if(*refusal, |_| true);
+        }
         self.is_remembered = false;
     }
 

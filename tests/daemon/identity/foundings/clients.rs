@@ -21,7 +21,9 @@ const BROWSER: &str = "User-Agent: Mozilla/5.0\r\n";
 /// Founds the cluster again, and takes its log beyond that of the old one.
 fn begin_again(cluster: &mut Cluster) {
     found_again(cluster, &[1], "1");
-    (0..8).for_each(|number| put(cluster, 1, &format!("new{number}")));
+    for number in 0..8 {
+        put(cluster, 1, &format!("new{number}"));
+    }
 }
 
 /// The id in force after each block that a watch sends up to the change of the file `last`, with
@@ -60,7 +62,9 @@ fn a_browser_resumes_only_in_its_own_founding() {
     assert_eq!(ids(&cluster, "/v1/watch?from=0", &format!("{last}\r\n"), "b")[0].0, "4");
 
     // Of the changes of one step, only the last has an id of its own.
-    ["d/1", "d/2"].into_iter().for_each(|name| put(&cluster, 1, name));
+    for name in ["d/1", "d/2"] {
+        put(&cluster, 1, name);
+    }
     assert_eq!(run(&["mv", "d/", "e/", "--endpoints", &endpoints(&cluster)]).0, 0);
     let sent = ids(&cluster, "/v1/watch?from=6", BROWSER, "e/2");
     assert!(sent.iter().filter(|(_, is_event)| *is_event).all(is_number), "{sent:?}");

@@ -22,7 +22,9 @@ const TWICE: &str = "the cluster was bootstrapped twice";
 /// Stops these servers, and makes them founders with empty disks.
 fn found_again(cluster: &mut Cluster, ids: &[u64], voters: &str) {
     init_again(cluster, ids, voters);
-    ids.iter().for_each(|id| cluster.serve(*id, &[]));
+    for id in ids.iter() {
+        cluster.serve(*id, &[]);
+    }
     cluster.leader();
 }
 
@@ -142,11 +144,17 @@ fn a_sole_founder_that_begins_again_is_kept_apart_and_so_is_who_joins() {
     cluster.post_until_accepted("they are added", 1, "/v1/cluster/members", &voters);
     until("the change is over", || (cluster.status(1)?["changing"] == false).then_some(()));
     put(&cluster, 1, "old");
-    [2, 3].iter().for_each(|id| until("it has it", || names(&cluster, *id).pop().map(drop)));
-    (1..=3).for_each(|id| cluster.kill(id));
+    for id in [2, 3].iter() {
+        until("it has it", || names(&cluster, *id).pop().map(drop));
+    }
+    for id in 1..=3 {
+        cluster.kill(id);
+    }
     found_again(&mut cluster, &[1], "1");
     put(&cluster, 1, "new");
-    [2, 3].iter().for_each(|id| cluster.serve(*id, &[]));
+    for id in [2, 3].iter() {
+        cluster.serve(*id, &[]);
+    }
     await_refusal(&cluster, 1);
 
     // It knows the addresses of both, and belongs to the one that adds it.
@@ -165,7 +173,9 @@ fn disks_that_are_lost_one_after_the_other_do_not_pass_the_founding_on() {
     let mut cluster = Cluster::insecure(3);
     cluster.leader();
     let old = lock(&cluster, 1);
-    (1..=3).for_each(|id| cluster.kill(id));
+    for id in 1..=3 {
+        cluster.kill(id);
+    }
     cluster.serve(3, &[]);
     for id in 1..=3 {
         if id == 3 {
@@ -268,9 +278,15 @@ fn a_cluster_of_the_release_keeps_its_tokens_and_is_told_from_its_successor() {
             cluster.leader();
         }
     };
-    (1..=3).for_each(|id| cluster.install(id, Some(&released)));
-    (1..=3).for_each(|id| found_at_level_3(&cluster, id));
-    (1..=3).for_each(|id| cluster.serve(id, &[]));
+    for id in 1..=3 {
+        cluster.install(id, Some(&released));
+    }
+    for id in 1..=3 {
+        found_at_level_3(&cluster, id);
+    }
+    for id in 1..=3 {
+        cluster.serve(id, &[]);
+    }
     cluster.leader();
     let token = lock(&cluster, 1);
     for program in [None, Some(&*released)] {
@@ -279,7 +295,9 @@ fn a_cluster_of_the_release_keeps_its_tokens_and_is_told_from_its_successor() {
     }
 
     cluster.kill(3);
-    (1..=3).for_each(|id| cluster.install(id, (id == 3).then_some(&released)));
+    for id in 1..=3 {
+        cluster.install(id, (id == 3).then_some(&released));
+    }
     // At a higher level, the release would be refused for that.
     init_again(&mut cluster, &[1, 2], "1,2,3");
     for id in [1, 2] {

@@ -64,7 +64,9 @@ fn upgrade_and_roll_back(old: &Path, old_level: u64) {
         cluster.install(id, Some(old));
         cluster.make("init", id, &["--voters", "1,2,3"]);
     }
-    (1..=3).for_each(|id| cluster.serve(id, &[]));
+    for id in 1..=3 {
+        cluster.serve(id, &[]);
+    }
     cluster.leader();
     let clients = Clients::start(&cluster, Some(&S3::prepare(&cluster)), 1);
     let mut run = Run { cluster, clients };
@@ -89,9 +91,13 @@ fn upgrade_and_roll_back(old: &Path, old_level: u64) {
 
     // All are new. Then all go back, with the logs and snapshots that the new program wrote.
     run.restart(3, NEW);
-    (1..=3).for_each(|id| run.restart(id, Some(old)));
+    for id in 1..=3 {
+        run.restart(id, Some(old));
+    }
     upload.add_part(&run.cluster, 3);
-    (1..=3).for_each(|id| run.restart(id, NEW));
+    for id in 1..=3 {
+        run.restart(id, NEW);
+    }
     assert_eq!(run.cluster.metric(1, "jangada_feature_level"), Some(old_level));
 
     run.raise_to_the_newest_level();

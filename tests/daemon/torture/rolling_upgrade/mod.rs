@@ -30,7 +30,9 @@ const ANSWERS: u64 = 50;
 fn a_cluster_is_upgraded_without_a_stop() {
     let old = Some(released());
     let mut cluster = founders(&[1, 2, 3], &["--snapshot-entries", "200", "--snapshot-keep", "20"]);
-    (1..=3).for_each(|id| cluster.serve(id, &[]));
+    for id in 1..=3 {
+        cluster.serve(id, &[]);
+    }
     cluster.leader();
     let clients = Clients::start(&cluster, None, 1);
     let mut run = Run { cluster, clients };

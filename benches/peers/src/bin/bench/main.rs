@@ -104,7 +104,9 @@ fn compare(cli: &Cli) -> Result<(), String> {
         match study.carry_out(|line| measure(folder, line)) {
             Ok(done) => {
                 print!("{}", done.markdown());
-                all.as_array_mut().into_iter().for_each(|all| all.extend(done.objects.clone()));
+                for all in all.as_array_mut() {
+                    all.extend(done.objects.clone());
+                }
             }
             Err(error) => {
                 eprintln!("failed: {error}");

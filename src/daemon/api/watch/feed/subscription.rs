@@ -34,12 +34,16 @@ impl Subscribers {
                 ChangeKind::Renamed { from } => by_name.get(from),
                 _ => None,
             };
-            before.into_iter().chain(by_name.get(&change.name)).for_each(|it| it.send_replace(()));
+            for sender in before.into_iter().chain(by_name.get(&change.name)) {
+                sender.send_replace(());
+            }
         }
     }
 
     pub(super) fn wake_all(&self) {
-        self.0.borrow().values().for_each(|it| it.send_replace(()));
+        for sender in self.0.borrow().values() {
+            sender.send_replace(());
+        }
     }
 }
 

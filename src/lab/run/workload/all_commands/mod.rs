@@ -57,7 +57,9 @@ impl<C: Cluster> Runner<C> {
         let model = calls.model.get_or_insert_with(|| {
             let model = Rc::new(RefCell::new(Model::new()));
             let mut clocks = Clocks::new(recorder.clock(), servers);
-            recorder.latest(usize::MAX).iter().for_each(|event| clocks.follow(&event.kind));
+            for event in recorder.latest(usize::MAX).iter() {
+                clocks.follow(&event.kind);
+            }
             model.borrow_mut().clocks = Some(clocks);
             let follower = Rc::clone(&model);
             recorder.watch(move |event| {
@@ -145,7 +147,9 @@ impl AllCommands {
     }
 
     fn count(&self, run: u64, done: u64) {
-        self.kinds.iter().for_each(|kind| self.model.borrow_mut().count(kind, run, done));
+        for kind in self.kinds.iter() {
+            self.model.borrow_mut().count(kind, run, done);
+        }
     }
 
     /// Counts a call as this kind, too.

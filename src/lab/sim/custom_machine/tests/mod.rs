@@ -82,7 +82,9 @@ impl<const BUG: u8> Bank<BUG> {
         let left = self.accounts.remove(name).ok_or("no such account")?;
         let others = self.accounts.len() as u64;
         let share = if BUG == PANICS && left > 0 { left / others } else { left / others.max(1) };
-        self.accounts.values_mut().for_each(|balance| *balance += share);
+        for balance in self.accounts.values_mut() {
+            *balance += share;
+        }
         self.total -= left - share * others;
         if self.frozen().remove(name) && BUG == READS_THE_CLOCK {
             Ok(format!("closed at {}", now().as_millis()))
