@@ -46,7 +46,7 @@ pub(super) fn open_at_end(
 ) -> ExitCode {
     let what = format!("{} has run until {end} s; `timeline` shows its lines.", path.display());
     let greeting = greeting(&timeline, &what);
-    exit_code(run_with(timeline, (&greeting, end), options, |session| {
+    exit_code(run_with(timeline, &greeting, end, options, |session| {
         session.debugger.skip_to_end();
         Ok(())
     }))
@@ -125,7 +125,7 @@ pub fn lesson(lesson: Lesson, options: SessionOptions) -> ExitCode {
     let timeline = Timeline::new(&Scenario::default(), Path::new(""));
     let task = lesson.introduction();
     exit_code(lesson.try_setup().map_err(io::Error::other).and_then(|now| {
-        run_with(timeline, (&task, now), options, |session| {
+        run_with(timeline, &task, now, options, |session| {
             let attempt = Attempt::begin(lesson, &mut session.debugger);
             session.attempt = Some(attempt.map_err(|error| io::Error::other(error.to_string()))?);
             // A pipe gets no greeting.
@@ -140,13 +140,14 @@ fn run(timeline: Timeline, path: &Path, options: SessionOptions) -> io::Result<u
         lines => format!("{} has {} to run.", path.display(), pluralize(lines, "line")),
     };
     let greeting = greeting(&timeline, &what);
-    run_with(timeline, (&greeting, Time::default()), options, |_| Ok(()))
+    run_with(timeline, &greeting, Time::default(), options, |_| Ok(()))
 }
 
 /// Runs a session, whose first prompt comes at `now`, when `set_up` is done.
 fn run_with(
     timeline: Timeline,
-    (greeting, now): (&str, Time),
+    greeting: &str,
+    now: Time,
     options: SessionOptions,
     set_up: impl FnOnce(&mut Session) -> io::Result<()>,
 ) -> io::Result<u8> {

@@ -72,7 +72,7 @@ impl Server {
         let starts = matches!(event, Event::Start { .. });
         let judged = self.ask(starts, &mut exchange).and_then(|answer| {
             let after = self.referee.complete(&answer.state, starts, committed)?;
-            for saved in answer.save.iter() {
+            if let Some(saved) = &answer.save {
                 self.saved.clone_from(saved);
             }
             self.referee.judge(now, event, exchange.answer.insert(answer), after)
@@ -82,7 +82,7 @@ impl Server {
         let Err(Breach { mut rule, what, design }) = judged else {
             // A flood is safe, so the relaxed check only drops the excess, as a real network would.
             if self.referee.is_flooding() && matches!(event, Event::Message { .. }) {
-                for answer in exchange.answer.iter_mut() {
+                if let Some(answer) = &mut exchange.answer {
                     answer.send.clear();
                 }
             }

@@ -69,7 +69,7 @@ impl Cluster {
             let place = cluster.add(id);
             cluster.servers[place] = Server::new(id, cluster.founding.clone());
         }
-        for entry in committed.iter() {
+        for entry in committed {
             Link::push(&mut cluster.committed, *entry);
         }
         let mut after = (Index(0), 0);

@@ -127,7 +127,7 @@ impl Server {
         let mut fresh = Self::new(self.id, founding);
         fresh.log.reserve(committed.len() + disk.log.len());
         fresh.log.extend(committed);
-        for entry in disk.log.iter() {
+        for entry in disk.log {
             Link::push(&mut fresh.log, *entry);
         }
         // The log may have a later term than the separate record of the term.
@@ -183,7 +183,7 @@ impl Server {
 
     pub(super) fn write_entries(&mut self, number: u64, first: Index, entries: &[EntryDigest]) {
         self.cut(first);
-        for entry in entries.iter() {
+        for entry in entries {
             Link::push(&mut self.log, *entry);
         }
         self.unsynced.push_back((number, Write::Entries { first, last: self.last() }));

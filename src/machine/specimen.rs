@@ -34,14 +34,14 @@ pub fn inputs<'a>(log: impl Iterator<Item = (Index, &'a [u8])>) -> Vec<(Index, I
     let mut inputs = Vec::new();
     for (index, entry) in log {
         let mut add = |input| inputs.push((index, input));
-        for input in wire::time_of(entry).map(Input::Time) {
-            add(input);
+        if let Some(time) = wire::time_of(entry) {
+            add(Input::Time(time));
         }
         match Message::parse(entry) {
             Some(Message::Open { founds_at, .. }) => {
                 let version = founds_at.filter(|_| sessions.is_empty());
-                for input in version.map(Input::Found) {
-                    add(input);
+                if let Some(version) = version {
+                    add(Input::Found(version));
                 }
                 sessions.open(index);
             }
@@ -134,14 +134,14 @@ impl<M: AnyMachine> Specimen<M> {
             }
             Input::Command(place, command) => {
                 context.place = place;
-                *calls = *calls + 1;
+                *calls += 1;
                 return M::call_apply(state, decode(command)?, context).map(Some);
             }
             Input::Raise(version) => {
                 while context.version() < version {
                     let before = context.setting;
                     context.setting.version = context.version() + 1;
-                    *calls = *calls + 1;
+                    *calls += 1;
                     context.refusal = None;
                     M::call_migrate(state, context, &Recipe::default())?;
                     if context.refusal.take().is_some() {

@@ -262,8 +262,8 @@ impl Hello {
         if !self.founders.is_empty() || appendix.is_some() {
             out.extend(to_postcard(&self.founders));
         }
-        for it in appendix {
-            it.encode(out);
+        if let Some(frame) = appendix {
+            frame.encode(out);
         }
     }
 

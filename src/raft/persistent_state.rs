@@ -40,8 +40,8 @@ impl PersistentState {
     /// Makes every member a voter. Only a deliberate bug (see `jangada-museum`) calls this.
     pub(super) fn make_learners_voters(&mut self) {
         let entries = self.log.iter_mut().filter_map(|entry| entry.configuration.as_mut());
-        for it in entries {
-            *it = std::sync::Arc::new(Configuration::new(it.members()));
+        for configuration in entries {
+            *configuration = std::sync::Arc::new(Configuration::new(configuration.members()));
         }
         self.snapshot.configuration = Configuration::new(self.snapshot.configuration.members());
     }

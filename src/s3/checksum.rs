@@ -255,7 +255,7 @@ impl Hasher {
 
     pub(crate) fn update(&mut self, bytes: &[u8]) {
         self.md5.update(bytes);
-        for (_, running) in self.others.iter_mut() {
+        for (_, running) in &mut self.others {
             running.update(bytes);
         }
     }

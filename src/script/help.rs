@@ -51,7 +51,7 @@ fn help_for_all() -> String {
     for (title, words) in SECTIONS {
         text.push_str(title);
         text.push('\n');
-        for word in words.iter() {
+        for word in *words {
             text.push_str(&entry(word));
         }
         text.push('\n');
@@ -118,7 +118,7 @@ pub fn help_for(topic: &str) -> Result<String, String> {
         );
     }
     if word.name() == "expect" {
-        for word in EXPECTATIONS.iter() {
+        for word in EXPECTATIONS {
             text.push_str(&entry(word));
         }
         text.push_str(

@@ -335,7 +335,7 @@ impl Medium {
                     if self.below(2) == 0 {
                         self.put(file, at, sector);
                     }
-                    at = at + sector.len();
+                    at += sector.len();
                     rest = behind;
                 }
             }

@@ -88,7 +88,8 @@ impl<'a> StoredFolder<'a> {
     pub(crate) async fn put(
         &self,
         path: &str,
-        (kind, content): (Kind, &Content),
+        kind: Kind,
+        content: &Content,
         mut options: PutOptions,
         there: Option<&Entry>,
     ) -> Result<(), Error> {

@@ -110,7 +110,7 @@ fn class(rest: &mut &[u8]) -> Result<[bool; 256], String> {
         {
             *rest = &rest[1..];
             range_start = None;
-            for byte in (first..=member(rest)?) {
+            for byte in first..=member(rest)? {
                 table[usize::from(byte)] = true;
             }
         } else {

@@ -75,7 +75,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
             return Err(format!("{} is finer than a nanosecond", quoted(number)));
         }
         rest = after;
-        total = total + nanoseconds;
+        total += nanoseconds;
         previous = unit;
         if rest.is_empty() {
             return Ok(u64::try_from(total).map_or(Duration::MAX, Duration::from_nanos));

@@ -56,7 +56,7 @@ impl Plan {
                 self.run_era(1, &cluster, rng).await?;
             }
         }
-        for _ in (0..cluster.history.expired_files()) {
+        for _ in 0..cluster.history.expired_files() {
             cluster.count("files expired");
         }
         users::quotas::lift(&cluster, rng).await?;

@@ -46,7 +46,7 @@ fn saved_forms_run_as_the_clean_one() {
         };
         let expected = shown(clean.as_bytes());
         assert!(expected.contains("a b\n5 of 5 up"), "{expected}");
-        for form in forms.iter() {
+        for form in &forms {
             assert_eq!(shown(form), expected);
         }
     }

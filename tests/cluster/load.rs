@@ -65,12 +65,12 @@ fn consensus_does_not_queue_behind_proposals() {
         for call in calls {
             match call.await.unwrap() {
                 Ok(_) => {
-                    done = done + 1;
-                    taken = taken + 1;
+                    done += 1;
+                    taken += 1;
                 }
                 Err(ClientError::Unknown) => {
-                    taken = taken + 1;
-                    not_done = not_done + 1;
+                    taken += 1;
+                    not_done += 1;
                 }
                 Err(_) => not_done += 1,
             }

@@ -80,10 +80,14 @@ fn idempotency_keys_stay() {
         sent.push(label);
     };
     for (how, headers) in conditions() {
-        changes("a").into_iter().for_each(|change| send(change, how, &headers));
+        for change in changes("a") {
+            send(change, how, &headers);
+        }
     }
     for (how, name) in NAMES {
-        changes(name).into_iter().for_each(|change| send(change, how, &[]));
+        for change in changes(name) {
+            send(change, how, &[]);
+        }
     }
     // These are staged in chunks, and hashed on the way.
     for (kind, method, path) in [("put", "PUT", "big"), ("append", "POST", "big/append")] {

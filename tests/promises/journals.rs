@@ -49,9 +49,10 @@ impl<const VERSION: u32> DiskMachine for JournalFile<VERSION> {
 
     fn open(directory: &Path) -> DiskResult<Self> {
         let path = directory.join("journal.json");
-        let (commands, checkpoint) = match path.exists() {
-            true => serde_json::from_slice(&fs::read(&path)?)?,
-            false => Default::default(),
+        let (commands, checkpoint) = if path.exists() {
+            serde_json::from_slice(&fs::read(&path)?)?
+        } else {
+            Default::default()
         };
         Ok(Self { path, commands, checkpoint })
     }

@@ -56,7 +56,9 @@ fn assert_goes_on<M: AnyJournal>(commit: &str) {
         assert_eq!(client.query(()).unwrap(), Vec::from_iter(1..next));
         assert_eq!(client.propose(next).unwrap(), next as usize);
     }
-    nodes.iter().for_each(|node| node.stop_blocking().unwrap());
+    for node in &nodes {
+        node.stop_blocking().unwrap();
+    }
 }
 
 #[test]

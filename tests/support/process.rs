@@ -314,7 +314,7 @@ impl Cluster {
 
     /// Fills the small disks, or frees the space again. Returns false if there are none.
     pub(crate) fn fill_small_disks(&self, full: bool) -> bool {
-        for disk in self.small_disks.iter() {
+        for disk in &self.small_disks {
             disk.fill(full);
         }
         self.has_small_disks()

@@ -7,7 +7,7 @@ const CUT_OFF: &str = "raft paper\nlatency 15ms\ntimer 1 expire\nwrite f a\nwait
 
 fn assert_says(scenario: &str, question: &str, parts: &[&str]) {
     let text = ask(scenario, question).to_string();
-    for part in parts.iter() {
+    for part in parts {
         assert!(text.contains(part), "{part}: {text}");
     }
 }

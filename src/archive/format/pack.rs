@@ -99,7 +99,8 @@ impl Archive {
     /// Encrypts a pack, and returns the future that stores it together with its metadata copy.
     pub(crate) fn put_pack(
         &self,
-        (series, id): (&str, PackId),
+        series: &str,
+        id: PackId,
         salt: Uuid,
         open: OpenPack,
     ) -> (PackIndex, impl Future<Output = Result> + use<>) {

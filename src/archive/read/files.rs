@@ -104,7 +104,7 @@ impl Point {
             .filter(|it| is_in(it.details.info.name.as_str(), name))
             .partition(|it| it.details.lock.is_some());
         lost.retain(|it, _| if is_file { it == name } else { is_in(it, name) });
-        for lock in locks.iter() {
+        for lock in &locks {
             drop(lost.remove(lock.details.info.name.as_str()));
         }
         let lost_versions = files

@@ -153,7 +153,7 @@ impl Inventory {
             pack.chunks.push(id);
             pack.bytes += bytes;
             let place = self.chunks.get_mut(&id).and_then(|it| it.place.as_mut());
-            for place in place.filter(|it| it.0 == old) {
+            if let Some(place) = place.filter(|it| it.0 == old) {
                 place.0 = new;
             }
         }

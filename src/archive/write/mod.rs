@@ -216,11 +216,11 @@ impl Archiver {
             let mut is_asked = false;
             state.send_modify(|state| {
                 is_asked = state.asked > state.begun;
-                state.begun = state.begun + 1;
+                state.begun += 1;
             });
-            let mut outcome = self.round((term, stopwatch), &mut series, is_asked).await;
+            let mut outcome = self.round(term, stopwatch, &mut series, is_asked).await;
             if series.as_ref().is_some_and(|it| it.is_abandoned) {
-                outcome = self.round((term, stopwatch), &mut series, is_asked).await;
+                outcome = self.round(term, stopwatch, &mut series, is_asked).await;
             }
             let error = outcome.err().map(|it| it.to_string());
             if error.is_some() && self.term().await != Some(term) {
@@ -263,7 +263,8 @@ impl Archiver {
     /// Makes sure that the archive has the present state.
     async fn round<'a>(
         &'a self,
-        (term, stopwatch): (u64, &'a Stopwatch),
+        term: u64,
+        stopwatch: &'a Stopwatch,
         kept: &mut Option<Series<'a>>,
         is_asked: bool,
     ) -> Result {

@@ -95,7 +95,7 @@ impl<'a, 'b> Packer<'a, 'b> {
         let archiver = self.series.archiver;
         let salt = (archiver.random)();
         let open = mem::take(&mut self.open);
-        let (index, put) = archiver.archive.put_pack((&self.series.name, pack), salt, open);
+        let (index, put) = archiver.archive.put_pack(&self.series.name, pack, salt, open);
         self.uploads.spawn_local(async move {
             let mut stored = put.await;
             if is_on(Bug::PointBeforePacks) {
@@ -115,12 +115,12 @@ impl<'a, 'b> Packer<'a, 'b> {
             let life =
                 Lifetime { first: series.catalogue.next_number(), end: None, unneeded_since: None };
             series.catalogue.packs.insert(pack, life);
-            for (id, _) in index.chunks.iter() {
+            for (id, _) in &index.chunks {
                 _ = self.under_way.remove(id);
             }
             series.inventory.add_pack(pack, index);
             series.is_dirty = true;
-            self.stored = self.stored + 1;
+            self.stored += 1;
             if self.stored.is_multiple_of(CHECKPOINT_PACKS) {
                 series.publish().await?;
             }

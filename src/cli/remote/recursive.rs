@@ -103,7 +103,8 @@ impl Tree {
 pub(super) async fn get(
     client: &Client,
     screen: &Screen,
-    (name, consistency): (&str, Consistency),
+    name: &str,
+    consistency: Consistency,
     dest: Option<&Path>,
     preserve: bool,
     links: bool,

@@ -306,7 +306,7 @@ impl ClientCommand for Get {
                 return Err(Failure::Usage(reason.to_owned()));
             }
             let Self { name, preserve, links, .. } = self;
-            return recursive::get(client, screen, (name, reads), dest, *preserve, *links).await;
+            return recursive::get(client, screen, name, reads, dest, *preserve, *links).await;
         }
         if self.name.ends_with('/') && !self.only_prints() {
             // The folder's marker may exist as a file, but is not what the user means.

@@ -206,7 +206,7 @@ impl Client {
                 _ if replace => None,
                 Some(_) => Some("the manifest may be corrupted"),
                 None if settings.is_public() && made_private.contains(&name) => Some(MADE_PRIVATE),
-                None => self.obstacle(&name, (&plan.present(&name), &settings), is_origin).await?,
+                None => self.obstacle(&name, &plan.present(&name), &settings, is_origin).await?,
             };
             match obstacle {
                 None => drop(plan.wanted.insert(name, settings)),
@@ -225,7 +225,8 @@ impl Client {
     async fn obstacle(
         &self,
         name: &str,
-        (present, saved): (&BucketSettings, &BucketSettings),
+        present: &BucketSettings,
+        saved: &BucketSettings,
         is_origin: bool,
     ) -> Result<Option<&'static str>, Error> {
         // An interrupted restore leaves a bucket with all its settings but the quota.

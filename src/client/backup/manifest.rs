@@ -314,7 +314,7 @@ impl Manifest {
             return Err(format!("the manifest has format `{found}`; this version reads {known}"));
         }
         let mut manifest = Self::from_parts(backup, additions);
-        for entry in manifest.backup.files.iter_mut() {
+        for entry in &mut manifest.backup.files {
             entry.hash.make_ascii_lowercase();
         }
         manifest.doubt = manifest.check_checksum().err();

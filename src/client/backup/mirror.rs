@@ -282,7 +282,7 @@ mod tests {
         ) {
             let mut store = Store::new();
             let make = |store: &mut Store, changes: &[(String, String, String)]| {
-                for (kind, name, other) in &changes {
+                for (kind, name, other) in changes {
                     store.change(kind, name, other);
                 }
             };

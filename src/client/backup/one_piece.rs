@@ -36,7 +36,8 @@ pub(super) fn is_needed(entry: &BackupEntry, layout: &[FilePart]) -> bool {
 /// Whether a restore of this entry has left a file, which has this many `parts`, between two of the
 /// writes, and nobody has changed it since.
 pub(super) fn is_unfinished(
-    (file, parts): (&FileInfo, u32),
+    file: &FileInfo,
+    parts: u32,
     entry: &BackupEntry,
     layout: &[FilePart],
 ) -> bool {

@@ -352,7 +352,7 @@ impl Client {
                     report.failed.push(FailedFile { name: file.name, error });
                     continue;
                 }
-                if one_piece::is_unfinished((&file, parts), entry, manifest.layout(&entry.name)) {
+                if one_piece::is_unfinished(&file, parts, entry, manifest.layout(&entry.name)) {
                     let step = if self.is_corrupted(&listed).await? {
                         Step::Store(Precondition::Version(file.uuid, file.revision))
                     } else {

@@ -493,7 +493,7 @@ impl RestoreReport {
                  or were skipped"
             );
         }
-        for doubt in self.doubts.iter() {
+        for doubt in &self.doubts {
             log::warn!("{doubt}");
         }
         Ok(RestoreSummary { stored: self.stored, present: self.present })

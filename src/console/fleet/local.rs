@@ -206,7 +206,7 @@ impl LocalCluster {
     fn reap_exited(&self) {
         let ended: Vec<_> =
             self.processes.borrow_mut().values_mut().filter_map(Process::reap).collect();
-        for why in ended.iter() {
+        for why in &ended {
             log::warn!("{why}");
         }
         self.update_voters_up();

@@ -221,7 +221,7 @@ impl Cluster for RemoteCluster {
         let answered = self.connections.refresh(&self.connections.all()).await;
         let statuses: Vec<_> =
             answered.iter().filter_map(|id| self.connections.last_status(*id)).collect();
-        for status in statuses.iter() {
+        for status in &statuses {
             self.add_members(&status.members);
         }
         *self.up.borrow_mut() = answered;

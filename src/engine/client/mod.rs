@@ -360,7 +360,7 @@ impl Requester {
         let (reply, mut answer) = oneshot::channel();
         self.transport.call(target, Call { request: request.clone(), reply: reply.into() });
         if let (true, Request::Read(query, _)) = (attempts.probes, request) {
-            return self.await_query((target, known), attempts, query, answer, timeout).await;
+            return self.await_query(target, known, attempts, query, answer, timeout).await;
         }
         let length = if attempts.at_most_once { timeout.length } else { attempts.per_server };
         let mut attempt = Timeout { from: Instant::now(), length };

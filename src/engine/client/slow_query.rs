@@ -23,7 +23,8 @@ impl Requester {
     /// because the query may be the cause.
     pub(super) async fn await_query(
         &self,
-        (target, known): (ServerId, Option<ServerId>),
+        target: ServerId,
+        known: Option<ServerId>,
         attempts: Attempts,
         query: &[u8],
         mut answer: oneshot::Receiver<Result<Response, CallError>>,

@@ -163,7 +163,7 @@ impl UploadWindow {
         if state.in_flight > 0 && state.in_flight + bytes > state.limit() {
             return None;
         }
-        state.in_flight = state.in_flight + bytes;
+        state.in_flight += bytes;
         state.idle_since = None;
         Some(Permit { window: self, bytes, sent: Instant::now(), in_flight: state.in_flight })
     }

@@ -436,9 +436,9 @@ impl ReplicaHandle {
         let handle = self.clone();
         Proposer::new(move |call| {
             if server == handle.0.id {
-                handle.0.call_queue.push([call])
+                handle.0.call_queue.push([call]);
             } else {
-                handle.send(server, call)
+                handle.send(server, call);
             }
         })
     }

@@ -79,7 +79,7 @@ impl<H: Send + 'static> OffloadedHasher<H> {
         let hasher = self.hasher.take();
         let hash = move || {
             let mut hasher = hasher?;
-            for piece in batch.iter() {
+            for piece in &batch {
                 update(&mut hasher, piece);
             }
             Some(hasher)

@@ -41,7 +41,7 @@ impl Server {
         let entries = self.entries_of([command.clone()].into_iter());
         let new = (self.node.last_log().index, &entries);
         let is_other = (self.is_foreign)(*own, &*self.storage, new);
-        for peer in nameless.iter() {
+        for peer in nameless {
             self.network.set_foreign(*peer, is_other);
         }
         is_other

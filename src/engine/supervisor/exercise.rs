@@ -25,7 +25,7 @@ impl Handler<Probe> for Supervisor {
             return Ok(());
         };
         let leader = self.student_servers(&Servers::Leader).map_err(|it| it.to_string())?;
-        for leader in leader.iter() {
+        for leader in &leader {
             leader.do_send(Request(command.clone()));
         }
         Err(missing)
@@ -62,7 +62,7 @@ impl Supervisor {
         }
         let requests = &mut self.staging.borrow_mut().requests;
         *requests += 1;
-        for server in servers.iter() {
+        for server in &servers {
             server.do_send(CallService(*requests, call.clone()));
         }
         Ok(())

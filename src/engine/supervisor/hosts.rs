@@ -83,7 +83,7 @@ impl Supervisor {
         match order {
             Order::Add { server, .. } => self.create_joining(*server),
             Order::Members(voters) => {
-                for id in voters.iter() {
+                for id in voters {
                     self.create_joining(*id);
                 }
             }

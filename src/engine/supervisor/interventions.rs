@@ -81,7 +81,7 @@ impl Handler<Intervene> for Supervisor {
                     return Err(OrderError::BacksLease(*id));
                 }
             }
-            for (_, server) in expiring.iter() {
+            for (_, server) in &expiring {
                 server.tell(ByHand::ExpireTimer);
             }
             Ok((meant, messages))

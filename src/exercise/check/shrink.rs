@@ -101,7 +101,7 @@ fn may_be_refused(scenario: &Scenario) -> bool {
 
 fn rewritten(scenario: &Scenario, change: impl Fn(&str) -> String) -> Scenario {
     let mut scenario = scenario.clone();
-    for step in scenario.steps.iter_mut() {
+    for step in &mut scenario.steps {
         step.text = change(&step.text);
     }
     scenario

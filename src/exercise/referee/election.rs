@@ -158,13 +158,13 @@ fn check_request(
             step.after.voted_for == Some(from),
             ONE_VOTE,
             "votes for {from}, and does not note that in voted_for"
-        )
+        );
     } else {
         require!(
             given.is_some() || step.after.voted_for.is_none(),
             GRANT,
             "refuses {from}, and yet sets voted_for"
-        )
+        );
     }
     Ok(())
 }

@@ -474,7 +474,7 @@ impl Command {
                 command.raise_to_needed(level);
             }
             Self::Batch { parts } => {
-                for part in parts.iter() {
+                for part in parts {
                     part.command.raise_to_needed(level);
                 }
             }

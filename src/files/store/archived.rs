@@ -35,8 +35,8 @@ pub impl FileStore {
         let mut bytes = catalogue.bytes();
         let mut sum = catalogue.checksum();
         for lock in all.locks.iter().filter_map(|lock| catalogue.get(lock.info.uuid)) {
-            count = count - 1;
-            bytes = bytes - lock.size();
+            count -= 1;
+            bytes -= lock.size();
             sum = sum.wrapping_sub(lock.checksum());
         }
         let Capacity { file_bytes, store_bytes, files } = all.limits.capacity();

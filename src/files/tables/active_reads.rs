@@ -105,8 +105,8 @@ impl ActiveReads {
             if bytes > disk || in_memory > memory {
                 return false;
             }
-            disk = disk - bytes;
-            memory = memory - in_memory;
+            disk -= bytes;
+            memory -= in_memory;
             chunks.extend(on_disk.iter().map(|piece| piece.hash()));
             chunks.extend(content.block().map(|block| block.id));
             true

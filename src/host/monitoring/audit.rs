@@ -123,7 +123,7 @@ impl AuditLog {
     /// Counts a request that gets no line.
     pub(crate) fn drop_request(&self) {
         let queue = &mut lock(&self.queue);
-        queue.lost_requests = queue.lost_requests + 1;
+        queue.lost_requests += 1;
         queue.is_dirty = true;
     }
 
@@ -158,7 +158,7 @@ impl AuditLog {
         let queue = &mut lock(&self.queue);
         match lines {
             Some(lines) => {
-                for line in lines.iter() {
+                for line in &lines {
                     queue.push_json(line);
                 }
             }
@@ -219,7 +219,7 @@ impl Queue {
             if is_control(character) {
                 _ = write!(self.lines, "\\u{:04x}", u32::from(character));
             } else {
-                self.lines.push(character)
+                self.lines.push(character);
             }
         }
         self.lines.push('\n');

@@ -142,9 +142,9 @@ fn log_disk_full(full: bool, data: &Path) {
              While this server is the leader, it refuses other writes, and it transfers the \
              leadership to a server that has free space. Free some disk space, or delete files; \
              no restart is needed"
-        )
+        );
     } else {
-        log::info!("the disk of {data} has space again: writes continue")
+        log::info!("the disk of {data} has space again: writes continue");
     }
 }
 
@@ -164,9 +164,9 @@ fn log_no_leader(lacking: bool, raft: &Status, peers: &Peers) {
             "no leader for {} s: {}",
             NO_LEADER_DELAY.as_secs(),
             explain_no_leader(server, &raft.configuration, is_connected)
-        )
+        );
     } else {
-        log::info!(server = server.0; "there is a leader again")
+        log::info!(server = server.0; "there is a leader again");
     }
 }
 

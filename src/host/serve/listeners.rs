@@ -172,8 +172,8 @@ pub(crate) fn check_listeners(
     let mut warnings = credentials.warnings(network, settings, &advertised, services);
     warnings.extend(s3.as_ref().and_then(|s3| unusable_for_s3(network, settings, &s3.address)));
     // Finding: setup
-    for it in warnings.iter() {
-        log::warn!("{it}");
+    for warning in &warnings {
+        log::warn!("{warning}");
     }
     Ok(())
 }

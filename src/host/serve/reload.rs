@@ -98,8 +98,8 @@ impl WatchedFiles {
             self.s3.poll(asked, |_| s3.iter().try_for_each(|it| it.reload())),
             self.tokens.poll(asked, |path| {
                 read_tokens(files, path).map(|read| {
-                    for it in tokens.iter() {
-                        it.replace(&read);
+                    if let Some(tokens) = tokens {
+                        tokens.replace(&read);
                     }
                 })
             }),

@@ -51,8 +51,8 @@ pub(super) fn step_begins(
             match payloads {
                 Payloads::Entries(carried) => {
                     number(out, carried.len() as u64);
-                    for it in carried.iter() {
-                        hashes.push(entry(out, it));
+                    for carried_entry in carried.iter() {
+                        hashes.push(entry(out, carried_entry));
                     }
                 }
                 _ => out.push(0),
@@ -82,7 +82,7 @@ pub(super) fn step_begins(
 #[inline]
 pub(super) fn step_ends(out: &mut Vec<u8>, draws: &[u64], digest: Option<u32>) {
     number(out, draws.len() as u64);
-    for draw in draws.iter() {
+    for draw in draws {
         number(out, *draw);
     }
     match digest {

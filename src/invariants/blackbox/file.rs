@@ -225,8 +225,8 @@ pub(super) fn file_of(header: &Header, records: &[Record]) -> Vec<u8> {
     let (first, others) = records.split_at(records.len().min(1));
     for (number, records) in (0..).zip([first, others]) {
         let mut block = Block::default();
-        for it in records.iter() {
-            super::encode::record(block.records(), it);
+        for record in records {
+            super::encode::record(block.records(), record);
         }
         if !block.is_empty() {
             bytes.extend(seal.seal(number, &mut block));

@@ -22,7 +22,7 @@ impl Hashes {
 
     pub(super) fn replace(&mut self, first: Index, hashes: &[u32]) {
         self.hashes.truncate((first.previous() - self.base) as usize);
-        for hash in hashes.iter() {
+        for hash in hashes {
             self.hashes.push_back(*hash);
         }
     }

@@ -331,9 +331,9 @@ impl Drop for BlackBox {
         } else {
             let out = self.block.records();
             if self.stepping {
-                encode::step_ends(out, &self.draws, None)
+                encode::step_ends(out, &self.draws, None);
             } else {
-                encode::record(out, &Record::End)
+                encode::record(out, &Record::End);
             }
             self.block.count += 1;
         }

@@ -338,9 +338,9 @@ impl NodeReplayer {
         let write = self.write();
         cluster.tell(&Fact::WroteRecovered { server, write });
         if self.node.has_bootstrapped() {
-            cluster.line(format_args!("{server} founds a new cluster"))
+            cluster.line(format_args!("{server} founds a new cluster"));
         } else {
-            cluster.line(format_args!("{server} recovered from a quorum"))
+            cluster.line(format_args!("{server} recovered from a quorum"));
         }
         self.gate = Some(write);
     }

@@ -173,7 +173,7 @@ impl<'m, 'h> Search<'m, 'h> {
             shared: 0,
             steps,
         };
-        for step in (0..search.steps.len()) {
+        for step in 0..search.steps.len() {
             search.count_open(step, true);
         }
         search

@@ -90,7 +90,7 @@ impl Lesson {
             for it in &error.errors {
                 let number = it.number.saturating_sub(bound.len()).max(1);
                 mistakes.entry(number).or_insert(it.error.to_string());
-                for line in rest.get_mut(number - 1) {
+                if let Some(line) = rest.get_mut(number - 1) {
                     *line = "";
                 }
             }

@@ -52,8 +52,8 @@ impl Clocks {
             EventKind::OrderIssued(Order::ClockJump { servers, by, back: false }) => {
                 match servers {
                     Servers::Only(servers) => {
-                        for it in servers.iter() {
-                            *self.own_jumps.entry(*it).or_default() += *by;
+                        for server in servers {
+                            *self.own_jumps.entry(*server).or_default() += *by;
                         }
                     }
                     _ => self.common_jumps += *by,
@@ -66,8 +66,8 @@ impl Clocks {
                     Servers::Leader => vec![Some(ServerId(0))],
                     _ => vec![None],
                 };
-                for it in named {
-                    *self.jumps_back.entry(it).or_default() += *by;
+                for server in named {
+                    *self.jumps_back.entry(server).or_default() += *by;
                 }
             }
             EventKind::Configured { configuration, .. } => {

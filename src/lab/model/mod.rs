@@ -176,10 +176,10 @@ impl Model {
         if session.applied.iter().any(|(applied, answer)| applied == call && *answer == told) {
             if told == Err(NEEDS_LEVEL.to_owned()) {
                 // The refused call must not be applied once the level is raised.
-                drop(session.open.pop_if(|open| open == call))
+                drop(session.open.pop_if(|open| open == call));
             } else {
                 // This request has acknowledged those that were given up.
-                session.open.clear()
+                session.open.clear();
             }
             return;
         }

@@ -199,10 +199,10 @@ impl State {
         let mut folders = Vec::new();
         let mut last = None;
         for (name, (is_folder, file)) in rows.iter().take(selection.limit as usize) {
-            if is_folder {
-                folders.push(((*name).to_owned(), file.attributes.modified))
+            if *is_folder {
+                folders.push(((*name).to_owned(), file.attributes.modified));
             } else {
-                files.push(file.details())
+                files.push(file.details());
             }
             last = Some((*name).to_owned());
         }

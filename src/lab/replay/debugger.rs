@@ -160,7 +160,7 @@ impl Debugger {
     /// Returns the timeline without the steps that a [horizon](Self::set_horizon) holds back.
     pub fn shown_timeline(&self) -> Timeline {
         let mut shown = self.timeline.clone();
-        for (_, steps) in self.horizon {
+        if let Some((_, steps)) = self.horizon {
             shown.truncate(steps);
         }
         shown

@@ -169,7 +169,7 @@ impl Replayer {
     /// Has orders go to those of their servers that can carry them out. Call it before the first
     /// step.
     pub(crate) fn narrow_orders(&mut self) {
-        for runner in self.runner.iter_mut() {
+        if let Some(runner) = &mut self.runner {
             runner.narrows_orders = true;
         }
     }

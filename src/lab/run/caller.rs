@@ -307,7 +307,7 @@ impl Caller {
                 (Command::Delete { file: file.clone() }, Bytes::new(), file.clone(), *revision)
             }
             FileCommand::Rename { file, name, replace, revision } if !file.ends_with('/') => {
-                let command = if replace {
+                let command = if *replace {
                     Command::Move { file: file.clone(), name: name.clone(), replace: true }
                 } else {
                     Command::Rename { file: file.clone(), name: name.clone() }

@@ -116,7 +116,7 @@ impl<C: Cluster> Runner<C> {
                  `pause` and `resume`"
             )));
         }
-        for standing in own.iter() {
+        for standing in &own {
             standing.send_modify(|it| it.stalled = stalled);
         }
         Ok(())
@@ -126,8 +126,8 @@ impl<C: Cluster> Runner<C> {
     /// wait for them to expire.
     pub(super) async fn dismiss_holders(&self) {
         let all = self.holders.borrow().all();
-        for it in all.iter() {
-            self.holders.borrow_mut().remove(&it.claim);
+        for lock in &all {
+            self.holders.borrow_mut().remove(&lock.claim);
         }
         let held = all.iter().filter(|it| it.believes_it_holds() && self.cluster.is_shared());
         for token in held.filter_map(|it| it.token) {

@@ -158,9 +158,9 @@ impl Caller {
         let reply = machine.call(command, self).await?;
         let stale_reads = &mut self.calls.borrow_mut().stale_reads;
         if command.is_write() {
-            stale_reads.acknowledge_entry(reply.index)
+            stale_reads.acknowledge_entry(reply.index);
         } else {
-            stale_reads.check_query(command, latest, reply.index)
+            stale_reads.check_query(command, latest, reply.index);
         }
         Ok(reply)
     }

@@ -473,7 +473,7 @@ impl<C: Cluster> Runner<C> {
             }
             Statement::File { call, background: false } => self.call(call, outcome).await?,
             Statement::TryCall { call, background } => {
-                let done = if background {
+                let done = if *background {
                     self.start_call(call, None, outcome)
                 } else {
                     self.call(call, outcome).await

@@ -169,7 +169,7 @@ impl Recording {
         let mut line = |statement: &Statement| {
             writeln!(text, "{statement}").expect("invariant: a string takes every text");
         };
-        for statement in settings.iter() {
+        for statement in settings {
             line(statement);
         }
         for entry in &self.entries {
@@ -177,7 +177,7 @@ impl Recording {
                 line(&wait);
             }
             if let Some(server) = entry.leader {
-                for statement in leadership_statements(server).iter() {
+                for statement in &leadership_statements(server) {
                     line(statement);
                 }
             }

@@ -36,9 +36,9 @@ pub fn show_remarks(screen: &dyn Screen, place: &str, line: &str, variables: &Va
 pub(super) fn print_remarks(screen: &dyn Screen, place: &str, remarks: &[Remark]) {
     for remark in remarks {
         if remark.is_warning() {
-            screen.print(&format!("{place}note: {}", remark.text))
+            screen.print(&format!("{place}note: {}", remark.text));
         } else {
-            screen.info(&remark.text)
+            screen.info(&remark.text);
         }
     }
 }

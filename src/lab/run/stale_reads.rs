@@ -43,8 +43,8 @@ impl StaleReads {
             Answer::Appended { name, .. } | Answer::Deleted { name, .. } => name,
             Answer::Batch(parts) => {
                 return {
-                    for it in parts.iter() {
-                        self.acknowledge(it, index);
+                    for part in parts {
+                        self.acknowledge(part, index);
                     }
                 };
             }

@@ -40,7 +40,7 @@ impl<C: Cluster> Runner<C> {
             let mut pause = POLL;
             match news {
                 Ok(Ok((changes, next))) => {
-                    for change in changes.iter() {
+                    for change in &changes {
                         self.screen.print(&line(change));
                     }
                     if !changes.is_empty() {

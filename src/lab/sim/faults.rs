@@ -454,9 +454,9 @@ impl<'a> FaultInjector<'a> {
             }
             let order = Order::Cut { from: ServerId(from).into(), to: Servers::Only(to) };
             if std::mem::replace(&mut begun, true) {
-                self.script.order(at, order)
+                self.script.order(at, order);
             } else {
-                self.script.add_fault(at, Fault::Chain, order)
+                self.script.add_fault(at, Fault::Chain, order);
             }
         }
         self.script.order(until, Order::Heal);

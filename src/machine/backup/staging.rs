@@ -63,7 +63,7 @@ struct Folder(Option<PathBuf>);
 impl Drop for Folder {
     fn drop(&mut self) {
         // What is left is removed before the next import, or at the next start.
-        for path in self.0.iter() {
+        if let Some(path) = &self.0 {
             drop(fs::remove_dir_all(path));
         }
     }

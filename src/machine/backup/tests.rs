@@ -115,7 +115,7 @@ impl<const VERSION: u32> DiskMachine for InFiles<VERSION> {
     }
 
     fn commit(&mut self, checkpoint: &[u8]) -> DiskResult {
-        self.commits = self.commits + 1;
+        self.commits += 1;
         self.checkpoint = Some(checkpoint.to_vec());
         let path = self.directory.join(self.commits.to_string());
         Ok(fs::write(path, encode(&(&self.checkpoint, &self.words))?)?)
@@ -477,7 +477,7 @@ impl Driven {
 
     fn restored(chunks: &[Bytes], index: Index) -> Self {
         let mut copy = Self::new();
-        for chunk in chunks.iter() {
+        for chunk in chunks {
             copy.0.import(chunk).unwrap();
         }
         copy.0.commit(Checkpoint { index, fingerprint: None }).unwrap();

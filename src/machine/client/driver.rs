@@ -266,7 +266,7 @@ impl Driver {
                 if count > 0 && (bytes > MAX_BATCH_BYTES || !is_near) {
                     break;
                 }
-                count = count + 1;
+                count += 1;
                 last = last.max(*deadline);
             }
             let mut batch = Vec::with_capacity(count);

@@ -380,7 +380,7 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
             // Check now that the record can be read back, because the log is dropped once the
             // snapshot is stored.
             let readable = as_of(setting.version, || value::encode_checked(&record));
-            for bytes in readable.iter() {
+            if let Ok(bytes) = &readable {
                 collector.look_at(bytes);
             }
             readable.map_err(failed::<D, _>("write a record and read it back", &path))

@@ -93,7 +93,7 @@ fn outcome_of(answer: impl FnOnce(&mut Vec<u8>) -> DiskResult) -> Bytes {
 fn put_failure(text: &str, kind: Option<Item<'_>>, outcome: &mut Vec<u8>) {
     Item::Unwritable.put(outcome);
     Item::Value(format!("{text:.MAX_TEXT$}").as_bytes()).put(outcome);
-    for kind in kind {
+    if let Some(kind) = kind {
         kind.put(outcome);
     }
 }

@@ -78,7 +78,7 @@ impl<M: AnyMachine> Recipe<M> {
     }
 
     pub(crate) fn set_up(&self, mut state: M::State) -> M::State {
-        for setup in self.arguments.setup.iter() {
+        if let Some(setup) = &self.arguments.setup {
             setup(&mut state);
         }
         state

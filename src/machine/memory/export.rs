@@ -68,7 +68,7 @@ fn check<M: Machine>(
         return Ok(());
     }
     // The setup may have side effects, so it is called only if the hash may depend on it.
-    for setup in arguments.setup.iter() {
+    if let Some(setup) = &arguments.setup {
         setup(&mut copy);
     }
     has_hash(&copy).then_some(()).ok_or_else(|| {
@@ -97,7 +97,7 @@ fn meanwhile(
     Ok(Box::new(iter::from_fn(move || {
         match outcome.try_recv() {
             Err(TryRecvError::Empty) => {
-                for work in work.take() {
+                if let Some(work) = work.take() {
                     work();
                 }
                 return Some(Ok(Bytes::new()));

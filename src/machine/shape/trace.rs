@@ -189,7 +189,7 @@ impl<'de> Probe<'de> {
                 seed.deserialize(&mut example).map_err(Error::custom)?
             }
         };
-        self.notes.accepted = self.notes.accepted + 1;
+        self.notes.accepted += 1;
         self.notes.is_refused = false;
         Ok(value)
     }

@@ -34,7 +34,7 @@ impl Machine for Bell {
     fn wake(&mut self, context: &mut Context<Self>) {
         let now = context.time();
         self.late.extend(self.due.extract_if(.., |due| *due <= now).map(|due| now - due));
-        for due in self.due.iter() {
+        for due in &self.due {
             context.wake_at(*due);
         }
     }

@@ -285,8 +285,8 @@ async fn reply(
     let mut bytes = Vec::new();
     write_frame(&mut bytes, |out| {
         encode_reply(reply, out);
-        for it in appendix {
-            it.encode(out);
+        if let Some(frame) = appendix {
+            frame.encode(out);
         }
     });
     stream.write_all(&bytes).await?;

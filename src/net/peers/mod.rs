@@ -409,7 +409,7 @@ impl Peers {
             let since = *lock(&lane.connected_since);
             stats.connected = stats.connected.or(since.map(|since| since.elapsed()));
         }
-        for lane in peer.incoming.iter() {
+        for lane in &peer.incoming {
             lane.counters.add_to(&mut stats);
         }
         Some(stats)
@@ -740,7 +740,7 @@ impl Peer {
     }
 
     fn retry_now(&self) {
-        for lane in self.lanes.iter() {
+        for lane in &self.lanes {
             lane.retry_now.notify_one();
         }
     }

@@ -211,7 +211,7 @@ impl Tls {
 
     fn warn(&self) {
         // Finding: certificate_ends
-        for warning in self.warnings().iter() {
+        for warning in &self.warnings() {
             log::warn!("{warning}");
         }
     }
@@ -327,7 +327,7 @@ impl Current {
             .map_err(no_verifier)?;
         let verifier = Arc::new(ShortChains(verifier));
         let chain = Chain::new(&identity, (&trusted, &authorities), now)?;
-        check_identity(&identity, &chain, (&*verifier, &*of_servers), cluster, role, now)?;
+        check_identity(&identity, &chain, &*verifier, &*of_servers, cluster, role, now)?;
         let certified = Certified::new(&identity, chain)?;
         let Identity { path, certificates, key, .. } = identity;
         let unusable = |error| TlsError::Unusable { path: path.clone(), error };
@@ -367,7 +367,8 @@ fn connector(mut client: ClientConfig) -> TlsConnector {
 fn check_identity(
     identity: &Identity,
     chain: &Chain,
-    (of_clients, of_servers): (&dyn ClientCertVerifier, &dyn ServerCertVerifier),
+    of_clients: &dyn ClientCertVerifier,
+    of_servers: &dyn ServerCertVerifier,
     cluster: Uuid,
     role: &Role,
     now: UnixTime,

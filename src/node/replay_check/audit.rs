@@ -157,7 +157,7 @@ fn compare(
     let Some(own) = own else {
         let error = lock(&audit.scan_error).clone().filter(|_| !others.is_empty());
         return {
-            for error in error {
+            if let Some(error) = error {
                 warn(format!(
                     "{error}. Other nodes can read all their records, so this database may be \
                  corrupted. Stop the node, move `machine/` out of its data directory, and restart \

@@ -84,7 +84,7 @@ impl<M: AnyMachine> Records<M> {
         let source = format!("in {}", proof.data.display());
         let checked = types.iter().try_for_each(|types| types.check::<M>(&source));
         checked.map_err(|why| format!("{why}. Nothing was changed"))?;
-        for program in program.iter() {
+        if let Some(program) = &program {
             controls.skips.add(&program.skips);
         }
 
@@ -142,7 +142,7 @@ impl<M: AnyMachine> Records<M> {
         };
         let version = types.as_ref().map_or(1, |types| types.version);
         records.expect(marks.into_values(), HashSource { node: None, version, is_same_program });
-        for types in types {
+        if let Some(types) = types {
             records.adopt(types, is_same_program);
         }
         Ok(records)
@@ -186,7 +186,7 @@ impl<M: AnyMachine> Records<M> {
     /// Takes the types that the directory or another node has, which fit this program.
     fn adopt(&mut self, types: Types, is_same_program: bool) {
         let types = if is_same_program { types } else { types.for_a_successor() };
-        for example in types.shapes.examples.iter() {
+        for example in &types.shapes.examples {
             _ = self.controls.examples.add(example);
         }
         self.commands = self.controls.examples.in_commands::<M>();

@@ -114,7 +114,7 @@ async fn question(proof: Arc<Proof>, handle: ReplicaHandle, peer: ServerId) {
     while lock(&proof.inquiry).needs_evidence() {
         let answer = ask(&handle, peer, Question::State(handle.id())).await;
         let is_old = matches!(answer, Some(Answer::Old(_)));
-        for answer in answer {
+        if let Some(answer) = answer {
             lock(&proof.inquiry).hear(peer, answer);
         }
         if is_old && handle.cluster_view().leader == Some(peer) {

@@ -218,8 +218,8 @@ impl Sources {
                 arguments.insert(place, now);
             }
             let is_now = |it: ValueRef<'_>| is(it, "now") || !has_modifiers && is_subsec(it);
-            for it in arguments.iter_mut().skip(place).filter(|it| is_now(**it)) {
-                *it = now;
+            for argument in arguments.iter_mut().skip(place).filter(|it| is_now(**it)) {
+                *argument = now;
             }
             self.has_used_entry |= arguments.contains(&now);
         }

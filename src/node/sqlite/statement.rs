@@ -60,8 +60,8 @@ impl Statement {
     /// Returns a copy of a transaction that fails unless it is small.
     pub(super) fn untried(transaction: &[Self]) -> Vec<Self> {
         let mut copy = transaction.to_vec();
-        for it in copy.iter_mut().take(1) {
-            it.options.push(StatementOption::Untried);
+        if let Some(statement) = copy.first_mut() {
+            statement.options.push(StatementOption::Untried);
         }
         copy
     }

@@ -16,8 +16,9 @@ struct Held<const STEP: usize>(u64);
 impl<const STEP: usize> Held<STEP> {
     fn pass(step: usize, sum: u64) {
         let barrier = HOLD[STEP].lock().unwrap().take_if(|_| step == STEP && sum > 0);
-        for it in barrier {
-            _ = (it.wait(), it.wait());
+        if let Some(barrier) = barrier {
+            barrier.wait();
+            barrier.wait();
         }
     }
 }

@@ -76,8 +76,8 @@ fn a_command_that_panics_is_named_and_can_be_left_out_on_all_nodes() {
 
     // Both remember it without the file.
     fs::remove_file(file).unwrap();
-    for it in [&new, &node].iter() {
-        it.stop_blocking().unwrap();
+    for node in [&new, &node].iter() {
+        node.stop_blocking().unwrap();
     }
     let node = site.alone::<Shares>().start_blocking().unwrap();
     let new = site.builder::<Shares>(2).join([(1, node.address())]).listen(ANY);

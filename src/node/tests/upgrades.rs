@@ -597,8 +597,8 @@ fn a_cluster_takes_a_new_version_node_by_node_and_can_go_back_until_the_raise() 
     });
     wait(one.transfer_leadership(1)).unwrap();
     // Enough for a snapshot, which the earlier program must read.
-    for it in 1..=50 {
-        assert_eq!(patient(&one).propose(SecondCommand::Add(10)), Ok(99 + 10 * it));
+    for round in 1..=50 {
+        assert_eq!(patient(&one).propose(SecondCommand::Add(10)), Ok(99 + 10 * round));
     }
     assert_eq!(patient(&two).propose(SecondCommand::Reset), Err(Error::NotUnderstood));
     assert_has(

@@ -209,9 +209,9 @@ impl Node {
         let configuration = self.log.configuration();
         let is_preferred = configuration.priority(self.id) > configuration.priority(from);
         if self.options.pre_vote && is_preferred {
-            self.become_pre_candidate(forced, why, context)
+            self.become_pre_candidate(forced, why, context);
         } else {
-            self.become_candidate(forced, why, context)
+            self.become_candidate(forced, why, context);
         }
     }
 

@@ -181,7 +181,7 @@ pub impl Node {
     fn normalize_for_exploration(&mut self) {
         match &mut self.role {
             Role::Follower(follower) => {
-                for leader in follower.leader.iter_mut() {
+                if let Some(leader) = &mut follower.leader {
                     leader.round = Round(0);
                 }
             }

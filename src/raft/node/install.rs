@@ -127,7 +127,7 @@ impl Node {
         match want {
             [] => reply(None),
             parts => {
-                for part in parts.iter() {
+                for part in parts {
                     reply(Some(*part));
                 }
             }

@@ -128,7 +128,7 @@ impl Node {
         match &mut self.role {
             Role::Follower(Follower { leader: Some(leader), .. }) => {
                 leader.heard_at = now.min(leader.heard_at);
-                for (_, asked_at) in leader.reads.iter_mut() {
+                for (_, asked_at) in &mut leader.reads {
                     *asked_at = now.min(*asked_at);
                 }
             }
@@ -152,7 +152,7 @@ impl Node {
                     peer.catching_up = peer.catching_up.map(|(goal, _)| (goal, now));
                 }
                 leader.confirmed.1 = now.min(leader.confirmed.1);
-                for (_, began) in leader.rounds.iter_mut() {
+                for (_, began) in &mut leader.rounds {
                     *began = now.min(*began);
                 }
             }

@@ -8,7 +8,6 @@ use jangada_museum::internal::is_on;
 
 use super::role::{Campaign, Follower, KnownLeader, Leader, Role, StallDetector};
 use super::{Context, Node};
-use crate::node::progress::Progress;
 use crate::{
     Configuration, Effect, ForcedBy, Index, RoleChangeReason, Round, ServerId, Term, Time,
 };
@@ -151,7 +150,7 @@ impl Node {
         });
         self.refresh_peers(context.now);
         if let Role::Leader(leader) = &mut self.role {
-            for progress in leader.peers.iter_mut() {
+            for progress in &mut leader.peers {
                 progress.become_replicate();
             }
         }

@@ -272,9 +272,9 @@ impl Schedule {
                 self.seen.remove(&one);
                 self.votes.retain(|(voter, _), _| *voter != one);
                 if self.below(2) == 0 && self.others_have_entries(one) {
-                    self.cluster.bootstrap_again(one, &self.founding)
+                    self.cluster.bootstrap_again(one, &self.founding);
                 } else {
-                    self.join(one)
+                    self.join(one);
                 }
             }
             219 => {

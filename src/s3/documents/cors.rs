@@ -37,7 +37,7 @@ pub(super) fn show(rules: &[CorsRule]) -> Response {
             xml.element("CORSRule", |xml| {
                 xml.optional("ID", Some(id).filter(|id| !id.is_empty()));
                 for (name, list) in LISTS.iter().zip([origins, methods, headers, expose_headers]) {
-                    for item in list.iter() {
+                    for item in list {
                         xml.text(name, item);
                     }
                 }

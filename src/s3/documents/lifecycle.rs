@@ -95,7 +95,7 @@ pub(super) fn show(rules: &[ExpiryRule], wording: &str) -> Response {
     let response = match parse(wording.as_bytes()) {
         Ok((worded, text)) if worded == rules => of_xml(text.into()),
         _ => document(ROOT, |xml| {
-            for rule in rules.iter() {
+            for rule in rules {
                 xml.element("Rule", |xml| write_rule(xml, rule));
             }
         }),

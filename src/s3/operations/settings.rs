@@ -38,7 +38,7 @@ impl Call<'_> {
         let missing = |code| Err(documents::missing(subresource, code));
         let show = |root, content: &[Element]| {
             Ok(document(root, |xml| {
-                for (name, text) in content.iter() {
+                for (name, text) in content {
                     xml.text(name, text);
                 }
             }))

@@ -103,9 +103,9 @@ impl Node {
     pub(crate) fn write_children(&self, xml: &mut Xml) {
         for child in &self.children {
             if child.children.is_empty() {
-                xml.text(&child.name, &child.text)
+                xml.text(&child.name, &child.text);
             } else {
-                xml.element(&child.name, |xml| child.write_children(xml))
+                xml.element(&child.name, |xml| child.write_children(xml));
             }
         }
     }

@@ -110,7 +110,7 @@ impl<D: Disk> SegmentLog<D> {
         let whole = self.options.segment_bytes;
         // A reserve that is smaller than `RECORDS_BYTES` could otherwise never be used.
         let kept = if whole > RECORDS_BYTES { RECORDS_BYTES } else { 0 };
-        leaves_enough((left.saturating_sub(kept), whole), bytes_written(chunks) as u64, 8)
+        leaves_enough(left.saturating_sub(kept), whole, bytes_written(chunks) as u64, 8)
     }
 
     /// Returns how many bytes of chunks may be rewritten on a full disk before the old pack is
@@ -125,7 +125,7 @@ impl<D: Disk> SegmentLog<D> {
     /// taken from it.
     fn keeps_reserve(&self, bytes: u64, part: u64) -> bool {
         let left = self.disk.reserve().unwrap_or_default();
-        leaves_enough((left, self.options.segment_bytes), bytes, part)
+        leaves_enough(left, self.options.segment_bytes, bytes, part)
     }
 
     /// Forgets the chunks that are waiting for space and were dropped meanwhile.
@@ -201,7 +201,7 @@ impl<D: Disk> SegmentLog<D> {
 /// Returns whether enough is left of a reserve after this many bytes are taken from it: `1/part` of
 /// what it has when it is `whole`, or less if they are few. Otherwise, chunks could take so much
 /// that not even a small deletion could be written any more, and nothing would ever free space.
-fn leaves_enough((left, whole): (u64, u64), bytes: u64, part: u64) -> bool {
+fn leaves_enough(left: u64, whole: u64, bytes: u64, part: u64) -> bool {
     left >= bytes + (whole / part).min(4 * bytes + whole / 32)
 }
 
@@ -231,7 +231,7 @@ mod tests {
     #[test]
     fn small_deletion_fits_behind_chunks() {
         const WHOLE: u64 = 16 << 20;
-        let fits = |left, bytes, part| leaves_enough((left, WHOLE), bytes, part);
+        let fits = |left, bytes, part| leaves_enough(left, WHOLE, bytes, part);
         let mut left = WHOLE;
         while fits(left, 1 << 20, 8) {
             left -= 1 << 20;

@@ -484,8 +484,8 @@ impl<D: Disk> Storage for SegmentLog<D> {
             recovering = false;
         }
         let mut log = Vec::with_capacity((self.log.last.index - self.log.base.index) as usize);
-        for it in read_in_batches(self, self.log.base.index) {
-            log.extend(it.iter().map(Entry::meta));
+        for batch in read_in_batches(self, self.log.base.index) {
+            log.extend(batch.iter().map(Entry::meta));
         }
         let persistent = PersistentState {
             current_term: term,

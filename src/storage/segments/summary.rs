@@ -301,9 +301,9 @@ impl fmt::Display for LogSummary {
         writeln!(f, "records     {}", self.records)?;
         for Hole { file, at, first, last, .. } in &self.holes {
             if first == last {
-                write!(f, "unreadable  record {first}")?
+                write!(f, "unreadable  record {first}")?;
             } else {
-                write!(f, "unreadable  records {first} to {last}")?
+                write!(f, "unreadable  records {first} to {last}")?;
             }
             writeln!(f, ", from byte {at} of {file} on")?;
         }

@@ -235,17 +235,17 @@ impl<'a> Run<'a> {
             };
             match self.route {
                 _ if self.report.has_failures() => {
-                    for it in entries.iter() {
-                        self.report.skip(it.0.as_bytes(), &Reason::AfterFailure);
+                    for entry in &entries {
+                        self.report.skip(entry.0.as_bytes(), &Reason::AfterFailure);
                     }
                 }
                 _ if self.settings.dry_run => {
-                    for it in entries.iter() {
-                        record(it.0, Ok(()));
+                    for entry in &entries {
+                        record(entry.0, Ok(()));
                     }
                 }
                 Route::Down(_, local) => {
-                    for (path, it) in entries.iter() {
+                    for (path, it) in &entries {
                         record(path, local.delete(path, it));
                     }
                 }

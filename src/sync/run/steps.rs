@@ -183,7 +183,7 @@ impl Run<'_> {
                 if preserve {
                     options.attributes = time_and_mode.added_to(options.attributes);
                 }
-                stored.put(path, (entry.kind, &content), options, there).await?;
+                stored.put(path, entry.kind, &content, options, there).await?;
             }
             Route::Within(from, to, attributes) => {
                 let Some(original) = from.current(path).await? else { return has_become_lock };

@@ -119,7 +119,7 @@ impl Chronicle {
         if let TraceKind::Committed { index, .. } = line.kind {
             self.committed = self.committed.max(index);
         }
-        self.track.lines = self.track.lines + 1;
+        self.track.lines += 1;
         self.track.end = line.at;
         let about = match &line.kind {
             TraceKind::Delivered { number, .. } | TraceKind::Lost { number, .. } => {

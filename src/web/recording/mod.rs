@@ -163,7 +163,7 @@ impl Incident {
             };
             if number < first {
                 window.covers.start = at;
-                for kept in kept.iter() {
+                if let Some(kept) = &kept {
                     window.before.apply(kept);
                 }
             } else {

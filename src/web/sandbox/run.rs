@@ -125,7 +125,7 @@ impl Run {
         self.talk.time(stop, debugger.timeline().steps(), debugger.now());
         self.jump(at)?;
         self.transcript.take();
-        for (step, failure) in failed {
+        if let Some((step, failure)) = failed {
             self.report(step, failure);
         }
         Ok(self)

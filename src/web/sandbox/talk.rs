@@ -54,7 +54,7 @@ impl Talk {
             }
             stop.caption.text.truncate(stop.caption.text.trim_end().len());
             if !stop.caption.text.is_empty() {
-                for last in stops.last_mut() {
+                if let Some(last) = stops.last_mut() {
                     last.lines.end = first;
                 }
                 stops.push(stop);

@@ -41,8 +41,8 @@ pub(crate) async fn eventually<T>(
 pub(crate) async fn heal(cluster: &Cluster, rng: &mut Rng) -> Check {
     let sound: Vec<_> = cluster.machines().into_iter().filter(|it| !it.is_damaged.get()).collect();
     eventually("heals", async || health(cluster).await).await?;
-    for it in sound.iter() {
-        it.is_unreliable.set(false);
+    for machine in &sound {
+        machine.is_unreliable.set(false);
     }
     restore_limits(cluster, rng).await?;
     cluster.note("the cluster is healthy");

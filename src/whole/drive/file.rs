@@ -49,7 +49,7 @@ impl File {
             if self.pages.contains_key(&(at / PAGE)) || *part != ZEROS[..part.len()] {
                 self.change(at / PAGE)[at % PAGE..][..part.len()].copy_from_slice(part);
             }
-            at = at + part.len();
+            at += part.len();
             bytes = rest;
         }
     }

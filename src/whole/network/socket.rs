@@ -58,7 +58,7 @@ impl Waiter {
     }
 
     fn wake(&mut self) {
-        for waker in self.waker.take() {
+        if let Some(waker) = self.waker.take() {
             waker.wake();
         }
     }
@@ -143,7 +143,7 @@ impl End {
             if !piece.is_empty() {
                 other.window -= piece.len();
                 other.incoming.push_back((other.arrival_after(latency) + transfer, piece));
-                latency = latency + LATENCY;
+                latency += LATENCY;
                 transfer = Duration::ZERO;
             }
         }

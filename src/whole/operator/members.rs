@@ -97,9 +97,9 @@ pub(super) async fn add(cluster: &Cluster, rng: &mut Rng) -> Check<Rc<Machine>> 
         sleep(duration(rng)).await;
     }
     if rng.chance(0.5) {
-        admit(cluster, rng, id, None).await?
+        admit(cluster, rng, id, None).await?;
     } else {
-        carry_out(cluster, rng, add(false), |now| voters(now).contains(&id)).await?
+        carry_out(cluster, rng, add(false), |now| voters(now).contains(&id)).await?;
     }
     Ok(machine)
 }

@@ -233,7 +233,7 @@ impl ChainBuilder<'_> {
         if let Some(event) = after().find(|event| event.what.changes() == Some(last))
             && let Some(how) = Loss::by(&event.what)
         {
-            return self.lost_leadership(last, term, (event.at, event.seq), &how, Rank::Near);
+            return self.lost_leadership(last, term, event.at, event.seq, &how, Rank::Near);
         }
         // The leader did not change, but its followers left it. Servers that began to follow it at
         // the same moment do not count.

@@ -92,7 +92,7 @@ impl Symptom {
             Symptom::NoLeader { at, since, last } => builder.no_leader(*at, *since, *last),
             Symptom::LostLeadership { server, term, at, seq, how, .. } => {
                 builder.elected(*server, *term, Rank::Far);
-                builder.lost_leadership(*server, *term, (*at, *seq), how, Rank::End);
+                builder.lost_leadership(*server, *term, *at, *seq, how, Rank::End);
             }
             Symptom::NotCommitted { index, at, .. } => builder.not_committed(*index, *at),
             Symptom::Overwritten { seq, .. } => builder.overwritten(*seq),
@@ -212,7 +212,8 @@ impl<'a> ChainBuilder<'a> {
         &mut self,
         server: ServerId,
         term: Term,
-        (at, seq): (Time, u64),
+        at: Time,
+        seq: u64,
         how: &Loss,
         rank: Rank,
     ) {
@@ -342,7 +343,7 @@ impl<'a> ChainBuilder<'a> {
         let heard = self.last_heard(voter, None, seq).filter(|heard| {
             reason == VoteRefusal::JustStarted && started.is_none_or(|it| it.seq < heard.seq)
         });
-        let why = refusal(reason, (voter, candidate), term, last, heard.is_some());
+        let why = refusal(reason, voter, candidate, term, last, heard.is_some());
         let text = format!("{voter} refused {candidate} its {kind}: {why}");
         self.add(Rank::End, seq, at, text);
         let roles = [RoleKind::PreCandidate, RoleKind::Candidate];
@@ -426,7 +427,8 @@ impl<'a> ChainBuilder<'a> {
 /// that is known. `heard` says whether the voter has heard from a leader since it started.
 fn refusal(
     reason: VoteRefusal,
-    (voter, candidate): (ServerId, ServerId),
+    voter: ServerId,
+    candidate: ServerId,
     term: Term,
     last: Option<Position>,
     heard: bool,

@@ -446,7 +446,7 @@ impl RunLog {
 
     fn ended(&mut self, server: ServerId, how: &str) -> Event {
         self.roles.remove(&server);
-        for watch in self.watch.iter_mut() {
+        if let Some(watch) = &mut self.watch {
             watch.forget(server);
         }
         // The advice after the first sentence is not part of what happened.

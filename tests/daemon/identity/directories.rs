@@ -167,8 +167,8 @@ fn offline_tools_show_the_name_and_keep_it() {
     assert_eq!(Program::start(&cluster.path("1-new"), BANK).unwrap().deposits(), 1);
 
     let pack = fs::read_dir(data.join("log")).unwrap().map(|entry| entry.unwrap().path());
-    for it in pack.filter(|it| it.extension().unwrap() == "pack") {
-        fs::remove_file(it).unwrap();
+    for path in pack.filter(|it| it.extension().unwrap() == "pack") {
+        fs::remove_file(path).unwrap();
     }
     shows("salvage DIR DIR-lost", "A server needs it to restore its state");
     let rejoin = format!("join --id 1 --data DIR --cluster {} --damaged", cluster.uuid);

@@ -148,7 +148,7 @@ impl Series<'_> {
         }
         if !open.is_empty() {
             let new = self.new_pack_id();
-            let (index, put) = archive.put_pack((&self.name, new), (self.archiver.random)(), open);
+            let (index, put) = archive.put_pack(&self.name, new, (self.archiver.random)(), open);
             put.await?;
             self.catalogue.packs.insert(new, life);
             self.inventory.replace_pack(old, new, &index);

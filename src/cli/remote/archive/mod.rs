@@ -238,8 +238,8 @@ impl ClientCommand for Verify {
         for fault in verdict.faults.iter() {
             print_error(&format!("jangada: {fault}"));
         }
-        for it in verdict.warnings.iter() {
-            screen.say(format_args!("jangada: warning: {it}"));
+        for warning in verdict.warnings.iter() {
+            screen.say(format_args!("jangada: warning: {warning}"));
         }
         for name in &verdict.damaged_files {
             print_error(&format!("jangada: `{name}` cannot be restored"));

@@ -135,7 +135,7 @@ pub(super) fn plan(screen: &Screen, plan: &RestorePlan<'_>) -> Result<(), Failur
         "credentials": plan.credential_effects(), "rules": plan.effects, "doubts": doubts,
         "obstacles": plan.obstacles,
     });
-    dry_run(screen, &written, *present, (lines, more))?;
+    dry_run(screen, &written, *present, lines, more)?;
     plan.require_no_obstacle()?;
     outcome(&plan.report)?;
     let Some(obstacle) = plan.obstacles.first() else { return Ok(()) };
@@ -149,7 +149,8 @@ pub(in crate::cli) fn dry_run(
     screen: &Screen,
     written: &[(&str, bool)],
     present: usize,
-    (lines, mut more): (Vec<String>, Value),
+    lines: Vec<String>,
+    mut more: Value,
 ) -> Result<(), Failure> {
     let names =
         |replacing| Vec::from_iter(written.iter().filter(|it| it.1 == replacing).map(|it| it.0));

@@ -162,7 +162,8 @@ impl Set {
     /// because they may be gone at once.
     async fn apply(
         &self,
-        (client, screen): (&Client, &Screen),
+        client: &Client,
+        screen: &Screen,
         change: impl Future<Output = Result<(), Error>>,
     ) -> Result<(), Failure> {
         let effects = match self.change.expiry.as_deref() {
@@ -233,7 +234,7 @@ impl ClientCommand for Set {
                     .to_owned(),
             ));
         }
-        self.apply((client, screen), client.configure_bucket(&self.name, &self.change)).await
+        self.apply(client, screen, client.configure_bucket(&self.name, &self.change)).await
     }
 }
 
@@ -253,7 +254,7 @@ impl ClientCommand for Create {
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let creation = client.create_bucket_with(&self.set.name, &self.set.change);
-        self.set.apply((client, screen), creation).await
+        self.set.apply(client, screen, creation).await
     }
 }
 

@@ -140,10 +140,10 @@ impl ClientCommand for Run {
         if !self.detach {
             return self
                 .terms
-                .hold(client, screen, (name, &value), &self.command, self.min_hold)
+                .hold(client, screen, name, &value, &self.command, self.min_hold)
                 .await;
         }
-        let lock = self.terms.take(client, screen, (name, &value), &mut catch_signals()?).await?;
+        let lock = self.terms.take(client, screen, name, &value, &mut catch_signals()?).await?;
         if let Err(error) = print_token(screen, &lock, &value) {
             lock.release().await?;
             return Err(error.into());
@@ -168,7 +168,7 @@ impl ClientCommand for Elect {
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         match &self.value {
             Some(value) => {
-                self.terms.hold(client, screen, (&self.name, value), &self.command, None).await
+                self.terms.hold(client, screen, &self.name, value, &self.command, None).await
             }
             None => tokio::select! {
                 done = observe(client, screen, &self.name) => done,
@@ -218,7 +218,8 @@ impl Terms {
         &self,
         client: &Client,
         screen: &Screen,
-        (name, value): (&str, &str),
+        name: &str,
+        value: &str,
         signals: &mut Signals,
     ) -> Result<Lock, Failure> {
         let ttl = self.life.ttl;
@@ -240,7 +241,8 @@ impl Terms {
         &self,
         client: &Client,
         screen: &Screen,
-        (name, value): (&str, &str),
+        name: &str,
+        value: &str,
         command: &[OsString],
         min_hold: Option<Duration>,
     ) -> Result<(), Failure> {
@@ -256,14 +258,14 @@ impl Terms {
             )
         })?;
         let asked = Instant::now();
-        let lock = self.take(client, screen, (name, value), &mut signals).await?;
+        let lock = self.take(client, screen, name, value, &mut signals).await?;
         let mut marker = None;
         if let Some(ttl) = min_hold {
             // Nothing renews this second lock, so it ends at `min_hold` if this process is killed.
             let wait = self.wait.map(|it| it.saturating_sub(asked.elapsed()));
             let terms = Self { life: Life { ttl }, wait, grace: None };
             let name = format!("{name}.min-hold");
-            match terms.take(client, screen, (&name, value), &mut signals).await {
+            match terms.take(client, screen, &name, value, &mut signals).await {
                 Ok(taken) => {
                     marker = Some(taken.token());
                     taken.abandon();

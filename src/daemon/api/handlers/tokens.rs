@@ -189,7 +189,7 @@ impl FileApi {
                 .query(Query::Tokens { known: None })
                 .await?;
             let Answer::Tokens { tokens, .. } = found.answer else { return Err(unexpected()) };
-            for own in self.shared.config.tokens.iter() {
+            if let Some(own) = &self.shared.config.tokens {
                 own.set_replicated(found.index.0, &tokens);
             }
             all = tokens;

@@ -76,7 +76,7 @@ impl MachineHome {
                     let _runtime = runtime.enter();
                     let local = LocalSet::new();
                     let _local = local.enter();
-                    for system in system {
+                    if let Some(system) = system {
                         System::set_current(system);
                     }
                     let jobs =

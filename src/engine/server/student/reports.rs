@@ -53,7 +53,7 @@ impl Reporter {
             self.start(log.unwrap_or_default());
         } else {
             self.vote_and_role(&old, input);
-            for log in log {
+            if let Some(log) = log {
                 self.replace_log(log);
             }
         }

@@ -63,9 +63,9 @@ impl Queries {
 
 fn respond(reply: Reply, output: Bytes, index: Index) {
     if output.len() > MAX_ANSWER {
-        answer(reply, Err(CallError::Refused(Refusal::TooLarge)))
+        answer(reply, Err(CallError::Refused(Refusal::TooLarge)));
     } else {
-        answer(reply, Ok(Response { index, answer: output }))
+        answer(reply, Ok(Response { index, answer: output }));
     }
 }
 
@@ -99,7 +99,7 @@ impl OnDisk {
         }
         let mut is_queued = base.waiting.iter().any(|it| probe.is_for(&it.query));
         for (.., reply) in queries.in_job.iter_mut().filter(|(it, ..)| probe.is_for(it)) {
-            for reply in reply.take_if(|_| is_blocked) {
+            if let Some(reply) = reply.take_if(|_| is_blocked) {
                 answer(reply, BUSY);
             }
             is_queued |= reply.is_some();

@@ -106,7 +106,8 @@ impl Files {
     /// Checks the quota for bytes that get another name, which may be in another bucket.
     pub(crate) fn check_quota_for_rename(
         &self,
-        (from, to): (&FileName, &FileName),
+        from: &FileName,
+        to: &FileName,
         moved: u64,
         freed: u64,
     ) -> Result<(), Refusal> {

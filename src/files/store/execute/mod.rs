@@ -166,10 +166,10 @@ impl Files {
                 self.begin_multipart(entry, upload, *attributes)
             }
             Command::PutPart { upload, label, at, size, staged } => {
-                self.put_part(entry, (&upload, label), at, size, staged)
+                self.put_part(entry, &upload, label, at, size, staged)
             }
             Command::CopyPart { upload, label, file, range } => {
-                self.copy_part(entry, (&upload, label), &file, range)
+                self.copy_part(entry, &upload, label, &file, range)
             }
             Command::CompleteMultipart { upload, completion } => {
                 self.complete_multipart(entry, &upload, completion)
@@ -419,7 +419,7 @@ impl Files {
     fn rename(&mut self, entry: Entry<'_>, file: &str, name: &str) -> Reply {
         let (uuid, file) = self.catalogue.resolve(file)?;
         let name = self.require_free_name(file_name(name)?)?;
-        self.check_quota_for_rename((&file.name, &name), file.size(), 0)?;
+        self.check_quota_for_rename(&file.name, &name, file.size(), 0)?;
         self.rename_to(entry.index, uuid, name)
     }
 
@@ -438,7 +438,7 @@ impl Files {
             let check = if is_extended { extended_name } else { file_name };
             let name = self.require_free_name(check(&format!("{name}/{rest}"))?)?;
             moved += file.size();
-            self.check_quota_for_rename((&file.name, &name), moved, 0)?;
+            self.check_quota_for_rename(&file.name, &name, moved, 0)?;
             renamed.push((uuid, name));
         }
         if renamed.is_empty() {

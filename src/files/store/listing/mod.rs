@@ -72,7 +72,7 @@ impl Files {
                     None => listing.files.push(self.details(uuid, file)),
                 }
                 bytes += listed.len() + file.attributes.encoded().0.len();
-                left = left - 1;
+                left -= 1;
                 last = Some(listed);
             }
             if let Some(folder) = folder {

@@ -273,8 +273,8 @@ proptest! {
                     prop_assert_eq!(reply.is_ok(), is_held);
                     if let Ok(Answer::Renewed(lock)) = reply {
                         let renewed = holders.values_mut().filter(|it| it.token == token);
-                        for it in renewed {
-                            *it = lock;
+                        for held in renewed {
+                            *held = lock;
                         }
                         known.push(lock);
                     }

@@ -60,7 +60,7 @@ impl Joining {
                 }
                 self.parts.pop_front();
                 self.added = 0;
-                work = work + PART_COST;
+                work += PART_COST;
                 continue;
             };
             if !fits && self.hash.is_known() {
@@ -68,8 +68,8 @@ impl Joining {
                 work += piece.len();
             }
             self.content.share_piece(piece);
-            self.added = self.added + 1;
-            work = work + PIECE_COST;
+            self.added += 1;
+            work += PIECE_COST;
         }
         !self.parts.is_empty()
     }

@@ -62,7 +62,8 @@ impl Files {
     pub(crate) fn put_part(
         &mut self,
         entry: Entry<'_>,
-        (upload, label): (&Multipart, PartLabel),
+        upload: &Multipart,
+        label: PartLabel,
         at: u64,
         size: u64,
         staged: Option<Uuid>,
@@ -78,7 +79,8 @@ impl Files {
     pub(crate) fn copy_part(
         &mut self,
         entry: Entry<'_>,
-        (upload, label): (&Multipart, PartLabel),
+        upload: &Multipart,
+        label: PartLabel,
         file: &str,
         range: Option<Range<u64>>,
     ) -> Reply {

@@ -361,8 +361,8 @@ fn assert_readable(golden: &[u8], links_watched: bool) {
     assert_eq!(kinds(|it| matches!(it, Record::End)), 1);
     // The records that are encoded by hand are equal to those of postcard.
     let mut again = Vec::new();
-    for it in records.iter() {
-        encode::record(&mut again, it);
+    for record in records.iter() {
+        encode::record(&mut again, record);
     }
     assert!(records_of(golden) == again, "the same bytes again");
 }

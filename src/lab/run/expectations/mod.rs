@@ -237,9 +237,9 @@ impl<C: Cluster> Runner<C> {
             Ok(checked) => {
                 // Say what the check does not cover, so that its result is not trusted too far.
                 if checked.gaps.is_empty() {
-                    self.screen.info(&checked.to_string())
+                    self.screen.info(&checked.to_string());
                 } else {
-                    self.screen.print(&checked.to_string())
+                    self.screen.print(&checked.to_string());
                 }
                 Ok(Ok(()))
             }

@@ -202,7 +202,7 @@ fn check_hidden_types<Old: AnyMachine, New: AnyMachine>(
             _ => {}
         }
         copy.take(index, input)?;
-        for (_, it) in copy.stored(version)?.iter() {
+        for (_, it) in &copy.stored(version)? {
             states.look_at(it);
         }
     }

@@ -228,7 +228,7 @@ impl Adapter<'_> {
         let Generators { commands, queries, numbers_lines, .. } = self.generators;
         self.calls += 1;
         let mut draw = |generator: &Generator| {
-            if numbers_lines { numbered(self.calls) } else { generator(&mut self.random) }
+            if *numbers_lines { numbered(self.calls) } else { generator(&mut self.random) }
         };
         let command = match queries {
             Some(queries) if self.rng.below(3) == 0 => {

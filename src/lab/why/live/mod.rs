@@ -86,7 +86,7 @@ pub fn explain_live(
         let mut meant = lines.to_vec();
         let forced = added.map(|added| (added, meant.remove(added)));
         let mut meant = resolved(meant, &observation.run_log);
-        for (added, line) in forced {
+        if let Some((added, line)) = forced {
             meant.insert(added, line);
         }
         for cause in answer.verdict.causes_mut() {

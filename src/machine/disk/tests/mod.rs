@@ -177,7 +177,7 @@ fn import_that_was_killed_leaves_an_empty_machine() {
     let to = tempfile::tempdir().unwrap();
     let chunks = exported(&*filled(from.path(), &vec!["x".repeat(1 << 20); 18]));
     let mut machine = filled(to.path(), &["old".to_owned()]).clear().unwrap();
-    for chunk in chunks[..chunks.len() - 1].iter() {
+    for chunk in &chunks[..chunks.len() - 1] {
         machine.import(chunk).unwrap();
     }
     drop(machine);

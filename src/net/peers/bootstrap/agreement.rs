@@ -88,7 +88,8 @@ impl Agreement {
     /// this server's. A message that is refused counts as lost.
     pub(super) fn may_deliver(
         &mut self,
-        (from, sender): (ServerId, &FoundingStatus),
+        from: ServerId,
+        sender: &FoundingStatus,
         message: &Message,
     ) -> Result<bool, String> {
         let is_open = self.own.is_open();

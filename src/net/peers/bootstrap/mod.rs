@@ -328,7 +328,7 @@ impl LinkFounding {
         }
         let passes = match (packet, self.peer) {
             (Packet::Message { message, .. }, Some(id)) => {
-                agreement.may_deliver((id, &other), message)
+                agreement.may_deliver(id, &other, message)
             }
             (Packet::Audit(_), _) => Ok(!own.is_open() && !other.is_open()),
             // By the time that the call is carried out, this server may be of another founding.

@@ -161,8 +161,8 @@ impl World {
         };
         match passed {
             Ok(message) => {
-                for it in message {
-                    self.step(at, from, it);
+                for message in message {
+                    self.step(at, from, message);
                 }
             }
             Err(_) => self.disconnect(at, from),
@@ -345,6 +345,6 @@ fn a_founder_whose_disk_was_full_signs_at_the_next_pre_vote() {
     let term = Term(1);
     let last_log = Position::default();
     let request = RequestVote { term, last_log, pre_vote: true, forced: None };
-    assert_eq!(agreement.may_deliver((other, &empty(2)), &request.into()), Ok(true));
+    assert_eq!(agreement.may_deliver(other, &empty(2), &request.into()), Ok(true));
     assert!(agreement.own().charter.is_some());
 }

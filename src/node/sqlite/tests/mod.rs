@@ -71,8 +71,8 @@ impl Replica {
     fn restored(&mut self) -> Self {
         let mut copy = Self::new();
         self.0.commit(b"").unwrap();
-        for it in self.0.export().unwrap() {
-            copy.0.import(it.unwrap()).unwrap();
+        for record in self.0.export().unwrap() {
+            copy.0.import(record.unwrap()).unwrap();
         }
         copy.0.commit(b"").unwrap();
         copy

@@ -210,8 +210,8 @@ fn a_snapshot_has_no_deleted_data_and_is_of_no_use_without_its_last_page() {
 
     let mut copy = Replica::new();
     records.pop();
-    for it in records {
-        copy.0.import(it).unwrap();
+    for record in records {
+        copy.0.import(record).unwrap();
     }
     assert!(
         copy.0.query(sql("SELECT 1")).unwrap_err().to_string().contains("before its last page")

@@ -120,7 +120,7 @@ impl Packs {
         // Only keep the packs that they are written to.
         let awaited: BTreeSet<_> = self.in_flight.iter().map(|(_, place)| place.pack).collect();
         let dead: Vec<_> = self.files.empty().filter(|file| !awaited.contains(file)).collect();
-        for file in dead.iter() {
+        for file in &dead {
             self.files.remove(*file);
         }
         self.open.take_if(|open| dead.contains(open));
@@ -169,8 +169,8 @@ impl Packs {
             let mut dead = self.files.dead;
             let mut live = self.files.live;
             for pack in except.iter().filter_map(|file| self.files.get(*file)) {
-                dead = dead - pack.dead();
-                live = live - pack.live;
+                dead -= pack.dead();
+                live -= pack.live;
             }
             packs.next().filter(|_| dead > live)
         };

@@ -258,7 +258,7 @@ fn read_headers(
         let Some((id, length)) = decode_chunk_header(&read) else { break };
         let place = Place { pack, at: at + CHUNK_HEAD as u64, length };
         let bytes = place.record_bytes();
-        at = at + bytes;
+        at += bytes;
         read = read.slice(read.len().min(bytes as usize)..);
         wanted = if bytes < READ_AHEAD / 2 { READ_AHEAD } else { CHUNK_HEAD as u64 };
         if at <= size {

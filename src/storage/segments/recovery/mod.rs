@@ -563,7 +563,7 @@ fn recover_skipping(
             state.visit(number, bytes, record)
         })?;
         // Nothing looks at the files before the end again.
-        for file in files.files[passed..end.place].iter_mut() {
+        for file in &mut files.files[passed..end.place] {
             file.bytes = Bytes::new();
         }
         if !options.shares_payloads {

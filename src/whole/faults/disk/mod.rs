@@ -56,18 +56,20 @@ pub(crate) async fn fill_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
     let is_greedy = rng.chance(0.3);
     for _ in 0..rng.range(5..120) {
         sleep(Duration::from_millis(100)).await;
-        for it in machines.iter().filter(|_| is_greedy) {
-            it.drive.set_free(0);
+        if is_greedy {
+            for machine in &machines {
+                machine.drive.set_free(0);
+            }
         }
     }
     cluster.note("the disks have space again");
-    for it in machines.iter() {
-        it.drive.set_capacity(CAPACITY);
+    for machine in &machines {
+        machine.drive.set_capacity(CAPACITY);
     }
     // The servers take a moment to notice, and to tell each other.
     sleep(Duration::from_secs(2)).await;
-    for it in machines.iter() {
-        it.is_full.set(false);
+    for machine in &machines {
+        machine.is_full.set(false);
     }
     Ok(())
 }
@@ -110,7 +112,7 @@ pub(crate) fn rot(cluster: &Cluster, rng: &mut Rng, machine: &Machine) {
     } else {
         (0..*rng.pick(&[1, 1, 3, 8])).filter_map(|_| drive.damage(rng, data)).collect()
     };
-    for damage in damages.iter() {
+    for damage in &damages {
         note_damage(cluster, machine, damage);
     }
 }

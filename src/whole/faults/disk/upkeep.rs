@@ -57,12 +57,12 @@ async fn check_sudden_shortage(cluster: &Cluster, rng: &mut Rng) -> Check {
     cluster.count("disks filled at once");
     let mut ballast = Ballast::new(cluster, rng);
     let size = rng.range(5_000..200_000) as usize;
-    for it in cluster.machines().iter() {
-        it.drive.set_free(0);
+    for machine in &cluster.machines() {
+        machine.drive.set_free(0);
     }
     while ballast.names.len() < 20 && ballast.put(rng.bytes(size)).await?.is_ok() {}
-    for it in cluster.machines().iter() {
-        it.drive.set_capacity(CAPACITY);
+    for machine in &cluster.machines() {
+        machine.drive.set_capacity(CAPACITY);
     }
     heal(cluster, rng).await?;
     ballast.delete("space_returns").await
@@ -125,13 +125,13 @@ async fn check_small_disks(cluster: &Cluster, rng: &mut Rng) -> Check {
     succeeds(PROPERTY, ballast.put(rng.bytes(100)).await?)?;
     if rng.chance(0.3) {
         // Another program takes the rest, so that only the reserves are left.
-        for it in cluster.machines().iter() {
-            it.drive.set_free(0);
+        for machine in &cluster.machines() {
+            machine.drive.set_free(0);
         }
         while ballast.names.len() < 100 && ballast.put(rng.bytes(15_000)).await?.is_ok() {}
         ballast.delete("full_disks_take_deletions").await?;
-        for it in cluster.machines().iter() {
-            it.drive.set_capacity(CAPACITY);
+        for machine in &cluster.machines() {
+            machine.drive.set_capacity(CAPACITY);
         }
     }
     ballast.delete(PROPERTY).await?;
@@ -141,8 +141,8 @@ async fn check_small_disks(cluster: &Cluster, rng: &mut Rng) -> Check {
         ensure!(cluster.now() - began < FREEING_TIME, "space_returns", "no file is left: {error}");
         sleep(SECOND).await;
     }
-    for it in cluster.machines().iter() {
-        it.drive.set_capacity(CAPACITY);
+    for machine in &cluster.machines() {
+        machine.drive.set_capacity(CAPACITY);
     }
     ballast.delete(PROPERTY).await
 }

@@ -158,7 +158,7 @@ impl Operation {
             request.header("x-amz-server-side-encryption", "AES256");
             &[NOT_IMPLEMENTED]
         };
-        for refusal in refusals.iter() {
+        for refusal in refusals {
             self.refuses_if(*refusal, |_| true);
         }
         self.is_remembered = false;

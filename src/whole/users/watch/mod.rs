@@ -69,7 +69,7 @@ impl<'a> Audit<'a> {
             self.due()
         );
         self.starts = starts;
-        self.seen = self.seen + 1;
+        self.seen += 1;
         Ok(())
     }
 

@@ -50,8 +50,8 @@ pub(crate) async fn program(cluster: &Cluster, rng: &mut Rng) -> Check {
         // A wait that is given up must lose no change.
         let waited = timeout(rng.millis(1..3000), advance(&mut watch, &mut audit)).await;
         if let Some(founding) = watch.founding() {
-            for it in [&ever, &in_era].iter() {
-                it.0.set(Some(founding));
+            for seen in &[&ever, &in_era] {
+                seen.0.set(Some(founding));
             }
         }
         if !waited.unwrap_or(Ok(true))? {

@@ -86,10 +86,10 @@ impl Files {
                 return Ok(Answer::Renamed { uuid, from: name.clone(), name, revision });
             }
             Some((holder, replaced)) => {
-                self.check_quota_for_rename((&file.name, &name), file.size(), replaced.size())?;
+                self.check_quota_for_rename(&file.name, &name, file.size(), replaced.size())?;
                 self.remove(entry.index, holder)?;
             }
-            None => self.check_quota_for_rename((&file.name, &name), file.size(), 0)?,
+            None => self.check_quota_for_rename(&file.name, &name, file.size(), 0)?,
         }
         self.rename_to(entry.index, uuid, name)
     }

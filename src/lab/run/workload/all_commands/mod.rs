@@ -57,7 +57,7 @@ impl<C: Cluster> Runner<C> {
         let model = calls.model.get_or_insert_with(|| {
             let model = Rc::new(RefCell::new(Model::new()));
             let mut clocks = Clocks::new(recorder.clock(), servers);
-            for event in recorder.latest(usize::MAX).iter() {
+            for event in &recorder.latest(usize::MAX) {
                 clocks.follow(&event.kind);
             }
             model.borrow_mut().clocks = Some(clocks);
@@ -147,7 +147,7 @@ impl AllCommands {
     }
 
     fn count(&self, run: u64, done: u64) {
-        for kind in self.kinds.iter() {
+        for kind in &self.kinds {
             self.model.borrow_mut().count(kind, run, done);
         }
     }
