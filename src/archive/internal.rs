@@ -5,7 +5,7 @@ pub use crate::format::{Archive, Key};
 pub use crate::predecessors::{Predecessors, is_most_of};
 pub use crate::read::{Chunks, Files, Point, Points, batches, intact_extents};
 pub use crate::store::{
-    Bucket, Credentials, Listing, Location, MemoryBucket, Patience, Pending, Retrying, SILENCE,
-    open_bucket,
+    Bucket, Credentials, Listing, Location, MemoryBucket, Pending, RetryTimeouts, Retrying,
+    SILENCE, open_bucket,
 };
 pub use crate::write::{Archiver, BLOB_BYTES, Export, Plan, Progress, Retention};

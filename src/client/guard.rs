@@ -158,12 +158,13 @@ impl Keeper {
 
     async fn run(self: Arc<Self>, tenure: Tenure, mut abandoned: oneshot::Receiver<()>) {
         // Several servers can be tried before the deadline.
-        let patience = probe::PROMPT.min(tenure.deadline().duration_since(tenure.renew_at()) / 6);
+        let silence_timeout =
+            probe::PROMPT.min(tenure.deadline().duration_since(tenure.renew_at()) / 6);
         let confirmed = |new: Tenure| self.state.send_modify(|it| it.extend(new.deadline()));
         let keep = async {
             let loss = tokio::select! {
                 biased;
-                loss = tenure.keep(|| self.renew(patience), confirmed) => loss,
+                loss = tenure.keep(|| self.renew(silence_timeout), confirmed) => loss,
                 () = self.until_gone() => Loss::Gone,
                 loss = self.lost() => loss,
             };
@@ -186,9 +187,9 @@ impl Keeper {
         }
     }
 
-    /// Renews the lock. A server that is silent for `patience` may hang, or the cluster may be
+    /// Renews the lock. A server that is silent for `silence_timeout` may hang, or the cluster may be
     /// slow: so the next one is asked, too, and the first answer counts.
-    async fn renew(self: &Arc<Self>, patience: Duration) -> Renewal {
+    async fn renew(self: &Arc<Self>, silence_timeout: Duration) -> Renewal {
         let mut idle = VecDeque::from_iter(self.client.servers());
         let mut attempts = JoinSet::new();
         loop {
@@ -196,7 +197,8 @@ impl Keeper {
                 let this = Arc::clone(self);
                 attempts.spawn(async move { (server, this.renew_at(server).await) });
             }
-            let Ok(Some(Ok((server, outcome)))) = timeout(patience, attempts.join_next()).await
+            let Ok(Some(Ok((server, outcome)))) =
+                timeout(silence_timeout, attempts.join_next()).await
             else {
                 continue;
             };

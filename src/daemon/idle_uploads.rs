@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 /// How long a session may be idle before its uploads are dropped. Up to twice that after a change
 /// of leader.
-const PATIENCE: Duration = Duration::from_secs(600);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 /// The time between two checks.
 const INTERVAL: Duration = Duration::from_secs(60);
 
@@ -34,7 +34,7 @@ pub(crate) async fn drop_abandoned(handle: ReplicaHandle) {
         // A linearizable read: this server may have been suspended, and another may lead by now.
         let Ok(done) = client.query(Query::Uploads).await else { continue };
         let Answer::Uploads(all) = done.answer else { continue };
-        let abandoned = expired(&mut idle, PATIENCE, all.into_iter(), Instant::now());
+        let abandoned = expired(&mut idle, IDLE_TIMEOUT, all.into_iter(), Instant::now());
         for PendingUploads { session, uploads, bytes, .. } in abandoned {
             // If it fails, the next check tries it again.
             if client.close_session(session).await.is_ok() {
@@ -42,7 +42,7 @@ pub(crate) async fn drop_abandoned(handle: ReplicaHandle) {
                 log::info!(
                     "discarded {uploads} abandoned uploads ({bytes}): their client has sent \
                      nothing for {} minutes",
-                    PATIENCE.as_secs() / 60
+                    IDLE_TIMEOUT.as_secs() / 60
                 );
             }
         }
@@ -79,13 +79,13 @@ mod tests {
             drop(gone);
             for chunk in 0..6 {
                 stage(&slow, 2, chunk * CHUNK_BYTES as u64).await;
-                tokio::time::sleep(PATIENCE / 2).await;
+                tokio::time::sleep(IDLE_TIMEOUT / 2).await;
             }
             let left = slow.query(Query::Uploads).await.unwrap().answer;
             let Answer::Uploads(left) = left else { panic!("{left:?}") };
             assert_eq!(left.len(), 1, "{left:?}");
             assert_eq!((left[0].uploads, left[0].bytes), (1, 6 * CHUNK_BYTES as u64));
-            tokio::time::sleep(PATIENCE + 2 * INTERVAL).await;
+            tokio::time::sleep(IDLE_TIMEOUT + 2 * INTERVAL).await;
             assert_eq!(slow.query(Query::Uploads).await.unwrap().answer, Answer::Uploads(vec![]));
         })
         .unwrap();

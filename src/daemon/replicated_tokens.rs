@@ -81,7 +81,7 @@ impl ReplicatedTokens {
 
     /// Takes over every change. Runs until it is dropped.
     pub(crate) async fn follow(&self, admin: &dyn Admin, server: ReplicaHandle) {
-        let at_leader = server.client().with_patience(Duration::ZERO);
+        let at_leader = server.client().with_retry_timeout(Duration::ZERO);
         let (mut latest, mut known) = self.at_start;
         let stale = at_leader.with(Consistency::Stale);
         let here = stale.waiting_at(server.id());

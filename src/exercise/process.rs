@@ -13,9 +13,9 @@ use rustix::io::{Errno, ioctl_fionbio, ioctl_fionread};
 use rustix::process::{Pid, Signal, kill_process_group};
 
 /// How long an answer may take.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
+pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The same for the event `start`, which may have to wait for an interpreter.
-pub(crate) const START_PATIENCE: Duration = Duration::from_secs(15);
+pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(15);
 pub(crate) const MAX_LINE_BYTES: usize = 1 << 20;
 /// The most debug output for one event.
 pub(crate) const MAX_PRINTED_BYTES: usize = 64 << 10;
@@ -39,7 +39,7 @@ pub(crate) struct Process {
 pub(crate) enum Trouble {
     Ended(ExitStatus),
     Silent,
-    /// It was silent, and took longer than [`PATIENCE`] even to read its input.
+    /// It was silent, and took longer than [`ANSWER_TIMEOUT`] even to read its input.
     SlowToStart,
     Floods,
     Io(io::Error),
@@ -95,21 +95,21 @@ impl Process {
     }
 
     /// Writes `input`, and returns the standard output once that has a whole line. Standard error
-    /// is added to `printed`, and the time is taken from `patience`.
+    /// is added to `printed`, and the time is taken from `timeout`.
     pub(crate) fn ask(
         &mut self,
         mut input: &[u8],
         printed: &mut Vec<u8>,
-        patience: &mut Duration,
+        timeout: &mut Duration,
     ) -> Result<Vec<u8>, Trouble> {
         let mut answer = Vec::new();
         let mut silence = Trouble::Silent;
-        let should_have_read = patience.saturating_sub(PATIENCE);
-        while !patience.is_zero() {
+        let should_have_read = timeout.saturating_sub(ANSWER_TIMEOUT);
+        while !timeout.is_zero() {
             let stopwatch = Stopwatch::start();
             input = &input[self.input.write(input).unwrap_or(0)..];
             self.wait_for_pipes(!input.is_empty())?;
-            *patience = patience.saturating_sub(stopwatch.elapsed().min(STEP));
+            *timeout = timeout.saturating_sub(stopwatch.elapsed().min(STEP));
             let ended = self.child.try_wait()?;
             // What was printed before the answer is in its pipe by the time that the answer is
             // read.
@@ -121,7 +121,7 @@ impl Process {
             if let Some(status) = ended {
                 return Err(Trouble::Ended(status));
             }
-            if *patience < should_have_read && ioctl_fionread(&self.unread).is_ok_and(|it| it > 0) {
+            if *timeout < should_have_read && ioctl_fionread(&self.unread).is_ok_and(|it| it > 0) {
                 silence = Trouble::SlowToStart;
             }
         }

@@ -18,7 +18,7 @@ use crate::stage::Stage;
 
 const SETTINGS: &str = "exercise.toml";
 const MAX_SETTINGS_BYTES: u64 = 64 << 10;
-const BUILD_PATIENCE: Duration = Duration::from_secs(300);
+const BUILD_TIMEOUT: Duration = Duration::from_secs(300);
 /// The most lines that are shown of a failed build.
 const SHOWN_LINES: usize = 60;
 
@@ -109,13 +109,13 @@ fn build(folder: &Path, command: &str) -> Result<(), String> {
     // The line after the command is the answer, and says that it has succeeded.
     let script = format!("({command}\n) </dev/null >&2 && echo");
     let mut printed = Vec::new();
-    let mut patience = BUILD_PATIENCE;
+    let mut timeout = BUILD_TIMEOUT;
     let process = Process::start(folder, &script).map_err(Trouble::Io);
-    let why = match process.and_then(|mut it| it.ask(&[], &mut printed, &mut patience)) {
+    let why = match process.and_then(|mut it| it.ask(&[], &mut printed, &mut timeout)) {
         Ok(_) => return Ok(()),
         Err(Trouble::Ended(_)) => "fails".to_owned(),
         Err(Trouble::Silent | Trouble::SlowToStart) => {
-            format!("did not finish within {BUILD_PATIENCE:?}")
+            format!("did not finish within {BUILD_TIMEOUT:?}")
         }
         Err(Trouble::Floods) => "prints too much".to_owned(),
         Err(Trouble::Io(error)) => format!("cannot be run: {error}"),

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::blanks::suspects;
 use crate::finding::{Finding, breach_of};
-use crate::process::{PATIENCE, Process, START_PATIENCE, Trouble};
+use crate::process::{ANSWER_TIMEOUT, Process, START_TIMEOUT, Trouble};
 use crate::program::Program;
 use crate::protocol::{Answer, Entry, Event, Message, Role, State};
 use crate::referee::Referee;
@@ -149,13 +149,13 @@ impl Server {
     }
 
     fn ask(&mut self, starts: bool, exchange: &mut Exchange) -> Result<Answer, Breach> {
-        let limit = if starts { START_PATIENCE } else { PATIENCE };
+        let limit = if starts { START_TIMEOUT } else { ANSWER_TIMEOUT };
         let mut printed = Vec::new();
-        let mut patience = limit;
+        let mut timeout = limit;
         let output = self
             .process(starts)
-            .and_then(|it| it.ask(exchange.input.as_bytes(), &mut printed, &mut patience));
-        exchange.took = limit - patience;
+            .and_then(|it| it.ask(exchange.input.as_bytes(), &mut printed, &mut timeout));
+        exchange.took = limit - timeout;
         exchange.printed = String::from_utf8_lossy(&printed).into_owned();
         let output = output.map_err(|trouble| breach_of(trouble, limit, &exchange.printed))?;
         let output = String::from_utf8_lossy(&output);

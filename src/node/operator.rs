@@ -21,7 +21,7 @@ use crate::replay_check::Proof;
 use crate::{Versions, versions};
 
 /// How long an operation waits for a node that does not serve, has no leader, or has a full disk.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// How long a snapshot waits for the entries that only other nodes have applied.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(1);
@@ -81,7 +81,7 @@ impl Operator {
         let machine = self.machine;
         let proof = self.proof.clone();
         beside(server, async move |server| {
-            let deadline = Instant::now() + PATIENCE;
+            let deadline = Instant::now() + TIMEOUT;
             // The leader may have answered the caller's last command before this node has applied
             // it.
             let _ = timeout(CATCH_UP_WITHIN, catch_up(&server, machine, Consistency::Linearizable))
@@ -184,7 +184,7 @@ async fn catch_up(
     consistency: Consistency,
 ) -> Result<Index, String> {
     let own = server.proposer(server.id());
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let why =
             match timeout_at(deadline, own.query(wire::query(machine, None), consistency)).await {

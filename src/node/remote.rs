@@ -22,7 +22,7 @@ use crate::settings::{
 };
 
 /// How long a client waits for a node to accept it.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Connects to a cluster, by its name and the IDs and addresses of its nodes. Awaiting this returns
@@ -138,7 +138,7 @@ impl<M: AnyMachine> Connect<M> {
 /// Returns when a node has accepted a connection.
 async fn probe(machine: MachineName, config: PeersConfig) -> Result<(), NodeError> {
     let nodes = config.peers.clone();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let peers = Peers::start_for(machine, config, drop).await;
     let peers = peers.map_err(|error| Unreachable(error.to_string()))?;
     while !nodes.keys().any(|id| peers.is_connected(*id)) {

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use crate::replay_check::{Answer, Question, ask};
 
 /// How long a raise waits for a member that is starting, and then for its entry to be applied.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 const ASK_EVERY: Duration = Duration::from_millis(100);
 
 /// The active version of a cluster's state machine, and the version that each member supports.
@@ -117,7 +117,7 @@ pub(crate) async fn raise(
     machine: &str,
     version: u32,
 ) -> Option<Result<(), Missed>> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let mut versions = Versions::of(handle).await?;
     let is_starting = |it: &Versions| {
         it.members.values().any(Option::is_none)
@@ -147,7 +147,7 @@ pub(crate) async fn raise(
     // Each version has its own entry, so that a migration that fails cancels only its own version.
     let client = handle.client_for(machine);
     for next in in_force + 1..=version {
-        let missed = match client.repeat(Request::Write(wire::raise(next)), None, PATIENCE).await {
+        let missed = match client.repeat(Request::Write(wire::raise(next)), None, TIMEOUT).await {
             (Ok(done), _) if matches!(Outcome::parse(&done.answer), Some(Outcome::Done { .. })) => {
                 continue;
             }
@@ -187,7 +187,7 @@ async fn raise_edition(
     }
 
     let entry = Request::Write(wire::raise_edition(edition));
-    match handle.client_for(machine).repeat(entry, None, PATIENCE).await {
+    match handle.client_for(machine).repeat(entry, None, TIMEOUT).await {
         (Ok(done), _) if matches!(Outcome::parse(&done.answer), Some(Outcome::Done { .. })) => {
             Ok(())
         }
@@ -203,7 +203,7 @@ async fn raise_edition(
 /// server's thread.
 pub(crate) async fn until_serving(handle: &ReplicaHandle, id: ServerId) -> Result<(), Missed> {
     let mut answered = Instant::now();
-    while answered.elapsed() < PATIENCE {
+    while answered.elapsed() < TIMEOUT {
         match ask(handle, id, Question::Version).await {
             Some(Answer::Testimony(it)) if !it.is_proven => {
                 // Without a leader, it makes no progress.

@@ -14,7 +14,7 @@ use crate::response::{Response, WithHeader, empty};
 
 /// How long the rules are waited for. Then this server's own copy counts, so that a page can still
 /// read the error of a cluster without a leader.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 const REQUEST_METHOD: &str = "access-control-request-method";
 
@@ -67,12 +67,12 @@ pub(crate) fn vary(response: &mut Response) {
 }
 
 async fn rules(host: &dyn Host, bucket: &str, asks_leader: bool) -> Vec<CorsRule> {
-    let ask =
-        async |client: Client| match client.with_timeout(PATIENCE).bucket_details(bucket).await {
-            Ok(bucket) => Some(bucket.settings.cors),
-            Err(ClientError::Refused(_)) => Some(Vec::new()),
-            Err(_) => None,
-        };
+    let ask = async |client: Client| match client.with_timeout(TIMEOUT).bucket_details(bucket).await
+    {
+        Ok(bucket) => Some(bucket.settings.cors),
+        Err(ClientError::Refused(_)) => Some(Vec::new()),
+        Err(_) => None,
+    };
     if asks_leader && let Some(rules) = ask(host.reader()).await {
         return rules;
     }

@@ -237,7 +237,7 @@ pub(crate) struct Limits {
     pub(crate) lines: u64,
     /// The real time of one request.
     #[serde(skip)]
-    pub(crate) patience: Duration,
+    pub(crate) timeout: Duration,
 }
 
 impl Limits {
@@ -245,7 +245,7 @@ impl Limits {
         script_bytes: 256 << 10,
         time: 10 * 60 * 1000,
         lines: 500_000,
-        patience: Duration::from_secs(30),
+        timeout: Duration::from_secs(30),
     };
 
     pub(crate) fn end(&self) -> Time {

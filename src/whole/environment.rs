@@ -12,7 +12,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use actix_service::{Service, ServiceFactory};
-use jangada_archive::internal::{Bucket, Patience};
+use jangada_archive::internal::{Bucket, RetryTimeouts};
 use jangada_client::internal::{self as client, HttpConnection};
 use jangada_host::internal::{
     Acceptor, ClientSocket, Environment, FileSystem, Network, StopSignal, Threads, Trigger, Workers,
@@ -64,7 +64,7 @@ impl Computer {
     ) -> Environment {
         let network = Arc::new(self.interface.clone());
         let threads = self.clone();
-        let archive_patience = Patience::of(lock(&self.rng).millis(0..1000));
+        let archive_timeouts = RetryTimeouts::of(lock(&self.rng).millis(0..1000));
         let random = Arc::new(move || lock(&self.rng).uuid());
         Environment {
             network,
@@ -73,7 +73,7 @@ impl Computer {
             random,
             threads,
             buckets: Arc::new(move |_, _| Ok(bucket.clone())),
-            archive_patience,
+            archive_timeouts,
             blob_bytes: 8 << 10,
         }
     }

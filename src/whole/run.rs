@@ -19,7 +19,7 @@ use crate::violation::{Check, Violation};
 use crate::{archive, faults, idle, operator, users};
 
 /// How long an activity may take, in virtual time.
-const PATIENCE: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 
 impl Plan {
     /// Runs the plan on this thread, which must have no runtime yet.
@@ -114,6 +114,6 @@ impl Step {
 }
 
 async fn in_time<T>(what: &str, work: impl Future<Output = Check<T>>) -> Check<T> {
-    let endless = |_| Violation::new("termination", format!("{what} takes over {PATIENCE:?}"));
-    timeout(PATIENCE, work).await.map_err(endless)?
+    let endless = |_| Violation::new("termination", format!("{what} takes over {TIMEOUT:?}"));
+    timeout(TIMEOUT, work).await.map_err(endless)?
 }

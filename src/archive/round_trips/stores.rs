@@ -9,7 +9,7 @@ use jangada_client::internal::FailureKind;
 use percent_encoding::percent_decode_str;
 
 use super::*;
-use crate::store::{Patience, Retrying, simulated_s3};
+use crate::store::{RetryTimeouts, Retrying, simulated_s3};
 
 /// The name of the bucket contains "range", so no decision may rest on that word in a message.
 const URL: &str = "s3://orange/archive?endpoint=http://store.invalid";
@@ -216,7 +216,7 @@ struct Trial {
 fn client_of(store: &Arc<Store>, behaviour: &Arc<Mutex<Behaviour>>) -> Arc<dyn Bucket> {
     let s3 = S3Store { store: store.clone(), behaviour: behaviour.clone() };
     let client = simulated_s3(URL, Arc::new(move |it| Box::pin(ready(s3.exchange(&it)))));
-    Arc::new(Retrying::new(client, Box::new(|| None), Patience::of(Duration::from_secs(1))))
+    Arc::new(Retrying::new(client, Box::new(|| None), RetryTimeouts::of(Duration::from_secs(1))))
 }
 
 impl Trial {

@@ -22,7 +22,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use jangada_net::internal::lock;
 pub use location::{Credentials, Location};
-pub use retry::{Patience, Retrying};
+pub use retry::{RetryTimeouts, Retrying};
 
 use crate::Result;
 

@@ -25,7 +25,7 @@ const PROBE: &str = "probe";
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 /// An object is unreadable after so many failed reads, if they have also taken [`UNREADABLE_AFTER`]
-/// or all of the patience.
+/// or all of the timeout.
 const UNREADABLE_READS: u32 = 3;
 const UNREADABLE_AFTER: Duration = Duration::from_secs(10);
 /// For so long, each further read of an unreadable object gets one attempt. Other ranges of the
@@ -36,7 +36,7 @@ const HOPELESS_READS: u32 = 20;
 
 /// Says how long to retry a request while the store fails.
 #[derive(Clone)]
-pub struct Patience {
+pub struct RetryTimeouts {
     /// The limit until the store has answered for the first time. Its address may be wrong.
     pub at_first: Duration,
     /// The limit after that.
@@ -54,7 +54,7 @@ pub(crate) type Reopen = Box<dyn FnMut() -> Option<Arc<dyn Bucket>> + Send>;
 /// if the object is unreadable although the store works.
 pub struct Retrying {
     client: Mutex<(Arc<dyn Bucket>, Reopen)>,
-    patience: Patience,
+    timeouts: RetryTimeouts,
     has_answered: AtomicBool,
     unreadable: Mutex<BTreeMap<String, Unreadable>>,
     last_retried_error: Mutex<Option<String>>,
@@ -67,7 +67,7 @@ struct Unreadable {
     failures: u32,
 }
 
-impl Patience {
+impl RetryTimeouts {
     /// Retries for this long, without reporting it.
     pub fn of(limit: Duration) -> Self {
         Self { at_first: limit, later: limit, on_retry: Arc::new(|_, _| {}) }
@@ -76,10 +76,10 @@ impl Patience {
 
 impl Retrying {
     /// Wraps a client. After each failure, `reopen` may replace it.
-    pub fn new(client: Arc<dyn Bucket>, reopen: Reopen, patience: Patience) -> Self {
+    pub fn new(client: Arc<dyn Bucket>, reopen: Reopen, timeouts: RetryTimeouts) -> Self {
         Self {
             client: Mutex::new((client, reopen)),
-            patience,
+            timeouts,
             has_answered: AtomicBool::new(false),
             unreadable: Mutex::default(),
             last_retried_error: Mutex::default(),
@@ -179,7 +179,7 @@ impl Retrying {
                     failures += 1;
                     let tried = first_failure.get_or_insert_with(Instant::now).elapsed();
                     let is_lasting = failures >= UNREADABLE_READS
-                        && tried >= UNREADABLE_AFTER.min(self.patience.later);
+                        && tried >= UNREADABLE_AFTER.min(self.timeouts.later);
                     if is_refusal {
                         return Err(self.give_up_on(name, why));
                     } else if is_lasting || self.history_of(name).is_some() {
@@ -207,11 +207,11 @@ impl<'a> Backoff<'a> {
         Self { bucket, name, began: Instant::now(), retries: 0 }
     }
 
-    /// Waits for the next attempt, or returns the error if the patience is used up. There is always
+    /// Waits for the next attempt, or returns the error if the timeout is used up. There is always
     /// one retry, because a dead connection may have taken all the time.
     async fn wait_or_fail(&mut self, error: Error) -> Result {
-        let Retrying { patience, has_answered, .. } = self.bucket;
-        let limit = if has_answered.load(Relaxed) { patience.later } else { patience.at_first };
+        let Retrying { timeouts, has_answered, .. } = self.bucket;
+        let limit = if has_answered.load(Relaxed) { timeouts.later } else { timeouts.at_first };
         if self.retries > 0 && self.began.elapsed() >= limit {
             return Err(error);
         }
@@ -221,7 +221,7 @@ impl<'a> Backoff<'a> {
 
     async fn wait(&mut self, error: &Error) {
         *lock(&self.bucket.last_retried_error) = Some(error.to_string());
-        (self.bucket.patience.on_retry)(error, self.began.elapsed());
+        (self.bucket.timeouts.on_retry)(error, self.began.elapsed());
         let longest = FIRST_PAUSE.saturating_mul(1 << self.retries.min(16)).min(LONGEST_PAUSE);
         // The jitter spreads out parallel requests, and is reproducible in a simulation.
         let jitter = blake3::hash(self.name.as_bytes()).as_bytes()[self.retries as usize % 32];
@@ -306,8 +306,8 @@ mod tests {
     }
 
     fn retrying(fault: impl Fn(&str) -> Option<Error> + Send + Sync + 'static) -> Retrying {
-        let patience = Patience { later: 10 * MINUTE, ..Patience::of(MINUTE) };
-        Retrying::new(faulty(fault), Box::new(|| None), patience)
+        let timeouts = RetryTimeouts { later: 10 * MINUTE, ..RetryTimeouts::of(MINUTE) };
+        Retrying::new(faulty(fault), Box::new(|| None), timeouts)
     }
 
     /// Fails all requests during these minutes.
@@ -369,7 +369,8 @@ mod tests {
     async fn renewed_credentials_are_used_by_the_request_that_has_failed() {
         let expired = faulty(|_| Some(Error::InvalidRequest("expired".into())));
         let mut renewed = Some(faulty(|_| None));
-        let bucket = Retrying::new(expired, Box::new(move || renewed.take()), Patience::of(MINUTE));
+        let bucket =
+            Retrying::new(expired, Box::new(move || renewed.take()), RetryTimeouts::of(MINUTE));
         assert_eq!(bucket.get("a", 0..9).await.unwrap().unwrap(), "text");
     }
 }

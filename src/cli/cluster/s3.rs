@@ -18,7 +18,7 @@ use crate::cli::variables;
 const KEY: &str = "s3-key.json";
 const KEY_NAME: &str = "cluster-env";
 /// How long to wait for servers that have just been started.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The variables that lead S3 clients to servers at these URLs.
 pub(super) fn addresses(urls: &[String]) -> Vec<(&'static str, String)> {
@@ -70,8 +70,8 @@ async fn create_key(folder: &Folder) -> std::result::Result<AccessKey, Box<dyn s
     for server in &folder.servers {
         endpoints.push(url(server)?.parse()?);
     }
-    let client = Client::new(Options { endpoints, timeout: PATIENCE, ..Options::default() })?;
-    let deadline = Instant::now() + PATIENCE;
+    let client = Client::new(Options { endpoints, timeout: TIMEOUT, ..Options::default() })?;
+    let deadline = Instant::now() + TIMEOUT;
     let existing = loop {
         match client.keys().await {
             // The servers are being started.

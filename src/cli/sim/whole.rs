@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use crate::cli::{Outcome, failed, invalid, stopwatch};
 
 /// How long one seed may take, in real time.
-const PATIENCE: Duration = Duration::from_secs(300);
+const SEED_TIMEOUT: Duration = Duration::from_secs(300);
 /// No further seed is begun while so many outcomes wait for that of a seed that seems to hang.
 const MAX_EARLY: usize = 100_000;
 /// The exit code that a shell shows for a program whose reader has gone.
@@ -135,7 +135,7 @@ impl WholeArguments {
             false
         };
         let run = move |seed| Ok(this.plan(seed).run());
-        let endless = run_seeds(batch.seeds.clone(), jobs, PATIENCE, run, &mut take)
+        let endless = run_seeds(batch.seeds.clone(), jobs, SEED_TIMEOUT, run, &mut take)
             .map_err(|error| failed(format!("jangada: the simulation was aborted: {error}")))?;
         for &seed in &endless {
             let violation =

@@ -491,9 +491,9 @@ impl Client {
             if request.is_large() { deadline.max(began + self.silence()) } else { deadline };
         // A request that gets a connection at the last moment would be cut off, with an unknown
         // outcome.
-        let patience = deadline.saturating_duration_since(began).min(self.silence()) / 2;
+        let connect_timeout = deadline.saturating_duration_since(began).min(self.silence()) / 2;
         let lease =
-            timeout_at(began + patience, self.pool.lease(endpoint)).await.map_err(|_| {
+            timeout_at(began + connect_timeout, self.pool.lease(endpoint)).await.map_err(|_| {
                 let reason = "all connections of this client are in use".to_owned();
                 AttemptError::new(FailureKind::NotApplied, Error::Unavailable(reason))
             })?;

@@ -58,7 +58,7 @@ pub(crate) struct Attempts {
     /// take the whole timeout.
     pub(crate) at_most_once: bool,
     /// How long to retry a request that is refused, if that is less than the timeout.
-    pub(crate) patience: Duration,
+    pub(crate) retry_timeout: Duration,
     /// How long to wait for a server of which nothing is known.
     pub(crate) per_server: Duration,
     /// The timeout, if it is not that of the requester.
@@ -72,7 +72,7 @@ impl Attempts {
     pub(crate) const UNLIMITED: Self = Self {
         pinned: None,
         at_most_once: false,
-        patience: Duration::MAX,
+        retry_timeout: Duration::MAX,
         per_server: ATTEMPT_TIMEOUT,
         timeout: None,
         probes: false,
@@ -218,7 +218,7 @@ const LAST_ANSWER_TIME: Duration = Duration::from_millis(100);
 /// The longest pause between two attempts.
 pub(crate) const MAX_RETRY_DELAY: Duration = Duration::from_millis(40);
 /// How long a server that is not a member keeps trying, because it may just have been added.
-const NON_MEMBER_PATIENCE: Duration = Duration::from_secs(1);
+const NON_MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Requester {
     pub(crate) fn new(transport: Rc<dyn ClientTransport>, clock: Clock, rng: ChaCha8Rng) -> Self {
@@ -254,7 +254,7 @@ impl Requester {
         attempts: Attempts,
         mut permit: Option<Permit<'a>>,
     ) -> Outcome {
-        let Attempts { pinned, at_most_once, patience, .. } = attempts;
+        let Attempts { pinned, at_most_once, retry_timeout, .. } = attempts;
         let chunk_bytes = permit.as_ref().map(|it| it.bytes);
         let mut maybe_applied = false;
         let began = Instant::now();
@@ -301,7 +301,7 @@ impl Requester {
                     full.unwrap_or(refused)
                 }
                 Err(CallError::Unreachable) => {
-                    if began.elapsed() >= patience.min(NON_MEMBER_PATIENCE)
+                    if began.elapsed() >= retry_timeout.min(NON_MEMBER_TIMEOUT)
                         && let Some(own) = self.transport.non_member()
                     {
                         break Err(NotDone::NotMember(own));
@@ -326,7 +326,7 @@ impl Requester {
                 unsuited.is_some() && self.transport.servers().into_iter().all(is_unsuited);
             let last = pinned.is_some() || (at_most_once && maybe_applied) || all_are_unsuited;
             let is_refused = last_refusal.is_some() && leader.is_none() && !maybe_applied;
-            if last || timeout.has_expired() || is_refused && began.elapsed() >= patience {
+            if last || timeout.has_expired() || is_refused && began.elapsed() >= retry_timeout {
                 break Err(reason);
             }
             let nanoseconds = self.rng.borrow_mut().next_u64() % MAX_RETRY_DELAY.as_nanos() as u64;

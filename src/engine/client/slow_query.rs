@@ -15,7 +15,7 @@ use crate::messages::call::Call;
 use crate::messages::query_probe::{Probe, Progress};
 
 /// How long a server that is running the query may leave the probes unanswered.
-const PATIENCE_WHILE_RUNNING: Duration = Duration::from_secs(3);
+const TIMEOUT_WHILE_RUNNING: Duration = Duration::from_secs(3);
 
 impl Requester {
     /// Waits for the `answer` of the server `target`. `known` is the leader that was known when the
@@ -68,7 +68,7 @@ impl Requester {
             let Some(progress) = progress else { continue };
             if progress == Progress::Running {
                 is_running = true;
-                attempt.length = attempt.length.max(PATIENCE_WHILE_RUNNING);
+                attempt.length = attempt.length.max(TIMEOUT_WHILE_RUNNING);
             }
             if progress != Progress::Absent
                 || self.known_leader() == Some(target)

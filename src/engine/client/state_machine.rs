@@ -139,16 +139,16 @@ pub impl StateMachineClient {
     }
 
     /// Sends a query of a typed state machine to one server, once. The server gets the whole
-    /// `timeout` if it starts the query within the `patience`. `timeout` is reduced to the time
+    /// `timeout` if it starts the query within the `start_timeout`. `timeout` is reduced to the time
     /// that is left for other servers.
     async fn query_once(
         &self,
         server: ServerId,
         query: &Request,
-        patience: Duration,
+        start_timeout: Duration,
         timeout: &mut Duration,
     ) -> Result<Response, NotDone> {
-        let attempts = Attempts { per_server: patience, probes: true, ..Attempts::UNLIMITED };
+        let attempts = Attempts { per_server: start_timeout, probes: true, ..Attempts::UNLIMITED };
         self.ask(server, query, attempts, timeout).await
     }
 

@@ -51,7 +51,7 @@ struct Comparison {
     began: Time,
     /// If no server advances for this long, the comparison restarts at a later entry. A server that
     /// installed a snapshot or restarted may never have a hash for this entry.
-    patience: Duration,
+    timeout: Duration,
     /// The applied index of each server that is still behind, and when one of them last advanced.
     behind: BTreeMap<ServerId, Index>,
     advanced: Time,
@@ -62,11 +62,11 @@ struct Comparison {
 }
 
 impl Comparison {
-    fn new(leader: ServerId, index: Index, hash: u64, now: Time, patience: Duration) -> Self {
+    fn new(leader: ServerId, index: Index, hash: u64, now: Time, timeout: Duration) -> Self {
         let answers = [(leader, hash)].into();
         let behind = [].into();
         let differences = [].into();
-        Self { index, hash, began: now, patience, behind, advanced: now, answers, differences }
+        Self { index, hash, began: now, timeout, behind, advanced: now, answers, differences }
     }
 
     /// The hash that a majority of these voters has.
@@ -97,7 +97,7 @@ impl Comparison {
         let is_over = if is_complete {
             next != self.index || age >= INTERVAL
         } else {
-            now.since(self.advanced) >= self.patience
+            now.since(self.advanced) >= self.timeout
         };
         is_over.then(|| INTERVAL.max(2 * age))
     }
@@ -128,7 +128,7 @@ impl Server {
         let Auditor { of_majority, of_all, .. } = &mut self.auditor;
         let mut questions = BTreeSet::new();
         for (slot, needs_all) in [(of_majority, false), (of_all, true)] {
-            let patience = slot.as_ref().map_or(Some(INTERVAL), |it| {
+            let timeout = slot.as_ref().map_or(Some(INTERVAL), |it| {
                 let is_complete = if needs_all {
                     members.iter().all(|id| it.answers.contains_key(id) || !is_up(*id))
                 } else {
@@ -136,12 +136,12 @@ impl Server {
                 };
                 it.successor(is_complete, index, now)
             });
-            if let Some(patience) = patience {
-                *slot = Some(Comparison::new(own, index, hash, now, patience));
+            if let Some(timeout) = timeout {
+                *slot = Some(Comparison::new(own, index, hash, now, timeout));
             }
             let Some(it) = slot else { continue };
             let silent = members.iter().filter(|id| !it.answers.contains_key(id));
-            let asked = silent.filter(|id| patience.is_some() || is_up(**id));
+            let asked = silent.filter(|id| timeout.is_some() || is_up(**id));
             questions.extend(asked.map(|id| (*id, it.index, it.hash)));
         }
         for (peer, index, hash) in questions {
@@ -207,7 +207,7 @@ impl Server {
         if let Some(own) = self.shared.state_hash_at(index).filter(|own| *own != hash)
             && let Some(later) = of_all.as_mut().filter(|it| index < it.index)
         {
-            *later = Comparison::new(self.id, index, own, self.clock.now(), later.patience);
+            *later = Comparison::new(self.id, index, own, self.clock.now(), later.timeout);
         }
         for it in [of_majority, of_all].into_iter().flatten() {
             it.note_position(from, index, self.clock.now());

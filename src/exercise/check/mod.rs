@@ -16,7 +16,7 @@ use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::finding::Finding;
-use crate::process::PATIENCE;
+use crate::process::ANSWER_TIMEOUT;
 use crate::program::Program;
 use crate::referee::rules;
 use crate::sandbox;
@@ -180,8 +180,9 @@ impl Check {
             };
             // At the first event, only a program that has promptly read it counts as hanging.
             let has_started = record.step_count > 1 || finding.is(rules::HANG);
-            let step = Some(record.step_count)
-                .filter(|_| has_started && !finding.is(rules::BUSY) && record.took.0 < PATIENCE);
+            let step = Some(record.step_count).filter(|_| {
+                has_started && !finding.is(rules::BUSY) && record.took.0 < ANSWER_TIMEOUT
+            });
             if step.is_some() && step == stuck_at {
                 break;
             }

@@ -111,7 +111,7 @@ pub impl ArchiveSettings {
             seen = now;
             Some(client)
         };
-        let bucket = Retrying::new(client, Box::new(reopen), environment.archive_patience.clone());
+        let bucket = Retrying::new(client, Box::new(reopen), environment.archive_timeouts.clone());
         Ok(OpenArchive { archive: Archive::new(Arc::new(bucket), key.clone()), credentials, key })
     }
 }

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use jangada_archive::internal::{Bucket, Credentials, Location, Patience};
+use jangada_archive::internal::{Bucket, Credentials, Location, RetryTimeouts};
 use jangada_engine::internal::{Spawner, TemporaryFile};
 use jangada_invariants::blackbox::BlackBox;
 use jangada_net::BoxFuture;
@@ -38,7 +38,7 @@ pub struct Environment {
     /// Leads to the store of an archive.
     pub buckets: Arc<OpenBucket>,
     /// Says how long a request to that store is retried.
-    pub archive_patience: Patience,
+    pub archive_timeouts: RetryTimeouts,
     /// The usual size of the blobs into which an archive cuts large contents. A simulation has
     /// small contents, and so needs small blobs.
     pub blob_bytes: usize,

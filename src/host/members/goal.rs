@@ -34,10 +34,10 @@ pub enum Missed {
 }
 
 /// How long a change may make no progress.
-const PATIENCE: Duration = Duration::from_secs(10);
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a change waits for a server that refuses connections, and for the local server to learn
 /// what the leader has reported.
-const SHORT_PATIENCE: Duration = Duration::from_secs(2);
+const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Goal {
@@ -83,7 +83,7 @@ impl Relay {
         let report = self.order_until_reached(goal).await?;
         // Wait until the local server knows of the change, so that the caller finds it up to date.
         // A server that is not a member is never told.
-        let deadline = Instant::now() + SHORT_PATIENCE;
+        let deadline = Instant::now() + SHORT_TIMEOUT;
         while report.configuration.is_member(self.handle.id())
             && let Some(seen) = self.handle.observe().await
             && !goal.holds(seen.raft.leader, &seen.raft.configuration)
@@ -109,8 +109,8 @@ impl Relay {
         let began = Instant::now();
         while id != self.handle.id() && !peers.is_connected(id) {
             let why = match peers.refusal(id) {
-                Some(why) if began.elapsed() > SHORT_PATIENCE => why,
-                None if began.elapsed() > PATIENCE => {
+                Some(why) if began.elapsed() > SHORT_TIMEOUT => why,
+                None if began.elapsed() > PROGRESS_TIMEOUT => {
                     "nothing responds at that address; start the server, or correct the address"
                         .to_owned()
                 }
@@ -130,7 +130,7 @@ impl Relay {
     }
 
     async fn order_until_reached(&self, goal: &Goal) -> Result<Report, Missed> {
-        let mut deadline = Instant::now() + PATIENCE;
+        let mut deadline = Instant::now() + PROGRESS_TIMEOUT;
         let mut has_begun = false;
         let mut was_committed = false;
         let why = loop {
@@ -148,7 +148,7 @@ impl Relay {
                     was_committed = was_committed || it.is_committed;
                     // A new member may need long to fetch a large state.
                     if matches!(goal, Goal::Voter(id, _) if self.is_catching_up(*id, &it)) {
-                        deadline = Instant::now() + PATIENCE;
+                        deadline = Instant::now() + PROGRESS_TIMEOUT;
                     }
                     format!(
                         "the membership change to {} is waiting for servers that are down",

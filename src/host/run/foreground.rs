@@ -65,9 +65,8 @@ async fn run_server(
     };
     log::info!(signal; "stopping: received a signal");
     notify("STOPPING=1");
-    let patience = process.settings.shutdown_timeout + DISK_RESERVE;
-    let waiting =
-        exit_if_disk_hangs(patience, "the server received a signal to stop".to_owned(), 5);
+    let timeout = process.settings.shutdown_timeout + DISK_RESERVE;
+    let waiting = exit_if_disk_hangs(timeout, "the server received a signal to stop".to_owned(), 5);
     let stopped = tokio::select! {
         biased;
         result = process.stop() => result,

@@ -62,10 +62,10 @@ pub(super) fn exit_on_signal() -> oneshot::Sender<()> {
 /// Exits the process after this time, unless the returned value is dropped before. A disk that
 /// hangs blocks the main thread. Exiting is safe: data that was not written was never acknowledged.
 #[expect(clippy::disallowed_methods, reason = "the main thread may be the one that waits")]
-pub(super) fn exit_if_disk_hangs(patience: Duration, why: String, code: u8) -> Sender<()> {
+pub(super) fn exit_if_disk_hangs(timeout: Duration, why: String, code: u8) -> Sender<()> {
     let (done, waits) = channel();
     std::thread::spawn(move || {
-        if waits.recv_timeout(patience) == Err(RecvTimeoutError::Timeout) {
+        if waits.recv_timeout(timeout) == Err(RecvTimeoutError::Timeout) {
             // Finding: down
             log::error!("exiting although the disk has not finished its writes: {why}");
             exit(code);

@@ -14,7 +14,7 @@ use crate::error::ServerError;
 
 /// How long a server waits for its own name. Name servers remember for a minute or so that there
 /// was no such name.
-const NAME_PATIENCE: Duration = Duration::from_secs(120);
+const NAME_TIMEOUT: Duration = Duration::from_secs(120);
 const NAME_RETRY: Duration = Duration::from_millis(500);
 
 /// Whether the host of `HOST:PORT` is a name.
@@ -60,7 +60,7 @@ async fn wait_for_name<T>(
     address: &str,
     look_up: impl Fn(&str) -> io::Result<T>,
 ) -> Result<T, ServerError> {
-    let deadline = Instant::now() + NAME_PATIENCE;
+    let deadline = Instant::now() + NAME_TIMEOUT;
     let mut said = false;
     loop {
         match look_up(address) {
@@ -71,7 +71,7 @@ async fn wait_for_name<T>(
             Err(_) if said => {}
             Err(error) => {
                 let name = host(address);
-                let seconds = NAME_PATIENCE.as_secs();
+                let seconds = NAME_TIMEOUT.as_secs();
                 // Finding: down
                 log::warn!("waiting up to {seconds} s for {name} to resolve to this host: {error}");
                 said = true;

@@ -508,10 +508,10 @@ impl Process {
     pub(crate) async fn stop(self) -> Result<(), ServerError> {
         // Ends open watches.
         self.stopping.send_replace(true);
-        let patience = self.settings.shutdown_timeout;
+        let shutdown_timeout = self.settings.shutdown_timeout;
         let began = Instant::now();
-        self.server.step_down(patience.saturating_sub(SHUTDOWN_RESERVE)).await;
-        let rest = patience.saturating_sub(began.elapsed() + DISK_RESERVE);
+        self.server.step_down(shutdown_timeout.saturating_sub(SHUTDOWN_RESERVE)).await;
+        let rest = shutdown_timeout.saturating_sub(began.elapsed() + DISK_RESERVE);
         if tokio::time::timeout(rest, self.stop_http).await.is_err() {
             // No finding: those requests were not acknowledged.
             log::warn!(
@@ -524,7 +524,7 @@ impl Process {
             let _ = tokio::time::timeout(DISK_RESERVE / 2, log.catch_up(changes.as_deref())).await;
         }
         if self.admin.machine.is_none() {
-            let rest = patience.saturating_sub(began.elapsed() + DISK_RESERVE);
+            let rest = shutdown_timeout.saturating_sub(began.elapsed() + DISK_RESERVE);
             _ = tokio::time::timeout(rest, cover_log(&self.server.handle())).await;
         }
         self.server.end(DISK_RESERVE).await;

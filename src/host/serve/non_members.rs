@@ -93,9 +93,9 @@ impl MemberGate {
     }
 
     fn may_have_missed_a_change(&self, sample: &HealthSample) -> bool {
-        let patience = MIN_TIME_WITHOUT_LEADER.max(3 * self.timing.election_timeout_max);
+        let timeout = MIN_TIME_WITHOUT_LEADER.max(3 * self.timing.election_timeout_max);
         sample.seen.raft.recovering
-            || sample.leaderless_since.is_some_and(|since| sample.at - since >= patience)
+            || sample.leaderless_since.is_some_and(|since| sample.at - since >= timeout)
     }
 
     fn sample_shows(&self, condition: impl FnOnce(&HealthSample) -> bool) -> bool {

@@ -58,7 +58,7 @@ pub(super) async fn is_called(
     of_peers.seed = environment.new_uuid().as_u64_pair().0;
     of_peers.listen = Some(settings.listen.clone());
     of_peers.advertise.peers.clone_from(&settings.advertise);
-    let patience = of_peers.max_backoff + settings.timing.election_timeout_max + MARGIN;
+    let call_timeout = of_peers.max_backoff + settings.timing.election_timeout_max + MARGIN;
 
     let called = Arc::new(Notify::new());
     let calls = called.clone();
@@ -67,7 +67,7 @@ pub(super) async fn is_called(
         _ => {}
     };
     let peers = Peers::start_for(machine, of_peers, inbound).await?;
-    let hears_from_cluster = tokio::time::timeout(patience, called.notified()).await.is_ok();
+    let hears_from_cluster = tokio::time::timeout(call_timeout, called.notified()).await.is_ok();
     peers.close().await;
     Ok(hears_from_cluster)
 }

@@ -148,16 +148,16 @@ fn check_within(history: &History, most: usize) -> (Result<Summary, Linearizabil
 }
 
 /// Searches for an order that explains the responses. Each of the two searches enters at most
-/// `patience` configurations, and no more than are `left` in total. Returns whether an order was
+/// `limit` configurations, and no more than are `left` in total. Returns whether an order was
 /// found.
 ///
 /// If calls with unknown outcome may take effect repeatedly, far fewer configurations are distinct.
 /// A history that cannot be explained even then is not linearizable, and an explanation without
 /// repetitions is valid. Which of the two searches is faster depends on the history, so they take
 /// turns.
-fn explain(model: &Model<'_>, patience: usize, left: &mut usize) -> Result<bool, NotLinearizable> {
+fn explain(model: &Model<'_>, limit: usize, left: &mut usize) -> Result<bool, NotLinearizable> {
     for multiplicity in [Multiplicity::Once, Multiplicity::Unlimited] {
-        let (verdict, entered) = Search::new(model, multiplicity).run(patience.min(*left));
+        let (verdict, entered) = Search::new(model, multiplicity).run(limit.min(*left));
         *left -= entered;
         match verdict {
             Some(Ok(explained)) if explained.each_once => return Ok(true),

@@ -179,11 +179,11 @@ impl<'m, 'h> Search<'m, 'h> {
         search
     }
 
-    /// Searches until there is a verdict, or until `patience` configurations have been entered.
+    /// Searches until there is a verdict, or until `limit` configurations have been entered.
     /// Also returns how many were.
     pub(super) fn run(
         mut self,
-        patience: usize,
+        limit: usize,
     ) -> (Option<Result<Linearization, NotLinearizable>>, usize) {
         let mut entered = 0;
         let mut forks: Vec<Fork> = Vec::new();
@@ -199,7 +199,7 @@ impl<'m, 'h> Search<'m, 'h> {
             if self.events.is_empty() {
                 return (Some(Ok(Linearization { each_once: self.repeated == 0 })), entered);
             }
-            if entered == patience {
+            if entered == limit {
                 return (None, entered);
             }
             entered += 1;

@@ -316,7 +316,7 @@ impl Debugger {
     }
 
     /// Lets time pass until this many outputs of this kind are queued. If that takes longer than
-    /// `patience`, returns to the end of the current moment.
+    /// `timeout`, returns to the end of the current moment.
     ///
     /// # Errors
     /// If a runtime cannot be created.
@@ -324,11 +324,11 @@ impl Debugger {
         &mut self,
         kind: fn(&ReplayOutput) -> bool,
         count: usize,
-        patience: Duration,
+        timeout: Duration,
     ) -> io::Result<StopReason> {
         let before = self.now();
         let end = self.timeline.end;
-        self.pass_horizon(before + patience)?;
+        self.pass_horizon(before + timeout)?;
         let trace_sink = self.replayer.trace_sink.clone();
         let queue = trace_sink.replace_queue(None).unwrap_or_default();
         trace_sink.replace_queue(Some(queue));
@@ -341,7 +341,7 @@ impl Debugger {
         // time zero nothing has begun.
         let here = Some(before).filter(|now| *now > Time::default());
         let mut waiting = 0;
-        for time in here.into_iter().chain([before + patience]) {
+        for time in here.into_iter().chain([before + timeout]) {
             waiting = trace_sink.waiting(|_| true);
             let reason = self.go(Until { time, finished: false, seen: Some(&seen) });
             if !matches!(reason, StopReason::Reached) {

@@ -54,7 +54,7 @@ struct UnderWay {
     interrupt: Option<oneshot::Sender<()>>,
 }
 
-/// After this many steps have used up their patience, no other gets any.
+/// After this many steps have used up their timeout, no other gets any.
 const VAIN_OVERRUNS: u8 = 3;
 
 /// The runner that has executed a step, and the result.
@@ -325,7 +325,7 @@ impl Replayer {
             let cut = step.and_then(|step| step.until).filter(|cut| *cut <= until.time);
             let mut woken = self.wait(self.delayed(cut.unwrap_or(until.time)), until.seen).await;
             if let (WakeReason::Reached, Some(step), Some(cut)) = (&woken, step, cut) {
-                woken = self.overrun(cut, step.patience).await;
+                woken = self.overrun(cut, step.timeout).await;
             }
             match woken {
                 WakeReason::Seen => return Some(StopReason::Seen),
@@ -342,11 +342,11 @@ impl Replayer {
     }
 
     /// Lets the running step go on after the moment `cut` of the timeline, which delays the rest.
-    async fn overrun(&mut self, cut: Time, patience: Duration) -> WakeReason {
-        if patience.is_zero() || self.overruns == 0 {
+    async fn overrun(&mut self, cut: Time, timeout: Duration) -> WakeReason {
+        if timeout.is_zero() || self.overruns == 0 {
             return WakeReason::Reached;
         }
-        let woken = self.wait(self.clock.now() + patience, None).await;
+        let woken = self.wait(self.clock.now() + timeout, None).await;
         self.overruns -= u8::from(!matches!(&woken, WakeReason::Done(done) if done.1.is_ok()));
         self.delays.push((cut, self.clock.now().since(cut)));
         woken
@@ -404,7 +404,7 @@ impl Replayer {
         let text = step.text.clone();
         let place = step.line.map(|number| format!("{}:{number}: ", step.file.display()));
         // A typed line that found a leader waits for one now, as in a scenario.
-        let place = place.or_else(|| (!step.patience.is_zero()).then(String::new));
+        let place = place.or_else(|| (!step.timeout.is_zero()).then(String::new));
         let work = Box::pin(async move {
             let carry_out = async {
                 match place {

@@ -71,7 +71,7 @@ pub struct Step {
     /// Whether it failed on the host when it was typed. It might not in a replay, so that skips it.
     pub(super) void: bool,
     /// How much longer than `until` it may take. All later steps are then delayed.
-    pub(super) patience: Duration,
+    pub(super) timeout: Duration,
     /// When it began, as far as it has run.
     pub began: Option<Time>,
 }
@@ -175,9 +175,9 @@ impl Timeline {
     }
 
     /// Returns the run as far as it was `played`, with every step pinned to the moments at which it
-    /// began and ended, whatever happens to the others. A step that succeeded gets `patience` to do
+    /// began and ended, whatever happens to the others. A step that succeeded gets `timeout` to do
     /// so again, because later ones may rely on it.
-    pub(crate) fn pinned(&self, played: &[Played], patience: Duration) -> Self {
+    pub(crate) fn pinned(&self, played: &[Played], timeout: Duration) -> Self {
         let mut pinned = self.clone();
         pinned.checkpoints = Rc::default();
         pinned.truncate(played.len());
@@ -187,7 +187,7 @@ impl Timeline {
             step.at = Some(played.began);
             if let Some((ended, ending)) = played.end {
                 step.until = Some(ended);
-                step.patience = if ending == Ending::Done { patience } else { Duration::ZERO };
+                step.timeout = if ending == Ending::Done { timeout } else { Duration::ZERO };
             }
         }
         pinned
@@ -270,7 +270,7 @@ impl Step {
             at_once: false,
             until: None,
             void: false,
-            patience: Duration::ZERO,
+            timeout: Duration::ZERO,
             began: None,
         }
     }

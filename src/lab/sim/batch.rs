@@ -13,7 +13,7 @@ use super::tally::CallCounts;
 use super::{Fault, Outcome, Tally, Violation, World, WorldOptions, tally};
 
 /// How long even the shortest world may take, in real time.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The worlds to run.
 #[derive(Clone, Debug)]
@@ -136,12 +136,12 @@ impl Batch {
     pub fn run(&self, mut progress: impl FnMut(&Report)) -> io::Result<Report> {
         let expand = Arc::new(World::expand);
         let run = Arc::new(run_counting_calls);
-        self.run_with(expand, run, self.patience(), &mut progress)
+        self.run_with(expand, run, self.timeout(), &mut progress)
     }
 
     /// Returns how long a world may take, in real time.
-    pub(super) fn patience(&self) -> Duration {
-        PATIENCE + 4 * self.options.fault_duration.unwrap_or(World::FAULT_DURATION)
+    pub(super) fn timeout(&self) -> Duration {
+        TIMEOUT + 4 * self.options.fault_duration.unwrap_or(World::FAULT_DURATION)
     }
 
     /// Takes trait objects, so that it is not compiled again for each type of state machine.
@@ -149,7 +149,7 @@ impl Batch {
         &self,
         expand: Arc<dyn Fn(u64, WorldOptions) -> World + Send + Sync>,
         run: Arc<RunWorld>,
-        patience: Duration,
+        timeout: Duration,
         progress: &mut dyn FnMut(&Report),
     ) -> io::Result<Report> {
         let options = self.options;
@@ -161,10 +161,10 @@ impl Batch {
             progress(&report);
             report.violations == 0 || self.keep_going
         };
-        let endless = run_seeds(self.seeds.clone(), self.jobs, patience, run, take)?;
+        let endless = run_seeds(self.seeds.clone(), self.jobs, timeout, run, take)?;
         for seed in endless {
             let tally = Tally { seeds: 1, ..Tally::default() };
-            let outcome = Outcome { tally, violation: Some(Violation::endless(patience)) };
+            let outcome = Outcome { tally, violation: Some(Violation::endless(timeout)) };
             report.add(seed, outcome, &CallCounts::default(), || expand_here(seed, options));
         }
         report.failed.sort_by_key(|failed| failed.world.seed);

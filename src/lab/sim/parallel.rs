@@ -14,7 +14,7 @@ const STACK_BYTES: usize = 8 << 20;
 /// Calls `run` for each seed, on `jobs` threads, and `take` with each result on this thread. No
 /// further seed is begun once `take` has returned `false`.
 ///
-/// A run that loops cannot be stopped. If nothing has happened for as long as `patience`, the
+/// A run that loops cannot be stopped. If nothing has happened for as long as `timeout`, the
 /// threads are left behind, and their seeds are returned.
 ///
 /// # Errors
@@ -22,7 +22,7 @@ const STACK_BYTES: usize = 8 << 20;
 pub fn run_seeds<T: Send + 'static>(
     seeds: Range<u64>,
     jobs: usize,
-    patience: Duration,
+    timeout: Duration,
     run: impl Fn(u64) -> io::Result<T> + Clone + Send + 'static,
     mut take: impl FnMut(u64, T) -> bool,
 ) -> io::Result<BTreeSet<u64>> {
@@ -52,7 +52,7 @@ pub fn run_seeds<T: Send + 'static>(
     drop(sender);
     let mut running = BTreeSet::new();
     loop {
-        match wait_in_steps(patience, |step| news.recv_timeout(step)) {
+        match wait_in_steps(timeout, |step| news.recv_timeout(step)) {
             Ok((seed, None)) => drop(running.insert(seed)),
             Ok((seed, Some(result))) => {
                 running.remove(&seed);
@@ -72,13 +72,13 @@ pub fn run_seeds<T: Send + 'static>(
     }
 }
 
-/// Waits for news. A process that is suspended, as by Ctrl-Z, loses only one step of its patience.
+/// Waits for news. A process that is suspended, as by Ctrl-Z, loses only one step of its timeout.
 fn wait_in_steps<T>(
-    patience: Duration,
+    timeout: Duration,
     mut wait: impl FnMut(Duration) -> Result<T, RecvTimeoutError>,
 ) -> Result<T, RecvTimeoutError> {
     const STEPS: u32 = 10;
-    let mut results = (0..STEPS).map(|_| wait(patience / STEPS));
+    let mut results = (0..STEPS).map(|_| wait(timeout / STEPS));
     let news = results.find(|result| !matches!(result, Err(RecvTimeoutError::Timeout)));
     news.unwrap_or(Err(RecvTimeoutError::Timeout))
 }
@@ -89,15 +89,15 @@ mod tests {
 
     #[test]
     fn a_suspended_process_does_not_take_its_runs_for_endless() {
-        let patience = Duration::from_secs(60);
+        let timeout = Duration::from_secs(60);
         let mut results = [Err(RecvTimeoutError::Timeout), Ok(7)].into_iter();
-        assert_eq!(wait_in_steps(patience, |_| results.next().unwrap()), Ok(7));
+        assert_eq!(wait_in_steps(timeout, |_| results.next().unwrap()), Ok(7));
 
         let mut waited = Duration::ZERO;
-        let silence = wait_in_steps::<()>(patience, |step| {
+        let silence = wait_in_steps::<()>(timeout, |step| {
             waited += step;
             Err(RecvTimeoutError::Timeout)
         });
-        assert_eq!((silence, waited), (Err(RecvTimeoutError::Timeout), patience));
+        assert_eq!((silence, waited), (Err(RecvTimeoutError::Timeout), timeout));
     }
 }

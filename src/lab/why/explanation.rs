@@ -17,7 +17,7 @@ use super::trial::{self, Trial, Trials};
 use crate::replay::Timeline;
 
 /// How much longer than in the original run a line may take in a replay, unless elections are slow.
-pub(super) const PATIENCE: Duration = Duration::from_secs(2);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Answers a question about a run, asked at the moment `now`.
 ///
@@ -93,8 +93,8 @@ pub fn explain_unless(
             step.began = suspect.at;
         }
     }
-    let patience = PATIENCE.max(timing.election_timeout_max.saturating_mul(4));
-    let pinned = timeline.pinned(&played, patience);
+    let timeout = TIMEOUT.max(timing.election_timeout_max.saturating_mul(4));
+    let pinned = timeline.pinned(&played, timeout);
     let never = refused.into_iter().collect();
     let mut trials = Trials::new(&pinned, &symptom, timing, never, given_up);
     let (verdict, given) = cause::find(timeline, &suspects, &symptom, &mut trials)?;

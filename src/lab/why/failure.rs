@@ -11,7 +11,7 @@ use jangada_script::internal::{
 };
 use jangada_why::Verdict;
 
-use super::explanation::{PATIENCE, explain_unless};
+use super::explanation::{TIMEOUT, explain_unless};
 use crate::replay::replayer::ReplayerExt;
 use crate::replay::{Ending, Played, Replayer, StopReason, Timeline, Until};
 use crate::run::Failure;
@@ -120,14 +120,14 @@ impl Run<'_> {
         at: Time,
         shows: &dyn Fn(&Replayer, &[usize]) -> bool,
     ) -> io::Result<String> {
-        let pinned = self.timeline.pinned(&self.played[..steps], PATIENCE);
+        let pinned = self.timeline.pinned(&self.played[..steps], TIMEOUT);
         let is_enough = |kept: &[usize]| -> io::Result<bool> {
             if (self.given_up)() {
                 return Err(io::ErrorKind::Interrupted.into());
             }
             let without = (0..optional).filter(|step| kept.binary_search(step).is_err()).collect();
             let mut replayer = pinned.replayer(None)?;
-            let until = Until::time(at + PATIENCE);
+            let until = Until::time(at + TIMEOUT);
             let mut unmet = Vec::new();
             while let StopReason::Failed { step, failure } =
                 replayer.follow(pinned.steps(), &without, until)

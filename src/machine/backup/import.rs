@@ -19,7 +19,7 @@ use crate::wire::{self, Outcome};
 
 /// How long an entry may take, and how long a member may be down. Whatever waits for work on the
 /// whole state has one more second for each MiB.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a member may take to examine a description.
 const EXAMINE_WITHIN: Duration = Duration::from_secs(10);
 const ASK_EVERY: Duration = Duration::from_millis(100);
@@ -65,7 +65,7 @@ pub async fn import(
     let id = open_session(servers, machine).await.map_err(ImportError::Refused)?;
     let mut sender = Sender { servers, id, length: 0 };
     let prepared = async {
-        sender.send(Step::Begin { description: description.into(), replace }, PATIENCE).await?;
+        sender.send(Step::Begin { description: description.into(), replace }, TIMEOUT).await?;
         sender.send_state(next).await?;
         for member in members().await {
             sender.await_candidate(member).await?;
@@ -161,7 +161,7 @@ fn interrupted(why: impl std::fmt::Display) -> String {
 
 /// Opens the session of an import. In a new cluster, that also puts the newest version in force.
 async fn open_session(servers: &StateMachineClient, machine: &str) -> Result<u64, String> {
-    let (opened, _) = write(servers, wire::open(machine), PATIENCE).await;
+    let (opened, _) = write(servers, wire::open(machine), TIMEOUT).await;
     match Outcome::parse(&opened.map_err(interrupted)?.answer) {
         Some(Outcome::Done { index, .. }) => Ok(index.0),
         _ => Err(format!("the leader does not run the state machine `{machine}`")),
@@ -176,8 +176,8 @@ struct Sender<'a> {
 }
 
 impl Sender<'_> {
-    fn long_patience(&self) -> Duration {
-        PATIENCE + Duration::from_secs(self.length >> 20)
+    fn long_timeout(&self) -> Duration {
+        TIMEOUT + Duration::from_secs(self.length >> 20)
     }
 
     async fn send(&self, step: Step, timeout: Duration) -> Result<(), String> {
@@ -193,10 +193,10 @@ impl Sender<'_> {
         while let Some(bytes) = next().await? {
             let offset = self.length;
             let length = bytes.len() as u64;
-            self.send(Step::Part { offset, bytes }, PATIENCE).await?;
+            self.send(Step::Part { offset, bytes }, TIMEOUT).await?;
             self.length += length;
         }
-        self.send(Step::Seal, self.long_patience()).await
+        self.send(Step::Seal, self.long_timeout()).await
     }
 
     /// Waits until a member has built the state.
@@ -212,11 +212,11 @@ impl Sender<'_> {
                 None if asked.elapsed() < Duration::from_secs(1) => {}
                 _ => seen = Instant::now(),
             }
-            if seen.elapsed() >= PATIENCE || began.elapsed() >= self.long_patience() {
+            if seen.elapsed() >= TIMEOUT || began.elapsed() >= self.long_timeout() {
                 return Err(absent(member));
             }
             if logged.elapsed() >= LOOK_EVERY {
-                self.send(Step::Part { offset: 0, bytes: Bytes::new() }, PATIENCE).await?;
+                self.send(Step::Part { offset: 0, bytes: Bytes::new() }, TIMEOUT).await?;
                 logged = Instant::now();
             }
             sleep(ASK_EVERY).await;
@@ -225,7 +225,7 @@ impl Sender<'_> {
 
     async fn finish(&self) -> Result<Imported, ImportError> {
         let entry = Step::Finish.entry(self.id);
-        let (done, maybe_applied) = write(self.servers, entry, self.long_patience()).await;
+        let (done, maybe_applied) = write(self.servers, entry, self.long_timeout()).await;
         match done.map(|it| parse_answer(&it.answer)) {
             Ok(Some(answer)) => answer.map_err(ImportError::Refused),
             Ok(None) => Err(ImportError::Unknown(
@@ -256,7 +256,7 @@ pub async fn abandon_stalled_imports(
         looks = if std::mem::replace(&mut last, progress) == progress { looks + 1 } else { 0 };
         if let Some((id, _)) = progress.filter(|_| looks >= STALLED_LOOKS) {
             // If this fails, the next look finds the import again.
-            let _ = Sender { servers: &servers, id, length: 0 }.send(Step::Abandon, PATIENCE).await;
+            let _ = Sender { servers: &servers, id, length: 0 }.send(Step::Abandon, TIMEOUT).await;
         }
     }
 }

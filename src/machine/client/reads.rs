@@ -14,7 +14,7 @@ use jangada_raft::{Refusal, ServerId};
 use tokio::time::{Instant, sleep};
 
 /// How long a read that another server could answer waits for the chosen one.
-const PATIENCE: Duration = Duration::from_secs(1);
+const START_TIMEOUT: Duration = Duration::from_secs(1);
 /// When a server has let a read wait that long, only one read in this time tries it, until it
 /// answers.
 const AVOID_FOR: Duration = Duration::from_secs(2);
@@ -86,7 +86,7 @@ impl Reader {
         let mut answers = Vec::new();
         loop {
             for server in std::mem::take(&mut silent) {
-                match self.servers.ask_once(server, &request, PATIENCE).await {
+                match self.servers.ask_once(server, &request, START_TIMEOUT).await {
                     Ok(response) => answers.push(response),
                     Err(_) => silent.push(server),
                 }
@@ -136,10 +136,10 @@ impl Reader {
         request: &Request,
         timeout: &mut Duration,
     ) -> Result<Response, NotDone> {
-        let patience = PATIENCE.min(*timeout / 2);
+        let start_timeout = START_TIMEOUT.min(*timeout / 2);
         let before = *timeout;
-        let answered = self.servers.query_once(server, request, patience, timeout).await;
-        if before - *timeout >= patience / 2 && answered.is_err() {
+        let answered = self.servers.query_once(server, request, start_timeout, timeout).await;
+        if before - *timeout >= start_timeout / 2 && answered.is_err() {
             self.slow.borrow_mut().insert(server, Instant::now())
         } else {
             self.slow.borrow_mut().remove(&server)

@@ -16,7 +16,7 @@ use crate::client::SessionClient;
 use crate::{Client, Error, MAX_VALUE_BYTES};
 
 const MILLISECOND: Duration = Duration::from_millis(1);
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs a test with three servers of `M`, and a client that takes them for a [`Tally`].
 fn with_cluster<M: Machine>(test: impl AsyncFnOnce(&Sandbox, Client<Tally>)) {
@@ -24,7 +24,7 @@ fn with_cluster<M: Machine>(test: impl AsyncFnOnce(&Sandbox, Client<Tally>)) {
     let options = SandboxOptions { servers: 3, snapshots, ..SandboxOptions::default() };
     let main = async {
         let sandbox = Sandbox::start(Blueprint::of::<M>().install(options)).unwrap();
-        sandbox.wait_for_leader(PATIENCE).await.unwrap();
+        sandbox.wait_for_leader(TIMEOUT).await.unwrap();
         test(&sandbox, Client::of_sandbox(&sandbox)).await;
         assert_eq!(sandbox.violation(), None);
     };
@@ -54,7 +54,7 @@ async fn commit_unanswered(
     client.propose(add("opens the session")).await.unwrap();
     let leader = Servers::Only(vec![sandbox.leader().unwrap()]);
     sandbox.order(Order::ApplyStall(leader.clone())).await.unwrap();
-    let task = spawn(&client.with_timeout(PATIENCE), add("a"));
+    let task = spawn(&client.with_timeout(TIMEOUT), add("a"));
     sleep(200 * MILLISECOND).await;
     assert!(!task.is_finished());
     (leader, task)
@@ -73,7 +73,7 @@ fn thousands_of_tasks_share_a_client_and_few_entries() {
     with_cluster::<Tally>(async |sandbox, client| {
         assert_each_once((0..6000).map(|_| spawn(&client, add("a"))).collect()).await;
         assert_eq!(client.query("a".to_owned()).await, Ok(6000));
-        assert!(sandbox.wait_for_agreement(PATIENCE).await.unwrap() < Index(200));
+        assert!(sandbox.wait_for_agreement(TIMEOUT).await.unwrap() < Index(200));
     });
 }
 
@@ -103,9 +103,9 @@ fn an_expired_session_is_replaced() {
     with_cluster::<Tally>(async |sandbox, client| {
         client.propose(add("a")).await.unwrap();
         open_sessions(sandbox, 4096).await;
-        let before = sandbox.wait_for_agreement(PATIENCE).await.unwrap();
+        let before = sandbox.wait_for_agreement(TIMEOUT).await.unwrap();
         assert_eq!(client.propose(add("a")).await.unwrap().0, 2);
-        let after = sandbox.wait_for_agreement(PATIENCE).await.unwrap();
+        let after = sandbox.wait_for_agreement(TIMEOUT).await.unwrap();
         assert_eq!(after - before, 3, "refused, opened, applied");
     });
 }
@@ -134,7 +134,7 @@ fn dropped_calls_leave_the_client_working() {
             timeout(MILLISECOND, client.propose(add("a"))).await.unwrap_err();
         }
         sandbox.order(Order::ApplyLatency { servers, latency: Duration::ZERO }).await.unwrap();
-        sleep(PATIENCE).await;
+        sleep(TIMEOUT).await;
         assert_eq!(client.propose(add("a")).await.unwrap().0, 17, "only 16 had been sent");
     });
 }

@@ -19,7 +19,7 @@ use uuid::Uuid;
 use super::*;
 use crate::{Client, Error};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const ID: ServerId = ServerId(1);
 const CLUSTER: Uuid = Uuid::from_u128(7);
 
@@ -48,7 +48,7 @@ impl Server {
             replica.connect(Arc::new(peers.clone()));
             tell.send((replica.handle(), peers.local_address().unwrap().to_string())).unwrap();
             let _ = stopped.await;
-            replica.end(PATIENCE).await;
+            replica.end(TIMEOUT).await;
         };
         let thread = thread::Builder::new().spawn(|| run(ClockKind::Real, serve())).unwrap();
         let (handle, address) = told.recv().unwrap();
@@ -56,7 +56,7 @@ impl Server {
     }
 
     fn client(&self) -> Client<Tally> {
-        Client::of_replica(&self.handle).with_timeout(PATIENCE)
+        Client::of_replica(&self.handle).with_timeout(TIMEOUT)
     }
 
     fn config(&self) -> PeersConfig {
@@ -72,13 +72,13 @@ async fn spawned_tasks_share_a_client_beside_the_server_and_a_connected_one() {
     let clients = [server.client(), Client::connect(server.config()).unwrap()];
     let mut tasks = tokio::task::JoinSet::new();
     for client in clients.iter().cycle().take(2048) {
-        let client = client.with_timeout(PATIENCE);
+        let client = client.with_timeout(TIMEOUT);
         tasks.spawn(async move { client.propose(add("a")).await.unwrap().0 });
     }
     let mut counts = tasks.join_all().await;
     counts.sort_unstable();
     assert!(counts.into_iter().eq(1..=2048));
-    assert_eq!(clients[1].with_timeout(PATIENCE).query("a".to_owned()).await, Ok(2048));
+    assert_eq!(clients[1].with_timeout(TIMEOUT).query("a".to_owned()).await, Ok(2048));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -136,7 +136,7 @@ async fn a_task_blocks_more_often_than_its_budget_allows() {
 fn clients_of_another_machine_are_told_both_names() {
     let server = Server::start();
     for client in [Client::of_replica(&server.handle), Client::connect(server.config()).unwrap()] {
-        let client: Client<Loose> = client.with_timeout(PATIENCE);
+        let client: Client<Loose> = client.with_timeout(TIMEOUT);
         let error = client.blocking().query(()).unwrap_err().to_string();
         assert!(error.contains("`tally`") && error.contains("`loose`"), "{error}");
     }
@@ -153,10 +153,10 @@ fn the_connections_end_with_the_last_clone() {
         true
     }));
     let client = Client::<Tally>::connect(config).unwrap();
-    let clone = client.with_timeout(PATIENCE).blocking();
+    let clone = client.with_timeout(TIMEOUT).blocking();
     drop(client);
     clone.propose(add("a")).unwrap();
     assert_eq!(dropped.try_recv(), Err(mpsc::TryRecvError::Empty));
     drop(clone);
-    assert_eq!(dropped.recv_timeout(PATIENCE), Err(mpsc::RecvTimeoutError::Disconnected));
+    assert_eq!(dropped.recv_timeout(TIMEOUT), Err(mpsc::RecvTimeoutError::Disconnected));
 }

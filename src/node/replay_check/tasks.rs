@@ -31,7 +31,7 @@ const ASK_EVERY: Duration = Duration::from_millis(25);
 /// a new entry after two heartbeats.
 const EMPTY_ENTRY_EVERY: Duration = Duration::from_millis(250);
 /// How long a leader without a journal waits for the other voters.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 /// After this time without a leader, a node no longer expects one soon.
 const LEADERLESS_AFTER: Duration = Duration::from_secs(2);
 /// After this time, a node logs what it waits for.
@@ -87,7 +87,7 @@ async fn prove(proof: &Arc<Proof>, handle: &ReplicaHandle) {
         }
         let has_all = leads && last.term == raft.term && applied == last.index && !catching_up;
         let applied_all = has_all.then_some(applied);
-        let has_waited = now >= follows_until + PATIENCE;
+        let has_waited = now >= follows_until + TIMEOUT;
         let view = View {
             own: id,
             voters,
@@ -119,7 +119,7 @@ async fn question(proof: Arc<Proof>, handle: ReplicaHandle, peer: ServerId) {
         }
         if is_old && handle.cluster_view().leader == Some(peer) {
             // An empty entry makes the old leader send a hash, and changes nothing.
-            let _ = timeout(PATIENCE, handle.proposer(peer).propose(Bytes::new())).await;
+            let _ = timeout(TIMEOUT, handle.proposer(peer).propose(Bytes::new())).await;
             sleep(EMPTY_ENTRY_EVERY).await;
         }
         sleep(ASK_EVERY).await;

@@ -59,7 +59,7 @@ fn commands_go_on<const STEP: usize>(adapt: fn(Builder<Held<STEP>>) -> Builder<H
     let start = |site: &Site| adapt(site.alone()).start_blocking().unwrap();
     let node = start(&site);
     let file = site.0.path().join("backup");
-    let sum = |node: &Node<Held<STEP>>| node.client().with_timeout(PATIENCE).blocking();
+    let sum = |node: &Node<Held<STEP>>| node.client().with_timeout(TIMEOUT).blocking();
     let add_during = |work: &(dyn Fn() + Sync)| {
         let barrier = &*Box::leak(Box::new(Barrier::new(2)));
         HOLD[STEP].lock().unwrap().replace(barrier);
@@ -96,7 +96,7 @@ fn commands_do_not_wait_while_a_large_state_is_read_back() {
 fn a_clone_that_cannot_be_encoded_fails_the_export_and_loses_nothing() {
     let site = Site::new();
     let node = site.alone::<Held<2>>().clone_for_snapshots().start_blocking().unwrap();
-    let sum = node.client().with_timeout(PATIENCE).blocking();
+    let sum = node.client().with_timeout(TIMEOUT).blocking();
     sum.propose(13).unwrap();
     let error = wait(node.export(site.0.path().join("backup"))).unwrap_err().to_string();
     assert!(error.contains("that cannot be written"), "{error}");
@@ -147,7 +147,7 @@ fn the_first_backup_of_a_clone_describes_the_types_that_only_its_state_shows() {
     let site = Site::new();
     let copy = Site::new();
     let old = site.alone::<old::Users>().clone_for_snapshots().start_blocking().unwrap();
-    old.client().with_timeout(PATIENCE).blocking().propose(()).unwrap();
+    old.client().with_timeout(TIMEOUT).blocking().propose(()).unwrap();
     let file = site.0.path().join("backup");
     wait(old.export(&file)).unwrap();
     let new = copy.alone::<swapped::Users>().start_blocking().unwrap();

@@ -109,7 +109,7 @@ fn common_types_survive_the_log_and_a_snapshot() {
         floats: (f32::INFINITY, 0.1 + 0.2),
         hashed: (0..20).map(|n| (n.to_string(), (0..n).collect())).collect(),
         ordered: [((1, -1), Some('é'))].into(),
-        times: (SystemTime::UNIX_EPOCH + PATIENCE, Duration::from_nanos(1)),
+        times: (SystemTime::UNIX_EPOCH + TIMEOUT, Duration::from_nanos(1)),
         ids: (uuid::Uuid::max(), [10, 0, 0, 1].into(), Transparent("a".into()), Even(2)),
         cache: 0,
     };

@@ -32,7 +32,7 @@ use tempfile::TempDir;
 use crate::*;
 
 const ANY: &str = "127.0.0.1:0";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Bank(u64);
@@ -116,12 +116,12 @@ impl Site {
 fn wait<T>(future: impl IntoFuture<Output = T, IntoFuture: Send>) -> T {
     let timers = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     timers
-        .block_on(async { tokio::time::timeout(PATIENCE, future).await })
+        .block_on(async { tokio::time::timeout(TIMEOUT, future).await })
         .expect("it takes too long")
 }
 
 fn client(node: &Node<Bank>) -> BlockingClient<Bank> {
-    node.client().with_timeout(PATIENCE).blocking()
+    node.client().with_timeout(TIMEOUT).blocking()
 }
 
 fn ids(node: &Node<Bank>) -> Vec<u64> {
@@ -139,7 +139,7 @@ fn a_client_of_addresses_outlives_the_leader_and_the_data_all_nodes() {
     let site = Site::new();
     let nodes = site.start([1, 2, 3]);
     let addresses = nodes.each_ref().map(|node| (node.id(), node.address()));
-    let remote = connect::<Bank>(site.name(), addresses).blocking().unwrap().with_timeout(PATIENCE);
+    let remote = connect::<Bank>(site.name(), addresses).blocking().unwrap().with_timeout(TIMEOUT);
     assert_eq!(remote.propose(1), Ok(1));
 
     let first = wait(nodes[0].wait_for_leader()).unwrap();
@@ -246,7 +246,7 @@ fn only_nodes_pass_on_orders() {
         let answer = run(ClockKind::Real, async {
             let connection = Connection::open_for("bank".parse().unwrap(), config).await.unwrap();
             let client = connection.state_machine_client();
-            client.set_timeout(PATIENCE);
+            client.set_timeout(TIMEOUT);
             client.propose(b"\xff\xffjangada order 1\n\"Report\"".to_vec().into()).await
         });
         answer.unwrap().is_ok_and(|done| done.answer.starts_with(b"{"))
@@ -331,7 +331,7 @@ fn a_failed_disk_is_reported() {
     // The next segment of the log cannot get its name.
     fs::create_dir(site.0.path().join("1/log/00000002.log")).unwrap();
     let failure = wait(async {
-        while node.client().with_timeout(PATIENCE).propose("a".repeat(500_000)).await.is_ok() {}
+        while node.client().with_timeout(TIMEOUT).propose("a".repeat(500_000)).await.is_ok() {}
         node.failed().await
     });
     assert!(matches!(&failure, NodeError::Failed(why) if why.contains("storage")), "{failure}");

@@ -90,7 +90,7 @@ fn cluster() -> (Trio, [Node<Counters>; 3], BlockingClient<Counters>) {
     let mut trio = Trio::new();
     let nodes = [1, 2, 3].map(|id| trio.start::<Counters>(id));
     let remote = connect(trio.0.name(), nodes.iter().map(|it| (it.id(), it.address())));
-    let remote = remote.blocking().unwrap().with_timeout(PATIENCE);
+    let remote = remote.blocking().unwrap().with_timeout(TIMEOUT);
     remote.propose(()).unwrap();
     for node in nodes.iter() {
         assert_eq!(patient(node).query(Ask::Count), Ok(1));
@@ -136,7 +136,7 @@ fn commands_do_not_wait_for_long_queries_of_which_a_node_runs_four() {
     let client = patient(&node);
     client.propose(()).unwrap();
     thread::scope(|scope| {
-        let long = [(); 5].map(|()| scope.spawn(|| client.long_query(Ask::Slow(1, PATIENCE))));
+        let long = [(); 5].map(|()| scope.spawn(|| client.long_query(Ask::Slow(1, TIMEOUT))));
         until(|| STARTED[1].load(SeqCst) >= 4);
         client.propose(()).unwrap();
         assert_eq!((client.query(Ask::Count), STARTED[1].load(SeqCst)), (Ok(2), 4));

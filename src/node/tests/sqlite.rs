@@ -27,7 +27,7 @@ schemas! {
 }
 
 fn database<S: Schema>(node: &Node<Sqlite<S>>) -> Database<S> {
-    Database::new(node.client()).with_timeout(PATIENCE)
+    Database::new(node.client()).with_timeout(TIMEOUT)
 }
 
 fn sum<S: Schema>(node: &Node<Sqlite<S>>) -> i64 {
@@ -272,8 +272,8 @@ fn sql_that_needs_a_deep_stack_or_endless_memory_stops_no_node() {
     let doubled_terms = chain(40, |it| format!("SELECT a + a AS a FROM c{it}"));
     wait(database(&node).execute(sql("INSERT INTO t DEFAULT VALUES"))).unwrap();
     for endless in [doubled_tables, doubled_terms] {
-        let answer = wait(node.client().with_timeout(PATIENCE).query(endless.clone())).unwrap();
-        let reply = wait(node.client().with_timeout(PATIENCE).propose(vec![endless])).unwrap();
+        let answer = wait(node.client().with_timeout(TIMEOUT).query(endless.clone())).unwrap();
+        let reply = wait(node.client().with_timeout(TIMEOUT).propose(vec![endless])).unwrap();
         for error in [answer.unwrap_err(), reply.unwrap_err()] {
             assert_has(&error.message, &["too much memory"]);
         }

@@ -55,7 +55,7 @@ impl Trio {
 }
 
 pub(super) fn patient<M: AnyMachine>(node: &Node<M>) -> BlockingClient<M> {
-    node.client().with_timeout(PATIENCE).blocking()
+    node.client().with_timeout(TIMEOUT).blocking()
 }
 
 /// Returns the body of `/readyz`, unless the node is ready.
@@ -79,7 +79,7 @@ pub(super) fn until(mut holds: impl FnMut() -> bool + Send) {
         let checking = scope.spawn(|| {
             let began = tokio::time::Instant::now();
             while !holds() {
-                assert!(began.elapsed() < PATIENCE, "it takes too long");
+                assert!(began.elapsed() < TIMEOUT, "it takes too long");
                 std::thread::yield_now();
             }
         });

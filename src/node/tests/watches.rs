@@ -31,7 +31,7 @@ fn start(trio: &mut Trio) -> (Node<Who<1>>, Node<Who<2>>, Node<Who<3>>, Blocking
     let two = trio.start(2);
     let three = trio.start(3);
     let nodes = [(1, one.address()), (2, two.address()), (3, three.address())];
-    let remote = connect(trio.0.name(), nodes).blocking().unwrap().with_timeout(PATIENCE);
+    let remote = connect(trio.0.name(), nodes).blocking().unwrap().with_timeout(TIMEOUT);
     (one, two, three, remote)
 }
 
@@ -90,7 +90,7 @@ fn a_watch_outlives_the_node_that_it_asks_unless_that_is_its_own() {
     });
     assert_eq!(near.collect::<Vec<_>>(), [Err(Error::Stopped)]);
     remote.propose(2).unwrap();
-    assert_eq!(far.recv_timeout(PATIENCE).unwrap().map(reply), Some((7, None)));
+    assert_eq!(far.recv_timeout(TIMEOUT).unwrap().map(reply), Some((7, None)));
 }
 
 /// The second version of [`Who`], which doubles the sum.

@@ -64,12 +64,12 @@ impl Node {
         }
         let Some(to) = to else { return self.successor(now).ok_or(HandoverRefusal::Nobody) };
         let configuration = self.log.configuration();
-        let patience = self.options.timing.election_timeout_max;
+        let timeout = self.options.timing.election_timeout_max;
         match leader.peer(to) {
             _ if to == self.id => Err(HandoverRefusal::Leads(to)),
             _ if !configuration.is_voter(to) => Err(HandoverRefusal::NotVoter(to)),
             _ if configuration.priority(to) == 0 => Err(HandoverRefusal::NeverLeads(to)),
-            Some(peer) if peer.is_alive(now, patience) && peer.counts_for_quorum() => Ok(to),
+            Some(peer) if peer.is_alive(now, timeout) && peer.counts_for_quorum() => Ok(to),
             _ => Err(HandoverRefusal::Silent(to)),
         }
     }
@@ -95,12 +95,12 @@ impl Node {
         now: Time,
     ) -> impl Iterator<Item = &'a Progress> {
         let configuration = self.log.configuration();
-        let patience = self.options.timing.election_timeout_max;
+        let timeout = self.options.timing.election_timeout_max;
         leader.peers.iter().filter(move |peer| {
             configuration.is_voter(peer.id)
                 && configuration.priority(peer.id) > 0
                 && peer.counts_for_quorum()
-                && peer.is_alive(now, patience)
+                && peer.is_alive(now, timeout)
         })
     }
 
@@ -227,15 +227,15 @@ impl Node {
     /// not, or begins a trial if a voter has a higher priority. Checked in every round.
     pub(super) fn maybe_hand_over(&mut self, context: &mut Context<'_>) {
         let now = context.now;
-        let patience = self.options.timing.election_timeout_max;
+        let timeout = self.options.timing.election_timeout_max;
         let last = self.log.last().index;
         let durable = self.durable_index;
         let applied = self.applied;
         let committed = self.commit_index;
         let Role::Leader(leader) = &mut self.role else { return };
-        let disk_stalled = leader.disk.stalled_for(now, durable, last) > patience;
+        let disk_stalled = leader.disk.stalled_for(now, durable, last) > timeout;
         let applied_before = leader.machine.reached;
-        let machine_stalled = leader.machine.stalled_for(now, applied, committed) > patience;
+        let machine_stalled = leader.machine.stalled_for(now, applied, committed) > timeout;
         let backing_off = now < leader.priority_backoff_until;
         if is_on(Bug::StalledLeaderStays) {
             return;

@@ -63,12 +63,12 @@ impl Node {
     /// The peers that this leader has heard from within an election timeout; none if it is not the
     /// leader.
     fn live_peers(&self, now: Time) -> impl Iterator<Item = &Progress> {
-        let patience = self.options.timing.election_timeout_max;
+        let timeout = self.options.timing.election_timeout_max;
         let peers = match &self.role {
             Role::Leader(leader) => &leader.peers[..],
             _ => &[],
         };
-        peers.iter().filter(move |peer| peer.is_alive(now, patience))
+        peers.iter().filter(move |peer| peer.is_alive(now, timeout))
     }
 }
 
@@ -220,7 +220,7 @@ pub impl Node {
 impl Node {
     /// A summary of the server's state.
     pub fn status(&self, now: Time) -> Status {
-        let patience = self.options.timing.election_timeout_max;
+        let timeout = self.options.timing.election_timeout_max;
         let leader = match &self.role {
             Role::Leader(leader) => Some(leader),
             Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => None,
@@ -233,7 +233,7 @@ impl Node {
                 ProgressState::Snapshot { have, .. } => Some(have),
                 ProgressState::Probe { .. } | ProgressState::Replicate { .. } => None,
             },
-            alive: peer.is_alive(now, patience),
+            alive: peer.is_alive(now, timeout),
         };
         Status {
             id: self.id,

@@ -206,12 +206,12 @@ impl Node {
     /// Removes the entries up to `to`, but keeps those that a live peer still needs, if that peer
     /// has reached at least `from`.
     fn compact_unless_needed(&mut self, to: Index, from: Index, context: &mut Context<'_>) {
-        let patience = self.options.timing.election_timeout_max;
+        let timeout = self.options.timing.election_timeout_max;
         let needed = match &self.role {
             Role::Leader(leader) => leader
                 .peers
                 .iter()
-                .filter(|peer| peer.is_alive(context.now, patience))
+                .filter(|peer| peer.is_alive(context.now, timeout))
                 .map(|peer| match peer.state {
                     ProgressState::Snapshot { last_included, .. } => last_included.index,
                     ProgressState::Probe { .. } | ProgressState::Replicate { .. } => {

@@ -109,10 +109,10 @@ impl Node {
         wanted: &Configuration,
         now: Time,
     ) -> Result<(), ChangeRefusal> {
-        let patience = self.options.timing.election_timeout_max;
+        let timeout = self.options.timing.election_timeout_max;
         let answers = |voter: &ServerId| match leader.peer(*voter) {
             Some(peer) if self.log.configuration().is_member(*voter) => {
-                peer.is_alive(now, patience) && peer.counts_for_quorum()
+                peer.is_alive(now, timeout) && peer.counts_for_quorum()
             }
             _ => true,
         };

@@ -358,9 +358,9 @@ impl Progress {
         self.caught_up && self.catching_up.is_some_and(|(_, began)| now.since(began) <= quick)
     }
 
-    /// Whether the peer was heard from within `patience`.
-    pub(crate) fn is_alive(&self, now: Time, patience: Duration) -> bool {
-        self.heard_at.is_some_and(|at| now.since(at) <= patience)
+    /// Whether the peer was heard from within `timeout`.
+    pub(crate) fn is_alive(&self, now: Time, timeout: Duration) -> bool {
+        self.heard_at.is_some_and(|at| now.since(at) <= timeout)
     }
 
     /// Whether everything up to `last` has been sent to the peer, as far as is known.

@@ -145,10 +145,10 @@ impl Node {
     /// Refuses reads whose request or reply seems to be lost. A follower with a live leader calls
     /// this with every heartbeat, so they do not wait long.
     pub(super) fn expire_reads(&mut self, context: &mut Context<'_>) {
-        let patience = self.options.timing.election_timeout_max;
+        let timeout = self.options.timing.election_timeout_max;
         let Role::Follower(Follower { leader: Some(leader), .. }) = &mut self.role else { return };
         while let Some(&(ticket, asked_at)) = leader.reads.front()
-            && context.now.since(asked_at) > patience
+            && context.now.since(asked_at) > timeout
         {
             let reason = Refusal::NotLeader(leader.id);
             context.effects.push(Effect::ReadRefused { ticket, reason });

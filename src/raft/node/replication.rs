@@ -391,14 +391,14 @@ impl Node {
         if matches!(reply.outcome, AppendOutcome::Matched(index) if index > last) {
             return; // Nobody has entries of this term that its leader lacks: treated as lost.
         }
-        let patience = self.late_reply_threshold();
+        let timeout = self.late_reply_threshold();
         let Role::Leader(leader) = &mut self.role else { return };
         let latest_round = leader.round;
         let mut answered = reply.round;
         if is_on(Bug::EarlierRoundConfirms) {
             answered = latest_round;
         }
-        let late = leader.is_quorum_late(patience, context.now);
+        let late = leader.is_quorum_late(timeout, context.now);
         let Some(peer) = leader.peer_mut(from) else { return };
         let counted = peer.counts_for_quorum();
         let in_flight = peer.bytes_in_flight();

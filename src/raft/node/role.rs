@@ -140,9 +140,9 @@ impl Leader {
         self.handover.is_some_and(|handover| handover.timeout_now_sent)
     }
 
-    /// Whether a quorum takes longer than `patience` to reply to a round.
-    pub(crate) fn is_quorum_late(&self, patience: Duration, now: Time) -> bool {
-        self.rounds.front().is_some_and(|(_, began)| now.since(*began) > patience)
+    /// Whether a quorum takes longer than `timeout` to reply to a round.
+    pub(crate) fn is_quorum_late(&self, timeout: Duration, now: Time) -> bool {
+        self.rounds.front().is_some_and(|(_, began)| now.since(*began) > timeout)
     }
 
     /// Maximum rounds that wait for a quorum. With check-quorum, a leader steps down long before.

@@ -74,12 +74,12 @@ impl Node {
         if is_on(Bug::NoCheckQuorum) {
             asks = false;
         }
-        let patience = if self.options.check_quorum && asks {
+        let timeout = if self.options.check_quorum && asks {
             self.options.timing.election_timeout_max
         } else {
             Duration::MAX
         };
-        leader.confirmed.1 + patience
+        leader.confirmed.1 + timeout
     }
 
     pub(super) fn set_timing(&mut self, timing: Timing, context: &mut Context<'_>) {

@@ -19,7 +19,7 @@ use crate::text::{http_date, url_encode};
 const LIFETIME: Duration = Duration::from_secs(1);
 const MAX_BUCKETS: usize = 256;
 /// How long this server's own copy of the state is waited for, where it only saves a round.
-pub(super) const PATIENCE: Duration = Duration::from_millis(100);
+pub(super) const LOCAL_READ_TIMEOUT: Duration = Duration::from_millis(100);
 
 type Rules = Rc<[ExpiryRule]>;
 
@@ -42,7 +42,7 @@ impl Call<'_> {
         };
         let known = &self.remembered.has_settings;
         if !known.get()
-            && (ask(self.host.local().with_timeout(PATIENCE)).await.unwrap_or(false)
+            && (ask(self.host.local().with_timeout(LOCAL_READ_TIMEOUT)).await.unwrap_or(false)
                 || ask(self.host.reader()).await?)
         {
             known.set(true);
@@ -81,7 +81,7 @@ impl Call<'_> {
     pub(super) async fn set_expiration_of(&self, response: &mut Response, written: &Written) {
         let mut tags = Tags::new();
         if self.rules().await.iter().any(|rule| !rule.tags.is_empty()) {
-            let reader = self.host.reader().with_timeout(PATIENCE);
+            let reader = self.host.reader().with_timeout(LOCAL_READ_TIMEOUT);
             match reader.details(written.file.name.as_str()).await {
                 Ok(file) if file.info.uuid == written.file.uuid => tags = file.attributes.tags(),
                 _ => return,
@@ -99,8 +99,12 @@ impl Call<'_> {
     }
 
     async fn read_rules(&self) -> Rules {
-        let found =
-            self.host.local().with_timeout(PATIENCE).bucket_details(&self.head.bucket).await;
+        let found = self
+            .host
+            .local()
+            .with_timeout(LOCAL_READ_TIMEOUT)
+            .bucket_details(&self.head.bucket)
+            .await;
         self.remember_rules(found.unwrap_or_default().settings.expiry)
     }
 

@@ -5,7 +5,7 @@ use jangada_engine::internal::prelude::*;
 use jangada_engine::{Client, ClientError, Staged};
 use jangada_files::{Access, Answer, Attributes, Command, Refusal, Test};
 
-use super::cache::PATIENCE;
+use super::cache::LOCAL_READ_TIMEOUT;
 use super::conditions::Conditions;
 use super::idempotency::{Outcome, Received, unexpected};
 use super::{Call, attributes};
@@ -135,7 +135,7 @@ impl Call<'_> {
             return Err(s3_error!(EntityTooLarge, "an object has at most {most} bytes"));
         }
         // This server answers at once, but may be behind.
-        if self.excess(&self.host.local().with_timeout(PATIENCE), length).await.is_some()
+        if self.excess(&self.host.local().with_timeout(LOCAL_READ_TIMEOUT), length).await.is_some()
             && let Some(refusal) = self.excess(&self.host.reader(), length).await
         {
             return Err(refusal.into()).or_s3();

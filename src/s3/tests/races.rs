@@ -27,8 +27,8 @@ impl Racer {
         let id: u64 = self.rng.borrow_mut().random();
         let request = request.header("amz-sdk-invocation-id", id.to_string());
         for _ in 0..1000 {
-            let patience = Duration::from_millis(1 << self.rng.borrow_mut().random_range(0..14));
-            match timeout(patience, Reply::of(&self.service, request.clone())).await {
+            let limit = Duration::from_millis(1 << self.rng.borrow_mut().random_range(0..14));
+            match timeout(limit, Reply::of(&self.service, request.clone())).await {
                 Ok(reply) if reply.status < 500 => return reply,
                 _ => self.unclear.set(self.unclear.get() + 1),
             }

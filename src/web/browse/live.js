@@ -11,7 +11,7 @@ const POLL_MS = 2000;
 /** The stream tells nothing of settings and unfinished uploads, so polling only slows down. */
 const POLL_BESIDE_STREAM_MS = 10_000;
 /** `jangada browse` retries for much longer than a person waits without a word. */
-const PATIENCE_MS = 4000;
+const TIMEOUT_MS = 4000;
 
 let visit = new AbortController();
 
@@ -74,7 +74,7 @@ async function load(place, signal) {
     place.tab === "archive"
       ? "The archive is being read. A large one takes a while."
       : "The cluster does not answer. What you see may be out of date; the page keeps trying.";
-  const timer = setTimeout(() => report(state.trouble || late), PATIENCE_MS);
+  const timer = setTimeout(() => report(state.trouble || late), TIMEOUT_MS);
   try {
     // The archive can be read without a cluster.
     if (place.tab === "archive") {

@@ -83,7 +83,7 @@ impl Budget {
 
     /// Begins a request.
     pub(super) fn renew(&self) {
-        self.deadline.set(now() + self.limits.patience);
+        self.deadline.set(now() + self.limits.timeout);
         note(|it| it.spent = None);
     }
 
@@ -105,7 +105,7 @@ impl Budget {
             Some(self.at_limit())
         } else {
             (now() > self.deadline.get()).then(|| {
-                let seconds = self.limits.patience.as_secs();
+                let seconds = self.limits.timeout.as_secs();
                 format!(
                     "the page gives up what takes more than {seconds} s; `{}` goes on",
                     unlimited_command()

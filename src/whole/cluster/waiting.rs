@@ -14,7 +14,7 @@ use crate::random::Rng;
 use crate::violation::{Check, ensure};
 
 /// How long the operator waits for what has to happen. All faults of an era end well before.
-const PATIENCE: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -31,7 +31,7 @@ pub(crate) async fn eventually<T>(
     loop {
         match attempt().await {
             Ok(done) => return Ok(done),
-            Err(why) => ensure!(began.elapsed() < PATIENCE, property, "after {PATIENCE:?}: {why}"),
+            Err(why) => ensure!(began.elapsed() < TIMEOUT, property, "after {TIMEOUT:?}: {why}"),
         }
         sleep(POLL_INTERVAL).await;
     }

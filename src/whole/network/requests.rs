@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use super::{CLIENTS, Network};
 
 /// How long a raw request waits for the head of its response, and then for the body.
-const PATIENCE: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Why a raw request has no response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -38,7 +38,7 @@ impl Network {
             }
             Some(Response::from_parts(head, whole.into()))
         };
-        timeout(PATIENCE, read).await.ok().flatten().ok_or(NoAnswer::Lost)
+        timeout(TIMEOUT, read).await.ok().flatten().ok_or(NoAnswer::Lost)
     }
 
     /// Sends a request over a connection of its own, and waits for the head of the response. It adds
@@ -55,6 +55,6 @@ impl Network {
         let socket = timeout(Duration::from_secs(1), interface.dial(address)).await;
         let socket = socket.ok().and_then(Result::ok).ok_or(NoAnswer::NotSent)?;
         let sent = HttpConnection::plain(Box::new(socket)).send(Request::from_parts(head, body));
-        timeout(PATIENCE, sent).await.ok().and_then(Result::ok).ok_or(NoAnswer::Lost)
+        timeout(TIMEOUT, sent).await.ok().and_then(Result::ok).ok_or(NoAnswer::Lost)
     }
 }

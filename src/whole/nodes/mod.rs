@@ -32,7 +32,7 @@ use crate::setup::TOKEN;
 use crate::violation::{Check, Violation, ensure};
 
 /// How long a user waits for an answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a node with a corrupted database may run after its start.
 const DETECTION_TIME: Duration = Duration::from_secs(30);
 
@@ -153,7 +153,7 @@ impl<'a, M: AnyLedger> Service<'a, M> {
 
     async fn append(&self, node: &Node<M>, value: u64) -> Check {
         let known = self.answers.borrow().length();
-        let reply = node.client().with_timeout(PATIENCE).propose(value).await;
+        let reply = node.client().with_timeout(TIMEOUT).propose(value).await;
         self.cluster.note(format_args!("node {} appends {value}: {reply:?}", node.id()));
         match reply {
             Ok((position, _)) => {
@@ -169,7 +169,7 @@ impl<'a, M: AnyLedger> Service<'a, M> {
 
     async fn read(&self, node: &Node<M>, read: Read) -> Check {
         let known = self.answers.borrow().length();
-        let client = node.client().with_timeout(PATIENCE);
+        let client = node.client().with_timeout(TIMEOUT);
         let answer = match read {
             Read::Linearizable => client.query(()).await,
             Read::Long => client.long_query(()).await,

@@ -20,7 +20,7 @@ use crate::random::Rng;
 use crate::violation::{Check, Violation, ensure};
 
 /// How long the operator waits for one run of a tool.
-const PATIENCE: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The refusals that faults, low limits, a low feature level or other users explain.
 const EXPECTED_REFUSALS: [&str; 12] = [
@@ -59,7 +59,7 @@ impl<'a> Run<'a> {
         // With short pages, files change amid a list, as they do in a large store.
         let client = cluster.client(rng).with_page_size(*rng.pick(&[1, 3, 500, 500]));
         let longest = *rng.pick(&[10, 25, 100]);
-        let killed_after = if interrupted { rng.millis(1..longest) } else { PATIENCE };
+        let killed_after = if interrupted { rng.millis(1..longest) } else { TIMEOUT };
         let stalls = rng.below(if interrupted { 1 } else { 4 });
         let stalls = (0..stalls).map(|_| (rng.millis(1..12), rng.millis(0..800))).collect();
         cluster.note(&command);
@@ -80,7 +80,7 @@ impl<'a> Run<'a> {
         if outcome.is_none() {
             self.note("killed");
             self.cluster.count("tools killed");
-            let is_stuck = self.is_healed && *killed_after == PATIENCE;
+            let is_stuck = self.is_healed && *killed_after == TIMEOUT;
             ensure!(!is_stuck, "tool_ends", "`{command}` has not ended in a healthy cluster");
         }
         Ok(outcome)

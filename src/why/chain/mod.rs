@@ -242,9 +242,9 @@ impl<'a> ChainBuilder<'a> {
             }
             Loss::SteppedDown(RoleChangeReason::QuorumLost) => {
                 self.quorum_lost(server, seq);
-                let patience = jangada_script::internal::Time(self.timing.election_timeout_max);
+                let timeout = jangada_script::internal::Time(self.timing.election_timeout_max);
                 format!(
-                    "{server} stepped down: {}no heartbeat of the last {patience} was answered by a \
+                    "{server} stepped down: {}no heartbeat of the last {timeout} was answered by a \
                      quorum (check-quorum waits for the longest election timeout); it takes {}",
                     self.by_its_clock(server),
                     self.quorum()
@@ -473,11 +473,11 @@ fn refusal(
 
 /// Describes what a stalled leader failed to do, which distinguishes it from one that was cut off.
 fn stalled(reason: HandoverReason, timing: Timing) -> String {
-    let patience = jangada_script::internal::Time(timing.election_timeout_max);
+    let timeout = jangada_script::internal::Time(timing.election_timeout_max);
     match reason {
-        HandoverReason::DiskStalled => format!("its disk had finished no write for {patience}"),
+        HandoverReason::DiskStalled => format!("its disk had finished no write for {timeout}"),
         HandoverReason::ApplyStalled => {
-            format!("its state machine had applied nothing for {patience}")
+            format!("its state machine had applied nothing for {timeout}")
         }
         other => other.to_string(),
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use jangada::client::Error;
 use jangada::daemon::config::ArchiveSettings;
-use jangada_archive::internal::{Archive, Patience, Point, Points, open_bucket};
+use jangada_archive::internal::{Archive, Point, Points, RetryTimeouts, open_bucket};
 use jangada_host::internal::Environment;
 use jangada_host::internal::prelude::*;
 use tokio::time::Instant;
@@ -75,7 +75,7 @@ impl Source {
         settings.credentials.clone_from(&self.archive_credentials);
         let mut environment = Environment::system();
         let timeout = screen.timeout;
-        environment.archive_patience = patience(screen);
+        environment.archive_timeouts = retry_timeouts(screen);
         environment.buckets =
             Arc::new(move |location, credentials| open_bucket(location, credentials, timeout));
         let opened = settings.open(&environment, true);
@@ -91,7 +91,7 @@ impl Source {
 }
 
 /// Returns how long requests to the store are retried, and says so while they are.
-fn patience(screen: &Screen) -> Patience {
+fn retry_timeouts(screen: &Screen) -> RetryTimeouts {
     let is_quiet = screen.is_quiet();
     let reported_at = Mutex::new(None::<Instant>);
     let on_retry = move |error: &Error, waited: Duration| {
@@ -107,7 +107,7 @@ fn patience(screen: &Screen) -> Patience {
     } else {
         (FIRST_CONTACT, LONGEST_OUTAGE)
     };
-    Patience { at_first, later, on_retry: Arc::new(on_retry) }
+    RetryTimeouts { at_first, later, on_retry: Arc::new(on_retry) }
 }
 
 impl Choice {

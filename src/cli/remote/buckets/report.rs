@@ -17,14 +17,14 @@ use super::Screen;
 use crate::cli::print_error;
 
 /// How long a command waits for settings that it only mentions.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns what is public in each bucket in which anything is.
 pub(in crate::cli) async fn public_buckets(
     client: &Client,
     consistency: Consistency,
 ) -> Result<BTreeMap<String, String>, Error> {
-    let all = client.with_timeout(PATIENCE).configured_buckets(consistency).await?.into_iter();
+    let all = client.with_timeout(TIMEOUT).configured_buckets(consistency).await?.into_iter();
     Ok(all.filter(|it| it.settings.is_public()).map(|it| (it.name, public(&it.settings))).collect())
 }
 
@@ -46,7 +46,7 @@ impl Written<'_> {
         if !self.name.contains('/') {
             return;
         }
-        match client.with_timeout(PATIENCE).effects_on(self.name, now()).await {
+        match client.with_timeout(TIMEOUT).effects_on(self.name, now()).await {
             Ok(Some(effects)) => print_effects(screen, &effects, self.was_stored),
             // A rule may have deleted the file already.
             Ok(None) => warn_of_expiry(client, self.name).await,
@@ -66,7 +66,7 @@ pub(in crate::cli) async fn report_ended_buckets(client: &Client, screen: &Scree
     if screen.is_json() || screen.is_quiet() {
         return;
     }
-    let client = client.with_timeout(PATIENCE);
+    let client = client.with_timeout(TIMEOUT);
     let buckets = names.iter().filter_map(|name| Some(name.split_once('/')?.0));
     for bucket in BTreeSet::from_iter(buckets.filter(|bucket| is_bucket(bucket))) {
         let has_ended =
@@ -87,7 +87,7 @@ pub(super) async fn effects_of_change(
     bucket: &str,
     change: BucketChange,
 ) -> Result<RuleEffects, Error> {
-    let client = client.with_timeout(PATIENCE);
+    let client = client.with_timeout(TIMEOUT);
     let Bucket { settings, .. } = client.bucket_details(bucket).await?;
     let settings = settings.clone().changed(change).unwrap_or(settings);
     let now = now();
@@ -164,7 +164,7 @@ pub(in crate::cli) async fn expiry_of(client: &Client, details: &FileDetails) ->
 /// Returns the lifecycle rules in the bucket of a file or a folder, as far as the token may know them.
 async fn expiry_rules(client: &Client, name: &str) -> Vec<ExpiryRule> {
     let Some((bucket, _)) = name.split_once('/') else { return Vec::new() };
-    let client = client.with_timeout(PATIENCE);
+    let client = client.with_timeout(TIMEOUT);
     match client.bucket_details(bucket).await {
         Err(error) if error.code() == "forbidden" => {}
         found => return found.unwrap_or_default().settings.expiry,

@@ -9,7 +9,7 @@ use jangada_host::internal::preferred_wait;
 /// Returns the same client, which retries refusals no longer than the request prefers to wait.
 pub(crate) fn with_wait(client: Client, request: &HttpRequest) -> Client {
     match preferred_wait(request) {
-        Some(wait) => client.with_patience(wait),
+        Some(wait) => client.with_retry_timeout(wait),
         None => client,
     }
 }

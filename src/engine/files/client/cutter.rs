@@ -36,7 +36,7 @@ const HEADER_ROOM: usize = 128;
 const LARGE_CONTENT: u64 = 4 << 20;
 /// How long a source may take to fill a large chunk. The cluster gives up an upload that sends no
 /// chunk for long, so a slow source keeps to small ones.
-const PATIENCE: Duration = Duration::from_secs(1);
+const FILL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Reads a source chunk by chunk.
 pub(super) struct Cutter<'a, S> {
@@ -167,7 +167,7 @@ impl<'a, S: Source> Cutter<'a, S> {
             buffer.extend_from_slice(&self.rest.split_to(self.rest.len().min(end - buffer.len())));
 
             // A slow source makes do with an ordinary chunk, and frees the memory of the large one.
-            if end > HEADER_ROOM + CHUNK_BYTES && began.elapsed() >= PATIENCE {
+            if end > HEADER_ROOM + CHUNK_BYTES && began.elapsed() >= FILL_TIMEOUT {
                 if buffer.len() >= HEADER_ROOM + CHUNK_BYTES {
                     break;
                 }
@@ -179,7 +179,7 @@ impl<'a, S: Source> Cutter<'a, S> {
                 }
             }
         }
-        self.is_slow = began.elapsed() >= PATIENCE;
+        self.is_slow = began.elapsed() >= FILL_TIMEOUT;
 
         // A buffer that is partly unused must not become an entry, which would keep all of it.
         let is_full = buffer.len() == end;

@@ -395,8 +395,8 @@ pub impl Client {
 
     /// Returns the same client, which retries refusals only for this long. It still goes on to a
     /// leader that is named, waits for its answer, and retries a write that may have been applied.
-    fn with_patience(self, patience: Duration) -> Client {
-        Client { attempts: Attempts { patience, ..self.attempts }, ..self }
+    fn with_retry_timeout(self, retry_timeout: Duration) -> Client {
+        Client { attempts: Attempts { retry_timeout, ..self.attempts }, ..self }
     }
 
     /// Returns the same client, whose changes have this author. The cluster must be at feature

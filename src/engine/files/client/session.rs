@@ -189,7 +189,7 @@ pub impl Client {
         }
         // Another request is opening the session. If that fails, this one has to, all within its
         // timeout. However impatient it is, it waits as long as for a server.
-        let timeout = self.timeout().min(self.attempts.patience.max(ATTEMPT_TIMEOUT));
+        let timeout = self.timeout().min(self.attempts.retry_timeout.max(ATTEMPT_TIMEOUT));
         let opening = async { self.open_session(self.shared.session.id.lock().await).await };
         let opened = tokio::time::timeout(timeout, opening).await;
         opened.unwrap_or(Err(ClientError::NotDone(NotDone::Timeout(timeout))))

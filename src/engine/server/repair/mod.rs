@@ -35,7 +35,7 @@ use jangada_net::Audit;
 use jangada_raft::{ChunkId, Index, Input, RoleKind, ServerId, SnapshotPart, Time};
 use jangada_storage::internal::{is_list, list_id};
 
-use super::snapshots::download::BUSY_PATIENCE;
+use super::snapshots::download::BUSY_TIMEOUT;
 use super::{InputData, Server};
 use crate::messages::SnapshotRequest;
 use crate::observe::event::EventKind;
@@ -353,15 +353,15 @@ impl Server {
             }
             let asked = self.peer(lost.requests.saturating_sub(1));
             let is_on_its_way = asked.is_some_and(|peer| self.is_receiving(peer));
-            now.since(lost.requested_at) >= if is_on_its_way { BUSY_PATIENCE } else { RETRY_AFTER }
+            now.since(lost.requested_at) >= if is_on_its_way { BUSY_TIMEOUT } else { RETRY_AFTER }
         };
         let due: Vec<_> =
             self.repairs.lost.iter().filter(|(_, lost)| is_due(lost)).map(|(id, _)| *id).collect();
         for chunk in due {
             // An earlier iteration may have started a snapshot replacement, which clears `lost`.
             let Some(lost) = self.repairs.lost.get(&chunk) else { break };
-            let patience = if lost.needed { RETRY_AFTER } else { GIVE_UP_AFTER };
-            if !lost.missing_at.is_empty() && now.since(lost.since) >= patience {
+            let timeout = if lost.needed { RETRY_AFTER } else { GIVE_UP_AFTER };
+            if !lost.missing_at.is_empty() && now.since(lost.since) >= timeout {
                 let needed = lost.needed;
                 self.give_up(chunk, needed);
                 continue;

@@ -34,7 +34,7 @@ use jangada_raft::internal::prelude::*;
 use jangada_raft::{ChunkId, Index, Position, ServerId, SnapshotPart, Time};
 use jangada_storage::internal::is_list;
 
-use super::download::{BUSY_PATIENCE, SnapshotDownload, encode_page};
+use super::download::{BUSY_TIMEOUT, SnapshotDownload, encode_page};
 use super::{FetchState, Snapshots};
 use crate::messages::SnapshotRequest;
 use crate::server::Server;
@@ -262,7 +262,7 @@ impl Server {
             None => RETRY_AFTER,
             // The download is complete, and waits for the log to catch up.
             Some(fetching) if fetching.fetch.is_complete() => return,
-            Some(_) if is_busy => BUSY_PATIENCE,
+            Some(_) if is_busy => BUSY_TIMEOUT,
             Some(_) => PART_TIMEOUT,
         };
         if now.since(replacement.active_at) < timeout {

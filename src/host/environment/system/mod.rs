@@ -14,7 +14,7 @@ use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{io, thread};
 
-use jangada_archive::internal::{BLOB_BYTES, Patience, SILENCE, open_bucket};
+use jangada_archive::internal::{BLOB_BYTES, RetryTimeouts, SILENCE, open_bucket};
 use jangada_engine::internal::{Spawner, spawn_thread};
 use jangada_net::BoxFuture;
 use uuid::Uuid;
@@ -22,7 +22,7 @@ use uuid::Uuid;
 use super::{Environment, Threads, Trigger};
 
 /// A server soon reports that the store of its archive fails, and then retries the whole point.
-const ARCHIVE_PATIENCE: Duration = Duration::from_secs(4);
+const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(4);
 
 pub(super) struct OperatingSystem;
 
@@ -36,7 +36,7 @@ impl Environment {
             random: Arc::new(Uuid::new_v4),
             threads: Arc::new(OperatingSystem),
             buckets: Arc::new(|location, credentials| open_bucket(location, credentials, SILENCE)),
-            archive_patience: Patience::of(ARCHIVE_PATIENCE),
+            archive_timeouts: RetryTimeouts::of(ARCHIVE_TIMEOUT),
             blob_bytes: BLOB_BYTES,
         }
     }

@@ -92,7 +92,7 @@ mod tests {
 
     /// Heartbeats of a watch must not make the system wait long for a client that has vanished.
     #[tokio::test(start_paused = true)]
-    async fn patience_is_limited_and_wears_off() {
+    async fn the_allowance_for_pauses_is_limited_and_wears_off() {
         let limits = Limits::default();
         let mut pace = ReadPace::new(&limits);
         let longest = pace.on_written(1 << 30, Duration::ZERO);

@@ -416,7 +416,7 @@ fn repeating_an_unknown_delete_is_reported() {
 
 fn search_with_repeats(calls: &[Call]) -> Result<Linearization, NotLinearizable> {
     let model = Model::new(&calls.iter().map(Recorded::from).collect::<Vec<_>>());
-    Search::new(&model, Multiplicity::Unlimited).run(usize::MAX).0.expect("patience without end")
+    Search::new(&model, Multiplicity::Unlimited).run(usize::MAX).0.expect("the search has no limit")
 }
 
 #[test]

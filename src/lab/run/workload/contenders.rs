@@ -206,7 +206,7 @@ impl Contender {
         let calls = self.client.caller.calls.clone();
         let number = self.client.caller.number;
         let pending = calls.borrow_mut().begin_on_lock(number, self.now(), operation);
-        let done = tokio::time::timeout(self.client.random_patience(), call).await;
+        let done = tokio::time::timeout(self.client.random_timeout(), call).await;
         let done = done.unwrap_or(Err(ClientError::Unknown));
         let outcome = match &done {
             Ok(Some(token)) => LockOutcome::Token(token.index()),

@@ -90,7 +90,7 @@ impl WorkloadClient {
             if !self.pause().await {
                 return;
             }
-            let timeout = self.random_patience();
+            let timeout = self.random_timeout();
             let command = self.run_random_command(turn);
             let _ = tokio::time::timeout(timeout, command).await;
         }
@@ -106,7 +106,7 @@ impl WorkloadClient {
     }
 
     /// Returns how long it waits for the answer to the next command.
-    pub(super) fn random_patience(&mut self) -> Duration {
+    pub(super) fn random_timeout(&mut self) -> Duration {
         match self.random_below(16) {
             0 => Duration::from_millis(self.random_below(30)),
             // Each command ends by itself. `wait jobs` fails if one does not.

@@ -562,7 +562,7 @@ impl<M: AnyMachine> Simulation<M> {
         let jobs = thread::available_parallelism().map_or(1, usize::from);
         let batch = Batch { seeds, options: self.options, jobs, keep_going: false };
         let report =
-            batch.run_with(Arc::new(expand), Arc::new(run), batch.patience(), &mut |_| {})?;
+            batch.run_with(Arc::new(expand), Arc::new(run), batch.timeout(), &mut |_| {})?;
         let Some(failed) = report.failed.first() else {
             let counts = lock(&counts).clone();
             let shapes = Shapes::of::<M>(M::VERSION);

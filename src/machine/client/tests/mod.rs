@@ -28,7 +28,7 @@ use crate::value::{decode, encode};
 use crate::{AnyMachine, Client, Context, DiskMachine, DiskResult, Error, Machine, OnDisk, wire};
 
 const SECOND: Duration = Duration::from_secs(1);
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 thread_local! {
     /// How many queries the machines of this thread have answered.
@@ -207,10 +207,9 @@ fn with_options<T>(
 ) -> T {
     let main = async {
         let sandbox = Sandbox::start(options).unwrap();
-        sandbox.wait_for_leader(PATIENCE).await.unwrap();
-        let client = Client::of_sandbox(&sandbox).with_timeout(PATIENCE);
-        let done =
-            timeout(100 * PATIENCE, test(&sandbox, client)).await.expect("it waits for ever");
+        sandbox.wait_for_leader(TIMEOUT).await.unwrap();
+        let client = Client::of_sandbox(&sandbox).with_timeout(TIMEOUT);
+        let done = timeout(100 * TIMEOUT, test(&sandbox, client)).await.expect("it waits for ever");
         assert_eq!(sandbox.violation(), None);
         done
     };

@@ -18,7 +18,7 @@ fn waiters_share_their_reads_and_ask_only_after_an_entry() {
         let waiters: Vec<_> = (0..35_000).map(|_| spawn_waiter(&client, 2)).collect();
         sleep(SECOND).await;
         let asked = QUERIES.get();
-        sleep(PATIENCE).await;
+        sleep(TIMEOUT).await;
         assert_eq!(QUERIES.get(), asked);
         client.propose(Command::Remind(10_300)).await.unwrap();
         for waiter in waiters {
@@ -47,7 +47,7 @@ fn a_waiter_outlasts_a_lost_majority_but_not_its_sandbox_or_a_panic() {
         let second = spawn_waiter(&client, 2);
         assert!(matches!(client.wait_for(9, |_| false).await, Err(Error::Panicked(_))));
         order(sandbox, Order::Crash, Servers::All).await;
-        sleep(5 * PATIENCE).await;
+        sleep(5 * TIMEOUT).await;
         order(sandbox, Order::Recover, Servers::All).await;
         client.propose(Command::Note(1)).await.unwrap();
         assert_eq!(first.await.unwrap(), Ok(1));
@@ -62,7 +62,7 @@ fn a_dropped_waiter_is_not_asked_for_again() {
         timeout(SECOND, client.wait_for(0, |_| false)).await.unwrap_err();
         let asked = QUERIES.get();
         client.propose(Command::Note(1)).await.unwrap();
-        sleep(PATIENCE).await;
+        sleep(TIMEOUT).await;
         assert_eq!(QUERIES.get(), asked);
     });
 }

@@ -31,7 +31,7 @@ fn a_watch_has_what_reached_the_machine_after_the_state_that_was_read() {
 
         for mut watch in watches {
             let mut changes = Vec::new();
-            while let Ok(change) = timeout(PATIENCE, watch.recv()).await {
+            while let Ok(change) = timeout(TIMEOUT, watch.recv()).await {
                 changes.push(change.unwrap());
             }
             let lines = client.query(before.len()).await.unwrap();

@@ -53,7 +53,7 @@ thread_local! {
 
 /// How many machines have come to the line `block`, and whether they may pass.
 static GATE: (Mutex<(usize, bool)>, Condvar) = (Mutex::new((0, false)), Condvar::new());
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn fault(method: &str) -> DiskResult {
     if FAULT.get() == method { Err(format!("{method} broke").into()) } else { Ok(()) }
@@ -94,7 +94,7 @@ impl DiskMachine for Journal {
             "block" => {
                 let mut gate = GATE.0.lock().unwrap();
                 gate.0 += 1;
-                drop(GATE.1.wait_timeout_while(gate, PATIENCE, |(_, is_open)| !*is_open));
+                drop(GATE.1.wait_timeout_while(gate, TIMEOUT, |(_, is_open)| !*is_open));
             }
             // Answered differently in a directory of this name.
             "where" if self.path.ends_with("3/state/journal") => return Ok(0),

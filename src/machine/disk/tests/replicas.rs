@@ -125,7 +125,7 @@ async fn until<T>(look: impl AsyncFn() -> Option<T>) -> T {
             }
         }
     };
-    timeout(PATIENCE, looking).await.unwrap()
+    timeout(TIMEOUT, looking).await.unwrap()
 }
 
 /// Waits until a server's journal has this many lines.
@@ -139,7 +139,7 @@ async fn end_of(server: &Replica) -> String {
         |kind: &EventKind| matches!(kind, EventKind::Failed { .. } | EventKind::Violated(_));
     let end = async || server.events().latest(1000).into_iter().find(|it| is_end(&it.kind));
     let reason = until(end).await.kind.to_string();
-    server.end(PATIENCE).await;
+    server.end(TIMEOUT).await;
     reason
 }
 
@@ -192,7 +192,7 @@ fn blocked_machines_delay_no_heartbeat_and_no_stop() {
         cluster.append("next").await;
         for server in &servers {
             assert_eq!(work_with(server, 2).await, work(2, 1, 0));
-            server.end(PATIENCE).await;
+            server.end(TIMEOUT).await;
         }
     });
 }
@@ -206,7 +206,7 @@ fn snapshots_go_from_thread_to_thread_and_are_repaired() {
         for server in &servers {
             until(async || server.handle().observe().await.filter(|it| !it.raft.recovering)).await;
         }
-        servers.pop().unwrap().end(PATIENCE).await;
+        servers.pop().unwrap().end(TIMEOUT).await;
         for _ in 0..3 {
             cluster.append(&"x".repeat(700 << 10)).await;
         }
@@ -219,21 +219,21 @@ fn snapshots_go_from_thread_to_thread_and_are_repaired() {
         }
         // A leader keeps its log for a follower that it has heard from lately.
         for server in &mut servers {
-            server.end(PATIENCE).await;
+            server.end(TIMEOUT).await;
             *server = cluster.start(server.id().0);
             assert_eq!(work_with(server, 4).await, work(4, 0, 0));
         }
         let late = cluster.start(3);
         cluster.append("after").await;
         assert_eq!(work_with(&late, 5).await, work(5, 1, 4));
-        late.end(PATIENCE).await;
+        late.end(TIMEOUT).await;
 
         fs::remove_dir_all(cluster.folder.path().join("3")).unwrap();
         assert!(cluster.logs[2].lose_chunks(|_| true) > 2);
         servers.push(cluster.start(3));
         assert_eq!(work_with(&servers[2], 5).await.lines, 5);
         for server in &servers {
-            server.end(PATIENCE).await;
+            server.end(TIMEOUT).await;
         }
     });
 }
@@ -269,7 +269,7 @@ fn machine_of_another_log_is_refused() {
                 for _ in 0..count {
                     cluster.append(line).await;
                 }
-                server.end(PATIENCE).await;
+                server.end(TIMEOUT).await;
             }
             let said = end_of(&this.start_in(1, &other.folder.path().join("1"))).await;
             assert!(said.contains("has applied another log"), "{said}");
@@ -296,7 +296,7 @@ fn machine_that_answers_differently_stops_and_is_cleared() {
         assert!(said.contains("differs from that of a majority"), "{said}");
         assert_eq!(open(&cluster.folder.path().join("3")).checkpoint(), Checkpoint::default());
         for server in &servers {
-            server.end(PATIENCE).await;
+            server.end(TIMEOUT).await;
         }
     });
 }

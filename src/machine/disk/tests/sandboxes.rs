@@ -25,7 +25,7 @@ fn violations(servers: u64, test: impl AsyncFnOnce(&Cluster)) -> Vec<String> {
         options.raft.limits.kept_entries = 0;
         let sandbox = Sandbox::start(options.with_state_machine(OnDisk::<Journal>::state_machine));
         let sandbox = sandbox.unwrap();
-        sandbox.wait_for_leader(PATIENCE).await.unwrap();
+        sandbox.wait_for_leader(TIMEOUT).await.unwrap();
         let cluster = Cluster { client: Client::of_sandbox(&sandbox), sandbox };
         test(&cluster).await;
         cluster.sandbox.events().violations().into_iter().map(|violation| violation.text).collect()
@@ -60,7 +60,7 @@ impl Cluster {
     /// Returns what a server's journal has done, after it has had time to catch up.
     async fn work(&self, server: ServerId) -> Work {
         sleep(A_WHILE).await;
-        self.sandbox.wait_for_agreement(PATIENCE).await.unwrap();
+        self.sandbox.wait_for_agreement(TIMEOUT).await.unwrap();
         work_of(&self.sandbox.proposer(server).unwrap()).await
     }
 

@@ -20,7 +20,7 @@ impl Page {
     fn with(limits: Limits) -> Self {
         Self(SandboxEngine::new(
             None,
-            Limits { patience: std::time::Duration::from_secs(3600), ..limits },
+            Limits { timeout: std::time::Duration::from_secs(3600), ..limits },
         ))
     }
 
@@ -273,7 +273,7 @@ fn what_exceeds_a_limit_is_refused_and_the_run_goes_on() {
 
 #[test]
 fn a_request_that_takes_too_long_is_given_up() {
-    let limits = Limits { patience: std::time::Duration::ZERO, ..Limits::DEFAULT };
+    let limits = Limits { timeout: std::time::Duration::ZERO, ..Limits::DEFAULT };
     let error =
         Page(SandboxEngine::new(None, limits)).error(&json!({ "op": "open", "example": "growth" }));
     assert!(error.contains("gives up what takes more than 0 s"), "{error}");

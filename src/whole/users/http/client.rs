@@ -20,8 +20,8 @@ impl User<'_> {
     /// Calls the client, and now and then drops the call before it has ended.
     pub(super) async fn change_with_client(&mut self, change: &Change) -> Check<Outcome<Value>> {
         if self.rng.chance(0.05) {
-            let patience = self.rng.millis(0..20);
-            return self.change_within(change, patience).await;
+            let limit = self.rng.millis(0..20);
+            return self.change_within(change, limit).await;
         }
         outcome::of_call(call(&self.client, change).await)
     }
@@ -30,10 +30,10 @@ impl User<'_> {
     pub(super) async fn change_within(
         &mut self,
         change: &Change,
-        patience: Duration,
+        limit: Duration,
     ) -> Check<Outcome<Value>> {
         let client = self.cluster.client(self.rng);
-        match timeout(patience, call(&client, change)).await {
+        match timeout(limit, call(&client, change)).await {
             Ok(result) => outcome::of_call(result),
             Err(_) if client.is_in_doubt() => Ok(Err(Failure::Unknown(DROPPED.to_owned()))),
             Err(_) => Ok(Err(Failure::Outage(DROPPED.to_owned()))),

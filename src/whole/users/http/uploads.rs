@@ -23,8 +23,8 @@ impl User<'_> {
         let mut change = Change::new(&names::name(self.rng), put);
         change.condition = self.draw_condition(&change.name, false);
         let call = self.begin(&change);
-        let patience = self.rng.millis(0..300);
-        let outcome = self.change_within(&change, patience).await?;
+        let timeout = self.rng.millis(0..300);
+        let outcome = self.change_within(&change, timeout).await?;
         self.note(&call, &outcome);
         change.account(&call, &outcome)?;
         if outcome.is_err() && self.make(&change).await?.is_ok() {

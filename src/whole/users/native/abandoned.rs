@@ -14,7 +14,7 @@ use crate::random::Rng;
 use crate::violation::Check;
 
 /// How long the leader waits for a silent client, and one more round of its checks.
-const LEADERS_PATIENCE: Duration = Duration::from_secs(11 * 60);
+const IDLE_UPLOAD_TIMEOUT: Duration = Duration::from_secs(11 * 60);
 
 pub(crate) async fn check_abandoned_upload(cluster: &Cluster, rng: &mut Rng) -> Check {
     // One server idles much faster than several, and stays the leader unless it finds damage.
@@ -31,7 +31,7 @@ pub(crate) async fn check_abandoned_upload(cluster: &Cluster, rng: &mut Rng) -> 
     drop(staged);
     if rng.chance(0.5) {
         drop(program);
-        sleep(LEADERS_PATIENCE).await;
+        sleep(IDLE_UPLOAD_TIMEOUT).await;
     } else {
         // A client sees to its abandoned uploads when it makes its next change.
         _ = program.delete("no such file").await;

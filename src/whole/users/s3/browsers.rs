@@ -55,7 +55,7 @@ pub(super) fn post(rng: &mut Rng) -> Operation {
 
 /// A preflight. A server that cannot ask its leader goes by the rules that it has, which may be old.
 pub(super) fn preflight(rng: &mut Rng, now: &State) -> Operation {
-    const PATIENCE: Duration = Duration::from_secs(1);
+    const TIMEOUT: Duration = Duration::from_secs(1);
     let bucket = draw_bucket(rng);
     let origins =
         move |state: &State| state.settings(bucket).cors.into_iter().flat_map(|it| it.origins);
@@ -68,7 +68,7 @@ pub(super) fn preflight(rng: &mut Rng, now: &State) -> Operation {
     let is_allowed = method == "GET" && origins(now).any(|it| it == origin);
     let began = Instant::now();
     ask.may_refuse_if((403, "AccessForbidden"), move |state| {
-        !is_allowed || began.elapsed() >= PATIENCE || origins(state).all(|it| it != origin)
+        !is_allowed || began.elapsed() >= TIMEOUT || origins(state).all(|it| it != origin)
     });
     ask.answers(move |_| is_allowed.then(|| allowed.clone()))
 }

@@ -20,7 +20,7 @@ use crate::users::names::BUCKET;
 
 const MAX_ATTEMPTS: u32 = 6;
 /// No further attempt begins after this time.
-const PATIENCE: Duration = Duration::from_secs(8);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// What all attempts at a request have in common.
 #[derive(Default)]
@@ -146,7 +146,7 @@ impl Invocation {
         rng: &mut Rng,
         request: &Request,
     ) -> Option<Reply> {
-        let deadline = cluster.now() + PATIENCE;
+        let deadline = cluster.now() + RETRY_TIMEOUT;
         for failures in 0..MAX_ATTEMPTS {
             let time = cluster.wall_clock().as_secs() - request.clock_lag;
             let response = cluster.send(rng, Port::S3, |host| self.sign(request, host, time)).await;

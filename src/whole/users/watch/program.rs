@@ -14,7 +14,7 @@ use crate::violation::{Check, Violation, ensure};
 
 /// How long a watch may take to report a change or to fail. It outlasts the silence after which
 /// the client leaves a server, and then the client's timeout.
-const PATIENCE: Duration = Duration::from_secs(45);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(45);
 const TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The founding that a program has last watched: in this era if it is shared, else in any.
@@ -62,7 +62,7 @@ pub(crate) async fn program(cluster: &Cluster, rng: &mut Rng) -> Check {
 
     let last = history.committed();
     while !audit.has_reached(last) {
-        let Ok(goes_on) = timeout(PATIENCE, advance(&mut watch, &mut audit)).await else {
+        let Ok(goes_on) = timeout(CATCH_UP_TIMEOUT, advance(&mut watch, &mut audit)).await else {
             let text = format!("a watch neither fails nor reports {:?}", audit.due());
             return Err(Violation::new("watch_catches_up", text));
         };
@@ -102,7 +102,7 @@ fn explain(error: Error, audit: &Audit<'_>) -> Check {
 /// Watches from a position that is not in this cluster's log. Accepting that would hide changes.
 async fn watch_in_vain(cluster: &Cluster, client: &Client, from: u64) -> Check {
     let outcome =
-        timeout(PATIENCE, async { client.watch(Some(from), "").await?.next().await }).await;
+        timeout(CATCH_UP_TIMEOUT, async { client.watch(Some(from), "").await?.next().await }).await;
     cluster.note(format_args!("a watch from index {from} of another log: {outcome:?}"));
     ensure!(
         matches!(outcome, Ok(Err(_))),

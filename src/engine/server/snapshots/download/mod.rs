@@ -39,7 +39,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// While data from the sender is arriving, a part is not overdue, but on its way: a second request
 /// would queue a copy behind it. That holds for so long since the last part, because the data may
 /// be something else.
-pub(crate) const BUSY_PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const BUSY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One page of the list of a snapshot's chunks.
 #[derive(Serialize, Deserialize)]
@@ -122,7 +122,7 @@ impl SnapshotDownload {
 
     /// Records that data from the sender is arriving.
     pub(crate) fn note_busy_link(&mut self, now: Time) {
-        if self.progress_at.is_some_and(|at| now.since(at) < BUSY_PATIENCE) {
+        if self.progress_at.is_some_and(|at| now.since(at) < BUSY_TIMEOUT) {
             self.moving_at = now;
         }
     }

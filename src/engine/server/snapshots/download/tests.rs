@@ -204,7 +204,7 @@ fn part_is_not_requested_again_while_data_arrives_unless_that_never_ends() {
         fetch.note_busy_link(ms(*at));
         !fetch.next_requests(ms(*at), true).is_empty()
     });
-    assert_eq!(repeated_at, Some(BUSY_PATIENCE.as_millis() as u64 + 50));
+    assert_eq!(repeated_at, Some(BUSY_TIMEOUT.as_millis() as u64 + 50));
 }
 
 #[test]

@@ -90,8 +90,8 @@ impl AllCommands {
 
     pub(super) async fn run(mut self) {
         while self.client.pause().await {
-            let patience = self.client.random_patience();
-            let _ = tokio::time::timeout(patience, self.turn()).await;
+            let limit = self.client.random_timeout();
+            let _ = tokio::time::timeout(limit, self.turn()).await;
         }
         self.state = self.model.borrow().state(0);
         if self.has_lowered_limits() {
