@@ -59,7 +59,7 @@ impl Versions {
         for (id, asking) in members.map(question).collect::<Vec<_>>() {
             let known = asking.await.ok()?.and_then(|answer| match answer {
                 Answer::Old(_) => Some(1),
-                Answer::Testimony(it) => {
+                Answer::StateReport(it) => {
                     versions.in_force = versions.in_force.max(it.in_force);
                     binaries.extend(it.fingerprint.map(|binary| (id, binary)));
                     replaced.extend(it.predecessor);
@@ -205,7 +205,7 @@ pub(crate) async fn until_serving(handle: &ReplicaHandle, id: ServerId) -> Resul
     let mut answered = Instant::now();
     while answered.elapsed() < TIMEOUT {
         match ask(handle, id, Question::Version).await {
-            Some(Answer::Testimony(it)) if !it.is_proven => {
+            Some(Answer::StateReport(it)) if !it.is_proven => {
                 // Without a leader, it makes no progress.
                 answered = handle.cluster_view().leader.map_or(answered, |_| Instant::now());
             }

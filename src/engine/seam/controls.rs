@@ -60,7 +60,7 @@ pub trait Gate: Send + Sync {
     fn confirmed(&self) -> Index;
 
     /// Takes the hash that the state of another server has had after an entry, while it is closed.
-    fn hear(&self, from: ServerId, index: Index, hash: u64);
+    fn on_hash(&self, from: ServerId, index: Index, hash: u64);
 }
 
 impl fmt::Debug for dyn Gate {

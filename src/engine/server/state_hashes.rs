@@ -161,7 +161,7 @@ impl Server {
         // While the gate is closed, this server's state is unverified and must not count as a vote.
         if let (Audit::State { index, hash, .. }, Some(gate)) = (&audit, self.shared.closed_gate())
         {
-            return gate.hear(from, *index, *hash);
+            return gate.on_hash(from, *index, *hash);
         }
         match audit {
             Audit::State { index, hash, vote: false } if self.node.role() == RoleKind::Leader => {

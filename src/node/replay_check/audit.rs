@@ -22,7 +22,7 @@ use jangada_raft::internal::majority;
 use jangada_raft::internal::prelude::*;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::testimony::{Question, Scan, ask};
+use super::state_report::{Question, Scan, ask};
 use super::{NEW_RULE, Proof};
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);

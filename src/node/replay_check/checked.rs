@@ -23,7 +23,7 @@ use super::difference::{NEW_RULE, other_records};
 use super::journal::{Journal, Mark};
 use super::program::fingerprint;
 use super::records::Records;
-use super::testimony::{Editions, Question, Scan, Testimony};
+use super::state_report::{Editions, Question, Scan, StateReport};
 use super::whole_hash::Marker;
 
 pub(super) struct Opener<M: AnyMachine> {
@@ -198,7 +198,7 @@ impl<M: AnyMachine> Checked<M> {
         }
     }
 
-    fn testify(&self, question: Question) -> Testimony {
+    fn state_report(&self, question: Question) -> StateReport {
         let Records { controls, proof, journal, program, types, at, marker, .. } = &self.records;
         let marks = match question {
             Question::Version => Vec::new(),
@@ -208,7 +208,7 @@ impl<M: AnyMachine> Checked<M> {
             }
             Question::State(id) => {
                 proof.rollout.expect_a_new_program(id);
-                marker.testify(&*self.inner, *at)
+                marker.state_report(&*self.inner, *at)
             }
             Question::Hash(index) => {
                 let noted = journal.as_ref().and_then(|journal| journal.read(index));
@@ -216,7 +216,7 @@ impl<M: AnyMachine> Checked<M> {
                 noted.or_else(current).into_iter().collect()
             }
         };
-        Testimony {
+        StateReport {
             version: M::VERSION,
             in_force: controls.effective_version(),
             is_proven: true,
@@ -313,7 +313,7 @@ impl<M: AnyMachine> OpenMachine for Checked<M> {
 
     fn query(&self, query: &Bytes) -> Result<Bytes, String> {
         match Question::parse(query) {
-            Some(question) => Ok(self.testify(question).encode()),
+            Some(question) => Ok(self.state_report(question).encode()),
             None => self.inner.query(query),
         }
     }

@@ -8,13 +8,13 @@ use jangada_raft::internal::prelude::*;
 use jangada_raft::{Index, ServerId};
 
 use super::journal::Mark;
-use super::testimony::{Answer, Testimony};
+use super::state_report::{Answer, StateReport};
 
 /// What a node that is not proven yet knows.
 #[derive(Default)]
 pub(super) struct Inquiry {
     /// What its directory says; `None` until that has been read.
-    pub(super) own: Option<Testimony>,
+    pub(super) own: Option<StateReport>,
     /// Whether it is the same program as before, and has replayed nothing yet.
     pub(super) is_state_as_stored: bool,
     /// Whether it has had no leader for so long that no replay is to be expected soon.
@@ -42,7 +42,7 @@ pub(super) struct Inquiry {
 }
 
 pub(super) enum Evidence {
-    Testimony(Box<Testimony>),
+    StateReport(Box<StateReport>),
     Hash(Mark),
 }
 
@@ -62,7 +62,7 @@ pub(super) struct View {
 }
 
 impl Inquiry {
-    pub(super) fn begin(&mut self, own: Testimony, is_same_program: bool) {
+    pub(super) fn begin(&mut self, own: StateReport, is_same_program: bool) {
         self.has_enough = is_same_program;
         self.is_released = is_same_program;
         self.has_marks = !own.marks.is_empty();
@@ -92,23 +92,23 @@ impl Inquiry {
         !self.has_enough
     }
 
-    pub(super) fn hear(&mut self, from: ServerId, answer: Answer) {
+    pub(super) fn on_answer(&mut self, from: ServerId, answer: Answer) {
         match answer {
             _ if self.has_enough => {}
             Answer::Old(index) => _ = self.old.entry(from).or_insert(index),
-            Answer::Testimony(testimony) => {
-                self.has_enough = testimony.is_proven;
-                self.has_marks |= !testimony.marks.is_empty();
+            Answer::StateReport(report) => {
+                self.has_enough = report.is_proven;
+                self.has_marks |= !report.marks.is_empty();
                 self.old.remove(&from);
-                if self.answered.insert(from) || testimony.is_proven {
-                    self.unread.push((from, Evidence::Testimony(testimony)));
+                if self.answered.insert(from) || report.is_proven {
+                    self.unread.push((from, Evidence::StateReport(report)));
                 }
             }
         }
     }
 
     /// Takes a hash that a node has sent for the comparison of states.
-    pub(super) fn hear_old(&mut self, from: ServerId, index: Index, running: u64) {
+    pub(super) fn on_old_hash(&mut self, from: ServerId, index: Index, running: u64) {
         let covers_all = self.old.get(&from).is_some_and(|it| index >= self.journal_end().max(*it));
         if covers_all && !self.has_enough {
             self.has_enough = true;
@@ -187,11 +187,11 @@ mod tests {
 
     const S: [ServerId; 4] = [ServerId(0), ServerId(1), ServerId(2), ServerId(3)];
 
-    fn testimony(index: u64, is_proven: bool) -> Testimony {
+    fn report(index: u64, is_proven: bool) -> StateReport {
         let types = Some(Types::of::<Bank>(1, Vec::new(), None));
         let marks = vec![Mark { index, running: 0, whole: None }];
         let (fingerprint, skips, scan) = Default::default();
-        Testimony {
+        StateReport {
             version: 1,
             in_force: 1,
             is_proven,
@@ -209,7 +209,7 @@ mod tests {
     /// Returns the inquiry of S1, whose journal ends at entry 9.
     fn of_new_program() -> Inquiry {
         let mut inquiry = Inquiry::default();
-        inquiry.begin(testimony(9, false), false);
+        inquiry.begin(report(9, false), false);
         inquiry
     }
 
@@ -231,12 +231,12 @@ mod tests {
     #[test]
     fn a_majority_of_new_programs_waits_for_the_last_voter() {
         let mut inquiry = of_new_program();
-        inquiry.hear(S[2], Answer::Testimony(testimony(9, false).into()));
+        inquiry.on_answer(S[2], Answer::StateReport(report(9, false).into()));
         assert!(!is_complete(&mut inquiry, 1));
         assert!(
             inquiry.reason(Path::new("")).contains("from S3 what was acknowledged after entry 9")
         );
-        inquiry.hear(S[3], Answer::Testimony(testimony(10, false).into()));
+        inquiry.on_answer(S[3], Answer::StateReport(report(10, false).into()));
         assert!(is_complete(&mut inquiry, 1));
         assert_eq!((inquiry.take().0.len(), inquiry.applies_up_to()), (2, Index(9)));
     }
@@ -244,10 +244,10 @@ mod tests {
     #[test]
     fn without_any_hash_a_follower_waits_for_a_node_that_serves() {
         let mut inquiry = Inquiry::default();
-        let empty = Testimony { marks: Vec::new(), ..testimony(0, false) };
+        let empty = StateReport { marks: Vec::new(), ..report(0, false) };
         inquiry.begin(empty.clone(), false);
         for id in S[2..].iter() {
-            inquiry.hear(*id, Answer::Testimony(empty.clone().into()));
+            inquiry.on_answer(*id, Answer::StateReport(empty.clone().into()));
         }
         assert!(!is_complete(&mut inquiry, 2));
         assert!(is_complete(&mut inquiry, 1));
@@ -256,15 +256,15 @@ mod tests {
     #[test]
     fn the_same_program_answers_no_stale_query_while_it_can_replay() {
         let mut inquiry = Inquiry::default();
-        inquiry.begin(testimony(9, false), true);
+        inquiry.begin(report(9, false), true);
         assert!(is_complete(&mut inquiry, 2) && !inquiry.admits_stale_reads());
     }
 
     #[test]
     fn one_proven_node_is_enough() {
         let mut inquiry = of_new_program();
-        inquiry.hear(S[2], Answer::Testimony(testimony(9, false).into()));
-        inquiry.hear(S[2], Answer::Testimony(testimony(12, true).into()));
+        inquiry.on_answer(S[2], Answer::StateReport(report(9, false).into()));
+        inquiry.on_answer(S[2], Answer::StateReport(report(12, true).into()));
         assert!(is_complete(&mut inquiry, 2));
         assert_eq!(inquiry.take().0.len(), 2);
     }
@@ -272,19 +272,19 @@ mod tests {
     #[test]
     fn an_old_leader_is_evidence_by_a_hash_that_covers_what_it_had_applied() {
         let mut inquiry = of_new_program();
-        inquiry.hear_old(S[2], Index(12), 7);
-        inquiry.hear(S[2], Answer::Old(Index(12)));
-        inquiry.hear(S[3], Answer::Old(Index(12)));
-        inquiry.hear_old(S[2], Index(11), 7);
+        inquiry.on_old_hash(S[2], Index(12), 7);
+        inquiry.on_answer(S[2], Answer::Old(Index(12)));
+        inquiry.on_answer(S[3], Answer::Old(Index(12)));
+        inquiry.on_old_hash(S[2], Index(11), 7);
         assert!(!is_complete(&mut inquiry, 2));
-        inquiry.hear_old(S[2], Index(13), 7);
+        inquiry.on_old_hash(S[2], Index(13), 7);
         assert!(is_complete(&mut inquiry, 2));
     }
 
     #[test]
     fn a_leader_without_a_journal_does_not_wait_for_the_dead() {
         let mut inquiry = Inquiry::default();
-        inquiry.begin(Testimony { types: None, marks: Vec::new(), ..testimony(0, false) }, false);
+        inquiry.begin(StateReport { types: None, marks: Vec::new(), ..report(0, false) }, false);
         assert!(!is_complete(&mut inquiry, 2));
         assert!(is_complete(&mut inquiry, 1));
     }

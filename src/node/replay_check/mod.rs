@@ -30,7 +30,7 @@
 //! | `journal.rs` | the hashes on the disk |
 //! | `program.rs` | which binary has written them, and the shapes of its types |
 //! | `skip_file.rs` | the commands that an operator has left out |
-//! | `testimony.rs` | what nodes tell each other |
+//! | `state_report.rs` | what nodes tell each other |
 //! | `inquiry.rs` | decides whether the evidence is complete |
 //! | `records.rs` | reads and writes those files, and takes the evidence |
 //! | `checked.rs` | compares and records hashes, on the state machine's thread |
@@ -49,8 +49,8 @@ mod program;
 mod records;
 mod rollout;
 mod skip_file;
+mod state_report;
 mod tasks;
-mod testimony;
 mod whole_hash;
 
 use std::path::{Path, PathBuf};
@@ -75,8 +75,8 @@ use inquiry::Inquiry;
 use journal::Journal;
 use program::Program;
 use rollout::Rollout;
+pub(crate) use state_report::{Answer, Question, ask};
 pub(crate) use tasks::start_proof_tasks;
-pub(crate) use testimony::{Answer, Question, ask};
 
 /// The folder of the journal and of the program's description, in a data directory.
 const FOLDER: &str = "applied";
@@ -238,7 +238,7 @@ impl Gate for Proof {
         if let Question::State(id) = Question::parse(query)? {
             self.rollout.expect_a_new_program(id);
         }
-        lock(&self.inquiry).own.as_ref().map(testimony::Testimony::encode)
+        lock(&self.inquiry).own.as_ref().map(state_report::StateReport::encode)
     }
 
     fn yields_to(&self, leader: ServerId) -> bool {
@@ -249,7 +249,7 @@ impl Gate for Proof {
         self.rollout.confirmed()
     }
 
-    fn hear(&self, from: ServerId, index: Index, hash: u64) {
-        lock(&self.inquiry).hear_old(from, index, hash);
+    fn on_hash(&self, from: ServerId, index: Index, hash: u64) {
+        lock(&self.inquiry).on_old_hash(from, index, hash);
     }
 }

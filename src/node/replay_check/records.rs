@@ -17,7 +17,7 @@ use super::difference::{Difference, HashSource};
 use super::inquiry::Evidence;
 use super::journal::{Journal, Mark};
 use super::program::{Program, Types, fingerprint};
-use super::testimony::{Editions, Testimony};
+use super::state_report::{Editions, StateReport};
 use super::whole_hash::Marker;
 use super::{Proof, skip_file};
 
@@ -100,7 +100,7 @@ impl<M: AnyMachine> Records<M> {
         };
         let last_whole = marks.values().rfind(|mark| mark.whole.is_some());
         let migrations = M::migration_hashes();
-        let own = Testimony {
+        let own = StateReport {
             version: M::VERSION,
             in_force: types.as_ref().map_or(1, |it| it.in_force),
             is_proven: false,
@@ -155,7 +155,7 @@ impl<M: AnyMachine> Records<M> {
             let old_release = HashSource { node: Some(from), version: 1, is_same_program: false };
             match evidence {
                 Evidence::Hash(mark) => self.expect([mark], old_release),
-                Evidence::Testimony(testimony) => self.take_testimony(from, *testimony)?,
+                Evidence::StateReport(report) => self.take_report(from, *report)?,
             }
         }
         if has_enough {
@@ -164,16 +164,16 @@ impl<M: AnyMachine> Records<M> {
         Ok(has_enough)
     }
 
-    fn take_testimony(&mut self, from: ServerId, testimony: Testimony) -> Result<(), String> {
-        let is_same_program = testimony.is_proven
-            && testimony.fingerprint == fingerprint::<M>(&self.proof.environment);
-        let version = testimony.types.as_ref().map_or(1, |types| types.version);
-        if let Some(types) = testimony.types {
+    fn take_report(&mut self, from: ServerId, report: StateReport) -> Result<(), String> {
+        let is_same_program =
+            report.is_proven && report.fingerprint == fingerprint::<M>(&self.proof.environment);
+        let version = report.types.as_ref().map_or(1, |types| types.version);
+        if let Some(types) = report.types {
             types.check::<M>(&format!("that {from} has"))?;
             self.adopt(types, is_same_program);
         }
-        self.controls.skips.add(&testimony.skips);
-        self.expect(testimony.marks, HashSource { node: Some(from), version, is_same_program });
+        self.controls.skips.add(&report.skips);
+        self.expect(report.marks, HashSource { node: Some(from), version, is_same_program });
         Ok(())
     }
 

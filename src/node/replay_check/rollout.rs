@@ -29,7 +29,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::Proof;
 use super::journal::Mark;
-use super::testimony::{Answer, Question, ask};
+use super::state_report::{Answer, Question, ask};
 
 /// How often the voters are asked for their programs, and how long one may take to answer. They are
 /// asked ten times as often while one is unknown or differs, and at once when one asks for
@@ -169,12 +169,14 @@ impl Rollout {
         let (own, predecessor) = self.fingerprints.get().cloned().unwrap_or_default();
         match answer {
             Answer::Old(_) => Relation::OldRelease,
-            Answer::Testimony(it) if it.fingerprint == own => Relation::Same,
-            Answer::Testimony(it) if predecessor.is_some() && it.fingerprint == predecessor => {
+            Answer::StateReport(it) if it.fingerprint == own => Relation::Same,
+            Answer::StateReport(it) if predecessor.is_some() && it.fingerprint == predecessor => {
                 Relation::Predecessor
             }
-            Answer::Testimony(it) if own.is_some() && it.predecessor == own => Relation::Successor,
-            Answer::Testimony(_) => Relation::Other,
+            Answer::StateReport(it) if own.is_some() && it.predecessor == own => {
+                Relation::Successor
+            }
+            Answer::StateReport(_) => Relation::Other,
         }
     }
 }
@@ -201,7 +203,7 @@ pub(super) async fn follow_programs(proof: Arc<Proof>, handle: ReplicaHandle) {
             if let Ok(Some(answer)) = answer {
                 lock(&rollout.others).insert(id, rollout.relation_to(&answer));
                 elders.extend(rollout.is(id, Relation::Predecessor).then_some(id));
-                if let Answer::Testimony(it) = answer {
+                if let Answer::StateReport(it) = answer {
                     editions.insert(id, it.editions.supported);
                     scans.extend(it.scan.map(|scan| (id, scan)));
                 }
@@ -262,8 +264,8 @@ async fn compare_with(elder: ServerId, one_leads: bool, rollout: &Rollout, handl
 fn agrees(answer: &Answer, own: Mark) -> Option<bool> {
     match answer {
         Answer::Old(_) => Some(true),
-        Answer::Testimony(it) if !it.is_proven => None,
-        Answer::Testimony(it) => it.marks.first().map(|it| !it.contradicts(&own)),
+        Answer::StateReport(it) if !it.is_proven => None,
+        Answer::StateReport(it) => it.marks.first().map(|it| !it.contradicts(&own)),
     }
 }
 

@@ -22,7 +22,7 @@ use super::audit::audit;
 use super::inquiry::View;
 use super::journal::Journal;
 use super::rollout::{confirm_replies, follow_programs};
-use super::testimony::{Answer, Question, ask};
+use super::state_report::{Answer, Question, ask};
 
 /// The pause between two looks at the server, and between two questions to a node.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
@@ -115,7 +115,7 @@ async fn question(proof: Arc<Proof>, handle: ReplicaHandle, peer: ServerId) {
         let answer = ask(&handle, peer, Question::State(handle.id())).await;
         let is_old = matches!(answer, Some(Answer::Old(_)));
         if let Some(answer) = answer {
-            lock(&proof.inquiry).hear(peer, answer);
+            lock(&proof.inquiry).on_answer(peer, answer);
         }
         if is_old && handle.cluster_view().leader == Some(peer) {
             // An empty entry makes the old leader send a hash, and changes nothing.

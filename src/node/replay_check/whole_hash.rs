@@ -12,7 +12,7 @@ use super::journal::Mark;
 /// Hashes for the journal take at most one of this many parts of the time, over this period.
 const JOURNAL_SHARE: (u32, Duration) = (50, Duration::from_secs(1));
 /// Hashes for other nodes take at most one of this many parts.
-const TESTIMONY_SHARE: u32 = 10;
+const REPORT_SHARE: u32 = 10;
 
 /// Makes the marks of a state.
 pub(super) struct Marker {
@@ -20,13 +20,13 @@ pub(super) struct Marker {
     latest: Cell<Option<Mark>>,
     /// When there is time for the next hash of either kind.
     for_journal: Instant,
-    for_testimony: Cell<Instant>,
+    for_report: Cell<Instant>,
 }
 
 impl Marker {
     pub(super) fn new() -> Self {
         let now = Instant::now();
-        Self { latest: Cell::new(None), for_journal: now, for_testimony: Cell::new(now) }
+        Self { latest: Cell::new(None), for_journal: now, for_report: Cell::new(now) }
     }
 
     /// Whether the whole state has been hashed after this entry.
@@ -55,11 +55,11 @@ impl Marker {
 
     /// Returns marks for another node. If that has given up waiting for a slow hash and asks again,
     /// it gets the same hash at once.
-    pub(super) fn testify(&self, machine: &dyn OpenMachine, index: u64) -> Vec<Mark> {
+    pub(super) fn state_report(&self, machine: &dyn OpenMachine, index: u64) -> Vec<Mark> {
         let began = Instant::now();
-        if began >= self.for_testimony.get() {
+        if began >= self.for_report.get() {
             self.hash(machine, index);
-            self.for_testimony.set(began + began.elapsed() * TESTIMONY_SHARE);
+            self.for_report.set(began + began.elapsed() * REPORT_SHARE);
         }
         let earlier = self.latest.get().filter(|mark| mark.index < index);
         earlier.into_iter().chain([self.at_hand(machine, index)]).collect()

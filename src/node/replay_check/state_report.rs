@@ -1,4 +1,4 @@
-//! A testimony is what a node tells another about its binary and the hashes of its state. It
+//! A state report is what a node tells another about its binary and the hashes of its state. It
 //! travels as the answer to a query, in JSON, to which later releases may add fields.
 
 use std::time::Duration;
@@ -30,7 +30,7 @@ pub(crate) enum Question {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Testimony {
+pub(crate) struct StateReport {
     /// The newest version that its program knows.
     pub(crate) version: u32,
     pub(crate) in_force: u32,
@@ -76,7 +76,7 @@ impl Editions {
 }
 
 pub(crate) enum Answer {
-    Testimony(Box<Testimony>),
+    StateReport(Box<StateReport>),
     /// The node is of release 0.1.0 (2026-12-26), and has applied this entry.
     Old(Index),
 }
@@ -103,7 +103,7 @@ impl Question {
     }
 }
 
-impl Testimony {
+impl StateReport {
     pub(super) fn encode(&self) -> Bytes {
         serde_json::to_vec(self).expect("invariant: no map has keys that are not text").into()
     }
@@ -125,7 +125,7 @@ pub(crate) async fn ask(
         tokio::time::timeout(TIMEOUT, proposer.query(query, consistency)).await.ok()?.ok()?;
     match Outcome::parse(&response.answer) {
         Some(_) => Some(Answer::Old(response.index)),
-        None => serde_json::from_slice(&response.answer).ok().map(Answer::Testimony),
+        None => serde_json::from_slice(&response.answer).ok().map(Answer::StateReport),
     }
 }
 
