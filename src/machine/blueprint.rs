@@ -11,7 +11,7 @@ use jangada_engine::{SandboxOptions, StateMachine};
 
 use crate::hash::StateHash;
 use crate::machine::any::AnyMachine;
-use crate::machine::recipe::{Observer, Recipe};
+use crate::machine::factory::{MachineFactory, Observer};
 use crate::machine::shapes::Shapes;
 use crate::value::{decode, from_json, to_json};
 
@@ -77,19 +77,19 @@ impl Blueprint {
     fn new<M: AnyMachine>(observer: Option<Observer<M::State>>, earlier: Option<Self>) -> Self {
         let is_upgrade = earlier.is_some();
         let build: Build = Box::new(move |earlier| {
-            let mut recipe = Recipe::<M>::default();
+            let mut factory = MachineFactory::<M>::default();
             if let Some((earlier, shapes)) = earlier {
-                recipe.controls.succeed(earlier.version(), shapes.command());
+                factory.controls.succeed(earlier.version(), shapes.command());
             }
-            let controls = recipe.controls.clone();
-            recipe.observer = observer.clone().map(|observer| -> Observer<M::State> {
+            let controls = factory.controls.clone();
+            factory.observer = observer.clone().map(|observer| -> Observer<M::State> {
                 Arc::new(move |state| {
                     if !is_upgrade || controls.version() == M::VERSION {
                         observer(state);
                     }
                 })
             });
-            M::build(recipe)
+            M::build(factory)
         });
         Self(Arc::new(Parts {
             name: M::NAME,

@@ -10,7 +10,7 @@ pub use crate::instance::check_version;
 pub use crate::machine::context::active_edition;
 pub use crate::machine::controls::Controls;
 pub use crate::machine::disk::Records;
-pub use crate::machine::recipe::{Arguments, Recipe};
+pub use crate::machine::factory::{Arguments, MachineFactory};
 pub use crate::machine::shapes::{Shapes, check_encoding};
 pub use crate::shape::{Collector, Examples, Shape};
 pub use crate::skips::Skip;

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use crate::machine::any::{AnyMachine, Housed, Stored};
 use crate::machine::context::{Context, Setting};
 use crate::machine::disk::DiskResult;
-use crate::machine::recipe::Recipe;
+use crate::machine::factory::MachineFactory;
 use crate::sessions::SessionTable;
 use crate::value;
 use crate::wire::{self, Item, Message};
@@ -143,7 +143,7 @@ impl<M: AnyMachine> Specimen<M> {
                     context.setting.version = context.version() + 1;
                     *calls += 1;
                     context.refusal = None;
-                    M::call_migrate(state, context, &Recipe::default())?;
+                    M::call_migrate(state, context, &MachineFactory::default())?;
                     if context.refusal.take().is_some() {
                         context.setting = before;
                         break;

@@ -16,7 +16,7 @@ use uuid::Uuid;
 use crate::describe;
 use crate::machine::any::AnyMachine;
 use crate::machine::controls::Controls;
-use crate::machine::recipe::Recipe;
+use crate::machine::factory::MachineFactory;
 
 /// Tells a server how to open the state machine. Whoever applies commands to this value itself, as
 /// a simulation does to check the replies, gets a copy in a temporary directory, and a panic for an
@@ -34,11 +34,11 @@ struct TemporaryCopy {
 }
 
 impl<M: AnyMachine> Unopened<M> {
-    pub(crate) fn new(recipe: Recipe<M>) -> Self {
-        Self::with(recipe.controls.clone(), M::opener(recipe))
+    pub(crate) fn new(factory: MachineFactory<M>) -> Self {
+        Self::with(factory.controls.clone(), M::opener(factory))
     }
 
-    /// Returns a state machine with a custom opener, which must wrap the opener of a recipe with
+    /// Returns a state machine with a custom opener, which must wrap the opener of a factory with
     /// these controls.
     pub fn with(controls: Arc<Controls>, opener: Arc<dyn MachineOpener>) -> Self {
         Self { opener, controls, copy: OnceCell::new(), machine: PhantomData }

@@ -19,7 +19,7 @@ use super::staging::{Progress, Staging, clean_up};
 use crate::instance::Instance;
 use crate::machine::any::AnyMachine;
 use crate::machine::context::Setting;
-use crate::machine::recipe::{Recipe, TemporaryFiles};
+use crate::machine::factory::{MachineFactory, TemporaryFiles};
 use crate::wire::backup::{Question, Step, answer, is_of_import};
 use crate::wire::{self, Outcome};
 
@@ -31,8 +31,11 @@ pub(crate) trait Replaceable: OpenMachine + Sized + 'static {
     type Machine: AnyMachine;
     const IS_ON_DISK: bool = Self::Machine::IS_ON_DISK;
 
-    fn open(directory: &Path, cluster: Uuid, recipe: Recipe<Self::Machine>)
-    -> Result<Self, String>;
+    fn open(
+        directory: &Path,
+        cluster: Uuid,
+        factory: MachineFactory<Self::Machine>,
+    ) -> Result<Self, String>;
 
     fn instance(&mut self) -> &mut Instance<Self::Machine>;
 
@@ -83,10 +86,10 @@ impl<R: Replaceable> Portable<R> {
     pub(crate) fn open(
         directory: &Path,
         cluster: Uuid,
-        recipe: Recipe<R::Machine>,
+        factory: MachineFactory<R::Machine>,
     ) -> Result<Box<dyn OpenMachine>, String> {
-        let temporary_files = recipe.temporary_files.clone();
-        let machine = R::open(directory, cluster, recipe)?;
+        let temporary_files = factory.temporary_files.clone();
+        let machine = R::open(directory, cluster, factory)?;
         let home = Home { directory: directory.to_owned(), cluster, temporary_files };
         clean_up::<R>(&home);
         Ok(Self::around(machine, home))
@@ -116,7 +119,7 @@ impl<R: Replaceable> Portable<R> {
 
     /// Does work on a whole state, during which the machine does not count as stalled.
     fn without_stall_check<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
-        let controls = self.machine_mut().instance().recipe.controls.clone();
+        let controls = self.machine_mut().instance().factory.controls.clone();
         controls.pause_for(|| work(self))
     }
 
@@ -225,7 +228,7 @@ impl<R: Replaceable> Portable<R> {
         self.check_unused(replace)?;
         let instance = self.machine_mut().instance();
         let Setting { version, time, .. } = instance.setting();
-        let recipe = instance.recipe.clone();
+        let factory = instance.factory.clone();
         let length = 0;
         let is_sealed = false;
         let last_entry = index.0;
@@ -233,7 +236,7 @@ impl<R: Replaceable> Portable<R> {
             Progress { id, description, replace, version, time, length, is_sealed, last_entry };
         // Drop the earlier import first, because both candidates would use the same directory.
         self.staging = None;
-        self.staging = Some(Staging::new(progress, &self.home, &recipe));
+        self.staging = Some(Staging::new(progress, &self.home, &factory));
         Ok(())
     }
 
@@ -292,7 +295,7 @@ impl<R: Replaceable> Portable<R> {
         instance.resume(setting, instance.sessions.save_all())?;
         // No command leads from the old state to this one, so no watch may pass this entry.
         instance.history.begin_after(index);
-        instance.recipe.observe(&instance.state);
+        instance.factory.observe(&instance.state);
         Ok(())
     }
 
@@ -343,7 +346,7 @@ impl<R: Replaceable> Portable<R> {
         self.backup.replace(Some(chunks?.peekable()));
         let instance = machine.instance();
         let setting = instance.setting();
-        let examples = &instance.recipe.controls.examples;
+        let examples = &instance.factory.controls.examples;
         let mut description = Description::of::<R::Machine>(R::IS_ON_DISK, setting, examples);
         description.unused = instance.sessions.are_unused();
         Ok(description.to_json().into())
@@ -355,7 +358,7 @@ impl<R: Replaceable> Portable<R> {
         if self.backup.borrow_mut().as_mut().and_then(|it| it.next_if(is_empty)).is_some() {
             return Ok(None);
         }
-        let controls = self.with_machine(|machine| machine.instance().recipe.controls.clone());
+        let controls = self.with_machine(|machine| machine.instance().factory.controls.clone());
         let description = Description::parse(description)?;
         Ok(Some(description.retraced::<R::Machine>(&controls.examples).to_json().into()))
     }
@@ -458,8 +461,8 @@ impl<R: Replaceable> OpenMachine for Portable<R> {
     fn import(&mut self, chunk: &Bytes) -> Result<(), String> {
         match (self.restoring, &mut self.staging) {
             (None, _) => {
-                let recipe = self.machine_mut().instance().recipe.clone();
-                let (staging, left) = Staging::resume(chunk, &self.home, &recipe)?.unzip();
+                let factory = self.machine_mut().instance().factory.clone();
+                let (staging, left) = Staging::resume(chunk, &self.home, &factory)?.unzip();
                 self.staging = staging;
                 self.restoring = Some(left.unwrap_or(0));
                 if left.is_some() { Ok(()) } else { self.machine_mut().import(chunk) }

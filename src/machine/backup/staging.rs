@@ -21,7 +21,7 @@ use super::description::Description;
 use super::portable::{Home, Replaceable};
 use super::spool::Spool;
 use crate::machine::context::Setting;
-use crate::machine::recipe::Recipe;
+use crate::machine::factory::MachineFactory;
 use crate::{value, wire};
 
 const MAGIC: &[u8] = b"jangada import\n";
@@ -83,14 +83,18 @@ fn catching_panics<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, Str
 }
 
 impl<R: Replaceable> Staging<R> {
-    pub(super) fn new(progress: Progress, home: &Home, recipe: &Recipe<R::Machine>) -> Self {
+    pub(super) fn new(
+        progress: Progress,
+        home: &Home,
+        factory: &MachineFactory<R::Machine>,
+    ) -> Self {
         let work = catching_panics(|| {
             Description::parse(&progress.description)?.check::<R::Machine>(R::IS_ON_DISK)?;
             clean_up::<R>(home);
             let folder = Folder(R::IS_ON_DISK.then(|| home.of_candidate()));
             // Nobody is to see the candidate, so it shares neither controls nor observer.
-            let recipe = Recipe::new(recipe.arguments.clone());
-            let candidate = R::open(&home.of_candidate(), home.cluster, recipe)?;
+            let factory = MachineFactory::new(factory.arguments.clone());
+            let candidate = R::open(&home.of_candidate(), home.cluster, factory)?;
             Ok(Work { spool: Spool::new(home)?, candidate, folder })
         });
         Self { progress, work }
@@ -172,7 +176,7 @@ impl<R: Replaceable> Staging<R> {
     pub(super) fn resume(
         chunk: &[u8],
         home: &Home,
-        recipe: &Recipe<R::Machine>,
+        factory: &MachineFactory<R::Machine>,
     ) -> Result<Option<(Self, u64)>, String> {
         let (progress, has_bytes): (Progress, bool) = match chunk.strip_prefix(MAGIC) {
             None => return Ok(None),
@@ -188,7 +192,7 @@ impl<R: Replaceable> Staging<R> {
                 .to_owned())
         };
         Ok(Some(if has_bytes {
-            (Self::new(progress, home, recipe), length)
+            (Self::new(progress, home, factory), length)
         } else {
             (Self { progress, work: lost() }, 0)
         }))

@@ -18,7 +18,7 @@ use uuid::Uuid;
 
 use super::*;
 use crate::backup::import::Imported;
-use crate::machine::recipe::Recipe;
+use crate::machine::factory::MachineFactory;
 use crate::tests::formats::assert_golden;
 use crate::unopened::Unopened;
 use crate::value::{decode, encode};
@@ -158,7 +158,7 @@ fn with_cluster<M: Words, T>(seed: u64, test: impl AsyncFnOnce(&Cluster<M>) -> T
         let disks = DiskKind::Simulated;
         let mut options = SandboxOptions { servers: 3, seed, disks, ..<_>::default() };
         options.raft.limits.kept_entries = 0;
-        let options = options.with_state_machine(|| Unopened::<M>::new(Recipe::default()));
+        let options = options.with_state_machine(|| Unopened::<M>::new(MachineFactory::default()));
         let sandbox = Sandbox::start(options).unwrap();
         sandbox.wait_for_leader(MINUTE).await.unwrap();
         let cluster =
@@ -461,7 +461,8 @@ struct Driven(Box<dyn OpenMachine>, Index, tempfile::TempDir);
 impl Driven {
     fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let machine = Files::<1>::opener(Recipe::default()).open(folder.path(), Uuid::nil());
+        let machine =
+            Files::<1>::opener(MachineFactory::default()).open(folder.path(), Uuid::nil());
         Self(machine.unwrap(), Index(0), folder)
     }
 

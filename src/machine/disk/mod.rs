@@ -23,7 +23,7 @@ use crate::hash::StateHash;
 use crate::machine::any::{AnyMachine, Handling, Housed, Rest, Sealed, Stored};
 use crate::machine::context::Context;
 use crate::machine::disk::{DiskMachine, DiskResult, OnDisk};
-use crate::machine::recipe::Recipe;
+use crate::machine::factory::MachineFactory;
 use crate::shape::{Shape, check_type};
 use crate::specimen::{decode, encode};
 use crate::unopened::Unopened;
@@ -33,7 +33,7 @@ impl<D: DiskMachine> OnDisk<D> {
     /// [`SandboxOptions::with_state_machine`](jangada_engine::SandboxOptions::with_state_machine),
     /// or for a `Replica`, which must be told where to keep it (`Replica::keep_machine_in`).
     pub fn state_machine() -> impl StateMachine {
-        Unopened::<Self>::new(Recipe::default())
+        Unopened::<Self>::new(MachineFactory::default())
     }
 }
 
@@ -53,12 +53,12 @@ impl<D: DiskMachine> AnyMachine for OnDisk<D> {
     type Query = D::Query;
     type Answer = D::Answer;
 
-    fn build(recipe: Recipe<Self>) -> Box<dyn StateMachine> {
-        Box::new(Unopened::new(recipe))
+    fn build(factory: MachineFactory<Self>) -> Box<dyn StateMachine> {
+        Box::new(Unopened::new(factory))
     }
 
-    fn opener(recipe: Recipe<Self>) -> Arc<dyn MachineOpener> {
-        Arc::new(open::Opener(recipe))
+    fn opener(factory: MachineFactory<Self>) -> Arc<dyn MachineOpener> {
+        Arc::new(open::Opener(factory))
     }
 
     fn stored_shape(examples: &[Vec<u8>]) -> Shape {
@@ -101,7 +101,11 @@ impl<D: DiskMachine> AnyMachine for OnDisk<D> {
         state.wake(context)
     }
 
-    fn call_migrate(state: &mut D, context: &mut Context<Self>, _: &Recipe<Self>) -> DiskResult {
+    fn call_migrate(
+        state: &mut D,
+        context: &mut Context<Self>,
+        _: &MachineFactory<Self>,
+    ) -> DiskResult {
         state.migrate(context)
     }
 }

@@ -23,7 +23,7 @@ use crate::fields::as_of;
 use crate::instance::{Instance, Stop};
 use crate::machine::context::Setting;
 use crate::machine::disk::{DiskMachine, DiskResult, OnDisk};
-use crate::machine::recipe::Recipe;
+use crate::machine::factory::MachineFactory;
 use crate::value;
 
 /// An import commits after this many bytes, because a transaction may be kept in memory.
@@ -34,7 +34,7 @@ const TEMPORARY: &str = "jangada-machine-";
 const ADVICE: &str =
     "If you remove that directory, the node rebuilds the state from its snapshot and log";
 
-pub(super) struct Opener<D: DiskMachine>(pub(super) Recipe<OnDisk<D>>);
+pub(super) struct Opener<D: DiskMachine>(pub(super) MachineFactory<OnDisk<D>>);
 
 struct Open<D: DiskMachine> {
     /// The fields are dropped in this order: the scan reads the state, which uses the directory.
@@ -95,9 +95,12 @@ fn or_panic<T>(result: Option<DiskResult<T>>) -> DiskResult<T> {
     result.unwrap_or_else(|| Err("it panics".into()))
 }
 
-fn open_state<D: DiskMachine>(recipe: &Recipe<OnDisk<D>>, directory: &Path) -> DiskResult<D> {
-    let mut state = recipe.make(directory, || D::open(directory))?;
-    if let Some(random) = &recipe.random {
+fn open_state<D: DiskMachine>(
+    factory: &MachineFactory<OnDisk<D>>,
+    directory: &Path,
+) -> DiskResult<D> {
+    let mut state = factory.make(directory, || D::open(directory))?;
+    if let Some(random) = &factory.random {
         state.draw_secret(&**random);
     }
     Ok(state)
@@ -107,9 +110,9 @@ fn open_state<D: DiskMachine>(recipe: &Recipe<OnDisk<D>>, directory: &Path) -> D
 fn scan_stored<D: DiskMachine>(
     directory: &Path,
     cluster: Uuid,
-    recipe: &Recipe<OnDisk<D>>,
+    factory: &MachineFactory<OnDisk<D>>,
 ) -> DiskResult<(Index, u64)> {
-    let state = open_state(recipe, directory)?;
+    let state = open_state(factory, directory)?;
     let checkpoint = state.checkpoint()?.ok_or("it has no checkpoint")?;
     let (saved, setting): (SavedCheckpoint, _) = format::decode("its checkpoint", &checkpoint)?;
     if saved.cluster != cluster {
@@ -123,19 +126,19 @@ impl<D: DiskMachine> Open<D> {
     fn load(
         mut directory: Directory,
         cluster: Uuid,
-        recipe: Recipe<OnDisk<D>>,
+        factory: MachineFactory<OnDisk<D>>,
     ) -> Result<Self, String> {
         let path = &directory.path().to_owned();
         let advised = |it| format!("{it}. {ADVICE}");
         if !directory.is_complete() {
             directory.clear().map_err(failed::<D, _>("clear its state", path))?;
         }
-        let state = open_state(&recipe, &directory.state());
+        let state = open_state(&factory, &directory.state());
         let state = state.map_err(failed::<D, _>("open its state", path));
         let state = if directory.is_complete() { state.map_err(advised)? } else { state? };
         let mut open = Self {
             scan: RefCell::default(),
-            instance: Instance::new(state, recipe),
+            instance: Instance::new(state, factory),
             directory,
             cluster,
             replies: 0,
@@ -159,10 +162,10 @@ impl<D: DiskMachine> Open<D> {
     /// Closes the state, lets `empty` remove it from the directory, and opens an empty one.
     fn reopened(self, empty: fn(&mut Directory) -> std::io::Result<()>) -> Result<Self, String> {
         let Self { scan, instance, mut directory, cluster, original, .. } = self;
-        let recipe = instance.recipe.clone();
+        let factory = instance.factory.clone();
         drop((scan, instance));
         empty(&mut directory).map_err(failed::<D, _>("clear its state", directory.path()))?;
-        Ok(Self { original, ..Self::load(directory, cluster, recipe)? })
+        Ok(Self { original, ..Self::load(directory, cluster, factory)? })
     }
 
     fn resume(&mut self, checkpoint: &[u8]) -> Result<(), String> {
@@ -200,7 +203,7 @@ impl<D: DiskMachine> Open<D> {
     }
 
     fn observe(&self) {
-        self.instance.recipe.observe(&self.instance.state);
+        self.instance.factory.observe(&self.instance.state);
     }
 
     fn save(&mut self, Checkpoint { index, fingerprint }: Checkpoint) -> Result<(), String> {
@@ -209,9 +212,9 @@ impl<D: DiskMachine> Open<D> {
         let index = index.0;
         let saved = SavedCheckpoint { head, cluster, index, fingerprint };
         let saved = format::encode(&saved, self.instance.setting());
-        self.instance.recipe.controls.set_committing(true);
+        self.instance.factory.controls.set_committing(true);
         let committed = self.instance.state.commit(&saved);
-        self.instance.recipe.controls.set_committing(false);
+        self.instance.factory.controls.set_committing(false);
         committed.map_err(failed::<D, _>("commit", self.directory.path())).map_err(|it| {
             format!("{it}. Fix the cause and restart the node, which applies the commands again")
         })
@@ -221,13 +224,17 @@ impl<D: DiskMachine> Open<D> {
 impl<D: DiskMachine> Replaceable for Open<D> {
     type Machine = OnDisk<D>;
 
-    fn open(path: &Path, cluster: Uuid, recipe: Recipe<OnDisk<D>>) -> Result<Self, String> {
+    fn open(
+        path: &Path,
+        cluster: Uuid,
+        factory: MachineFactory<OnDisk<D>>,
+    ) -> Result<Self, String> {
         let mut directory =
             Directory::lock(path).map_err(failed::<D, _>("lock its directory", path))?;
         let unmovable = || failed::<D, _>("set its state aside", path);
         let mut original = None;
-        if recipe.rebuilds && directory.can_rebuild().map_err(unmovable())? {
-            let scan = || scan_stored(&directory.state(), cluster, &recipe);
+        if factory.rebuilds && directory.can_rebuild().map_err(unmovable())? {
+            let scan = || scan_stored(&directory.state(), cluster, &factory);
             match or_panic(catch_panics(true, scan).0) {
                 Ok(scanned) => original = Some(scanned),
                 // No finding: the other nodes still verify this one.
@@ -238,7 +245,7 @@ impl<D: DiskMachine> Replaceable for Open<D> {
             }
             directory.set_aside(original.is_some()).map_err(unmovable())?;
         }
-        Ok(Self { original, ..Self::load(directory, cluster, recipe)? })
+        Ok(Self { original, ..Self::load(directory, cluster, factory)? })
     }
 
     fn instance(&mut self) -> &mut Instance<OnDisk<D>> {
@@ -261,7 +268,7 @@ impl<D: DiskMachine> Replaceable for Open<D> {
         drop((self.scan.take(), other, self.instance.state));
         let moved = self.directory.replace_state(&theirs);
         moved.map_err(failed::<D, _>("replace its state", self.directory.path()))?;
-        let state = open_state(&self.instance.recipe, &own);
+        let state = open_state(&self.instance.factory, &own);
         self.instance.state =
             state.map_err(failed::<D, _>("open its state", self.directory.path()))?;
         Ok(self)
@@ -305,9 +312,9 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
             _ => return Ok(Rebuild::Done),
         };
         self.save(Checkpoint { index, fingerprint: None })?;
-        let Instance { state, recipe, .. } = &self.instance;
+        let Instance { state, factory, .. } = &self.instance;
         let scan = || Scan::begin(state, self.instance.setting().version)?.finish();
-        let hash = recipe.controls.pause_for(scan);
+        let hash = factory.controls.pause_for(scan);
         if hash.map_err(failed::<D, _>("export a record", self.directory.path()))? != expected {
             return Ok(Rebuild::Differs(index));
         }
@@ -373,7 +380,7 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
         let setting = self.instance.setting();
         let records = self.instance.state.export();
         let records = records.map_err(failed::<D, _>("begin an export", &path))?;
-        let examples = &self.instance.recipe.controls.examples;
+        let examples = &self.instance.factory.controls.examples;
         let mut collector = examples.in_states::<OnDisk<D>>(setting.version);
         let frames = records.map(move |record| {
             let record = record.map_err(failed::<D, _>("export a record", &path))?;

@@ -19,7 +19,7 @@ use crate::describe;
 use crate::machine::any::AnyMachine;
 use crate::machine::context::{Context, Setting};
 use crate::machine::disk::DiskResult;
-use crate::machine::recipe::Recipe;
+use crate::machine::factory::MachineFactory;
 use crate::sessions::{SavedSession, SessionTable};
 use crate::skips::Skip;
 use crate::value::decode;
@@ -33,7 +33,7 @@ pub(crate) const FULL_OUTCOME_BYTES: usize = 1 << 20;
 pub(crate) struct Instance<M: AnyMachine> {
     pub(crate) state: M::State,
     pub(crate) sessions: SessionTable,
-    pub(crate) recipe: Recipe<M>,
+    pub(crate) factory: MachineFactory<M>,
     pub(crate) history: History,
     context: Context<M>,
     /// The outcome of the last entry.
@@ -54,14 +54,14 @@ pub(crate) enum Stop {
 }
 
 impl<M: AnyMachine> Instance<M> {
-    pub(crate) fn new(state: M::State, recipe: Recipe<M>) -> Self {
+    pub(crate) fn new(state: M::State, factory: MachineFactory<M>) -> Self {
         let (sessions, history, outcome, last_executed) = Default::default();
         let context = Context::of(Setting::default());
-        recipe.controls.publish(context.setting, true);
+        factory.controls.publish(context.setting, true);
         Self {
             state,
             sessions,
-            recipe,
+            factory,
             history,
             context,
             outcome,
@@ -84,7 +84,7 @@ impl<M: AnyMachine> Instance<M> {
         check_edition::<M>(setting.edition)?;
         self.context.setting = setting;
         self.sessions = SessionTable::restore(sessions);
-        self.recipe.controls.publish(setting, self.sessions.is_empty());
+        self.factory.controls.publish(setting, self.sessions.is_empty());
         Ok(())
     }
 
@@ -116,7 +116,7 @@ impl<M: AnyMachine> Instance<M> {
             Ok(done) => done?,
             Err(panic) => panic!("{}{}", panic_text(&*panic), self.explain(entry, true)),
         }
-        self.recipe.controls.publish(self.context.setting, self.sessions.is_empty());
+        self.factory.controls.publish(self.context.setting, self.sessions.is_empty());
         Ok(self.calls)
     }
 
@@ -185,7 +185,7 @@ impl<M: AnyMachine> Instance<M> {
     fn renumber(&mut self, least: u64) {
         let Context { setting, index, .. } = &mut self.context;
         setting.offset = setting.offset.max(least.saturating_sub(index.0));
-        self.recipe.controls.note_renumbered(*index);
+        self.factory.controls.note_renumbered(*index);
     }
 
     /// Notes which call is next, and returns whether it is to be left out.
@@ -193,12 +193,12 @@ impl<M: AnyMachine> Instance<M> {
     fn is_skipped(&mut self, place: usize, entry: &[u8]) -> bool {
         self.place = place;
         self.context.place = place.saturating_sub(1);
-        self.recipe.controls.skips.has(self.context.index, place, entry)
+        self.factory.controls.skips.has(self.context.index, place, entry)
     }
 
     fn has_called(&mut self) {
         self.calls += 1;
-        self.recipe.observe(&self.state);
+        self.factory.observe(&self.state);
     }
 
     /// Takes the time of an entry, and wakes the machine if its alarm is due.
@@ -238,18 +238,18 @@ impl<M: AnyMachine> Instance<M> {
         check_version::<M>(version).map_err(Stop::Foreign)?;
         let first = self.context.version();
         while self.context.version() < version {
-            let Self { state, context, recipe, .. } = self;
+            let Self { state, context, factory, .. } = self;
             let before = context.setting;
             context.setting.version = before.version + 1;
             context.refusal = None;
-            let migrated = recipe.controls.pause_for(|| M::call_migrate(state, context, recipe));
+            let migrated = factory.controls.pause_for(|| M::call_migrate(state, context, factory));
             migrated.map_err(Stop::Failed)?;
             if let Some(reason) = context.refusal.take() {
                 context.setting = before;
                 // A replay must skip the entry: an earlier binary lacks the migration, and a later
                 // one may have a migration that succeeds.
                 if before.version == first {
-                    recipe.controls.skips.add(&[Skip::new(context.index, 1, entry)]);
+                    factory.controls.skips.add(&[Skip::new(context.index, 1, entry)]);
                 }
                 Outcome::NotUnderstood.put(&mut self.outcome);
                 let text =
@@ -272,7 +272,7 @@ impl<M: AnyMachine> Instance<M> {
         let name = M::NAME;
         let call = describe::call::<M>(entry, self.place);
         let advice =
-            self.recipe.controls.skips.advice(Skip::new(index, self.place, entry), is_panic);
+            self.factory.controls.skips.advice(Skip::new(index, self.place, entry), is_panic);
         format!("; `{name}` was applying entry {index}, {call}{advice}")
     }
 }

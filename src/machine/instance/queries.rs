@@ -27,7 +27,7 @@ impl<M: AnyMachine> Instance<M> {
                     match query.next().map(read::<M>) {
                         Some(Some(query)) => {
                             let answer = M::call_query(&self.state, query)?;
-                            put_answer::<M>(&answer, self.recipe.controls.checks_answers, outcome);
+                            put_answer::<M>(&answer, self.factory.controls.checks_answers, outcome);
                         }
                         Some(None) => Item::Unreadable.put(outcome),
                         None => {}
@@ -56,7 +56,7 @@ impl<M: AnyMachine> Instance<M> {
             }
             _ => self.query(bytes),
         };
-        let is_checked = self.recipe.controls.checks_answers;
+        let is_checked = self.factory.controls.checks_answers;
         Box::new(move || match rest {
             Some(rest) => outcome_of(|out| rest().map(|it| put_answer::<M>(&it, is_checked, out))),
             None => begun,

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use super::context::Context;
 use super::disk::DiskResult;
-use super::recipe::Recipe;
+use super::factory::MachineFactory;
 use crate::hash::StateHash;
 use crate::shape::Shape;
 
@@ -47,11 +47,11 @@ pub trait AnyMachine: Sealed + Sized + 'static {
 
     /// Builds an empty state machine that needs no directory.
     #[doc(hidden)]
-    fn build(recipe: Recipe<Self>) -> Box<dyn StateMachine>;
+    fn build(factory: MachineFactory<Self>) -> Box<dyn StateMachine>;
 
     /// Returns what opens the state machine on a thread of its own.
     #[doc(hidden)]
-    fn opener(recipe: Recipe<Self>) -> Arc<dyn MachineOpener>;
+    fn opener(factory: MachineFactory<Self>) -> Arc<dyn MachineOpener>;
 
     /// Returns the shape of what snapshots consist of.
     #[doc(hidden)]
@@ -97,7 +97,7 @@ pub trait AnyMachine: Sealed + Sized + 'static {
     fn call_migrate(
         state: &mut Self::State,
         context: &mut Context<Self>,
-        recipe: &Recipe<Self>,
+        factory: &MachineFactory<Self>,
     ) -> DiskResult;
 }
 

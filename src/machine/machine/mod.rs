@@ -6,7 +6,7 @@ pub(crate) mod any;
 pub(crate) mod context;
 pub(crate) mod controls;
 pub(crate) mod disk;
-pub(crate) mod recipe;
+pub(crate) mod factory;
 pub(crate) mod shapes;
 
 use serde::Serialize;

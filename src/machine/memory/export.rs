@@ -11,7 +11,7 @@ use jangada_engine::internal::{ExportedChunks, Spawner, catch_panics, panic_text
 
 use crate::fields::as_of;
 use crate::machine::Machine;
-use crate::machine::recipe::Arguments;
+use crate::machine::factory::Arguments;
 use crate::memory::{Replicated, cannot_be_stored, read_back};
 use crate::snapshot::Snapshot;
 
@@ -21,16 +21,16 @@ const READ_BACK_AT_ONCE: usize = 1 << 20;
 /// Returns the chunks of a snapshot. They end only when the check has passed, so the log is kept
 /// until then.
 pub(crate) fn export<M: Machine>(machine: &Replicated<M>) -> Result<ExportedChunks, String> {
-    let recipe = &machine.instance.recipe;
+    let factory = &machine.instance.factory;
     let version = machine.instance.setting().version;
-    let controls = recipe.controls.clone();
-    let arguments = recipe.arguments.clone();
+    let controls = factory.controls.clone();
+    let arguments = factory.arguments.clone();
     let collect_examples =
         move |state: &[u8]| controls.examples.in_states::<M>(version).look_at(state);
-    if let Some(cloner) = recipe.arguments.cloner {
-        let clone = recipe.controls.pause_for(|| cloner(&machine.instance.state));
+    if let Some(cloner) = factory.arguments.cloner {
+        let clone = factory.controls.pause_for(|| cloner(&machine.instance.state));
         let encode = machine.encoder();
-        return meanwhile(recipe.spawner, move || {
+        return meanwhile(factory.spawner, move || {
             let (snapshot, state) = encode((*clone).borrow())?;
             let hash = hash_of::<M>((*clone).borrow(), version);
             drop(clone);
@@ -39,8 +39,8 @@ pub(crate) fn export<M: Machine>(machine: &Replicated<M>) -> Result<ExportedChun
         });
     }
     let (mut snapshot, state) = machine.encode()?;
-    recipe.controls.pause_for(|| collect_examples(&state));
-    let spawner = recipe.spawner.filter(|_| state.len() > READ_BACK_AT_ONCE);
+    factory.controls.pause_for(|| collect_examples(&state));
+    let spawner = factory.spawner.filter(|_| state.len() > READ_BACK_AT_ONCE);
     let hash = machine.whole_hash();
     let check = move || check(&state, version, hash, &arguments).map(|()| None);
     let chunks = iter::from_fn(move || snapshot.next_bytes().map(Ok));

@@ -20,7 +20,7 @@ use crate::machine::Machine;
 use crate::machine::any::{AnyMachine, Handling, Rest, Sealed};
 use crate::machine::context::Context;
 use crate::machine::disk::DiskResult;
-use crate::machine::recipe::Recipe;
+use crate::machine::factory::MachineFactory;
 use crate::shape::{Shape, check_type};
 use crate::snapshot::{self, Head, Snapshot};
 use crate::{describe, memory, value};
@@ -29,7 +29,7 @@ use crate::{describe, memory, value};
 /// [`SandboxOptions::with_state_machine`](jangada_engine::SandboxOptions::with_state_machine) and
 /// for a `Replica`. Its commands come from a [`Client`](crate::Client).
 pub fn state_machine<M: Machine>() -> impl StateMachine {
-    Replicated::<M>::new(Recipe::default())
+    Replicated::<M>::new(MachineFactory::default())
 }
 
 pub(crate) struct Replicated<M: Machine> {
@@ -42,12 +42,12 @@ pub(crate) struct Replicated<M: Machine> {
 /// Collects the chunks of a snapshot.
 pub(crate) struct Restorer<M: Machine> {
     bytes: Vec<u8>,
-    recipe: Recipe<M>,
+    factory: MachineFactory<M>,
 }
 
 impl<M: Machine> Replicated<M> {
-    pub(crate) fn new(recipe: Recipe<M>) -> Self {
-        let instance = Instance::new(initial_state(&recipe), recipe);
+    pub(crate) fn new(factory: MachineFactory<M>) -> Self {
+        let instance = Instance::new(initial_state(&factory), factory);
         Self { instance, hash: LastHash::default(), is_hash_current: false }
     }
 
@@ -79,7 +79,7 @@ impl<M: Machine> Replicated<M> {
         (self.hash, self.is_hash_current) = Default::default();
         if is_founding {
             // The state may be from a snapshot of version 1, which lacks the `Since` fields.
-            self.instance.state = initial_state(&self.instance.recipe);
+            self.instance.state = initial_state(&self.instance.factory);
         }
     }
 
@@ -96,7 +96,7 @@ impl<M: Machine> Replicated<M> {
     /// Returns a snapshot, and the encoded state in it. The caller must [read that state
     /// back](read_back) before the log is dropped, or an unreadable snapshot would show too late.
     pub(crate) fn encode(&self) -> Result<(Snapshot, Bytes), String> {
-        self.instance.recipe.controls.pause_for(|| self.encoder()(&self.instance.state))
+        self.instance.factory.controls.pause_for(|| self.encoder()(&self.instance.state))
     }
 
     /// Returns what [encodes](Self::encode) the present state, or later a clone of it.
@@ -116,18 +116,18 @@ impl<M: Machine> Replicated<M> {
     }
 
     pub(crate) fn restorer(&self) -> Restorer<M> {
-        Restorer { bytes: Vec::new(), recipe: self.instance.recipe.clone() }
+        Restorer { bytes: Vec::new(), factory: self.instance.factory.clone() }
     }
 }
 
-fn initial_state<M: Machine>(recipe: &Recipe<M>) -> M {
-    let state = recipe.make(Path::new(""), || Ok(M::default()));
+fn initial_state<M: Machine>(factory: &MachineFactory<M>) -> M {
+    let state = factory.make(Path::new(""), || Ok(M::default()));
     state.expect("invariant: a state in memory is made without an error")
 }
 
 fn hash_of<M: Machine>(instance: &Instance<M>) -> StateHash {
     let hash = || as_of(instance.setting().version, || instance.state.state_hash());
-    instance.recipe.controls.pause_for(hash)
+    instance.factory.controls.pause_for(hash)
 }
 
 fn write<M: Machine>(state: &M, version: u32) -> Result<Vec<u8>, String> {
@@ -163,7 +163,7 @@ impl<M: Machine> StateMachine for Replicated<M> {
     }
 
     fn controls(&self) -> Option<Arc<dyn MachineControls>> {
-        Some(self.instance.recipe.controls.clone())
+        Some(self.instance.factory.controls.clone())
     }
 
     fn apply(&mut self, index: Index, entry: &Bytes) -> Bytes {
@@ -234,9 +234,9 @@ impl<M: Machine> Restorer<M> {
                 setting.version
             )
         })?;
-        let mut instance = Instance::new(self.recipe.set_up(state), self.recipe);
+        let mut instance = Instance::new(self.factory.set_up(state), self.factory);
         instance.resume(setting, head.sessions)?;
-        instance.recipe.observe(&instance.state);
+        instance.factory.observe(&instance.state);
         Ok(Replicated { instance, hash: head.hash, is_hash_current: false })
     }
 }
@@ -268,12 +268,12 @@ impl<M: Machine> AnyMachine for M {
     type Query = <M as Machine>::Query;
     type Answer = <M as Machine>::Answer;
 
-    fn build(recipe: Recipe<M>) -> Box<dyn StateMachine> {
-        Box::new(Replicated::new(recipe))
+    fn build(factory: MachineFactory<M>) -> Box<dyn StateMachine> {
+        Box::new(Replicated::new(factory))
     }
 
-    fn opener(recipe: Recipe<M>) -> Arc<dyn MachineOpener> {
-        Arc::new(threaded::Opener(recipe))
+    fn opener(factory: MachineFactory<M>) -> Arc<dyn MachineOpener> {
+        Arc::new(threaded::Opener(factory))
     }
 
     /// The shape is unknown if the machine encodes its snapshots itself, and is then not compared.
@@ -314,11 +314,15 @@ impl<M: Machine> AnyMachine for M {
 
     /// Passes the state through a snapshot before and after the migration. A server that has
     /// restarted lacks the fields that are not stored, so all others must lose them too.
-    fn call_migrate(state: &mut M, context: &mut Context<M>, recipe: &Recipe<M>) -> DiskResult {
-        *state = recipe.set_up(memory::as_stored(state, context.version() - 1)?);
+    fn call_migrate(
+        state: &mut M,
+        context: &mut Context<M>,
+        factory: &MachineFactory<M>,
+    ) -> DiskResult {
+        *state = factory.set_up(memory::as_stored(state, context.version() - 1)?);
         state.migrate(context);
         let version = context.version() - u32::from(context.refusal.is_some());
-        *state = recipe.set_up(memory::as_stored(state, version)?);
+        *state = factory.set_up(memory::as_stored(state, version)?);
         Ok(())
     }
 }

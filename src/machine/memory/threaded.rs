@@ -15,10 +15,10 @@ use super::export::export;
 use crate::backup::{Portable, Replaceable};
 use crate::instance::Instance;
 use crate::machine::Machine;
-use crate::machine::recipe::Recipe;
+use crate::machine::factory::MachineFactory;
 use crate::memory::{Replicated, Restorer};
 
-pub(crate) struct Opener<M: Machine>(pub(crate) Recipe<M>);
+pub(crate) struct Opener<M: Machine>(pub(crate) MachineFactory<M>);
 
 struct Open<M: Machine> {
     machine: Replicated<M>,
@@ -38,8 +38,8 @@ impl<M: Machine> MachineOpener for Opener<M> {
 impl<M: Machine> Replaceable for Open<M> {
     type Machine = M;
 
-    fn open(_: &Path, _: Uuid, recipe: Recipe<M>) -> Result<Self, String> {
-        Ok(Self { machine: Replicated::new(recipe), import: None })
+    fn open(_: &Path, _: Uuid, factory: MachineFactory<M>) -> Result<Self, String> {
+        Ok(Self { machine: Replicated::new(factory), import: None })
     }
 
     fn instance(&mut self) -> &mut Instance<M> {
@@ -47,9 +47,9 @@ impl<M: Machine> Replaceable for Open<M> {
     }
 
     fn emptied(self) -> Result<Self, String> {
-        let recipe = self.machine.instance.recipe.clone();
+        let factory = self.machine.instance.factory.clone();
         drop(self);
-        Self::open(Path::new(""), Uuid::nil(), recipe)
+        Self::open(Path::new(""), Uuid::nil(), factory)
     }
 
     /// Takes the other machine's state together with its hashes.

@@ -13,7 +13,7 @@ use jangada_engine::internal::{
     panic_text,
 };
 use jangada_machine::AnyMachine;
-use jangada_machine::internal::{Recipe, wire};
+use jangada_machine::internal::{MachineFactory, wire};
 use jangada_net::internal::lock;
 use jangada_raft::Index;
 use uuid::Uuid;
@@ -27,7 +27,7 @@ use super::state_report::{Editions, Question, Scan, StateReport};
 use super::whole_hash::Marker;
 
 pub(super) struct Opener<M: AnyMachine> {
-    recipe: Recipe<M>,
+    factory: MachineFactory<M>,
     proof: Arc<Proof>,
 }
 
@@ -37,24 +37,24 @@ struct Checked<M> {
 }
 
 impl<M: AnyMachine> Opener<M> {
-    pub(super) fn new(recipe: Recipe<M>, proof: Arc<Proof>) -> Self {
-        Self { recipe, proof }
+    pub(super) fn new(factory: MachineFactory<M>, proof: Arc<Proof>) -> Self {
+        Self { factory, proof }
     }
 }
 
 impl<M: AnyMachine> MachineOpener for Opener<M> {
     fn open(&self, directory: &Path, cluster: Uuid) -> Result<Box<dyn OpenMachine>, String> {
-        let records = Records::<M>::load(&self.recipe.controls, &self.proof);
+        let records = Records::<M>::load(&self.factory.controls, &self.proof);
         self.proof.loaded.send_replace(Some(records.as_ref().map(drop).map_err(String::clone)));
         let records = records?;
-        let mut recipe = self.recipe.clone();
-        recipe.rebuilds = !records.expected.is_empty()
+        let mut factory = self.factory.clone();
+        factory.rebuilds = !records.expected.is_empty()
             && records
                 .program
                 .as_ref()
                 .is_some_and(|it| it.fingerprint != fingerprint::<M>(&self.proof.environment));
-        let is_new_binary = recipe.rebuilds;
-        let mut checked = Checked { records, inner: M::opener(recipe).open(directory, cluster)? };
+        let is_new_binary = factory.rebuilds;
+        let mut checked = Checked { records, inner: M::opener(factory).open(directory, cluster)? };
         if is_new_binary && M::IS_ON_DISK {
             checked.warn_of_uncommitted()?;
         }
@@ -63,7 +63,7 @@ impl<M: AnyMachine> MachineOpener for Opener<M> {
     }
 
     fn temporary_directory(&self) -> Result<Box<dyn AsRef<Path>>, String> {
-        M::opener(self.recipe.clone()).temporary_directory()
+        M::opener(self.factory.clone()).temporary_directory()
     }
 
     fn gate(&self) -> Option<Arc<dyn Gate>> {

@@ -63,7 +63,7 @@ use jangada_engine::StateMachine;
 use jangada_engine::internal::Gate;
 use jangada_host::internal::Environment;
 use jangada_machine::AnyMachine;
-use jangada_machine::internal::{Arguments, Recipe, Unopened};
+use jangada_machine::internal::{Arguments, MachineFactory, Unopened};
 use jangada_net::internal::lock;
 use jangada_raft::{Index, ServerId};
 use jangada_storage::internal::DataPath;
@@ -127,14 +127,14 @@ impl Proof {
             is_export_failing: AtomicBool::new(false),
             loaded: watch::Sender::default(),
         });
-        let mut recipe = Recipe::<M>::new(arguments);
+        let mut factory = MachineFactory::<M>::new(arguments);
         let files = environment.files.clone();
-        recipe.spawner = environment.threads.spawner();
-        recipe.random = Some(environment.random.clone());
-        recipe.temporary_files = Arc::new(move |beside| files.temporary_file(beside));
-        let controls = recipe.controls.clone();
+        factory.spawner = environment.threads.spawner();
+        factory.random = Some(environment.random.clone());
+        factory.temporary_files = Arc::new(move |beside| files.temporary_file(beside));
+        let controls = factory.controls.clone();
         proof.rollout.controls.get_or_init(|| controls.clone());
-        let opener = Arc::new(checked::Opener::new(recipe, proof.clone()));
+        let opener = Arc::new(checked::Opener::new(factory, proof.clone()));
         (proof, move || Box::new(Unopened::<M>::with(controls.clone(), opener.clone())))
     }
 

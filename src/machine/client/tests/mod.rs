@@ -23,7 +23,7 @@ use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Change, ChangeKind, Watch};
-use crate::machine::recipe::Recipe;
+use crate::machine::factory::MachineFactory;
 use crate::value::{decode, encode};
 use crate::{AnyMachine, Client, Context, DiskMachine, DiskResult, Error, Machine, OnDisk, wire};
 
@@ -190,7 +190,7 @@ impl StateMachine for Released {
 }
 
 fn fresh<M: AnyMachine>() -> Box<dyn StateMachine> {
-    M::build(Recipe::default())
+    M::build(MachineFactory::default())
 }
 
 /// Returns the options of three servers that keep no entries behind their snapshots.

@@ -47,9 +47,9 @@ fn a_watch_has_what_reached_the_machine_after_the_state_that_was_read() {
 fn a_skipped_command_is_no_change() {
     let commands = [1, 2].map(|number| encode(&Command::Note(number)).unwrap());
     let request = wire::request(1, 1, commands.iter().map(|it| Item::Value(it)));
-    let recipe = Recipe::<Diary>::default();
-    recipe.controls.skips.add(&[Skip::new(Index(2), 1, &request)]);
-    let mut instance = Instance::new(Diary::default(), recipe);
+    let factory = MachineFactory::<Diary>::default();
+    factory.controls.skips.add(&[Skip::new(Index(2), 1, &request)]);
+    let mut instance = Instance::new(Diary::default(), factory);
     for (index, entry) in [(1, wire::open("diary")), (2, request)] {
         assert!(instance.apply(Index(index), &entry).is_ok());
     }

@@ -152,7 +152,9 @@ async fn work_of(server: &Proposer) -> Work {
 const CLUSTER: Uuid = Uuid::from_u128(7);
 
 fn open(directory: &Path) -> Box<dyn OpenMachine> {
-    Opener::<Journal>(crate::machine::recipe::Recipe::default()).open(directory, CLUSTER).unwrap()
+    Opener::<Journal>(crate::machine::factory::MachineFactory::default())
+        .open(directory, CLUSTER)
+        .unwrap()
 }
 
 /// Opens a new journal, and commits these lines, from entry 2 on.
@@ -201,7 +203,7 @@ fn machine_that_has_lost_its_files_is_empty() {
 fn state_of_another_cluster_is_refused_and_kept() {
     let directory = tempfile::tempdir().unwrap();
     drop(filled(directory.path(), &["a".to_owned()]));
-    let refusal = Opener::<Journal>(crate::machine::recipe::Recipe::default())
+    let refusal = Opener::<Journal>(crate::machine::factory::MachineFactory::default())
         .open(directory.path(), Uuid::nil())
         .err()
         .unwrap();

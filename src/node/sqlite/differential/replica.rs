@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use jangada_engine::internal::{Checkpoint, OpenMachine};
-use jangada_machine::internal::Recipe;
+use jangada_machine::internal::MachineFactory;
 use jangada_machine::internal::specimen::{decode, encode};
 use jangada_machine::internal::wire::{self, Item, Outcome};
 use jangada_raft::Index;
@@ -29,7 +29,7 @@ impl Replica {
     }
 
     fn open(directory: TempDir) -> Result<Self, String> {
-        let opener = Sqlite::<Harbor>::opener(Recipe::default());
+        let opener = Sqlite::<Harbor>::opener(MachineFactory::default());
         let machine = opener.open(directory.path(), Uuid::nil())?;
         Ok(Self { applied: machine.checkpoint().index, machine, directory })
     }

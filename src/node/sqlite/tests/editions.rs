@@ -3,7 +3,7 @@
 use jangada_engine::internal::{Checkpoint, MachineControls};
 use jangada_files::Timestamp;
 use jangada_machine::internal::specimen::{at_edition, decode, encode};
-use jangada_machine::internal::{Recipe, wire};
+use jangada_machine::internal::{MachineFactory, wire};
 use jangada_raft::Index;
 use uuid::Uuid;
 
@@ -160,14 +160,14 @@ fn edition_1_commits_a_violated_deferred_key_that_was_dropped() {
 
 #[test]
 fn format_4_has_the_edition_of_a_new_cluster() {
-    let recipe = Recipe::<Sqlite<Shop>>::default();
+    let factory = MachineFactory::<Sqlite<Shop>>::default();
     let now = &mut || Timestamp::from_nanos(TIME.as_nanos() as i64);
-    let first = recipe.controls.rewrite(wire::open(Shop::NAME), now);
-    let raise = recipe.controls.rewrite(wire::raise_edition(2), now);
-    assert!(recipe.controls.rewrite(wire::raise_edition(3), now).is_empty());
+    let first = factory.controls.rewrite(wire::open(Shop::NAME), now);
+    let raise = factory.controls.rewrite(wire::raise_edition(2), now);
+    assert!(factory.controls.rewrite(wire::raise_edition(3), now).is_empty());
 
     let directory = tempfile::tempdir().unwrap();
-    let mut machine = Sqlite::<Shop>::opener(recipe).open(directory.path(), Uuid::nil()).unwrap();
+    let mut machine = Sqlite::<Shop>::opener(factory).open(directory.path(), Uuid::nil()).unwrap();
     machine.apply(Index(1), &first).unwrap();
     machine.commit(Checkpoint { index: Index(1), fingerprint: None }).unwrap();
     let head = machine.export().unwrap().next().unwrap().unwrap();

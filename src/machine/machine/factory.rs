@@ -1,4 +1,4 @@
-//! A server creates a new state for its state machine at each start and each restore. A [`Recipe`]
+//! A server creates a new state for its state machine at each start and each restore. A [`MachineFactory`]
 //! holds what it needs for that: the application's constructor and setup function, the controls,
 //! and the observer that a simulation may add.
 
@@ -36,7 +36,7 @@ pub struct Arguments<S> {
 }
 
 /// Everything that one server needs to create its state machine. Clones share the controls.
-pub struct Recipe<M: AnyMachine> {
+pub struct MachineFactory<M: AnyMachine> {
     /// What the state machine shares with the thread of its server.
     pub controls: Arc<Controls>,
     /// Whether a state machine on disk begins from the snapshot, as one in memory does, so that its
@@ -53,8 +53,8 @@ pub struct Recipe<M: AnyMachine> {
     pub(crate) observer: Option<Observer<M::State>>,
 }
 
-impl<M: AnyMachine> Recipe<M> {
-    /// Returns a recipe with new controls and no observer.
+impl<M: AnyMachine> MachineFactory<M> {
+    /// Returns a factory with new controls and no observer.
     pub fn new(arguments: Arguments<M::State>) -> Self {
         Self {
             controls: Controls::of::<M>(),
@@ -110,13 +110,13 @@ impl<S> Clone for Arguments<S> {
     }
 }
 
-impl<M: AnyMachine> Default for Recipe<M> {
+impl<M: AnyMachine> Default for MachineFactory<M> {
     fn default() -> Self {
         Self::new(Arguments::default())
     }
 }
 
-impl<M: AnyMachine> Clone for Recipe<M> {
+impl<M: AnyMachine> Clone for MachineFactory<M> {
     fn clone(&self) -> Self {
         Self {
             controls: self.controls.clone(),
