@@ -61,13 +61,14 @@ impl Plan {
         for (era, most) in [14, 5].into_iter().enumerate().take(eras) {
             // In a short era the activities overlap more, and meet the founding.
             let length = most * *rng.pick(&[200, 1000]);
-            let uses = draw(USES, rng.range(most / 3..most), rng).into_iter().map(Action::Use);
-            let faults = draw(DISTURBANCES, rng.below(most), rng).into_iter().map(Action::Disturb);
+            let uses = choose(USES, rng.range(most / 3..most), rng).into_iter().map(Action::Use);
+            let faults =
+                choose(DISTURBANCES, rng.below(most), rng).into_iter().map(Action::Disturb);
             let mut actions: Vec<_> =
                 uses.chain(faults).map(|it| (rng.millis(0..length), it)).collect();
             actions.sort_by_key(|(at, _)| *at);
             if era + 1 < eras {
-                actions.push((Duration::ZERO, Action::Destroy(draw(DISASTERS, 1, rng)[0])));
+                actions.push((Duration::ZERO, Action::Destroy(choose(DISASTERS, 1, rng)[0])));
             }
             for (at, action) in actions {
                 steps.push(Step { number: steps.len() + 1, era, at, seed: rng.seed(), action });
@@ -104,7 +105,7 @@ impl Plan {
             };
             format!("step {}: {} {time}\n", step.number, step.name())
         };
-        let setup = format!("{}\n", Setup::draw(&mut Rng::new(self.seed)));
+        let setup = format!("{}\n", Setup::random(&mut Rng::new(self.seed)));
         [setup].into_iter().chain(self.steps.iter().map(line)).collect()
     }
 
@@ -150,7 +151,11 @@ impl Plan {
 
 /// Draws activities by their weights, from a part of the table. A run with few kinds has more of
 /// each, and so reaches states that an even mixture would not.
-fn draw<T>(table: &'static [Activity<T>], count: u64, rng: &mut Rng) -> Vec<&'static Activity<T>> {
+fn choose<T>(
+    table: &'static [Activity<T>],
+    count: u64,
+    rng: &mut Rng,
+) -> Vec<&'static Activity<T>> {
     let kinds: Vec<_> =
         [rng.pick(table)].into_iter().chain(table.iter().filter(|_| rng.chance(0.6))).collect();
     let lots: Vec<_> = kinds.into_iter().flat_map(|it| vec![it; it.weight as usize]).collect();

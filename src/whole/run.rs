@@ -44,7 +44,7 @@ impl Plan {
     async fn run_eras(&self, journal: Rc<Journal>) -> Check {
         let rng = &mut Rng::new(self.seed);
         let mut cluster =
-            Cluster::new(Setup::draw(rng), Network::new(rng.fork()), journal, archive::bucket);
+            Cluster::new(Setup::random(rng), Network::new(rng.fork()), journal, archive::bucket);
         operator::found(&cluster, rng)?;
         self.run_era(0, &cluster, rng).await?;
         for step in &self.steps {

@@ -59,7 +59,7 @@ pub(crate) struct Setup {
 }
 
 impl Setup {
-    pub(crate) fn draw(rng: &mut Rng) -> Self {
+    pub(crate) fn random(rng: &mut Rng) -> Self {
         let founders = (1..=*rng.pick(&[1, 1, 2, 3, 3, 3, 3, 3, 3, 5])).map(ServerId).collect();
         let init_level = rng.chance(0.3).then(|| 1 + rng.below(NEWEST_LEVEL.into()) as u32);
         let choices: [(&str, &[&str]); 9] = [

@@ -23,7 +23,7 @@ const DELAY: Duration = Duration::from_millis(500);
 const LONGEST_TIMEOUT: Duration = Duration::from_secs(8);
 
 pub(super) async fn run(other: &Cluster, rng: &mut Rng) -> Check {
-    let mut setup = Setup::draw(rng);
+    let mut setup = Setup::random(rng);
     setup.founders = (1..=3).map(ServerId).collect();
     setup.init_level = None;
     setup.has_archive = false;

@@ -99,7 +99,7 @@ async fn run(other: &Cluster, case: Case, rng: &mut Rng) -> Check {
 }
 
 fn setup(case: Case, rng: &mut Rng) -> Setup {
-    let mut setup = Setup::draw(rng);
+    let mut setup = Setup::random(rng);
     setup.founders = (1..=case.servers).map(ServerId).collect();
     setup.init_level = None;
     setup.has_replicas_file = false;

@@ -136,7 +136,7 @@ pub(super) async fn run(other: &Cluster, case: RecordCase, rng: &mut Rng) -> Che
 }
 
 fn setup(case: RecordCase, rng: &mut Rng) -> Setup {
-    let mut setup = Setup::draw(rng);
+    let mut setup = Setup::random(rng);
     setup.founders = (1..=case.servers).map(ServerId).collect();
     setup.init_level = None;
     setup.has_replicas_file = false;

@@ -29,7 +29,7 @@ fn outcome_of(
         let print: fn(String) = |line| eprint!("{line}");
         let journal = Rc::new(Journal::new(is_traced.then_some(print)));
         let network = Network::new(rng.fork());
-        let other = Cluster::new(Setup::draw(rng), network, journal.clone(), open_archive);
+        let other = Cluster::new(Setup::random(rng), network, journal.clone(), open_archive);
         journal.outcome_of(Box::pin(run(&other, rng))).await
     };
     jangada_engine::run(ClockKind::Virtual, main).unwrap()

@@ -301,7 +301,7 @@ mod tests {
     pub(super) fn simulate(seed: u64, test: impl AsyncFnOnce(&Cluster, &mut Rng) -> Check) {
         let work = async {
             let rng = &mut Rng::new(seed);
-            let setup = Setup::draw(rng);
+            let setup = Setup::random(rng);
             let network = Network::new(rng.fork());
             test(
                 &Cluster::new(setup, network, Rc::new(Journal::new(None)), crate::archive::bucket),

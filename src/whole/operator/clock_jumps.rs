@@ -97,7 +97,7 @@ fn no_archive(_: &Cluster, _: &mut Rng) -> Arc<dyn Bucket> {
 
 impl Trial {
     fn found(main: &Cluster, rng: &mut Rng) -> Check<Self> {
-        let mut setup = Setup::draw(rng);
+        let mut setup = Setup::random(rng);
         setup.founders = (1..=*rng.pick(&[1, 1, 1, 2, 3, 3])).map(ServerId).collect();
         setup.init_level = None;
         setup.has_archive = false;
@@ -317,7 +317,7 @@ mod tests {
         let main = async {
             let journal = Rc::new(Journal::new(None));
             let rng = &mut Rng::new(seed);
-            let setup = Setup::draw(rng);
+            let setup = Setup::random(rng);
             let network = Network::new(rng.fork());
             let cluster = Cluster::new(setup, network, journal.clone(), no_archive);
             journal.outcome_of(Box::pin(jump_clocks(&cluster, rng))).await

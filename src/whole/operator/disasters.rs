@@ -28,7 +28,7 @@ pub(crate) async fn restore_anew(old: &Cluster, rng: &mut Rng) -> Check<Cluster>
     let key = old.client(rng).create_key(&wanted).await.ok();
     let backup = tools::take_backup(old, rng).await?;
     switch_off(old).await;
-    let mut setup = Setup::draw(rng);
+    let mut setup = Setup::random(rng);
     setup.has_archive |= old.setup.has_archive;
     setup.has_rotated_secret = true;
     // Only a founding id keeps two clusters with one uuid apart.

@@ -104,7 +104,7 @@ impl Trial {
     async fn found(main: &Cluster, rng: &mut Rng) -> Check<Self> {
         let (servers, surviving) =
             *rng.pick(&[(3, 0), (3, 1), (3, 1), (3, 1), (5, 1), (5, 2), (5, 2)]);
-        let mut setup = Setup::draw(rng);
+        let mut setup = Setup::random(rng);
         setup.founders = (1..=servers).map(ServerId).collect();
         setup.init_level = None;
         setup.has_replicas_file = false;

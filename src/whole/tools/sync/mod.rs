@@ -52,7 +52,7 @@ pub(crate) async fn sync(cluster: &Cluster, rng: &mut Rng) -> Check {
             // An edit fails if it meets a file in place of a folder, or the reverse.
             let _ = user.edit(rng);
         }
-        let command = Rc::new(Command::draw(rng, DIR, &user.prefix));
+        let command = Rc::new(Command::random(rng, DIR, &user.prefix));
         if !command.job.down {
             user.disk.create_dir_all(DIR.as_ref()).expect("invariant: no edit replaces the top");
         }

@@ -39,7 +39,7 @@ pub(super) struct Rules {
 }
 
 impl Command {
-    pub(super) fn draw(rng: &mut Rng, dir: &str, prefix: &str) -> Self {
+    pub(super) fn random(rng: &mut Rng, dir: &str, prefix: &str) -> Self {
         let delete = rng.chance(0.5);
         let mut job = Synchronization {
             dir: dir.into(),

@@ -61,7 +61,7 @@ struct Page {
 
 impl User<'_> {
     pub(super) async fn fetch(&mut self) -> Check {
-        let fetch = self.draw_fetch();
+        let fetch = self.random_fetch();
         let curl = self.with_condition(fetch.request(), fetch.condition);
         let call = self.begin(&curl);
         let outcome = self.send(&curl).await?.map(|it| (Page::of(&it), index_of(&it)));
@@ -81,16 +81,16 @@ impl User<'_> {
         index.is_some_and(|index| self.cluster.history.state_at(index).index == state.index)
     }
 
-    fn draw_fetch(&mut self) -> Fetch {
-        let name = self.draw_used_name();
-        let offset = self.draw_offset(&name);
-        let length = self.draw_offset(&name);
+    fn random_fetch(&mut self) -> Fetch {
+        let name = self.random_used_name();
+        let offset = self.random_offset(&name);
+        let length = self.random_offset(&name);
         Fetch {
-            view: self.draw_view(),
+            view: self.random_view(),
             is_head: self.rng.chance(0.15),
             is_stat: self.rng.chance(0.2),
-            condition: self.draw_condition(&name, true),
-            modified_since: self.rng.chance(0.1).then(|| self.draw_second()),
+            condition: self.random_condition(&name, true),
+            modified_since: self.rng.chance(0.1).then(|| self.random_second()),
             range: match self.rng.below(12) {
                 0 | 1 => Some(ByteRange::From(offset)),
                 2 | 3 => Some(ByteRange::Between(offset, offset + length)),
@@ -98,7 +98,7 @@ impl User<'_> {
                 6 => Some(ByteRange::Several),
                 _ => None,
             },
-            if_range: self.rng.chance(0.2).then(|| self.draw_version(&name)),
+            if_range: self.rng.chance(0.2).then(|| self.random_version(&name)),
             wants_hash: self.rng.chance(0.3),
             name,
         }

@@ -17,43 +17,44 @@ use crate::users::names;
 pub(super) const NOON: i64 = 1_588_334_400;
 
 impl User<'_> {
-    pub(super) fn draw_change(&mut self) -> Change {
+    pub(super) fn random_change(&mut self) -> Change {
         let action = match self.rng.below(20) {
             0..7 => {
-                Action::Put { content: self.draw_content(), attributes: self.draw_attributes() }
+                Action::Put { content: self.random_content(), attributes: self.random_attributes() }
             }
-            7..11 => Action::Append { content: self.draw_content() },
+            7..11 => Action::Append { content: self.random_content() },
             11..13 => Action::Copy {
-                from: self.draw_used_name(),
-                attributes: self.rng.chance(0.5).then(|| self.draw_attributes()),
+                from: self.random_used_name(),
+                attributes: self.rng.chance(0.5).then(|| self.random_attributes()),
             },
-            13 => Action::SetAttributes { attributes: self.draw_attributes() },
-            14..16 => self.draw_rename(),
+            13 => Action::SetAttributes { attributes: self.random_attributes() },
+            14..16 => self.random_rename(),
             16 => Action::Delete,
             17 => {
                 let to = names::folder(self.rng);
                 return Change::new(&names::folder(self.rng), Action::RenameFolder { to });
             }
-            _ => return Change::new("", self.draw_deletions()),
+            _ => return Change::new("", self.random_deletions()),
         };
-        let name = if action.needs_file() { self.draw_used_name() } else { names::name(self.rng) };
+        let name =
+            if action.needs_file() { self.random_used_name() } else { names::name(self.rng) };
         self.last_name = Some(name.clone());
-        Change { condition: self.draw_condition(&name, action.needs_file()), name, action }
+        Change { condition: self.random_condition(&name, action.needs_file()), name, action }
     }
 
-    fn draw_rename(&mut self) -> Action {
+    fn random_rename(&mut self) -> Action {
         let to = names::name(self.rng);
         let target = match self.tool {
             _ if self.rng.chance(0.5) => Condition::Absent,
             Tool::Client => Condition::Always,
-            Tool::Curl => Condition::Is(self.draw_version(&to)),
+            Tool::Curl => Condition::Is(self.random_version(&to)),
         };
         Action::Rename { to, target }
     }
 
-    fn draw_deletions(&mut self) -> Action {
-        let names: Vec<_> = (0..self.rng.range(1..4)).map(|_| self.draw_used_name()).collect();
-        let mut files = (*self.draw_state().files).clone();
+    fn random_deletions(&mut self) -> Action {
+        let names: Vec<_> = (0..self.rng.range(1..4)).map(|_| self.random_used_name()).collect();
+        let mut files = (*self.random_state().files).clone();
         files.retain(|name, _| names.contains(name));
         if self.rng.chance(0.4) {
             // The user has a listing of the bucket that misses the latest change of each file.
@@ -73,22 +74,24 @@ impl User<'_> {
     }
 
     /// Draws a condition that the user's tool can express.
-    pub(super) fn draw_condition(&mut self, name: &str, needs_file: bool) -> Condition {
-        let version = self.draw_version(name);
+    pub(super) fn random_condition(&mut self, name: &str, needs_file: bool) -> Condition {
+        let version = self.random_version(name);
         let is_curl = self.tool == Tool::Curl;
         match self.rng.below(14) {
             0 => Condition::Absent,
             1..4 => Condition::Is(version),
             4 if is_curl => Condition::Exists,
             5 if is_curl => Condition::IsNot(version),
-            6 if is_curl && self.has_attributes() => Condition::UnmodifiedSince(self.draw_second()),
+            6 if is_curl && self.has_attributes() => {
+                Condition::UnmodifiedSince(self.random_second())
+            }
             7 if !is_curl && needs_file => Condition::Revision(version),
             _ => Condition::Always,
         }
     }
 
     /// Draws a name that probably has a file.
-    pub(super) fn draw_used_name(&mut self) -> String {
+    pub(super) fn random_used_name(&mut self) -> String {
         if let Some(name) = self.last_name.clone().filter(|_| self.rng.chance(0.4)) {
             return name;
         }
@@ -98,40 +101,40 @@ impl User<'_> {
     }
 
     /// Draws the current state, or a recent one.
-    fn draw_state(&mut self) -> Rc<State> {
+    fn random_state(&mut self) -> Rc<State> {
         let history = &self.cluster.history;
         let age = *self.rng.pick(&[0, 0, 0, 5, 20, 80]);
         history.state_at(history.committed().saturating_sub(age))
     }
 
     /// Draws a log index of this era, or one that the log has not reached.
-    pub(super) fn draw_index(&mut self) -> u64 {
-        self.draw_state().index.max(self.cluster.shared::<DamagedBefore>().0.get())
+    pub(super) fn random_index(&mut self) -> u64 {
+        self.random_state().index.max(self.cluster.shared::<DamagedBefore>().0.get())
             + self.rng.pick(&[0, 0, 0, 1, 2, 1000])
     }
 
-    pub(super) fn draw_version(&mut self, name: &str) -> Version {
-        self.draw_state().file(name).map_or((self.rng.uuid(), 1), File::version)
+    pub(super) fn random_version(&mut self, name: &str) -> Version {
+        self.random_state().file(name).map_or((self.rng.uuid(), 1), File::version)
     }
 
     /// Draws an offset at or near a border of the file with this name, or anywhere in it.
-    pub(super) fn draw_offset(&mut self, name: &str) -> u64 {
+    pub(super) fn random_offset(&mut self, name: &str) -> u64 {
         let size = self.size_of(name);
         let inside = self.rng.below(size + 1);
         *self.rng.pick(&[0, 1, inside, inside, inside, size.saturating_sub(1), size, size + 1])
     }
 
-    pub(super) fn draw_second(&mut self) -> i64 {
+    pub(super) fn random_second(&mut self) -> i64 {
         NOON - self.rng.below(2) as i64
     }
 
     /// Draws a content. One of more than a chunk takes another way through the server.
-    pub(super) fn draw_content(&mut self) -> Bytes {
+    pub(super) fn random_content(&mut self) -> Bytes {
         let large = CHUNK_BYTES + self.rng.range(1..100_000) as usize;
         if self.rng.chance(0.04) { self.rng.bytes(large) } else { names::content(self.rng) }
     }
 
-    pub(super) fn draw_attributes(&mut self) -> Attributes {
+    pub(super) fn random_attributes(&mut self) -> Attributes {
         let mut attributes = Attributes::default();
         let share = if self.has_attributes() { 0.6 } else { 0.15 };
         let rng = &mut *self.rng;

@@ -50,8 +50,8 @@ impl Listing<'_> {
 impl User<'_> {
     /// Lists with raw requests, in pages so short that the store changes between them.
     pub(super) async fn list_in_pages(&mut self) -> Check {
-        let prefix = self.draw_prefix();
-        let view = View { at: None, ..self.draw_view() };
+        let prefix = self.random_prefix();
+        let view = View { at: None, ..self.random_view() };
         let delimiter = *self.rng.pick(&[None, None, Some("/"), Some("/"), Some("ir"), Some("ç")]);
         let limit = self.rng.range(1..6) as usize;
         let mut listing = Listing { prefix: &prefix, delimiter, after: None, limit };
@@ -100,9 +100,9 @@ impl User<'_> {
     }
 
     pub(super) async fn list_with_client(&mut self) -> Check {
-        let prefix = self.draw_prefix();
+        let prefix = self.random_prefix();
         let is_one_level = self.rng.chance(0.5);
-        let consistency = self.draw_view().consistency;
+        let consistency = self.random_view().consistency;
         self.list(&prefix, is_one_level, consistency).await.map(drop)
     }
 
@@ -140,7 +140,7 @@ impl User<'_> {
     }
 
     /// Draws a prefix, which may end anywhere in a name.
-    pub(super) fn draw_prefix(&mut self) -> String {
+    pub(super) fn random_prefix(&mut self) -> String {
         let length = *self.rng.pick(&[0, 3, 6, 7, 7, 8, 10, 11, 40]);
         names::name(self.rng).chars().take(length).collect()
     }

@@ -81,7 +81,7 @@ fn mistakes(name: &str) -> Vec<(&'static str, Curl)> {
 
 impl User<'_> {
     pub(super) async fn blunder(&mut self) -> Check {
-        let mistakes = mistakes(&self.draw_used_name());
+        let mistakes = mistakes(&self.random_used_name());
         let (code, curl) = self.rng.pick(&mistakes);
         self.expect(curl, Some(code), "mistake_is_refused").await
     }

@@ -146,7 +146,7 @@ impl<'a> User<'a> {
     }
 
     async fn change_anything(&mut self) -> Check {
-        let change = self.draw_change();
+        let change = self.random_change();
         self.make(&change).await.map(drop)
     }
 

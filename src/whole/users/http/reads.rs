@@ -54,10 +54,10 @@ pub(super) fn details_of(name: &str, file: &File) -> FileDetails {
 }
 
 impl User<'_> {
-    pub(super) fn draw_view(&mut self) -> View {
+    pub(super) fn random_view(&mut self) -> View {
         use Consistency::{Lease, Linearizable, Stale};
         let consistency = *self.rng.pick(&[Linearizable, Linearizable, Lease, Stale]);
-        View { consistency, at: self.rng.chance(0.15).then(|| self.draw_index()) }
+        View { consistency, at: self.rng.chance(0.15).then(|| self.random_index()) }
     }
 
     /// Checks that a state which the view allows `explains` the answer to a read, or the code of
@@ -95,8 +95,8 @@ impl User<'_> {
     }
 
     pub(super) async fn stat(&mut self) -> Check {
-        let name = self.draw_used_name();
-        let view = self.draw_view();
+        let name = self.random_used_name();
+        let view = self.random_view();
         let call = self.begin(format_args!("stat `{name:.40}` in {view:?}"));
         let outcome =
             outcome::of_call(self.client.details(&name, view.at, view.consistency).await)?;
@@ -107,16 +107,16 @@ impl User<'_> {
     }
 
     pub(super) async fn download_anything(&mut self) -> Check {
-        let one = self.draw_used_name();
-        let other = self.draw_used_name();
+        let one = self.random_used_name();
+        let other = self.random_used_name();
         let name = max_by_key(one, other, |name| self.size_of(name));
-        let View { consistency, at } = self.draw_view();
+        let View { consistency, at } = self.random_view();
         let range = self.rng.chance(0.3).then(|| {
-            let start = self.draw_offset(&name);
-            let length = self.draw_offset(&name);
+            let start = self.random_offset(&name);
+            let length = self.random_offset(&name);
             start..if length == 0 { u64::MAX } else { start + length }
         });
-        let version = self.rng.chance(0.1).then(|| self.draw_version(&name));
+        let version = self.rng.chance(0.1).then(|| self.random_version(&name));
         let options = ReadOptions { at, range, consistency, version };
         if self.rng.chance(0.5) {
             return self.download(&name, options, Duration::ZERO).await.map(drop);

@@ -19,9 +19,10 @@ impl User<'_> {
     /// Puts a content that the client sends in parts, interrupts that, and has the client resume.
     pub(super) async fn put_in_parts(&mut self) -> Check {
         let size = PART_BYTES + 1 + names::size(self.rng);
-        let put = Action::Put { content: self.rng.bytes(size), attributes: self.draw_attributes() };
+        let put =
+            Action::Put { content: self.rng.bytes(size), attributes: self.random_attributes() };
         let mut change = Change::new(&names::name(self.rng), put);
-        change.condition = self.draw_condition(&change.name, false);
+        change.condition = self.random_condition(&change.name, false);
         let call = self.begin(&change);
         let timeout = self.rng.millis(0..300);
         let outcome = self.change_within(&change, timeout).await?;
@@ -36,7 +37,7 @@ impl User<'_> {
     pub(super) async fn upload_step_by_step(&mut self) -> Check {
         let name = names::name(self.rng);
         let size = self.rng.chance(0.5).then(|| names::size(self.rng) as u64);
-        let begin = Action::Begin { size, attributes: self.draw_attributes() };
+        let begin = Action::Begin { size, attributes: self.random_attributes() };
         let Ok(begun) = self.make(&Change::new(&name, begin)).await? else { return Ok(()) };
         let upload: Upload = from_value(begun).expect("invariant: the answer was checked");
         let mut sent = BTreeMap::<u32, (Part, Bytes)>::new();
@@ -46,7 +47,7 @@ impl User<'_> {
             match self.rng.below(16) {
                 0 => self.list_parts(&upload).await?,
                 1 => {
-                    let prefix = self.draw_prefix();
+                    let prefix = self.random_prefix();
                     self.list_uploads(&prefix).await.map(drop)?;
                 }
                 2 => {
@@ -54,7 +55,7 @@ impl User<'_> {
                         self.make(&Change::new(&name, Action::Abort { upload })).await?.is_err();
                 }
                 3..7 if !sent.is_empty() => {
-                    let completion = self.draw_completion(upload, &sent);
+                    let completion = self.random_completion(upload, &sent);
                     is_open &= self.make(&completion).await?.is_err();
                     // Without a key, the same completion would be taken for a repetition.
                     sent.clear();
@@ -69,7 +70,7 @@ impl User<'_> {
                 7..9 if !sent.is_empty() => break,
                 _ => {
                     let number = *self.rng.pick(&[1, 2, 3, 10_000]);
-                    let content = self.draw_content();
+                    let content = self.random_content();
                     let at = sent.range(..number).map(|(_, (part, _))| part.size).sum();
                     let put = Action::PutPart { upload, number, at, content: content.clone() };
                     if let Ok(part) = self.make(&Change::new(&name, put)).await? {
@@ -82,11 +83,11 @@ impl User<'_> {
         Ok(())
     }
 
-    fn draw_completion(&mut self, upload: Upload, sent: &BTreeMap<u32, (Part, Bytes)>) -> Change {
+    fn random_completion(&mut self, upload: Upload, sent: &BTreeMap<u32, (Part, Bytes)>) -> Change {
         let left_out = usize::from(sent.len() > 1 && self.rng.chance(0.2));
         let (parts, contents): (Vec<_>, Vec<_>) = sent.values().skip(left_out).cloned().unzip();
         let name = upload.name.clone();
-        let condition = self.draw_condition(&upload.name, false);
+        let condition = self.random_condition(&upload.name, false);
         let action = Action::Complete { upload, parts, content: contents.concat().into() };
         Change { name, condition, action }
     }

@@ -7,7 +7,7 @@ use jangada_files::Attributes;
 use tokio::time::Instant;
 
 use super::checksum::plain_etag;
-use super::object::{Object, draw_bucket, etag, has_attributes};
+use super::object::{Object, etag, has_attributes, random_bucket};
 use super::operation::{ACCESS_DENIED, NO_SUCH_KEY, Operation};
 use super::reply::Expected;
 use super::request::Sender;
@@ -17,7 +17,7 @@ use crate::users::names;
 
 /// An unsigned `GetObject`, which must not tell whether a private object exists.
 pub(super) fn get(rng: &mut Rng, now: &State) -> Operation {
-    let object = Object::draw_from(rng, now);
+    let object = Object::random_from(rng, now);
     let mut get = Operation::anonymous(Method::GET, &object.name);
     let name = object.name.clone();
     get.refuses(move |state| {
@@ -35,7 +35,7 @@ pub(super) fn get(rng: &mut Rng, now: &State) -> Operation {
 
 /// `PostObject`, with a file that just fits its policy, or is one byte too large.
 pub(super) fn post(rng: &mut Rng) -> Operation {
-    let object = Object::draw(rng);
+    let object = Object::random(rng);
     let content = names::content(rng);
     let size = content.len();
     let most_bytes = size.saturating_sub(usize::from(rng.chance(0.1)));
@@ -56,7 +56,7 @@ pub(super) fn post(rng: &mut Rng) -> Operation {
 /// A preflight. A server that cannot ask its leader goes by the rules that it has, which may be old.
 pub(super) fn preflight(rng: &mut Rng, now: &State) -> Operation {
     const TIMEOUT: Duration = Duration::from_secs(1);
-    let bucket = draw_bucket(rng);
+    let bucket = random_bucket(rng);
     let origins =
         move |state: &State| state.settings(bucket).cors.into_iter().flat_map(|it| it.origins);
     let origin =

@@ -134,7 +134,7 @@ fn versioning<'a>(state: &'a State, bucket: &str) -> Option<&'a String> {
 
 /// Reads a setting that always has its default, or tries to change it. No file may change.
 fn setting(rng: &mut Rng, bucket: &'static str) -> Operation {
-    let object = rng.chance(0.2).then(|| Object::draw_in(rng, bucket));
+    let object = rng.chance(0.2).then(|| Object::random_in(rng, bucket));
     let (path, all) =
         object.as_ref().map_or((bucket, &OF_BUCKETS[..]), |it| (&it.name, &OF_OBJECTS));
     let (method, subresource, body, outcome) = rng.pick(all).clone();

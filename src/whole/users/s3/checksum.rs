@@ -28,7 +28,7 @@ pub(super) struct Checksum {
 
 impl Algorithm {
     /// Draws an algorithm, or as often none.
-    pub(super) fn draw(rng: &mut Rng) -> Option<Self> {
+    pub(super) fn random(rng: &mut Rng) -> Option<Self> {
         rng.chance(0.5).then(|| *rng.pick(&ALGORITHMS))
     }
 

@@ -32,9 +32,14 @@ pub(super) enum Version {
 impl Conditions {
     /// Draws conditions, mostly none, for an object that is now this file. Adds their headers to a
     /// request, with a prefix for those on a source.
-    pub(super) fn draw(rng: &mut Rng, now: Option<&File>, prefix: &str, to: &mut Request) -> Self {
-        let mut draw = |chance, by_etag, by_time| {
-            let version = rng.chance(chance).then(|| Version::draw(rng, now))?;
+    pub(super) fn random(
+        rng: &mut Rng,
+        now: Option<&File>,
+        prefix: &str,
+        to: &mut Request,
+    ) -> Self {
+        let mut generate = |chance, by_etag, by_time| {
+            let version = rng.chance(chance).then(|| Version::generate(rng, now))?;
             let (name, value) = match &version {
                 Version::Any => (by_etag, "*".to_owned()),
                 Version::Etag(etag) if rng.chance(0.2) => (by_etag, format!("\"0\", {etag}")),
@@ -44,8 +49,8 @@ impl Conditions {
             to.header(&format!("{prefix}{name}"), value);
             Some(version)
         };
-        let is = draw(0.2, "if-match", "if-unmodified-since");
-        Self { is, is_not: draw(0.1, "if-none-match", "if-modified-since") }
+        let is = generate(0.2, "if-match", "if-unmodified-since");
+        Self { is, is_not: generate(0.1, "if-none-match", "if-modified-since") }
     }
 
     /// Returns why a write is refused if its object is this file, or is missing.
@@ -64,11 +69,11 @@ impl Conditions {
 }
 
 impl Version {
-    fn draw(rng: &mut Rng, now: Option<&File>) -> Self {
+    fn random(rng: &mut Rng, now: Option<&File>) -> Self {
         match rng.below(4) {
             0 => Self::Any,
             1 => Self::Until(now.map_or(1, modified).clamp(1, LATEST) - rng.below(2)),
-            _ => Self::Etag(draw_etag(rng, now)),
+            _ => Self::Etag(random_etag(rng, now)),
         }
     }
 
@@ -82,13 +87,13 @@ impl Version {
 }
 
 /// Draws an ETag, which is mostly that of this file.
-pub(super) fn draw_etag(rng: &mut Rng, now: Option<&File>) -> String {
+pub(super) fn random_etag(rng: &mut Rng, now: Option<&File>) -> String {
     now.filter(|_| rng.chance(0.8)).map_or_else(|| quoted("outdated"), etag)
 }
 
 impl Operation {
     /// Sometimes makes a write depend on the version of an object.
-    pub(super) fn draw_conditions(
+    pub(super) fn random_conditions(
         &mut self,
         rng: &mut Rng,
         now: &State,
@@ -96,7 +101,7 @@ impl Operation {
         on: &Object,
     ) {
         let name = on.name.clone();
-        let conditions = Conditions::draw(rng, now.file(&name), prefix, &mut self.request);
+        let conditions = Conditions::random(rng, now.file(&name), prefix, &mut self.request);
         self.refuses(move |state| conditions.refusal(state.file(&name)));
     }
 }

@@ -7,8 +7,8 @@ use http::Method;
 
 use super::User;
 use super::buckets::creates_record;
-use super::conditions::{Conditions, PRECONDITION_FAILED, Version, draw_etag};
-use super::object::{Object, draw_bucket, has_bucket, record};
+use super::conditions::{Conditions, PRECONDITION_FAILED, Version, random_etag};
+use super::object::{Object, has_bucket, random_bucket, record};
 use super::operation::{NO_SUCH_KEY, Operation};
 use super::reply::{Expected, Refusal};
 use crate::history::{File, State};
@@ -23,7 +23,7 @@ struct Deletion {
 }
 
 impl Deletion {
-    fn draw(rng: &mut Rng, now: &State, object: Object, conditions: Conditions) -> Self {
+    fn random(rng: &mut Rng, now: &State, object: Object, conditions: Conditions) -> Self {
         let size = now.file(&object.name).map_or(0, File::size) + rng.below(2);
         Self { object, conditions, size: rng.chance(0.1).then_some(size) }
     }
@@ -59,10 +59,10 @@ impl User<'_> {
     /// Deletes objects, and checks that their bucket outlasts them, even if another API made it.
     pub(super) async fn delete(&mut self) -> Check {
         let history = &self.cluster.history;
-        let bucket = draw_bucket(self.rng);
+        let bucket = random_bucket(self.rng);
         let now = history.latest();
-        let draw = if self.rng.chance(0.7) { one } else { many };
-        let operation = draw(self.rng, &now, bucket);
+        let generate = if self.rng.chance(0.7) { one } else { many };
+        let operation = generate(self.rng, &now, bucket);
         if self.call(operation).await?.is_none() || self.cluster.has_happened("fill-disk") {
             return Ok(());
         }
@@ -82,10 +82,10 @@ impl User<'_> {
 }
 
 fn one(rng: &mut Rng, now: &State, bucket: &'static str) -> Operation {
-    let object = Object::draw_in(rng, bucket);
+    let object = Object::random_in(rng, bucket);
     let mut delete = Operation::on(Method::DELETE, &object);
-    let conditions = Conditions::draw(rng, now.file(&object.name), "", &mut delete.request);
-    let deletion = Deletion::draw(rng, now, object, conditions);
+    let conditions = Conditions::random(rng, now.file(&object.name), "", &mut delete.request);
+    let deletion = Deletion::random(rng, now, object, conditions);
     if let Some(size) = deletion.size {
         delete.request.header("x-amz-if-match-size", size);
     }
@@ -98,10 +98,10 @@ fn many(rng: &mut Rng, now: &State, bucket: &'static str) -> Operation {
     let is_quiet = rng.chance(0.3);
     let mut by_name = BTreeMap::new();
     for _ in 0..rng.range(1..6) {
-        let object = Object::draw_in(rng, bucket);
-        let is = rng.chance(0.3).then(|| Version::Etag(draw_etag(rng, now.file(&object.name))));
+        let object = Object::random_in(rng, bucket);
+        let is = rng.chance(0.3).then(|| Version::Etag(random_etag(rng, now.file(&object.name))));
         let conditions = Conditions { is, is_not: None };
-        by_name.insert(object.name.clone(), Deletion::draw(rng, now, object, conditions));
+        by_name.insert(object.name.clone(), Deletion::random(rng, now, object, conditions));
     }
     let objects: String = by_name.values().map(Deletion::to_xml).collect();
     let document = format!("<Delete><Quiet>{is_quiet}</Quiet>{objects}</Delete>");

@@ -8,7 +8,7 @@ use percent_encoding::percent_decode_str;
 use uuid::Uuid;
 
 use super::User;
-use super::object::{draw_bucket, etag, modified, record};
+use super::object::{etag, modified, random_bucket, record};
 use super::operation::Operation;
 use super::reply::{Expected, Reply};
 use crate::history::State;
@@ -49,7 +49,7 @@ impl User<'_> {
         let parameter = if kind == Kind::Version2 { "start-after" } else { kind.marker().0 };
         let mut page = Page {
             kind,
-            bucket: draw_bucket(rng),
+            bucket: random_bucket(rng),
             prefix: rng.pick::<&str>(&["", "", "", "a", "dir", "dir/", "ação/"]),
             delimiter: rng.pick::<&str>(&["", "", "/", "/", "ir", "+"]),
             limit: *rng.pick(&[1, 2, 3, 1000]),

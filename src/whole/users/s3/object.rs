@@ -29,19 +29,19 @@ impl Object {
             || settings.public_acls && file.is_some_and(|it| it.attributes.has_public_acl())
     }
 
-    pub(super) fn draw(rng: &mut Rng) -> Self {
-        let bucket = draw_bucket(rng);
-        Self::draw_in(rng, bucket)
+    pub(super) fn random(rng: &mut Rng) -> Self {
+        let bucket = random_bucket(rng);
+        Self::random_in(rng, bucket)
     }
 
-    pub(super) fn draw_in(rng: &mut Rng, bucket: &'static str) -> Self {
+    pub(super) fn random_in(rng: &mut Rng, bucket: &'static str) -> Self {
         let key = if bucket == BUCKET { names::key(rng) } else { "a".to_owned() };
         Self { bucket, name: format!("{bucket}/{key}") }
     }
 
     /// Draws an object that is likely to exist.
-    pub(super) fn draw_from(rng: &mut Rng, state: &State) -> Self {
-        let mut object = Self::draw(rng);
+    pub(super) fn random_from(rng: &mut Rng, state: &State) -> Self {
+        let mut object = Self::random(rng);
         let prefix = format!("{}/", object.bucket);
         let is_object = |name: &&str| (1..=1024).contains(&(name.len() - prefix.len()));
         let all: Vec<_> = state.files_in(&prefix).map(|(name, _)| name).filter(is_object).collect();
@@ -56,7 +56,7 @@ impl Object {
     }
 }
 
-pub(super) fn draw_bucket(rng: &mut Rng) -> &'static str {
+pub(super) fn random_bucket(rng: &mut Rng) -> &'static str {
     if rng.chance(0.1) { SMALL_BUCKET } else { BUCKET }
 }
 
@@ -75,7 +75,7 @@ pub(super) fn encode_source(rng: &mut Rng, source: &str) -> String {
 }
 
 /// Draws attributes, and adds their headers to a request.
-pub(super) fn draw_attributes(rng: &mut Rng, request: &mut Request) -> Attributes {
+pub(super) fn random_attributes(rng: &mut Rng, request: &mut Request) -> Attributes {
     let mut attributes = Attributes::default();
     if rng.chance(0.5) {
         let content_type = attributes.content_type.insert(names::odd_content_type(rng));

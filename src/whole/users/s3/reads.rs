@@ -8,7 +8,7 @@ use http::Method;
 use jangada_s3::internal::signer::http_date;
 
 use super::checksum::{Algorithm, Checksum};
-use super::conditions::{Conditions, PRECONDITION_FAILED, draw_etag};
+use super::conditions::{Conditions, PRECONDITION_FAILED, random_etag};
 use super::object::{Object, etag, modified};
 use super::operation::Operation;
 use super::reply::{Expected, METADATA, Refusal};
@@ -27,7 +27,7 @@ enum Wanted {
 
 impl Wanted {
     /// Draws what is wanted of an object of this size, and adds it to a request.
-    fn draw(rng: &mut Rng, size: u64, request: &mut Request) -> Self {
+    fn random(rng: &mut Rng, size: u64, request: &mut Request) -> Self {
         let first = rng.below(size + 2);
         let length = rng.below(size + 2);
         let (wanted, range) = match rng.below(8) {
@@ -76,15 +76,15 @@ impl Wanted {
 
 /// `GetObject` or `HeadObject`.
 pub(super) fn get(rng: &mut Rng, now: &State) -> Operation {
-    let object = Object::draw_from(rng, now);
+    let object = Object::random_from(rng, now);
     let is_head = rng.chance(0.25);
     let mut get = Operation::on(if is_head { Method::HEAD } else { Method::GET }, &object);
     get.downloads = Some(object.clone());
     let file = now.file(&object.name);
     let request = &mut get.request;
-    let wanted = Wanted::draw(rng, file.map_or(0, File::size), request);
+    let wanted = Wanted::random(rng, file.map_or(0, File::size), request);
     let has_range = matches!(wanted, Wanted::Between(..) | Wanted::Last(_));
-    let if_range = (has_range && rng.chance(0.2)).then(|| draw_etag(rng, file));
+    let if_range = (has_range && rng.chance(0.2)).then(|| random_etag(rng, file));
     let wants_checksum = rng.chance(0.5);
     let as_type = rng.chance(0.1).then_some("text/csv");
     if let Some(etag) = &if_range {
@@ -135,7 +135,7 @@ fn with_headers(mut expected: Expected, file: &File) -> Expected {
 
 /// `GetObjectAttributes`.
 pub(super) fn attributes(rng: &mut Rng, now: &State) -> Operation {
-    let object = Object::draw_from(rng, now);
+    let object = Object::random_from(rng, now);
     let mut get = Operation::on(Method::GET, &object);
     get.request.parameter("attributes", "");
     get.request.header("x-amz-object-attributes", "ETag,Checksum,ObjectParts,ObjectSize");
@@ -157,7 +157,7 @@ fn reading(
     object: Object,
     read: impl Fn(&File) -> Result<Expected, Refusal> + Clone + 'static,
 ) -> Operation {
-    let conditions = Conditions::draw(rng, now.file(&object.name), "", &mut operation.request);
+    let conditions = Conditions::random(rng, now.file(&object.name), "", &mut operation.request);
     operation.needs_object(&object);
     let outcome = move |state: &State| {
         let file = state.file(&object.name)?;

@@ -10,10 +10,10 @@ use jangada_s3::internal::signer::xml_date;
 use serde_json::json;
 
 use super::buckets::covers;
-use super::object::draw_bucket;
+use super::object::random_bucket;
 use super::operation::{ACCESS_DENIED, NOT_IMPLEMENTED, Operation};
 use super::reply::Expected;
-use super::tags::draw_tag;
+use super::tags::random_tag;
 use crate::history::State;
 use crate::journal::EPOCH;
 use crate::random::Rng;
@@ -24,7 +24,7 @@ const DAY: u64 = 24 * 60 * 60;
 type Setting = (&'static str, Option<String>, Rc<dyn Fn(&mut BucketSettings)>);
 
 pub(super) fn any(rng: &mut Rng, now: &State, key: &AccessKey) -> Operation {
-    let bucket = draw_bucket(rng);
+    let bucket = random_bucket(rng);
     let setting: Setting = match rng.below(20) {
         0..4 => policy(rng, bucket),
         4..9 => lifecycle(rng),
@@ -74,7 +74,7 @@ fn policy(rng: &mut Rng, bucket: &str) -> Setting {
 fn lifecycle(rng: &mut Rng) -> Setting {
     let date = (EPOCH.as_secs() / DAY + u64::from(rng.chance(0.2))) * DAY;
     let prefix = *rng.pick(&["", "", "a"]);
-    let (tags, tag) = draw_tag(rng);
+    let (tags, tag) = random_tag(rng);
     let document = format!(
         "<LifecycleConfiguration><Rule><ID>old</ID><Status>Enabled</Status>\
          <Filter><And><Prefix>{prefix}</Prefix>{tag}</And></Filter>\

@@ -10,7 +10,7 @@ use crate::history::State;
 use crate::random::Rng;
 
 pub(super) fn any(rng: &mut Rng, now: &State) -> Operation {
-    let object = Object::draw_from(rng, now);
+    let object = Object::random_from(rng, now);
     match rng.below(10) {
         0..2 => get(object),
         2..5 => set_acl(now, object, rng.chance(0.7)),
@@ -21,7 +21,7 @@ pub(super) fn any(rng: &mut Rng, now: &State) -> Operation {
         }
         _ => {
             let mut put = Operation::on(Method::PUT, &object);
-            let (tags, tag) = draw_tag(rng);
+            let (tags, tag) = random_tag(rng);
             let document = format!("<Tagging><TagSet>{tag}</TagSet></Tagging>");
             put.request.parameter("tagging", "").body = document.into();
             amending(put, now, object, 200, move |it| set_tags(it, &tags))
@@ -30,7 +30,7 @@ pub(super) fn any(rng: &mut Rng, now: &State) -> Operation {
 }
 
 /// Draws one tag, and returns it with its XML.
-pub(super) fn draw_tag(rng: &mut Rng) -> (Tags, String) {
+pub(super) fn random_tag(rng: &mut Rng) -> (Tags, String) {
     let value = *rng.pick(&["draft", "draft", "draft", "a+b=c d"]);
     let xml = format!("<Tag><Key>kind</Key><Value>{value}</Value></Tag>");
     (Tags::from([("kind".to_owned(), value.to_owned())]), xml)

@@ -14,7 +14,7 @@ use uuid::Uuid;
 use super::User;
 use super::checksum::{Algorithm, Checksum, joined_etag, plain_etag};
 use super::conditions::Conditions;
-use super::object::{Object, draw_attributes, has_attributes, quoted};
+use super::object::{Object, has_attributes, quoted, random_attributes};
 use super::operation::Operation;
 use super::reply::{Expected, Refusal};
 use crate::history::{File, State};
@@ -89,10 +89,10 @@ impl User<'_> {
     }
 
     async fn begin_upload(&mut self) -> Check<Option<Rc<Upload>>> {
-        let object = Object::draw(self.rng);
-        let algorithm = Algorithm::draw(self.rng);
+        let object = Object::random(self.rng);
+        let algorithm = Algorithm::random(self.rng);
         let mut begin = Operation::on(Method::POST, &object);
-        let attributes = draw_attributes(self.rng, begin.request.parameter("uploads", ""));
+        let attributes = random_attributes(self.rng, begin.request.parameter("uploads", ""));
         let is_composite = match algorithm.map(|it| it.name) {
             Some("CRC32" | "CRC32C") => self.rng.chance(0.5),
             name => name != Some("CRC64NVME"),
@@ -142,7 +142,7 @@ impl User<'_> {
     async fn copy_part(&mut self, upload: &Rc<Upload>, number: u32) -> Check<Option<Bytes>> {
         let mut copy = upload.operation(Method::PUT);
         let now = self.cluster.history.latest();
-        let mut source = Source { name: copy.draw_source(self.rng, &now).name, range: None };
+        let mut source = Source { name: copy.random_source(self.rng, &now).name, range: None };
         if self.rng.chance(0.6) {
             let last = self.rng.below(now.file(&source.name).map_or(0, File::size) + 1);
             let first = self.rng.below(last + 1);
@@ -264,7 +264,7 @@ impl Upload {
             request.header(&checksum.algorithm.header(), &checksum.value);
             request.header("x-amz-mp-object-size", whole.len());
         }
-        let conditions = Conditions::draw(rng, now.file(&self.object.name), "", request);
+        let conditions = Conditions::random(rng, now.file(&self.object.name), "", request);
         self.add_rules_of_completion(&mut complete, parts, conditions);
 
         let mut attributes = self.attributes.clone();

@@ -5,7 +5,7 @@ use jangada_files::Access;
 use jangada_s3::internal::signer::xml_date;
 
 use super::checksum::{Algorithm, Checksum, plain_etag};
-use super::object::{Object, draw_attributes, encode_source, etag, has_attributes, modified};
+use super::object::{Object, encode_source, etag, has_attributes, modified, random_attributes};
 use super::operation::{NO_SUCH_KEY, Operation};
 use super::reply::Expected;
 use crate::history::{File, State};
@@ -13,11 +13,11 @@ use crate::random::Rng;
 use crate::users::names;
 
 pub(super) fn put(rng: &mut Rng, now: &State) -> Operation {
-    let object = if rng.chance(0.5) { Object::draw_from(rng, now) } else { Object::draw(rng) };
+    let object = if rng.chance(0.5) { Object::random_from(rng, now) } else { Object::random(rng) };
     let mut put = with_content(rng, now, &object, 0);
     let content = put.request.body.clone();
     let checksum = put.request.checksum.clone();
-    let mut attributes = draw_attributes(rng, &mut put.request);
+    let mut attributes = random_attributes(rng, &mut put.request);
     attributes.etag = Some(plain_etag(&content));
     attributes.checksum = checksum.as_ref().map(Checksum::to_stored);
     put.makes(move |it| {
@@ -28,7 +28,7 @@ pub(super) fn put(rng: &mut Rng, now: &State) -> Operation {
 
 /// Appends at an offset, which must be the size of the object. One at 0 may also create it.
 pub(super) fn append(rng: &mut Rng, now: &State) -> Operation {
-    let object = Object::draw_from(rng, now);
+    let object = Object::random_from(rng, now);
     let offset = now.file(&object.name).map_or(0, File::size) + u64::from(rng.chance(0.1));
     let mut append = with_content(rng, now, &object, offset);
     append.request.header("x-amz-write-offset-bytes", offset);
@@ -61,11 +61,11 @@ fn with_content(rng: &mut Rng, now: &State, object: &Object, offset: u64) -> Ope
     // A job that runs again stores what the object has already.
     let same = now.file(&object.name).filter(|it| it.size() < 1000 && rng.chance(0.5));
     let content = same.map_or_else(|| names::content(rng), |it| it.content.clone());
-    let algorithm = Algorithm::draw(rng);
+    let algorithm = Algorithm::random(rng);
     let mut put = Operation::on(Method::PUT, object);
     let size = offset + content.len() as u64;
     put.request.content(rng, content, algorithm);
-    put.draw_conditions(rng, now, "", object);
+    put.random_conditions(rng, now, "", object);
     put.needs_size(move |_| Some(size));
     put
 }
@@ -75,14 +75,14 @@ fn stored(file: &File, checksum: Option<&Checksum>) -> Expected {
 }
 
 pub(super) fn copy(rng: &mut Rng, now: &State) -> Operation {
-    let target = Object::draw(rng);
-    let algorithm = Algorithm::draw(rng);
+    let target = Object::random(rng);
+    let algorithm = Algorithm::random(rng);
     let mut copy = Operation::on(Method::PUT, &target);
-    let source = copy.draw_source(rng, now);
-    copy.draw_conditions(rng, now, "", &target);
-    let replacement = rng
-        .chance(0.4)
-        .then(|| draw_attributes(rng, copy.request.header("x-amz-metadata-directive", "REPLACE")));
+    let source = copy.random_source(rng, now);
+    copy.random_conditions(rng, now, "", &target);
+    let replacement = rng.chance(0.4).then(|| {
+        random_attributes(rng, copy.request.header("x-amz-metadata-directive", "REPLACE"))
+    });
     if let Some(algorithm) = algorithm {
         copy.request.header("x-amz-checksum-algorithm", algorithm.name);
     } else if replacement.is_none() && source.name == target.name {
@@ -112,8 +112,8 @@ pub(super) fn copy(rng: &mut Rng, now: &State) -> Operation {
 }
 
 pub(super) fn rename(rng: &mut Rng, now: &State) -> Operation {
-    let source = Object::draw_from(rng, now);
-    let target = Object::draw_in(rng, source.bucket);
+    let source = Object::random_from(rng, now);
+    let target = Object::random_in(rng, source.bucket);
     let mut rename = Operation::on(Method::PUT, &target);
     let key = source.key();
     let spelling = names::one_of(rng, &[key, &format!("/{key}"), &format!("/{}", source.name)]);
@@ -123,8 +123,8 @@ pub(super) fn rename(rng: &mut Rng, now: &State) -> Operation {
         rename.request.header("x-amz-client-token", rng.uuid());
     }
     rename.needs_object(&source);
-    rename.draw_conditions(rng, now, "x-amz-rename-source-", &source);
-    rename.draw_conditions(rng, now, "", &target);
+    rename.random_conditions(rng, now, "x-amz-rename-source-", &source);
+    rename.random_conditions(rng, now, "", &target);
     let stays = source.name == target.name;
     rename.answers(move |_| stays.then(|| Expected::status(200))).makes(move |it| {
         let old = it.before.file(&source.name)?;
@@ -139,14 +139,14 @@ pub(super) fn rename(rng: &mut Rng, now: &State) -> Operation {
 
 impl Operation {
     /// Draws the object that a request copies from, and sometimes conditions on it.
-    pub(super) fn draw_source(&mut self, rng: &mut Rng, now: &State) -> Object {
-        let source = Object::draw_from(rng, now);
+    pub(super) fn random_source(&mut self, rng: &mut Rng, now: &State) -> Object {
+        let source = Object::random_from(rng, now);
         let (start, end) = *rng.pick(&[("", ""), ("/", ""), ("", "?versionId=null")]);
         let path = encode_source(rng, &source.name);
         self.request.header("x-amz-copy-source", format!("{start}{path}{end}"));
         self.needs_bucket(source.bucket, Access::Read);
         self.needs_object(&source);
-        self.draw_conditions(rng, now, "x-amz-copy-source-", &source);
+        self.random_conditions(rng, now, "x-amz-copy-source-", &source);
         source
     }
 }

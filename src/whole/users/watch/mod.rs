@@ -99,7 +99,7 @@ impl<'a> Audit<'a> {
     }
 }
 
-fn draw_prefix(rng: &mut Rng) -> String {
+fn random_prefix(rng: &mut Rng) -> String {
     match rng.below(6) {
         0 => names::name(rng),
         1 => names::folder(rng),
@@ -109,7 +109,7 @@ fn draw_prefix(rng: &mut Rng) -> String {
 }
 
 /// Draws an index of this era to watch from, or `None` for now.
-fn draw_start(cluster: &Cluster, rng: &mut Rng) -> Option<u64> {
+fn random_start(cluster: &Cluster, rng: &mut Rng) -> Option<u64> {
     let history = &cluster.history;
     rng.chance(0.5).then(|| rng.range(history.first_index()..history.committed() + 1))
 }

@@ -12,7 +12,7 @@ use serde_json::Value;
 use tokio::time::{sleep, timeout};
 use tokio::try_join;
 
-use super::{Audit, draw_prefix, draw_start};
+use super::{Audit, random_prefix, random_start};
 use crate::cluster::machine::Machine;
 use crate::cluster::{Cluster, Port};
 use crate::random::Rng;
@@ -58,8 +58,8 @@ pub(crate) async fn page(cluster: &Cluster, rng: &mut Rng) -> Check {
 
 /// Listens for some seconds, at one server after the other.
 async fn tab(cluster: &Cluster, rng: &mut Rng) -> Check {
-    let prefix = draw_prefix(rng);
-    let position = draw_start(cluster, rng);
+    let prefix = random_prefix(rng);
+    let position = random_start(cluster, rng);
     let from = position.map(|index| format!("&from={index}")).unwrap_or_default();
     let target = format!("/v1/watch?prefix={}{from}", escape(&prefix));
     let agent = *rng.pick(&["Mozilla/5.0", "curl/8"]);

@@ -7,7 +7,7 @@ use jangada_client::{Client, Error, Watch};
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
-use super::{Audit, draw_prefix, draw_start};
+use super::{Audit, random_prefix, random_start};
 use crate::cluster::Cluster;
 use crate::random::Rng;
 use crate::violation::{Check, Violation, ensure};
@@ -33,8 +33,8 @@ pub(crate) async fn program(cluster: &Cluster, rng: &mut Rng) -> Check {
         watch_in_vain(cluster, &client, history.committed() + 1_000_000).await?;
     }
 
-    let prefix = draw_prefix(rng);
-    let from = draw_start(cluster, rng);
+    let prefix = random_prefix(rng);
+    let from = random_start(cluster, rng);
     let began = history.committed();
     let opening = Audit::new(cluster, &prefix, [from.unwrap_or(began)]);
     let mut watch = match client.watch(from, &prefix).await {
