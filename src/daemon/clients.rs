@@ -15,15 +15,15 @@ use jangada_host::internal::{Code, Owner, Problem, Reservation, Shared};
 const MAX_WRITERS: usize = 16;
 
 /// How long the servers may take to tell each other of a deletion that was just answered.
-const ROOM_DELAY: Duration = Duration::from_millis(600);
+const SPACE_CHECK_DELAY: Duration = Duration::from_millis(600);
 
 /// How many such delays a content waits at most for the space of what was deleted. If that takes
 /// longer, as on a large disk, the content is sent meanwhile.
-const ROOM_CHECKS: u32 = 8;
+const SPACE_CHECKS: u32 = 8;
 
 /// If a leader refuses a chunk of an upload for lack of room, there is less than this: the chunk,
 /// and those that one server has in flight.
-const UPLOAD_ROOM: u64 = 5 << 20;
+const UPLOAD_SPACE: u64 = 5 << 20;
 
 /// The clients with which one worker reads and changes the file store.
 pub(crate) struct StoreClients {
@@ -101,14 +101,14 @@ impl StoreClients {
     }
 
     /// Says why a content of this length does not fit on the disks of a majority, if it does not.
-    pub(crate) async fn check_room(&self, length: u64) -> Option<String> {
+    pub(crate) async fn check_free_space(&self, length: u64) -> Option<String> {
         let admin = &self.shared.admin;
-        admin.lack_of_room(length, false).await.ok()??;
-        for _ in 0..ROOM_CHECKS {
-            tokio::time::sleep(ROOM_DELAY).await;
-            let disks = admin.lack_of_room(length, false).await.ok()??;
+        admin.lack_of_space(length, false).await.ok()??;
+        for _ in 0..SPACE_CHECKS {
+            tokio::time::sleep(SPACE_CHECK_DELAY).await;
+            let disks = admin.lack_of_space(length, false).await.ok()??;
             // Refuse only if the space that the latest deletions will free is not enough either.
-            if admin.lack_of_room(length, true).await.ok()?.is_some() {
+            if admin.lack_of_space(length, true).await.ok()?.is_some() {
                 return Some(format!(
                     "{} do not fit: {disks}. Every server holds all files: delete some, or enlarge \
                      the disks. A deleted file may keep its space for a minute after its last read",
@@ -122,6 +122,6 @@ impl StoreClients {
     /// Names the disks that have no room for the chunks of an upload, if those of a majority have
     /// none. The refusal of a leader cannot name them.
     pub(crate) async fn full_disks(&self) -> Option<String> {
-        self.shared.admin.lack_of_room(UPLOAD_ROOM, false).await.ok()?
+        self.shared.admin.lack_of_space(UPLOAD_SPACE, false).await.ok()?
     }
 }

@@ -60,7 +60,7 @@ pub mod prelude {
     #[cfg(feature = "tcp")]
     pub use crate::replica::archive::ReplicaHandleArchiveExt as _;
     #[cfg(feature = "tcp")]
-    pub use crate::replica::free_space::ReplicaHandleRoomExt as _;
+    pub use crate::replica::free_space::ReplicaHandleFreeSpaceExt as _;
     #[cfg(feature = "tcp")]
     pub use crate::replica::on_thread::ReplicaHandleBesideExt as _;
     #[cfg(feature = "tcp")]

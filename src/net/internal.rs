@@ -1,7 +1,7 @@
 //! The other crates of the workspace need these items of `jangada-net`. They are not part of the
 //! public API, and may change in any release.
 
-pub use crate::free_space::Room;
+pub use crate::free_space::FreeSpace;
 #[cfg(feature = "tcp")]
 pub use crate::hosts::host_of;
 pub use crate::link_rule::LinkOutcome;

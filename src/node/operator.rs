@@ -97,7 +97,7 @@ impl Operator {
                 if count > *failed.get_or_insert(count) {
                     return Some(Err(Missed::Refused(reason)));
                 }
-                let is_full = || server.has_no_room().then(|| "the disk is full".to_owned());
+                let is_full = || server.is_disk_full().then(|| "the disk is full".to_owned());
                 if Instant::now() >= deadline
                     && let Some(why) = server.closed_because().or_else(is_full)
                 {

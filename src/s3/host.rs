@@ -68,7 +68,7 @@ pub trait Host {
 
     /// Says why a content of this length does not fit on the disks, if that is known.
     #[doc(hidden)]
-    fn check_room(&self, _length: u64) -> Pin<Box<dyn Future<Output = Option<String>> + '_>> {
+    fn check_free_space(&self, _length: u64) -> Pin<Box<dyn Future<Output = Option<String>> + '_>> {
         Box::pin(async { None })
     }
 

@@ -275,12 +275,12 @@ pub trait Storage: ChunkReader {
     /// Asks the disk how many bytes of large entries still fit, if it can tell. Some space is held
     /// back for small entries. While space is short, the storage works harder to free some.
     #[doc(hidden)]
-    fn measure_room(&mut self) -> Option<u64> {
+    fn measure_free_space(&mut self) -> Option<u64> {
         None
     }
 
     /// Returns whether a snapshot should be saved now and the whole log compacted: because a disk
-    /// with little room gains much, or because a replaced chunk was a part of the log. `unsaved` is
+    /// with little free space gains much, or because a replaced chunk was a part of the log. `unsaved` is
     /// the size of the entries after the latest snapshot.
     #[doc(hidden)]
     fn prepare_to_shrink_log(&mut self, _unsaved: u64) -> bool {
@@ -494,8 +494,8 @@ impl<S: Storage + 'static> Storage for Rc<RefCell<S>> {
         self.borrow().reserve_bytes()
     }
 
-    fn measure_room(&mut self) -> Option<u64> {
-        self.borrow_mut().measure_room()
+    fn measure_free_space(&mut self) -> Option<u64> {
+        self.borrow_mut().measure_free_space()
     }
 
     fn prepare_to_shrink_log(&mut self, unsaved: u64) -> bool {

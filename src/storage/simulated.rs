@@ -29,7 +29,7 @@ struct Medium {
     faults: Faults,
     /// How many bytes of files fit, with the reserve. `None` until the disk runs low for the first
     /// time: it has no reserve before.
-    room: Option<u64>,
+    capacity: Option<u64>,
     rng: ChaCha8Rng,
 }
 
@@ -60,7 +60,7 @@ impl SimulatedDisk {
             batch: None,
             speed: DiskSpeed::default(),
             faults: Faults::default(),
-            room: None,
+            capacity: None,
             rng,
         })))
     }
@@ -81,21 +81,21 @@ impl SimulatedDisk {
     /// Leaves no space but the reserve.
     pub(super) fn run_low(&self) {
         let medium = &mut *self.0.borrow_mut();
-        let room = medium.used() + reserve_bytes();
-        medium.room = Some(medium.room.unwrap_or(u64::MAX).min(room));
+        let capacity = medium.used() + reserve_bytes();
+        medium.capacity = Some(medium.capacity.unwrap_or(u64::MAX).min(capacity));
     }
 
     /// Gives the disk unlimited space again.
     pub(super) fn free(&self) {
         let medium = &mut *self.0.borrow_mut();
         medium.faults.full = false;
-        medium.room = medium.room.map(|_| u64::MAX);
+        medium.capacity = medium.capacity.map(|_| u64::MAX);
     }
 
     /// Returns whether there is no space, except perhaps for the reserve.
     pub(super) fn is_full(&self) -> bool {
         let medium = self.0.borrow();
-        medium.faults.full || medium.room.is_some_and(|room| room < u64::MAX)
+        medium.faults.full || medium.capacity.is_some_and(|capacity| capacity < u64::MAX)
     }
 
     /// Loses the batch in flight, or tears it if this was requested.
@@ -228,12 +228,14 @@ impl Disk for SimulatedDisk {
 
     fn reserve(&self) -> Option<u64> {
         let medium = self.0.borrow();
-        medium.room.map(|room| room.saturating_sub(medium.used()).min(reserve_bytes()))
+        medium.capacity.map(|capacity| capacity.saturating_sub(medium.used()).min(reserve_bytes()))
     }
 
     fn space(&self) -> Option<(u64, u64)> {
         let medium = self.0.borrow();
-        medium.room.map(|room| (room.saturating_sub(medium.used() + reserve_bytes()), room))
+        medium
+            .capacity
+            .map(|capacity| (capacity.saturating_sub(medium.used() + reserve_bytes()), capacity))
     }
 }
 
@@ -251,7 +253,7 @@ impl Medium {
     /// Returns whether the files that these changes create fit. As on a real disk, only urgent
     /// files may use the reserve, and writes to existing files need no further space.
     fn has_space_for(&self, changes: &[Change]) -> bool {
-        let Some(room) = self.room else { return true };
+        let Some(capacity) = self.capacity else { return true };
         let mut created = 0;
         let mut removed = 0;
         let mut reserve = 0;
@@ -269,7 +271,7 @@ impl Medium {
                 Change::Write { .. } => {}
             }
         }
-        created == 0 || (self.used() + created + reserve).saturating_sub(removed) <= room
+        created == 0 || (self.used() + created + reserve).saturating_sub(removed) <= capacity
     }
 
     fn end_batch(&mut self) -> Option<Outcome> {

@@ -283,8 +283,8 @@ impl Host for PortHost {
         self.store.chunk_memory(Owner::access_key(access_key))
     }
 
-    fn check_room(&self, length: u64) -> Pin<Box<dyn Future<Output = Option<String>> + '_>> {
-        Box::pin(self.store.check_room(length))
+    fn check_free_space(&self, length: u64) -> Pin<Box<dyn Future<Output = Option<String>> + '_>> {
+        Box::pin(self.store.check_free_space(length))
     }
 
     fn full_disks(&self) -> Pin<Box<dyn Future<Output = Option<String>> + '_>> {

@@ -44,7 +44,7 @@ pub(crate) trait ClientTransport {
     }
 
     /// Returns whether the disk of a server is known to be nearly full after so many more bytes.
-    fn is_short_of_room(&self, _rest: u64) -> bool {
+    fn is_short_of_space(&self, _rest: u64) -> bool {
         false
     }
 

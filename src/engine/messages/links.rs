@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use jangada_net::internal::Room;
+use jangada_net::internal::FreeSpace;
 use jangada_net::{Attachment, Audit};
 use jangada_raft::{Configuration, Index, MachineName, Message, ServerId};
 use jangada_storage::StorageError;
@@ -23,13 +23,13 @@ pub(crate) trait Links {
     fn is_busy(&self, from: ServerId, to: ServerId, within: Duration) -> bool;
 
     /// Broadcasts a server's free disk space. The message may be lost.
-    fn tell_room(&self, _from: ServerId, _room: Room) {}
+    fn report_free_space(&self, _from: ServerId, _free_space: FreeSpace) {}
 
     /// Counts a large command that was refused before the disks are full.
-    fn count_lack_of_room(&self) {}
+    fn count_lack_of_space(&self) {}
 
     /// Returns the free space that a server last reported. This also works for the local server.
-    fn room_of(&self, _server: ServerId) -> Option<Room> {
+    fn free_space_of(&self, _server: ServerId) -> Option<FreeSpace> {
         None
     }
 

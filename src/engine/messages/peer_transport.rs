@@ -6,7 +6,7 @@ use std::time::Duration;
 
 #[cfg(feature = "tcp")]
 use jangada_net::Peers;
-use jangada_net::internal::Room;
+use jangada_net::internal::FreeSpace;
 #[cfg(feature = "tcp")]
 use jangada_net::internal::{Founding, Machines, PeersExt};
 use jangada_net::{Attachment, Audit, CallError, Request};
@@ -38,13 +38,13 @@ pub trait PeerTransport: Send + Sync {
         false
     }
 
-    /// Tells all servers how much room this one's disk has, if the transport can.
+    /// Tells all servers how much free space this one's disk has, if the transport can.
     #[doc(hidden)]
-    fn tell_room(&self, _room: Room) {}
+    fn report_free_space(&self, _free_space: FreeSpace) {}
 
-    /// Returns what a server has last reported about the room on its disk, this server included.
+    /// Returns what a server has last reported about the free space on its disk, this server included.
     #[doc(hidden)]
-    fn room_of(&self, _server: ServerId) -> Option<Room> {
+    fn free_space_of(&self, _server: ServerId) -> Option<FreeSpace> {
         None
     }
 
@@ -100,12 +100,12 @@ impl PeerTransport for Peers {
         Peers::is_sending(self, to, within)
     }
 
-    fn tell_room(&self, room: Room) {
-        PeersExt::tell_room(self, room);
+    fn report_free_space(&self, free_space: FreeSpace) {
+        PeersExt::report_free_space(self, free_space);
     }
 
-    fn room_of(&self, server: ServerId) -> Option<Room> {
-        PeersExt::room_of(self, server)
+    fn free_space_of(&self, server: ServerId) -> Option<FreeSpace> {
+        PeersExt::free_space_of(self, server)
     }
 
     fn tell_date(&self, date: Duration) {

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jangada_net::internal::prelude::*;
-use jangada_net::internal::{LinkOutcome, Room};
+use jangada_net::internal::{FreeSpace, LinkOutcome};
 use jangada_net::{Attachment, Audit, CallError, LinkRule};
 use jangada_raft::{
     Configuration, HandoverRefusal, Index, Message, Refusal, RoleKind, ServerId, Time,
@@ -100,7 +100,7 @@ struct Endpoint {
     /// The cluster that it belongs to.
     cluster: Uuid,
     /// What it has last told of its disk since it started.
-    room: Option<Room>,
+    free_space: Option<FreeSpace>,
     /// The date that it has last told, and when.
     date: Option<(Duration, Time)>,
 }
@@ -232,7 +232,7 @@ impl Network {
         running.shared().end();
         endpoint.incarnation += 1;
         endpoint.held.clear();
-        endpoint.room = None;
+        endpoint.free_space = None;
         inner.close_pipes(id);
         inner.drop_in_flight(id);
         inner.update_fast_path();
@@ -449,20 +449,20 @@ impl Links for Network {
         }
     }
 
-    /// In a sandbox, all servers learn of a disk's room at once.
-    fn tell_room(&self, from: ServerId, room: Room) {
+    /// In a sandbox, all servers learn of a disk's free space at once.
+    fn report_free_space(&self, from: ServerId, free_space: FreeSpace) {
         let inner = &mut *self.0.borrow_mut();
         match &inner.transport {
-            Some((_, transport)) => transport.tell_room(room),
-            None => inner.endpoints.entry(from).or_default().room = Some(room),
+            Some((_, transport)) => transport.report_free_space(free_space),
+            None => inner.endpoints.entry(from).or_default().free_space = Some(free_space),
         }
     }
 
-    fn room_of(&self, server: ServerId) -> Option<Room> {
+    fn free_space_of(&self, server: ServerId) -> Option<FreeSpace> {
         let inner = self.0.borrow();
         match &inner.transport {
-            Some((_, transport)) => transport.room_of(server),
-            None => inner.endpoints.get(&server)?.room,
+            Some((_, transport)) => transport.free_space_of(server),
+            None => inner.endpoints.get(&server)?.free_space,
         }
     }
 
@@ -484,8 +484,8 @@ impl Links for Network {
         Some((date, inner.clock.now().since(at)))
     }
 
-    fn count_lack_of_room(&self) {
-        self.0.borrow_mut().traffic.without_room += 1;
+    fn count_lack_of_space(&self) {
+        self.0.borrow_mut().traffic.without_space += 1;
     }
 
     #[cfg(feature = "tcp")]

@@ -18,7 +18,7 @@ pub struct Traffic {
     /// Held back so that later ones could overtake them.
     pub overtaken: u64,
     /// Large commands that a leader refused because they would have filled the disks.
-    pub(crate) without_room: u64,
+    pub(crate) without_space: u64,
     received: [[u64; Traffic::KINDS.len()]; Traffic::ROLES.len()],
     digest: DefaultHasher,
 }
@@ -81,8 +81,8 @@ impl Traffic {
 #[ext(TrafficExt)]
 pub impl Traffic {
     /// Returns how many commands were refused for lack of room.
-    fn without_room(&self) -> u64 {
-        self.without_room
+    fn without_space(&self) -> u64 {
+        self.without_space
     }
 }
 

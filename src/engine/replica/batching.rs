@@ -109,8 +109,8 @@ impl ClientTransport for BatchingTransport {
         Some(&self.handle.0.upload_window)
     }
 
-    fn is_short_of_room(&self, rest: u64) -> bool {
-        self.handle.is_short_of_room(rest)
+    fn is_short_of_space(&self, rest: u64) -> bool {
+        self.handle.is_short_of_space(rest)
     }
 
     fn has_corruption(&self) -> bool {

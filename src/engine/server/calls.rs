@@ -75,9 +75,9 @@ impl Server {
                     self.refuse(reply, Refusal::DiskFull);
                 }
                 Request::Write(command)
-                    if self.lacks_room_for(command.len(), sizes) && !self.makes_room(&command) =>
+                    if self.lacks_space_for(command.len(), sizes) && !self.makes_room(&command) =>
                 {
-                    self.network.count_lack_of_room();
+                    self.network.count_lack_of_space();
                     self.refuse(reply, Refusal::DiskFull);
                 }
                 Request::Write(command)

@@ -134,7 +134,7 @@ impl Server {
     fn append(&mut self, first: Index, entries: Entries) {
         self.needs_sync = true;
         self.note_routine_tail(first, &entries);
-        self.room
+        self.free_space
             .note_appended(self.node.bytes_between(first.previous(), self.node.last_log().index));
         if !self.recorder.has_monitor() {
             let write = self.storage.append(first, entries);

@@ -1,13 +1,13 @@
 //! Refuses large writes shortly before the disks are full, so that small writes keep working.
 //!
 //! Once the disks of a majority are full, all writes wait behind the entry that does not fit
-//! (`disk_space.rs`). To avoid that, each server broadcasts its free space (`room` in the code),
+//! (`disk_space.rs`). To avoid that, each server broadcasts its free space,
 //! and the leader accepts a large command only if it fits on a majority. The same reports let any
 //! server refuse an upload in advance.
 
 use std::time::Duration;
 
-use jangada_net::internal::Room;
+use jangada_net::internal::FreeSpace;
 use jangada_raft::internal::prelude::*;
 use jangada_raft::{Configuration, Index, RoleKind, ServerId, Time};
 
@@ -21,7 +21,7 @@ const INTERVAL: Duration = Duration::from_millis(250);
 /// by `divisor`, and by at least `minimum` bytes.
 const GROWTH: (u64, u64) = (64, 256 << 10);
 /// With less free space than this, the space of deleted data is reclaimed immediately.
-const LITTLE_ROOM: u64 = 256 << 20;
+const LITTLE_SPACE: u64 = 256 << 20;
 /// `(divisor, minimum)`: reclaiming immediately is worthwhile if it gains the free space divided by
 /// `divisor`, and at least `minimum` bytes.
 const WORTH_FREEING: (u64, u64) = (16, 1 << 20);
@@ -36,7 +36,7 @@ const REMOVAL_TIME: Duration = Duration::from_secs(3);
 
 /// What a server knows about the free space on its own disk.
 #[derive(Default)]
-pub(super) struct OwnRoom {
+pub(super) struct LocalFreeSpace {
     /// The next measurement is due at this time, or after `bytes_until_due` more bytes of log.
     due: Time,
     bytes_until_due: u64,
@@ -60,15 +60,15 @@ struct AwaitedRemoval {
     covered_at: Option<Time>,
 }
 
-impl OwnRoom {
+impl LocalFreeSpace {
     /// Returns how far the log may grow beyond the latest snapshot. The next one may need as much
     /// space again, and a server whose disk is full has to fetch what none of its snapshots has.
     pub(super) fn most_unsaved_bytes(&self) -> u64 {
-        self.measured.map_or(u64::MAX, |room| room.max(MIN_UNSAVED_BYTES))
+        self.measured.map_or(u64::MAX, |free_space| free_space.max(MIN_UNSAVED_BYTES))
     }
 
     pub(super) fn is_little(&self) -> bool {
-        self.measured.is_some_and(|room| room < LITTLE_ROOM)
+        self.measured.is_some_and(|free_space| free_space < LITTLE_SPACE)
     }
 
     pub(super) fn note_appended(&mut self, bytes: u64) {
@@ -79,33 +79,34 @@ impl OwnRoom {
 
 impl Server {
     /// Measures the free space and broadcasts it, if that is due.
-    pub(super) fn poll_room(&mut self, now: Time) {
-        if now < self.room.due && self.room.bytes_until_due > 0 {
+    pub(super) fn poll_free_space(&mut self, now: Time) {
+        if now < self.free_space.due && self.free_space.bytes_until_due > 0 {
             return;
         }
         // Most clients read from the leader.
         self.storage.expect_reads(self.node.role() == RoleKind::Leader);
-        let measured = self.storage.measure_room();
-        self.room.measured = measured;
-        self.room.due = now + INTERVAL;
-        self.room.bytes_until_due = measured.map_or(u64::MAX, |it| GROWTH.1.max(it / GROWTH.0));
+        let measured = self.storage.measure_free_space();
+        self.free_space.measured = measured;
+        self.free_space.due = now + INTERVAL;
+        self.free_space.bytes_until_due =
+            measured.map_or(u64::MAX, |it| GROWTH.1.max(it / GROWTH.0));
         let Some(bytes) = measured else { return };
-        if bytes < LITTLE_ROOM {
-            self.free_space(bytes, now);
+        if bytes < LITTLE_SPACE {
+            self.reclaim_space(bytes, now);
         }
         let freeing = self.freeing(now);
-        self.network.tell_room(self.id, Room { bytes, freeing });
+        self.network.report_free_space(self.id, FreeSpace { bytes, freeing });
     }
 
     /// Reclaims deleted data on a nearly full disk: first from the snapshots, then from the log.
-    fn free_space(&mut self, room: u64, now: Time) {
-        self.shared.conclude_removal(WORTH_FREEING.1.max(room / WORTH_FREEING.0));
+    fn reclaim_space(&mut self, free_space: u64, now: Time) {
+        self.shared.conclude_removal(WORTH_FREEING.1.max(free_space / WORTH_FREEING.0));
         self.disk_space.clear_up_to(self.shared.last_removal());
         let is_clearing = !self.snapshots.all_cover(self.disk_space.cleared());
-        if std::mem::take(&mut self.room.has_grown) || is_clearing {
-            self.room.shrink_at = now + QUIET_TIME;
-        } else if now >= self.room.shrink_at && self.shrink_log() {
-            self.room.shrink_at = now + SHRINK_INTERVAL;
+        if std::mem::take(&mut self.free_space.has_grown) || is_clearing {
+            self.free_space.shrink_at = now + QUIET_TIME;
+        } else if now >= self.free_space.shrink_at && self.shrink_log() {
+            self.free_space.shrink_at = now + SHRINK_INTERVAL;
         }
     }
 
@@ -113,7 +114,7 @@ impl Server {
     fn freeing(&mut self, now: Time) -> u64 {
         let index = self.shared.last_removal();
         let removed = self.shared.removed_bytes();
-        let OwnRoom { freed, awaited, .. } = &mut self.room;
+        let LocalFreeSpace { freed, awaited, .. } = &mut self.free_space;
         if removed > *freed {
             let next = awaited.get_or_insert(AwaitedRemoval { index, removed, covered_at: None });
             if self.snapshots.all_cover(next.index)
@@ -128,7 +129,7 @@ impl Server {
 
     /// Whether this server is the leader and must refuse a large command of this size. `proposed`
     /// holds the sizes of the earlier commands in the same batch.
-    pub(super) fn lacks_room_for(&self, bytes: usize, proposed: &[u32]) -> bool {
+    pub(super) fn lacks_space_for(&self, bytes: usize, proposed: &[u32]) -> bool {
         // The segments of a simulated disk are smaller than a large command.
         let segment = self.storage.reserve_bytes().map_or(u64::MAX, |(_, whole)| whole);
         let is_large = bytes >= LARGE_COMMAND || bytes as u64 >= segment / 8;
@@ -139,11 +140,11 @@ impl Server {
         let now = self.local.at(self.clock.now());
         let is_up = |server| server == self.id || self.node.counts_on(server, now);
         // A lagging follower needs part of its reported free space for entries it lacks.
-        let room_of = |server| {
-            let told = self.network.room_of(server)?.bytes;
+        let free_space_of = |server| {
+            let told = self.network.free_space_of(server)?.bytes;
             Some(told.saturating_sub(self.node.unacknowledged_bytes(server, now)))
         };
-        !too_full(self.node.configuration(), is_up, room_of, needed).is_empty()
+        !too_full(self.node.configuration(), is_up, free_space_of, needed).is_empty()
     }
 }
 
@@ -153,10 +154,10 @@ impl Server {
 pub(crate) fn too_full(
     members: &Configuration,
     is_up: impl Fn(ServerId) -> bool,
-    room_of: impl Fn(ServerId) -> Option<u64>,
+    free_space_of: impl Fn(ServerId) -> Option<u64>,
     bytes: u64,
 ) -> Vec<ServerId> {
-    let is_too_full = |server| room_of(server).is_some_and(|room| room < bytes);
+    let is_too_full = |server| free_space_of(server).is_some_and(|free_space| free_space < bytes);
     if members.reached_by_quorum(|server| is_up(server) && !is_too_full(server))
         || !members.reached_by_quorum(&is_up)
     {
@@ -172,11 +173,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_majority_without_room_refuses() {
+    fn only_a_majority_without_space_refuses() {
         let members = Configuration::new([1, 2, 3].map(ServerId));
-        let refusing = |rooms: [Option<u64>; 3], down: &[u64]| {
-            let room_of = |server: ServerId| rooms[server.0 as usize - 1];
-            let servers = too_full(&members, |server| !down.contains(&server.0), room_of, 10);
+        let refusing = |free_spaces: [Option<u64>; 3], down: &[u64]| {
+            let free_space_of = |server: ServerId| free_spaces[server.0 as usize - 1];
+            let servers = too_full(&members, |server| !down.contains(&server.0), free_space_of, 10);
             servers.into_iter().map(|server| server.0).collect::<Vec<_>>()
         };
         let small = Some(9);

@@ -22,7 +22,7 @@ use rand_chacha::ChaCha8Rng;
 use uuid::Uuid;
 
 use super::{
-    AdminCalls, Auditor, DiskSpace, OwnRoom, Reclaim, Repairs, Scratch, Scrub, Server,
+    AdminCalls, Auditor, DiskSpace, LocalFreeSpace, Reclaim, Repairs, Scratch, Scrub, Server,
     SnapshotPolicy, Snapshots,
 };
 use crate::messages::call_queue::CallQueue;
@@ -155,7 +155,7 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
         repairs,
         scrub: launch.scrub_period.map(|period| Scrub::new(period, next_ticket.0)),
         disk_space,
-        room: OwnRoom::default(),
+        free_space: LocalFreeSpace::default(),
         next_date: Default::default(),
         reclaim: Reclaim::new(clock.now()),
         admin_calls: AdminCalls::default(),

@@ -68,7 +68,7 @@ use crate::seam::{Admission, IsForeign};
 use admin::AdminCalls;
 use calls::Proposals;
 use disk_space::DiskSpace;
-use free_space::OwnRoom;
+use free_space::LocalFreeSpace;
 #[cfg(feature = "tcp")]
 pub(crate) use free_space::too_full;
 pub(crate) use launch::{Launch, RunningServer, launch};
@@ -134,7 +134,7 @@ pub struct Server {
     scrub: Option<Scrub>,
     disk_space: DiskSpace,
     reclaim: Reclaim,
-    room: OwnRoom,
+    free_space: LocalFreeSpace,
     /// When this server next broadcasts its wall-clock time.
     next_date: Time,
     /// Operator requests that are waiting for a response.
@@ -277,7 +277,7 @@ impl Server {
                 self.step_once(now, Input::Persisted { term, last }, InputData::Nothing);
             }
             self.durable = durable;
-            self.poll_room(now);
+            self.poll_free_space(now);
             self.poll_dates(now);
             self.poll_reclaim(now);
             self.poll_snapshots(now);

@@ -56,7 +56,7 @@ impl Server {
             }
         }
         if let Some(lent) = &self.reclaim.lent
-            && (lent.strong_count() == 0 || self.room.is_little() || self.is_out_of_space())
+            && (lent.strong_count() == 0 || self.free_space.is_little() || self.is_out_of_space())
         {
             self.reclaim.lent = None;
             self.update_pins();

@@ -181,7 +181,7 @@ impl Admin for AdminService {
                 // before the first entry. While a snapshot is written, there is no entry either.
                 recovering: raft.recovering || raft.durable_index.max(raft.snapshot) == Index(0),
                 disk_full: self.health.latest().is_some_and(|sample| sample.full)
-                    || self.handle.has_no_room(),
+                    || self.handle.is_disk_full(),
                 configuration_index: raft.configured_at.0,
                 changing: raft.configuration.is_changing(),
                 members: members.into_iter().map(|id| self.member(id, &seen)).collect(),
@@ -244,8 +244,8 @@ impl Admin for AdminService {
         })
     }
 
-    fn lack_of_room(&self, bytes: u64, hopeful: bool) -> AdminFuture<'_, Option<String>> {
-        Box::pin(async move { Ok(self.handle.lack_of_room(bytes, hopeful).await) })
+    fn lack_of_space(&self, bytes: u64, hopeful: bool) -> AdminFuture<'_, Option<String>> {
+        Box::pin(async move { Ok(self.handle.lack_of_space(bytes, hopeful).await) })
     }
 
     fn free_bytes(&self) -> BTreeMap<u64, u64> {

@@ -42,7 +42,7 @@ pub trait Admin: Send + Sync + 'static {
 
     /// Names the disks that are too full, if no majority has room for a content of this size. What
     /// they are about to free counts as room if `hopeful`. Contacts no other server.
-    fn lack_of_room(&self, bytes: u64, hopeful: bool) -> AdminFuture<'_, Option<String>>;
+    fn lack_of_space(&self, bytes: u64, hopeful: bool) -> AdminFuture<'_, Option<String>>;
 
     /// How large a content fits on the disk of each member that has told. Contacts no other server.
     fn free_bytes(&self) -> BTreeMap<u64, u64> {

@@ -90,7 +90,7 @@ impl Admin for StubAdmin {
         ended()
     }
 
-    fn lack_of_room(&self, _: u64, _: bool) -> AdminFuture<'_, Option<String>> {
+    fn lack_of_space(&self, _: u64, _: bool) -> AdminFuture<'_, Option<String>> {
         Box::pin(async { Ok(None) })
     }
 

@@ -77,7 +77,7 @@ fn run_counting(
             commands,
             commands_done,
             #[cfg(test)]
-            without_room: runner.cluster().traffic().without_room(),
+            without_space: runner.cluster().traffic().without_space(),
         }
     })
 }

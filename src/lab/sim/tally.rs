@@ -48,7 +48,7 @@ pub(super) struct CallCounts {
     pub(super) commands_done: BTreeMap<&'static str, u64>,
     /// How often a leader refused a large command before the disks were full.
     #[cfg(test)]
-    pub(super) without_room: u64,
+    pub(super) without_space: u64,
 }
 
 impl Tally {

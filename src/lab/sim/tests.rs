@@ -171,7 +171,7 @@ fn large_commands_are_refused_before_the_disks_are_full() {
     let has_refusals = |world: World| {
         let (outcome, calls) = super::run::run_counting_calls(&world).unwrap();
         assert_eq!(outcome.violation, None, "{world}");
-        calls.without_room > 0
+        calls.without_space > 0
     };
     assert!(worlds.any(has_refusals));
 }

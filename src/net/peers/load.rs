@@ -15,7 +15,7 @@ use super::connection::KEEPALIVE_TIMEOUT;
 use super::date::ToldDate;
 use super::retention::RetentionReport;
 use super::roster::{ReceivedRoster, Roster};
-use crate::free_space::Room;
+use crate::free_space::FreeSpace;
 use crate::mutex::lock;
 
 /// Marks a ping as a notice. The other bits are the nanoseconds for which the link counts as busy.
@@ -29,7 +29,7 @@ pub(super) struct LinkLoad {
     pub(super) incoming: BusyUntil,
     pub(super) outgoing: BusyUntil,
     /// What that server last said about its disk.
-    pub(super) room: Mutex<Option<Room>>,
+    pub(super) free_space: Mutex<Option<FreeSpace>>,
     /// What it last said about its clock. This outlasts the connection.
     pub(super) date: Mutex<Option<ToldDate>>,
     /// What it last said about the retention of its archive.
@@ -55,14 +55,14 @@ impl LinkLoad {
     pub(super) fn clear(&self) {
         *lock(&self.incoming.0) = None;
         *lock(&self.outgoing.0) = None;
-        *lock(&self.room) = None;
+        *lock(&self.free_space) = None;
         *lock(&self.roster) = ReceivedRoster::default();
     }
 
     /// Takes the number of a ping from the other end. Returns whether it was a notice.
     pub(super) fn take_notice(&self, number: u64) -> bool {
-        if let Some(room) = Room::from_ping(number) {
-            *lock(&self.room) = Some(room);
+        if let Some(free_space) = FreeSpace::from_ping(number) {
+            *lock(&self.free_space) = Some(free_space);
         } else if let Some(date) = ToldDate::from_ping(number) {
             *lock(&self.date) = Some(date);
         } else if let Some(retention) = RetentionReport::from_ping(number) {
@@ -79,7 +79,7 @@ impl LinkLoad {
 /// Whether a ping carries a report, and measures no round trip.
 pub(super) fn is_notice(number: u64) -> bool {
     number & NOTICE != 0
-        || Room::from_ping(number).is_some()
+        || FreeSpace::from_ping(number).is_some()
         || ToldDate::from_ping(number).is_some()
         || RetentionReport::from_ping(number).is_some()
         || Roster::is_part(number)

@@ -74,7 +74,7 @@ use super::mutex::lock;
 use super::packet::{Packet, PacketExt};
 use super::tls::Tls;
 use super::{Attachment, Audit, CallError, Request, Response};
-use crate::free_space::Room;
+use crate::free_space::FreeSpace;
 use date::ToldDate;
 
 /// The most servers that one process has connections with.
@@ -221,7 +221,7 @@ struct Shared {
     /// The memory for answers that clients have not taken, in bytes.
     answer_memory: Arc<Semaphore>,
     /// What this server last told the others about its disk.
-    room: Mutex<Option<Room>>,
+    free_space: Mutex<Option<FreeSpace>>,
     /// What this server has last told of its clock.
     date: Mutex<Option<ToldDate>>,
 }
@@ -494,7 +494,7 @@ pub impl Peers {
             inbound: Box::new(inbound),
             rejection_log: Mutex::default(),
             large_frames: Arc::new(Semaphore::new(MAX_LARGE_FRAMES)),
-            room: Mutex::default(),
+            free_space: Mutex::default(),
             date: Mutex::default(),
             answer_memory: Arc::new(Semaphore::new(MAX_CLIENT_ANSWER_BYTES)),
         });
@@ -523,21 +523,21 @@ pub impl Peers {
         &self.shared.machines
     }
 
-    /// Tells all servers how much room this one's disk has. The report may be lost.
-    fn tell_room(&self, room: Room) {
-        *lock(&self.shared.room) = Some(room);
+    /// Tells all servers how much free space this one's disk has. The report may be lost.
+    fn report_free_space(&self, free_space: FreeSpace) {
+        *lock(&self.shared.free_space) = Some(free_space);
         for peer in self.shared.peers().values() {
-            peer.lane(Lane::Consensus).outbox.tell_room(room.to_ping());
+            peer.lane(Lane::Consensus).outbox.report_free_space(free_space.to_ping());
         }
     }
 
-    /// The room that this server, or a connected one, has last reported. Servers of releases 0.1.0
+    /// The space that this server, or a connected one, has last reported. Servers of releases 0.1.0
     /// (2026-12-25) and 0.1.0 (2026-12-26) report none.
-    fn room_of(&self, id: ServerId) -> Option<Room> {
+    fn free_space_of(&self, id: ServerId) -> Option<FreeSpace> {
         if self.shared.config.role == Role::Server(id) {
-            *lock(&self.shared.room)
+            *lock(&self.shared.free_space)
         } else {
-            *lock(&self.shared.peer(id)?.load.room)
+            *lock(&self.shared.peer(id)?.load.free_space)
         }
     }
 

@@ -53,8 +53,8 @@ struct Queue {
     pong: Option<u64>,
     /// A ping that says that a frame is arriving (`load.rs`).
     notice: Option<u64>,
-    /// A ping that says how much room the disk has.
-    room: Option<u64>,
+    /// A ping that says how much free space the disk has.
+    free_space: Option<u64>,
     /// A ping with a fingerprint of the archive's retention settings.
     retention: Option<u64>,
     /// The pings that say who is a member (`roster.rs`).
@@ -221,8 +221,8 @@ impl Outbox {
         self.wake.notify_one();
     }
 
-    pub(super) fn tell_room(&self, number: u64) {
-        lock(&self.queue).room = Some(number);
+    pub(super) fn report_free_space(&self, number: u64) {
+        lock(&self.queue).free_space = Some(number);
         self.wake.notify_one();
     }
 
@@ -262,7 +262,7 @@ impl Outbox {
         if !std::mem::replace(&mut queue.has_sent_date, true) {
             batch.extend(queue.date.map(Frame::Ping));
         }
-        batch.extend(queue.room.take().map(Frame::Ping));
+        batch.extend(queue.free_space.take().map(Frame::Ping));
         batch.extend(queue.retention.take().map(Frame::Ping));
         batch.extend(queue.roster.drain(..).map(Frame::Ping));
         batch.extend(queue.ping.take().map(Frame::Ping));

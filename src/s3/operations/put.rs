@@ -140,7 +140,7 @@ impl Call<'_> {
         {
             return Err(refusal.into()).or_s3();
         }
-        self.host.check_room(length).await.map_or(Ok(()), |reason| Err(full(&reason)))
+        self.host.check_free_space(length).await.map_or(Ok(()), |reason| Err(full(&reason)))
     }
 
     /// Returns the refusal that a content of this length is going to get for the bucket's quota.

@@ -234,8 +234,8 @@ impl<D: Disk> SegmentLog<D> {
             Reserve::Whole => self.full || self.is_nearly_full(),
             Reserve::Spent => true,
         };
-        let room = needs_space.then(|| self.room_for_rewriting());
-        self.obsolete_files.extend(self.packs.collect_garbage(&self.disk, room));
+        let free_space = needs_space.then(|| self.space_for_rewriting());
+        self.obsolete_files.extend(self.packs.collect_garbage(&self.disk, free_space));
         self.batch_requested |= self.packs.is_waiting();
     }
 

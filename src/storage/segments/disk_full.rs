@@ -115,7 +115,7 @@ impl<D: Disk> SegmentLog<D> {
 
     /// Returns how many bytes of chunks may be rewritten on a full disk before the old pack is
     /// removed. If they did not fit, the chunks of all later snapshots would wait behind them.
-    pub(super) fn room_for_rewriting(&self) -> u64 {
+    pub(super) fn space_for_rewriting(&self) -> u64 {
         let left = self.disk.reserve().unwrap_or_default();
         // The short files that they are written to may be half as large again.
         left.saturating_sub(self.options.segment_bytes / 4) / 3 * 2

@@ -1,8 +1,8 @@
-//! The segment log measures its free space (*room* in the code), which is how many bytes of large
+//! The segment log measures its free space, which is how many bytes of large
 //! entries still fit on the disk, and saves space when that runs low.
 //!
 //! Full-size segments and packs take up much of a small disk, and so does the deleted (*dead*) data
-//! in them. So while the free space is less than [`LITTLE_ROOM`] segments:
+//! in them. So while the free space is less than [`LITTLE_SPACE`] segments:
 //!
 //! - The last segment that fits is as large as the space that is left, and a pack is as large as
 //!   the chunks that wait for it.
@@ -26,37 +26,37 @@ const HEADROOM_PART: u64 = 64;
 /// for packs, for other files on the disk, and for the entries in flight to a server that then
 /// catches up by a snapshot.
 const SLACK_PART: u64 = 2;
-/// With room for fewer segments than this, the log takes more trouble to save space.
-const LITTLE_ROOM: u64 = 16;
-/// The log leaves its segments behind only if that gains `1 / GAIN_PART` of the room, and of a
+/// With space for fewer segments than this, the log takes more trouble to save space.
+const LITTLE_SPACE: u64 = 16;
+/// The log leaves its segments behind only if that gains `1 / GAIN_PART` of the free space, and of a
 /// segment.
 const GAIN_PART: u64 = 16;
 
 impl<D: Disk> SegmentLog<D> {
     /// Returns how many bytes of large entries fit, if the disk can tell.
-    pub(super) fn update_room(&mut self) -> Option<u64> {
+    pub(super) fn update_free_space(&mut self) -> Option<u64> {
         let (free, size) = self.disk.space()?;
         let whole = self.options.segment_bytes;
         let headroom = (size / HEADROOM_PART).clamp(whole / 16, 2 * whole);
         let free = free.saturating_sub(self.segments.bytes_to_create(self.synced));
         let (free, rest) = if self.is_out_of_space() { (0, 0) } else { (free, self.rest()) };
-        let room =
+        let free_space =
             free.saturating_sub(whole / SLACK_PART).saturating_add(rest).saturating_sub(headroom);
-        self.room = Some(room);
-        if self.little_room().is_none() {
+        self.free_space = Some(free_space);
+        if self.little_space().is_none() {
             self.packs.set_little_space(None);
             // The next snapshot may begin a whole pack.
-            return Some(room.saturating_sub(self.options.pack_bytes));
+            return Some(free_space.saturating_sub(self.options.pack_bytes));
         }
         self.packs.set_little_space(Some(free.saturating_sub(headroom)));
         self.reclaim_space();
-        Some(room)
+        Some(free_space)
     }
 
-    /// Returns whether the disk had no room for a whole segment of large entries when it was last
+    /// Returns whether the disk had no space for a whole segment of large entries when it was last
     /// measured.
     pub(super) fn is_nearly_full(&self) -> bool {
-        self.room.is_some_and(|room| room < self.options.segment_bytes)
+        self.free_space.is_some_and(|free_space| free_space < self.options.segment_bytes)
     }
 
     /// Returns the size of the next segment, of which `needed` bytes are about to be used.
@@ -87,7 +87,7 @@ impl<D: Disk> SegmentLog<D> {
         {
             return true;
         }
-        if self.room.is_none() || self.is_out_of_space() {
+        if self.free_space.is_none() || self.is_out_of_space() {
             return self.segments.frees_several();
         }
         let is_short = self.segment.bytes < self.options.segment_bytes;
@@ -95,11 +95,11 @@ impl<D: Disk> SegmentLog<D> {
             && self.gain_from(self.segments.unneeded()) > self.rest()
     }
 
-    /// Continues the log in a short segment, if there is little room, and its segments hold much
+    /// Continues the log in a short segment, if there is little free space, and its segments hold much
     /// that is dead. The `unsaved` bytes of entries that no snapshot covers may all be needed.
     /// Returns whether a snapshot is worthwhile, after which the log keeps no entries.
     pub(super) fn leave_wasteful_segments(&mut self, unsaved: u64) -> bool {
-        let Some(room) = self.little_room().filter(|_| !self.is_out_of_space()) else {
+        let Some(free_space) = self.little_space().filter(|_| !self.is_out_of_space()) else {
             return false;
         };
         let whole = self.options.segment_bytes;
@@ -108,7 +108,7 @@ impl<D: Disk> SegmentLog<D> {
         // Without space for the short segment, a pack and the next segment, writes would have to
         // wait.
         let fits = self.disk.space().is_some_and(|(free, _)| free >= 3 * short);
-        if !fits || gain < room.max(whole) / GAIN_PART + 2 * short {
+        if !fits || gain < free_space.max(whole) / GAIN_PART + 2 * short {
             return false;
         }
         // After an attempt that freed nothing, the log is in a short segment already.
@@ -140,8 +140,8 @@ impl<D: Disk> SegmentLog<D> {
         segments.map(|segment| self.packs.gain_from(segment.number, segment.bytes)).sum()
     }
 
-    pub(super) fn little_room(&self) -> Option<u64> {
-        self.room.filter(|room| *room < LITTLE_ROOM * self.options.segment_bytes)
+    pub(super) fn little_space(&self) -> Option<u64> {
+        self.free_space.filter(|free_space| *free_space < LITTLE_SPACE * self.options.segment_bytes)
     }
 
     /// Returns how many bytes of the current segment are unused.

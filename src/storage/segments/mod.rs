@@ -183,7 +183,7 @@ pub(crate) struct SegmentLog<D> {
     /// Whether there was no space for the last batch.
     full: bool,
     /// How many bytes of large entries fitted when the disk was last measured.
-    room: Option<u64>,
+    free_space: Option<u64>,
     /// What the queued changes are for.
     purpose: Purpose,
     /// When the sync mark is due, if it is.
@@ -371,7 +371,7 @@ impl<D: Disk> SegmentLog<D> {
             release_at: Time::default(),
             retry_at: None,
             full: false,
-            room: None,
+            free_space: None,
             purpose: Purpose::default(),
             mark_at: None,
             probe: Some(Time::default()),
@@ -707,8 +707,8 @@ impl<D: Disk> Storage for SegmentLog<D> {
         Some((self.disk.reserve()?, self.options.segment_bytes))
     }
 
-    fn measure_room(&mut self) -> Option<u64> {
-        self.update_room()
+    fn measure_free_space(&mut self) -> Option<u64> {
+        self.update_free_space()
     }
 
     fn prepare_to_shrink_log(&mut self, unsaved: u64) -> bool {

@@ -39,7 +39,7 @@ impl<D: Disk> SegmentLog<D> {
 
     fn removal_pause(&self) -> Option<Duration> {
         let millis = self.options.segment_bytes / BYTES_PER_MILLISECOND;
-        let has_space = !self.full && self.little_room().is_none();
+        let has_space = !self.full && self.little_space().is_none();
         (millis > 0 && has_space).then(|| Duration::from_millis(millis))
     }
 

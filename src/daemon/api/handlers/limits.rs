@@ -65,7 +65,7 @@ impl FileApi {
         {
             return Err(problem);
         }
-        match self.store.check_room(length).await {
+        match self.store.check_free_space(length).await {
             Some(reason) => Err(Problem::new(Code::StoreFull, reason)),
             None => Ok(()),
         }

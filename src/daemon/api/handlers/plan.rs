@@ -45,7 +45,7 @@ impl FileApi {
 
         let mut plan = facts.judge(&wanted);
         if let Some(growth) = wanted.growth.filter(|it| it.disk_bytes > 0)
-            && let Some(disks) = self.shared.admin.lack_of_room(growth.disk_bytes, true).await?
+            && let Some(disks) = self.shared.admin.lack_of_space(growth.disk_bytes, true).await?
         {
             let size = ByteSize(growth.disk_bytes);
             // A token with a scope is told nothing about the servers.

@@ -41,7 +41,7 @@ impl Client {
     /// of a segment that such a chunk may leave unused. The content has `left` more bytes.
     pub(super) fn suits_large_chunks(&self, left: Option<u64>) -> bool {
         let requester = &self.shared.requester;
-        requester.window().is_fast() && !requester.transport.is_short_of_room(left.unwrap_or(0))
+        requester.window().is_fast() && !requester.transport.is_short_of_space(left.unwrap_or(0))
     }
 
     /// Sends a content to the cluster as an upload, several chunks at a time: first what is

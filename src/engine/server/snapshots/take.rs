@@ -57,7 +57,7 @@ impl Server {
         };
         due = self.snapshot_pace().growth(due, self.snapshots.state_bytes);
         if self.snapshots.are_automatic() && !self.is_out_of_space() {
-            due.bytes = due.bytes.min(self.room.most_unsaved_bytes());
+            due.bytes = due.bytes.min(self.free_space.most_unsaved_bytes());
         }
         if !reaches(&due, 1) && !frees {
             self.snapshots.last_check = (applied, now);

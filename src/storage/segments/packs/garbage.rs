@@ -103,19 +103,19 @@ impl Packs {
     }
 
     /// Returns the files without live chunks, each once, and forgets them. If more bytes are dead
-    /// than live, some chunks are rewritten. If space is needed, there is only `room` for this many
+    /// than live, some chunks are rewritten. If space is needed, there is only `free_space` for this many
     /// bytes; then they are rewritten as soon as that is true of a single file, and all of its
     /// chunks fit.
     pub(in crate::segments) fn collect_garbage(
         &mut self,
         disk: &impl DiskFiles,
-        room: Option<u64>,
+        free_space: Option<u64>,
     ) -> Vec<FileId> {
-        if !self.has_garbage && room.is_none() {
+        if !self.has_garbage && free_space.is_none() {
             return Vec::new();
         }
         // What does not fit now may fit later.
-        self.has_garbage = room.is_some();
+        self.has_garbage = free_space.is_some();
         // Do not wait for chunks in flight, which may need the very space that these files free.
         // Only keep the packs that they are written to.
         let awaited: BTreeSet<_> = self.in_flight.iter().map(|(_, place)| place.pack).collect();
@@ -125,7 +125,7 @@ impl Packs {
         }
         self.open.take_if(|open| dead.contains(open));
         if self.waiting.is_empty() && !self.is_releasing() {
-            self.rewrite_worst(disk, room);
+            self.rewrite_worst(disk, free_space);
         } else {
             // Try again later.
             self.has_garbage = true;
@@ -136,7 +136,7 @@ impl Packs {
     /// Rewrites chunks of the pack with the most dead bytes, if more bytes are dead than live: in
     /// all packs together or, if space is needed, in that one alone. Leaves out packs whose next
     /// chunks are all lost: others would never be rewritten if nobody repairs these.
-    fn rewrite_worst(&mut self, disk: &impl DiskFiles, room: Option<u64>) {
+    fn rewrite_worst(&mut self, disk: &impl DiskFiles, free_space: Option<u64>) {
         if let Some(open) = self.open.and_then(|open| self.files.get(open))
             && let waste = open.bytes.saturating_sub(open.live)
             && waste > self.pack_bytes / OPEN_WASTE_PART
@@ -145,7 +145,7 @@ impl Packs {
             self.close_open_pack();
         }
         let mut except: BTreeSet<_> = self.open.into_iter().collect();
-        while let Some(worst) = self.worst_pack(&except, room)
+        while let Some(worst) = self.worst_pack(&except, free_space)
             && !self.rewrite(disk, worst)
         {
             except.insert(worst);
@@ -153,18 +153,18 @@ impl Packs {
     }
 
     /// Returns the pack with the most dead bytes, except for these, if it is worth rewriting.
-    fn worst_pack(&self, except: &BTreeSet<FileId>, room: Option<u64>) -> Option<FileId> {
+    fn worst_pack(&self, except: &BTreeSet<FileId>, free_space: Option<u64>) -> Option<FileId> {
         let candidates = || self.files.worst_first().filter(|(file, _)| !except.contains(file));
         let early = || {
             let mut packs = candidates().take_while(|(_, pack)| pack.dead() > 0);
             packs.find(|(_, pack)| self.is_rewritten_early(pack.dead(), pack.live))
         };
         let mut packs = candidates();
-        let worst = if let Some(room) = room {
+        let worst = if let Some(free_space) = free_space {
             let open = self.open.and_then(|open| self.files.get(open));
-            let room = room + open.map_or(0, |pack| pack.bytes - pack.used);
+            let free_space = free_space + open.map_or(0, |pack| pack.bytes - pack.used);
             let mut packs = packs.take_while(|(_, pack)| pack.dead() > 0);
-            packs.find(|(_, pack)| pack.dead() > pack.live && pack.live <= room)
+            packs.find(|(_, pack)| pack.dead() > pack.live && pack.live <= free_space)
         } else {
             let mut dead = self.files.dead;
             let mut live = self.files.live;

@@ -82,7 +82,7 @@ fn slow_creation_of_segments_adds_no_removals() {
 #[test]
 fn log_with_little_space_does_not_pause() {
     let mut log = with_obsolete_segments();
-    log.room = Some(SEGMENT_BYTES);
+    log.free_space = Some(SEGMENT_BYTES);
     log.sync(ms(0));
     assert_eq!(segments(&log), 2);
 }
