@@ -49,17 +49,23 @@ pub(super) fn appended(
             format!("{id} goes by {configuration} of {at}, but its log ends at {last}")
         });
     };
+
+    // A configuration entry is checked in full only when it first appears in any log.
     if let Some(known) = cluster.configurations.get(at, link.chain) {
         property.holds(known == configuration, || {
             format!("{id} goes by {configuration} of {at}, where others have {known}")
         })?;
     } else {
+        // The previous configuration must be committed.
         let (before, earlier) = server.configuration_before(at, &cluster.configurations);
         let chain = server.link(before).map(|link| link.chain);
         let committed = cluster.committed(before) == chain || !cluster.has_full_view();
         property.holds(committed, || {
             format!("{id} appends {configuration} at {at}, but that of {before} is not committed")
         })?;
+
+        // The new quorums must intersect with those of the previous configuration, and of all its
+        // other successors.
         let after = (before, chain.unwrap_or_default());
         let others = cluster.configurations.successors(after);
         for other in others.map(|seen| &seen.configuration).chain([&earlier]) {
@@ -72,6 +78,7 @@ pub(super) fn appended(
         }
         cluster.configurations.add((at, link.chain), after, Arc::new(configuration.clone()));
     }
+
     cluster.servers[place].configure(&cluster.configurations);
     Ok(())
 }

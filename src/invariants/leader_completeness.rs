@@ -27,20 +27,22 @@ impl LeaderCompleteness {
         }
     }
 
-    /// Checks entries up to `index` that this server is the first to commit. That is safe if a
-    /// majority has them on disk (section 5.3), and the last one is of the term in which it is
-    /// committed (section 5.4.2, figure 8): only then no later leader can lack them.
+    /// Checks the entries up to `index`, which this server is the first to commit. A majority must
+    /// have them on disk (section 5.3), and the last one must be of the current term (section
+    /// 5.4.2, figure 8). Only then is every later leader sure to have them.
     pub(super) fn committed(&mut self, cluster: &Cluster, server: &Server, index: Index) -> Check {
         let property = Property::LeaderCompleteness;
         let id = server.id;
         let term = server.vote.term;
         let Some(link) = server.link(index) else { return Ok(()) };
+
         if !cluster.has_full_view() {
             // Another server may have committed them, in this term or earlier, based on disks that
             // have not been reported. Leaders of later terms must have them.
             self.commits.insert(term, index);
             return Ok(());
         }
+
         property.holds(link.term == term, || {
             format!(
                 "{id} commits {index}, an entry of term {}, in term {term}: a later leader may \
@@ -48,6 +50,7 @@ impl LeaderCompleteness {
                 link.term
             )
         })?;
+
         let (_, configuration) = &server.configuration;
         let short = cluster.shortfall(voter_sets(configuration), index, Some(link.chain));
         if let Some(Shortfall { keepers, voters }) = short {
@@ -59,11 +62,15 @@ impl LeaderCompleteness {
                 )
             });
         }
+
+        // Leaders of later terms that are already in office must have the entries too.
         self.commits.insert(term, index);
         let later = |it: &&Server| it.role == RoleKind::Leader && it.vote.term > term;
         for leader in cluster.servers.iter().filter(later) {
             has(cluster, leader, index, term)?;
         }
+
+        // Of the terms that all servers have left, only the last can matter to a future leader.
         let last_left = self.commits.range(..cluster.lowest_term()).next_back();
         if let Some(last_left) = last_left.map(|(term, _)| *term) {
             self.commits.retain(|term, _| *term >= last_left);

@@ -120,6 +120,7 @@ impl Server {
         committed: &[Link],
         configurations: &Configurations,
     ) {
+        // Rebuild the log from the committed entries and those on the disk.
         let founding = match disk.configuration {
             (Index(0), known) => Arc::new(known.clone()),
             _ => self.founding.clone(),
@@ -130,12 +131,14 @@ impl Server {
         for entry in disk.log {
             Link::push(&mut fresh.log, *entry);
         }
+
         // The log may have a later term than the separate record of the term.
         let logged = fresh.log.last().map_or(Term(0), |link| link.term);
         fresh.vote =
             if logged > disk.term { Vote { term: logged, voted_for: None } } else { disk.vote() };
         fresh.durable_vote = fresh.vote;
         fresh.durable_index = fresh.last();
+
         fresh.runs = true;
         fresh.recovering = disk.recovering;
         // The contents of a lost disk are unknown if the server was not observed.
@@ -144,14 +147,17 @@ impl Server {
         fresh.durable_snapshot = disk.snapshot;
         fresh.commit_index = disk.snapshot;
         fresh.last_applied = disk.snapshot;
+
+        // Leaders may still count the durable entries of a lost disk, so remember them.
         if disk.recovering {
-            // While it was recovering, it acknowledged nothing new.
+            // A server that was already recovering has acknowledged nothing new.
             let lost = disk.is_formatted() && !self.recovering;
             fresh.former = std::mem::take(if lost { &mut self.log } else { &mut self.former });
             if lost {
                 fresh.former.truncate(self.durable_index.0 as usize);
             }
         }
+
         fresh.configure(configurations);
         *self = fresh;
     }
@@ -238,6 +244,8 @@ impl Server {
                 }
             }
         }
+
+        // The log is durable only up to the first entry that a pending write replaces.
         if let Some(kept) = kept {
             let replaced = self.unsynced.iter().filter_map(|(_, write)| match write {
                 Write::Entries { first, .. } | Write::Snapshot { first, .. } => {
@@ -247,6 +255,7 @@ impl Server {
             });
             self.durable_index = replaced.fold(kept, Index::min);
         }
+
         was_recovering && !self.recovering
     }
 }

@@ -14,9 +14,12 @@ pub(super) fn sent(server: &Server, to: ServerId, message: &Message) -> Check {
     if server.recovering {
         recovering(server, to, message)?;
     }
+
     let property = Property::StableStorage;
     let id = server.id;
     let kept = server.durable_vote;
+
+    // A follower may acknowledge only entries that are on its disk.
     match message {
         // Pre-votes concern a term that the sender need not have entered.
         Message::RequestVote(request) if request.pre_vote => return Ok(()),
@@ -31,6 +34,8 @@ pub(super) fn sent(server: &Server, to: ServerId, message: &Message) -> Check {
         }
         _ => {}
     }
+
+    // The term of the message, and any vote in it, must be on the disk.
     let term = message.term();
     property.holds(term <= kept.term, || {
         format!("{id} speaks to {to} in term {term}, but its disk has term {}", kept.term)
@@ -62,14 +67,14 @@ pub(super) fn lost(server: &Server, how: &str) -> Check {
         .holds(server.disk_harmed, || format!("the disk of {} is sound, but {how}", server.id))
 }
 
-/// Checks that the disk from which a server is about to start has lost nothing. Otherwise the
-/// server must not start, unless the disk has lost everything, and the server recovers from a
-/// quorum.
+/// Checks that the disk from which a server is about to start has lost nothing. The only exception
+/// is a disk that has lost everything, after which the server recovers from a quorum.
 pub(super) fn started(cluster: &Cluster, server: &Server, disk: &DiskState<'_>) -> Check {
     // The server may have lost everything, and written more since, without being observed.
     if disk.recovering && (disk.is_formatted() || server.unobserved) {
         return Ok(());
     }
+
     let property = Property::StableStorage;
     let id = server.id;
     let kept = server.durable_vote;
@@ -79,6 +84,8 @@ pub(super) fn started(cluster: &Cluster, server: &Server, disk: &DiskState<'_>) 
     let vote = disk.vote();
     let snapshot = disk.snapshot;
     let base = disk.base;
+
+    // The term and the vote must have survived. The last log entry may supply the term.
     let logged = disk.log.last().is_some_and(|entry| entry.term >= kept.term);
     property.holds(vote.term >= kept.term || logged, || {
         format!("{id} starts in term {}, but its disk had term {}", vote.term, kept.term)
@@ -86,6 +93,8 @@ pub(super) fn started(cluster: &Cluster, server: &Server, disk: &DiskState<'_>) 
     let forgotten =
         vote.term == kept.term && kept.voted_for.is_some() && vote.voted_for != kept.voted_for;
     property.holds(!forgotten, || format!("{id} starts without its vote of term {}", kept.term))?;
+
+    // The snapshot and the durable part of the log must have survived.
     let durable_snapshot = server.durable_snapshot;
     property.holds(snapshot >= durable_snapshot, || {
         format!(
@@ -100,6 +109,8 @@ pub(super) fn started(cluster: &Cluster, server: &Server, disk: &DiskState<'_>) 
         let entries = disk.log.len();
         format!("{id} starts with {entries} entries, but its disk had others, up to {last}")
     })?;
+
+    // The disk must tell correctly whether the server is still recovering.
     let recovered = disk.recovering || server.may_have_recovered() || server.unobserved;
     property.holds(recovered, || format!("{id} starts as if it had recovered, and has not"))?;
     property.holds(!disk.recovering || server.recovering, || {

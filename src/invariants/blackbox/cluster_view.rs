@@ -106,14 +106,19 @@ impl<'a> ClusterView<'a> {
         if members.is_empty() {
             return;
         }
+
+        // Choose the origin: the lowest log base from which all committed entries are known.
         let nodes = || replayers.iter().map(|(replayer, _)| &replayer.node);
         let (committed, gap) = committed(replayers);
         let is_grounded = |node: &&Node| node.log_base().index >= gap;
         let bases = nodes().filter(is_grounded).map(|node| node.log_base().index);
-        // The base itself is an entry that is known.
+        // The monitor counts from the entry before the base, so that it knows the base too.
         self.origin = bases.min().unwrap_or_default().0.saturating_sub(1);
         let committed = committed.range(Index(self.origin).next()..);
         let committed: Vec<_> = committed.map(|(_, entry_digest)| *entry_digest).collect();
+
+        // Split the committed configurations into the one in force at the origin, which the monitor
+        // takes for the initial one, and those after it.
         let known = nodes().flat_map(|node| {
             let commit = node.commit_index();
             node.log_configurations().iter().filter(move |(at, _)| *at <= commit)
@@ -125,12 +130,15 @@ impl<'a> ClusterView<'a> {
             before.next_back().map(|(_, it)| Configuration::clone(it)).unwrap_or_default();
         let behind = known.range(Index(self.origin).next()..);
         let behind: Vec<_> = behind.map(|(at, it)| (self.shift(*at), it.clone())).collect();
+
         let mut monitor = Monitor::from_committed(founding, &committed, &behind);
         // The view counts as partial until `advance_to` decides otherwise.
         monitor.set_partial_view(true);
         self.monitor = Some(monitor);
         self.muted.clear();
         self.under_way.clear();
+
+        // Tell the monitor the state of each server, and which servers it cannot observe.
         let here: BTreeSet<_> = replayers.iter().map(|(replayer, _)| replayer.node.id()).collect();
         for server in members.iter().filter(|id| !here.contains(id) && !new_servers.contains(id)) {
             self.tell(&Fact::Unobserved { server: *server });
@@ -138,7 +146,7 @@ impl<'a> ClusterView<'a> {
         for (replayer, seen) in replayers {
             let node = &replayer.node;
             let server = replayer.node.id();
-            // A recovering server has lost something that nobody here has seen.
+            // A recovering server has lost data that the replay has not seen.
             if node.is_recovering() {
                 self.tell(&Fact::Unobserved { server });
             }
@@ -265,6 +273,8 @@ impl<'a> ClusterView<'a> {
             | Fact::Digest { index, .. } => shift(index),
             _ => {}
         }
+
+        // Only the first violation counts: the monitor's later results are not meaningful.
         let Some(monitor) = &mut self.monitor else { return };
         if self.violation.is_some() {
             return;
@@ -333,6 +343,8 @@ impl<'a> ClusterView<'a> {
 /// index after which none is missing.
 fn committed(replayers: &[(&NodeReplayer, bool)]) -> (BTreeMap<Index, EntryDigest>, Index) {
     let nodes = || replayers.iter().map(|(replayer, _)| &replayer.node);
+
+    // A server's log base and its commit index are both known to be committed.
     let commits = nodes().filter_map(|node| {
         let index = node.commit_index();
         Some(Position::new(node.term_at(index)?, index))
@@ -340,12 +352,14 @@ fn committed(replayers: &[(&NodeReplayer, bool)]) -> (BTreeMap<Index, EntryDiges
     let positions: Vec<_> = nodes().map(Node::log_base).chain(commits).collect();
     let mut committed = BTreeMap::new();
     for (replayer, _) in replayers {
-        // Logs that have a committed entry agree up to there (section 5.3).
+        // A log that has a committed entry is committed up to that entry (section 5.3).
         let has = |it: &&Position| replayer.node.term_at(it.index) == Some(it.term);
         let last = positions.iter().filter(has).map(|it| it.index.0).max().unwrap_or_default();
         let indexes = (replayer.node.log_base().index.0 + 1..=last).map(Index);
         committed.extend(indexes.zip(replayer.entry_digests()));
     }
+
+    // Find the end of the last range of entries that no log has.
     let mut before = Index(0);
     let mut gap = Index(0);
     for index in committed.keys().copied() {
@@ -354,7 +368,8 @@ fn committed(replayers: &[(&NodeReplayer, bool)]) -> (BTreeMap<Index, EntryDiges
         }
         before = index;
     }
-    // Of the entry that a log is based on, only the term is known.
+
+    // Only the term of a log's base is known, so it counts as missing unless another log has it.
     for Position { term, index } in nodes().map(Node::log_base).filter(|it| it.index > Index(0)) {
         committed.entry(index).or_insert_with(|| {
             gap = gap.max(index);

@@ -41,8 +41,11 @@ pub(super) fn step_begins(
     hashes: &mut Vec<u32>,
 ) {
     out.push(STEP);
+    // Postcard writes signed numbers in zigzag encoding.
     number(out, (delta << 1 ^ delta >> 63) as u64);
     hashes.clear();
+
+    // Each input begins with the number of its variant in `RecordedInput`.
     match input {
         Input::Message { from, message, .. } => {
             out.push(0);
@@ -125,6 +128,7 @@ fn command(out: &mut Vec<u8>, command: Command) -> u32 {
     command.hash
 }
 
+/// Encodes a message, beginning with the number of its variant in `Message`.
 fn message(out: &mut Vec<u8>, message: &Message) {
     match message {
         Message::AppendEntries(AppendEntries { term, prev_log, last, leader_commit, round }) => {

@@ -126,6 +126,7 @@ impl Header {
     /// # Errors
     /// If there is no valid header.
     pub(super) fn decode(bytes: &[u8]) -> Result<(Self, Seal), FileError> {
+        // A short file is torn only if the bytes that it has agree with the magic number.
         let Some((head, _)) = bytes.split_first_chunk::<HEADER_BYTES>() else {
             let known = bytes.starts_with(&MAGIC) || MAGIC.starts_with(bytes);
             return Err(if known { FileError::Torn(0) } else { FileError::NotARecording });
@@ -133,6 +134,8 @@ impl Header {
         let Some(mut fields) = head.strip_prefix(&MAGIC) else {
             return Err(FileError::NotARecording);
         };
+
+        // The checksum depends on the format, so check the format first.
         let format = fields.get_u32_le();
         if format != FORMAT && format != FORMAT_WITH_WATCHED_LINKS {
             return Err(FileError::Format(format));
@@ -141,6 +144,7 @@ impl Header {
         if header_sum(format, fields) != sum {
             return Err(FileError::Header);
         }
+
         let header = Self {
             cluster: Uuid::from_u128(fields.get_u128()),
             server: ServerId(fields.get_u64_le()),

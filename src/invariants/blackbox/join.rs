@@ -71,6 +71,7 @@ pub fn replay_watched(
     trace: Option<&mut dyn Write>,
     watch: &mut dyn FnMut(Time, &Node, Time),
 ) -> Result<Report, RecordingError> {
+    // The recordings must come from distinct servers of one cluster.
     let servers: BTreeSet<_> = recordings.iter().map(Recording::server).collect();
     if servers.len() < recordings.len() {
         let text = "two of the recordings belong to the same server".to_owned();
@@ -81,19 +82,23 @@ pub fn replay_watched(
         let text = "the recordings belong to servers of different clusters".to_owned();
         return Err(RecordingError::Incompatible(text));
     }
+
     let mut participants =
         recordings.iter().map(Participant::new).collect::<Result<Vec<_>, _>>()?;
     let begun = participants.iter().map(|participant| participant.due).min().unwrap_or_default();
+    // The monitor must wait for each recording that does not begin with an empty disk.
     let waiting = participants.iter().filter(|participant| participant.initial().is_none());
     let waiting = waiting.map(|participant| participant.server).collect();
-    // A server that has lost its disk begins with an empty one, too. A server that may found the
-    // cluster is assumed to be new.
+
+    // A recording that begins with an empty disk belongs to a new server, or to one that has lost
+    // its disk. A server that may bootstrap the cluster is assumed to be new.
     let founds = |node: &&Node| !node.is_recovering() || node.may_bootstrap();
     let mut new_servers = BTreeSet::new();
     for participant in participants.iter_mut().filter(|it| it.initial().filter(founds).is_some()) {
         new_servers.insert(participant.server);
         participant.seen_since = Some(0);
     }
+
     let cluster_view = ClusterView::new(servers, trace, begun);
     let mut join = Join {
         participants,
@@ -104,6 +109,8 @@ pub fn replay_watched(
         more: 0,
         violation: None,
     };
+
+    // Replay one event at a time, until all recordings have ended.
     join.look_ahead()?;
     while let Some(place) = join.choose() {
         join.advance(place)?;
@@ -114,6 +121,7 @@ pub fn replay_watched(
         }
         join.look_ahead()?;
     }
+
     Ok(join.report())
 }
 
@@ -264,18 +272,22 @@ impl Join<'_> {
         since.is_some_and(|since| wall >= since.saturating_add(MAX_MESSAGE_DELAY) || since == 0)
     }
 
+    /// Replays the next event of the server at `place`, and fetches the event after it.
     fn advance(&mut self, place: usize) -> Result<(), RecordingError> {
         let unsent = self.never_sent(&self.participants[place]);
         let participant = &mut self.participants[place];
         let Some(event) = participant.next.take() else { return Ok(()) };
+
+        // Advance the time of the trace, and find the time that all recordings have reached.
         let due = participant.due;
         self.cluster_view.wall = self.cluster_view.wall.max(due);
         let others = self.participants.iter().filter(|participant| participant.next.is_some());
         let all_at = others.fold(due, |earliest, it| earliest.min(it.due));
         if self.cluster_view.advance_to(all_at) && self.cluster_view.mutes_any() {
-            // What was missing may be known by now.
+            // The facts that were missing for the muted servers may be known by now.
             self.restart_monitor();
         }
+
         let participant = &mut self.participants[place];
         match event {
             Event::Begin { header, checkpoint, continues } => {
@@ -284,6 +296,9 @@ impl Join<'_> {
                 }
                 participant.file = header.number;
                 participant.record = 0;
+
+                // If no record is missing, the checkpoint must equal the replayed state. Otherwise,
+                // or if the two differ, the replay starts anew from the checkpoint.
                 if continues && !participant.lost {
                     participant.server_report.checkpoints += 1;
                     let met = match &mut participant.replayer {
@@ -300,6 +315,7 @@ impl Join<'_> {
                     self.begin(place, &header, *checkpoint);
                 }
             }
+            // After a divergence, the records up to the next checkpoint cannot be replayed.
             Event::Record(..) if participant.lost => {}
             Event::Record(number, record) => {
                 participant.record = number;
@@ -307,20 +323,26 @@ impl Join<'_> {
             }
             Event::Gap(why) => self.handle_gap(place, &why),
         }
+
         self.note_violation(place);
         self.participants[place].fetch()
     }
 
+    /// Starts the replay of a server from a checkpoint, and tells the monitor its state.
     fn begin(&mut self, place: usize, header: &Header, checkpoint: super::record::Checkpoint) {
         let participant = &mut self.participants[place];
         let replayer = NodeReplayer::new(header, checkpoint);
+
+        // Decide whether the replay has seen all that led to this state. It has if the server is
+        // new, or if it restarts with the disk that it had at a clean stop.
         let starts = header.part == 0;
         let born = participant.replayer.is_none() && self.new_servers.contains(&participant.server);
         let ended_well = std::mem::take(&mut participant.server_report.ended_well);
-        // If the disk has changed since then, the server has run without a recording.
+        // If the disk has changed since the stop, the server has run without a recording.
         let before = participant.replayer.as_ref().filter(|_| starts && ended_well);
         let continues =
             before.is_some_and(|it| it.persistent_state() == replayer.persistent_state());
+
         participant.lost = false;
         // Even if its disk has not changed, it may have sent messages without a recording.
         participant.seen_since = Some(if born { 0 } else { header.wall });
@@ -329,6 +351,7 @@ impl Join<'_> {
             participant.pause = (0, header.wall);
             self.cluster_view.mark_unclear_at(header.wall);
         }
+
         let server = participant.server;
         replayer.trace_state(&mut self.cluster_view);
         participant.replayer = Some(replayer);
@@ -336,6 +359,9 @@ impl Join<'_> {
         if ended_well && !complete {
             self.cluster_view.tell(&Fact::Unobserved { server });
         }
+
+        // The monitor needs the state of all servers. It keeps running if it can check this start
+        // against what it knows, and starts anew otherwise.
         if !self.waiting.is_empty() {
             return;
         }
@@ -431,6 +457,7 @@ impl Join<'_> {
     }
 
     fn report(mut self) -> Report {
+        // Note what could not be checked, and whether the trace is incomplete.
         let mut notes = Vec::new();
         if !self.waiting.is_empty() {
             let who = ServerId::comma_separated(&self.waiting);
@@ -443,6 +470,7 @@ impl Join<'_> {
                     .to_owned(),
             );
         }
+
         let members = self.participants.iter().filter_map(|it| it.replayer.as_ref());
         let members = members.flat_map(|replayer| replayer.node.configuration().members());
         let recorded =
@@ -455,11 +483,13 @@ impl Join<'_> {
                  whether entries were on enough disks was not checked"
             ));
         }
+
         let trace_failed = self.cluster_view.trace_failed.take();
         notes.extend(
             trace_failed
                 .map(|error| format!("cannot write the trace, so it is incomplete: {error}")),
         );
+
         let server_reports = self.participants.into_iter().map(|participant| {
             let Participant { mut server_report, replayer, stream, .. } = participant;
             server_report.state = replayer.map(|replayer| StateSummary::of(&replayer.node));

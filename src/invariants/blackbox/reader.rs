@@ -117,6 +117,8 @@ impl Recording {
         if all.is_empty() {
             return Err(RecordingError::None(path.to_owned()));
         }
+
+        // Keep the files that have a valid header. They must all belong to one server.
         let mut files = VecDeque::new();
         let mut unusable = Vec::new();
         let mut whose = None;
@@ -133,6 +135,7 @@ impl Recording {
                 Err(fault) => unusable.push(format!("{}: {fault}", name(&file))),
             }
         }
+
         let Some((server, cluster)) = whose else {
             return Err(match unusable.into_iter().next() {
                 Some(why) => RecordingError::Unusable { folder, why },
@@ -181,6 +184,7 @@ impl Stream {
     /// # Errors
     /// If a file cannot be read at all.
     pub(super) fn next(&mut self) -> Result<Option<Event>, RecordingError> {
+        // Continue in the current file, up to its end or its first unusable record.
         if let Some((records, name)) = &mut self.open {
             let gap = match records.next() {
                 Some(Ok((_, Record::End))) => Some(Gap::Ended),
@@ -197,6 +201,8 @@ impl Stream {
                 return Ok(Some(Event::Gap(gap)));
             }
         }
+
+        // Open the next file that has a valid header and checkpoint.
         while let Some(path) = self.files.pop_front() {
             let bytes = fs::read(&path)
                 .map_err(|error| RecordingError::Io { path: path.clone(), error })?;
@@ -216,6 +222,7 @@ impl Stream {
                 // The process was killed before the file's checkpoint was completely on the disk.
                 _ => continue,
             };
+
             let before = self.latest.replace(header.clone());
             let gap = before.filter(|_| !self.broken).and_then(|before| gap(&before, &header));
             if let Some(gap) = gap {
@@ -224,10 +231,14 @@ impl Stream {
                 self.broken = true;
                 return Ok(Some(Event::Gap(gap)));
             }
+
             self.open = Some((records, name(&path)));
             let continues = !std::mem::replace(&mut self.broken, false);
             return Ok(Some(Event::Begin { header, checkpoint, continues }));
         }
+
+        // A recording that ends without an `End` record, or another gap, means that the process was
+        // killed.
         let killed = !std::mem::replace(&mut self.broken, true);
         Ok(killed.then_some(Event::Gap(Gap::Killed)))
     }

@@ -238,15 +238,19 @@ pub impl BlackBox {
         rng: &mut dyn RandomSource,
         effects: &mut Vec<Effect>,
     ) {
-        // All effects of the previous steps have been carried out.
+        // Begin a new file if the current one is full, or if the recording can resume after a gap.
+        // This is a safe point, because all effects of earlier steps have been carried out.
         let due =
             if self.broken { self.writer.has_room(now) } else { self.bytes >= self.file_bytes };
         if due {
             self.checkpoint(now, node);
         }
+
         let before = self.block.len();
         let delta = delta(now, self.before);
         encode::step_begins(self.block.records(), delta, &input, payloads, &mut self.given);
+
+        // Run the core, and capture the random numbers that it draws.
         self.draws.clear();
         let already = effects.len();
         let mut drawing = || {
@@ -254,10 +258,12 @@ pub impl BlackBox {
             self.draws.push(drawn);
             drawn
         };
-        // If the core panics, its input is recorded all the same.
+        // If the core panics, `drop` sees this flag and completes the record of the input.
         self.stepping = true;
         node.step(now, input, &mut drawing, effects);
         self.stepping = false;
+
+        // Complete the record with a digest of the effects, which the replay must reproduce.
         let asked = &effects[already..];
         follow(&mut self.hashes, asked, &self.given, node);
         encode::step_ends(self.block.records(), &self.draws, Some(digest(asked)));

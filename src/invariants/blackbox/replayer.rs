@@ -217,12 +217,15 @@ impl NodeReplayer {
             .collect()
     }
 
+    /// Gives a recorded input to the core, and checks that it has the recorded effects.
     fn step(&mut self, step: &Step, cluster: &mut ClusterView<'_>) -> Result<(), Divergence> {
         self.now = offset_by(self.now, step.delta);
         let server = self.node.id();
         if let RecordedInput::Message { from, message, .. } = &step.input {
             cluster.received(server, *from, message);
         }
+
+        // Run the core with the recorded random numbers.
         let mut draws = step.draws.iter().copied();
         let mut missing = false;
         let mut rng = || {
@@ -237,6 +240,9 @@ impl NodeReplayer {
         let stepped = catch_unwind(AssertUnwindSafe(|| {
             step.input.with(|input| node.step(now, input, &mut rng, &mut effects));
         }));
+
+        // The core must draw as many numbers and have the same effects as in the recording. A step
+        // that was recorded without a digest has panicked.
         match (stepped, step.digest) {
             (Err(panic), recorded) => {
                 let as_then = if recorded.is_none() {
@@ -264,6 +270,7 @@ impl NodeReplayer {
                 }
             }
         }
+
         for effect in &effects {
             self.perform(effect, &step.input, cluster);
         }
@@ -271,9 +278,11 @@ impl NodeReplayer {
         Ok(())
     }
 
+    /// Reports an effect of the core to the monitor, as the server would have carried it out.
     fn perform(&mut self, effect: &Effect, given: &RecordedInput, cluster: &mut ClusterView<'_>) {
         let server = self.node.id();
         self.trace(effect, cluster);
+
         match effect {
             Effect::SaveVote { term, voted_for } => {
                 let write = self.write();
@@ -296,6 +305,7 @@ impl NodeReplayer {
                 self.append(position.index, &[entry], &placed, cluster);
             }
             Effect::Install(meta) => self.install(meta, cluster),
+            // Like the server, hold messages back until the vote or the recovery is durable.
             Effect::Send { to, message } if self.gate.is_some() => {
                 self.outbox.push((*to, *message));
             }

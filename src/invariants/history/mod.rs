@@ -239,8 +239,8 @@ impl Operation {
         }
     }
 
-    /// Performs the operation on a single copy of the files. To its clients, a cluster must look
-    /// like one.
+    /// Performs the operation on a single copy of the files. To its clients, a cluster must behave
+    /// like such a copy.
     pub(super) fn perform(&self, files: &mut BTreeMap<String, Vec<u8>>) -> Outcome {
         let exists = files.contains_key(self.name());
         match self {
@@ -256,6 +256,7 @@ impl Operation {
                     files.entry(name.clone()).or_default().extend_from_slice(&content.0);
                 }
             }
+            // All remaining operations need an existing file.
             _ if !exists => return Outcome::NoSuchFile,
             Self::AppendIf { name, holds, .. } if files[name] != holds.0 => {
                 return Outcome::NotDone;

@@ -110,11 +110,13 @@ pub fn check_linearizable(history: &History) -> Result<Summary, LinearizabilityE
 
 /// Checks a history within `most` configurations. Also returns how many were entered.
 fn check_within(history: &History, most: usize) -> (Result<Summary, LinearizabilityError>, usize) {
+    // Each group of files is checked by itself.
     let locks: Vec<_> = history.lock_calls().iter().filter_map(LockUse::of).collect();
     let groups = partition_by_files(history.calls(), &locks);
     let mut left = most;
     let mut open: Vec<_> = groups.iter().map(|calls| Model::new(calls)).collect();
     let files = open.iter().map(|model| model.names.len()).sum();
+
     let mut factor = 1_usize;
     // Short searches come first, so that a violation is found even if other files remain undecided.
     while left > 0 && !open.is_empty() {
@@ -130,15 +132,19 @@ fn check_within(history: &History, most: usize) -> (Result<Summary, Linearizabil
         open = undecided;
         factor = factor.saturating_mul(4);
     }
+
     let count = |calls: &mut dyn Iterator<Item = &Call>| {
         calls.fold((0, 0), |(calls, unknown), call| {
             (calls + 1, unknown + usize::from(*call.outcome() == Outcome::Unknown))
         })
     };
+
     if open.is_empty() {
         let (_, unknown) = count(&mut groups.iter().flatten().map(|it| it.call));
         return (Ok(Summary { calls: history.count(), unknown, files }), most - left);
     }
+
+    // The budget is spent. Report the files that remain undecided.
     let names: BTreeSet<_> = open.iter().flat_map(|model| &model.names).copied().collect();
     let concerned = |call: &&Recorded<'_>| call.touched().any(|name| names.contains(name));
     let (calls, unknown) = count(&mut groups.iter().flatten().filter(concerned).map(|it| it.call));
@@ -253,6 +259,7 @@ impl fmt::Display for NotLinearizable {
         let placed = self.placed.iter().filter(known).count();
         let answered = self.answered;
         writeln!(f, "not linearizable: no order of the calls on {names} explains their answers.")?;
+
         writeln!(
             f,
             "{placed} of {answered} answered calls can be put in order, the last of them:"
@@ -260,6 +267,7 @@ impl fmt::Display for NotLinearizable {
         for call in &self.placed[self.placed.len().saturating_sub(SHOWN)..] {
             writeln!(f, "  {call}")?;
         }
+
         f.write_str("After them,")?;
         for (name, content) in &self.files {
             write!(f, " {name} holds {content}.")?;
@@ -267,6 +275,7 @@ impl fmt::Display for NotLinearizable {
         if self.files.is_empty() {
             f.write_str(" there is no file.")?;
         }
+
         f.write_str(" Of these one had to come next, and none fits:")?;
         for call in self.unplaced.iter().take(SHOWN) {
             write!(f, "\n  {call}")?;

@@ -91,6 +91,8 @@ impl<'h> Model<'h> {
     pub(super) fn new(calls: &[Recorded<'h>]) -> Self {
         let names: BTreeSet<_> = calls.iter().flat_map(Recorded::touched).collect();
         let names: Vec<_> = names.into_iter().collect();
+
+        // Collect the contents that the history reveals, in sorted order.
         let observed: BTreeSet<&[u8]> = calls
             .iter()
             .filter_map(Recorded::on_files)
@@ -102,6 +104,8 @@ impl<'h> Model<'h> {
             .collect();
         let observed: Vec<_> = observed.into_iter().collect();
         let mut model = Self { names, answered: Vec::new(), unknown: Vec::new(), observed };
+
+        // Translate each call into a step of the search.
         let windows = Windows::new(&model.observed);
         for &recorded in calls {
             let call = recorded.call;
@@ -116,23 +120,25 @@ impl<'h> Model<'h> {
                 Some(answer) if answer.outcome != Outcome::Unknown => {
                     model.answered.push(Step { returned: answer.at, ..step });
                 }
-                // Calls that change nothing need not be placed, nor those that could at most hide a
-                // content from reads.
+                // A call with unknown outcome can be left out if it changes nothing, or if it could
+                // at most hide a content from reads.
                 _ if effect.changes_nothing() => {}
                 _ if effect.hides() => {}
                 _ => model.unknown.push(step),
             }
         }
+
         model.answered.sort_by_key(|step| step.invoked);
         model.unknown.sort_by_key(|step| step.invoked);
         model
     }
 
-    /// The changes by this call; `None` if it cannot have had its outcome in this state.
+    /// Returns the changes that this call makes; `None` if its outcome is impossible in this state.
     pub(super) fn apply(&self, step: &Step<'h>, slots: &[Slot]) -> Option<Changes> {
         if let Some((name, fence)) = step.fence {
             fence.apply(slots[name].lock())?;
         }
+
         let exists = |name: usize| slots[name] != Slot::Absent;
         let (possible, changes) = match step.effect {
             Effect::Exists { name, exists: expected } => (exists(name) == expected, [None, None]),
@@ -169,6 +175,7 @@ impl<'h> Model<'h> {
         self.names.binary_search(&name).expect("invariant: the model names every file it has")
     }
 
+    /// Derives from a call's operation and outcome what it changes and reveals.
     fn effect(&self, call: &'h Call, windows: &Windows) -> Effect<'h> {
         let place = |name: &str| self.place(name);
         let rank = |content: &Content| {
@@ -176,8 +183,10 @@ impl<'h> Model<'h> {
             rank.expect("invariant: observed holds every content and every condition")
         };
         let name = touched(call).next().map_or(0, place);
+
         match (&call.operation, call.outcome()) {
-            // The response does not tell which of the two files is missing.
+            // A create needs no file. An append to two files reports a missing file as `NotDone`,
+            // because `NoSuchFile` would not tell which of the two is missing.
             (Operation::Create { .. } | Operation::AppendBoth { .. }, Outcome::NoSuchFile) => {
                 Effect::Impossible { name }
             }
@@ -194,7 +203,7 @@ impl<'h> Model<'h> {
             | (_, Outcome::Observed(_) | Outcome::NameExists | Outcome::NotDone) => {
                 Effect::Impossible { name }
             }
-            // The others took effect, or may have.
+            // The remaining calls took effect, or may have.
             (Operation::Create { content, replace, .. }, _) => {
                 let slot = self.narrow(0, self.observed.len(), 0, &content.0);
                 Effect::Create { name, slot, replace: *replace }

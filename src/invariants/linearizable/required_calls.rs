@@ -37,6 +37,7 @@ struct Piece {
 impl RequiredCalls {
     /// Determines the requirements of these contents, which are sorted.
     pub(super) fn new(observed: &[&[u8]], steps: &[Step<'_>]) -> Self {
+        // Map each piece to the call that adds it, or to `None` if several calls do.
         let mut adding: BTreeMap<&[u8], Option<usize>> = BTreeMap::new();
         let mut lengths = BTreeSet::new();
         for (place, step) in steps.iter().enumerate() {
@@ -53,6 +54,7 @@ impl RequiredCalls {
             }
         }
         let longest = lengths.last().copied().unwrap_or(0);
+
         let mut required =
             Self { of_step: vec![Vec::new(); steps.len()], first: vec![None; observed.len()] };
         let mut pieces: Vec<Piece> = Vec::new();
@@ -63,6 +65,8 @@ impl RequiredCalls {
             let shared = content.iter().zip(before).take_while(|(a, b)| a == b).count();
             before = content;
             pieces.retain(|piece| piece.to <= shared);
+
+            // Find the remaining pieces, starting from each position that a split can reach.
             let reached = pieces.iter().map(|piece| piece.to).chain([0]);
             let mut reached: BTreeSet<_> = reached.filter(|at| at + longest > shared).collect();
             while let Some(from) = reached.pop_first() {
@@ -80,6 +84,8 @@ impl RequiredCalls {
                     return required;
                 }
             }
+
+            // The content requires each call that alone adds one of its unavoidable pieces.
             pieces.sort_unstable();
             for Piece { to, step, .. } in unavoidable_pieces(&pieces, content.len()) {
                 if let Some(step) = step {

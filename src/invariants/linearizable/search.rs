@@ -137,6 +137,8 @@ impl<'m, 'h> Search<'m, 'h> {
         let steps: Vec<_> = model.answered.iter().chain(&model.unknown).copied().collect();
         let answered = model.answered.len();
         let names = model.names.len();
+
+        // Index each file's reads by the time of their responses.
         let mut reads: Vec<Reads> = model.names.iter().map(|_| Reads::default()).collect();
         for (place, step) in model.answered.iter().enumerate() {
             if let Some((name, _)) = step.effect.demanded() {
@@ -146,6 +148,7 @@ impl<'m, 'h> Search<'m, 'h> {
         for reads in &mut reads {
             reads.steps.sort_by_key(|step| steps[*step].returned);
         }
+
         let mut search = Self {
             model,
             multiplicity,
@@ -173,6 +176,8 @@ impl<'m, 'h> Search<'m, 'h> {
             shared: 0,
             steps,
         };
+
+        // No call is placed yet, so all count as open.
         for step in 0..search.steps.len() {
             search.count_open(step, true);
         }
@@ -180,17 +185,22 @@ impl<'m, 'h> Search<'m, 'h> {
     }
 
     /// Searches until there is a verdict, or until `limit` configurations have been entered.
-    /// Also returns how many were.
+    /// Also returns how many were entered.
     pub(super) fn run(
         mut self,
         limit: usize,
     ) -> (Option<Result<Linearization, NotLinearizable>>, usize) {
         let mut entered = 0;
         let mut forks: Vec<Fork> = Vec::new();
+        // A call with unknown outcome that was just placed, as long as no later call has involved
+        // its files.
         let mut unused = None;
         // The number of placed calls in the previous configuration.
         let mut since = 0;
+
         loop {
+            // Place the calls that need no choice. The search succeeds once all answered calls are
+            // placed.
             let depth = self.trail.len();
             self.place_safe_calls();
             if self.trail[depth..].iter().any(|placed| self.share(placed.step, unused)) {
@@ -199,10 +209,13 @@ impl<'m, 'h> Search<'m, 'h> {
             if self.events.is_empty() {
                 return (Some(Ok(Linearization { each_once: self.repeated == 0 })), entered);
             }
+
             if entered == limit {
                 return (None, entered);
             }
             entered += 1;
+
+            // Branch from this configuration, unless it is a dead end or was visited before.
             let focus = self.focus(since);
             if self.is_feasible(since, &focus) && self.is_new(unused, &focus) {
                 let scope = self.scope(unused);
@@ -212,6 +225,9 @@ impl<'m, 'h> Search<'m, 'h> {
             } else {
                 self.keep_longest();
             }
+
+            // Take the next choice of the innermost fork that has one left. A fork tries the
+            // answered calls first, and then those with unknown outcome.
             loop {
                 let Some(fork) = forks.last_mut() else {
                     return (Some(Err(self.violation())), entered);
@@ -537,11 +553,15 @@ impl<'m, 'h> Search<'m, 'h> {
         for step in std::mem::take(&mut self.longest) {
             self.place(step);
         }
+
+        // Pruning may have abandoned this order early, so add the calls that still fit.
         loop {
             self.place_safe_calls();
             let Some(step) = self.answered_choices(&everywhere).pop() else { break };
             self.place(step);
         }
+
+        // The slots do not hold the actual contents, so compute them by performing the calls.
         let calls = |step: usize| self.steps[step].recorded.evidence().cloned();
         let trail = || self.trail.iter().map(|placed| placed.step);
         let mut files = BTreeMap::new();
@@ -554,6 +574,7 @@ impl<'m, 'h> Search<'m, 'h> {
                 _ => None,
             });
         let files = files.into_iter().map(|(name, content)| (name, content.into()));
+
         NotLinearizable {
             files: files.chain(locks).collect(),
             placed: trail().flat_map(calls).collect(),

@@ -120,6 +120,7 @@ impl Monitor {
         if self.disabled { Ok(()) } else { self.locks.get_or_insert_default().observe(now, fact) }
     }
 
+    /// Applies a fact to the model of the server at `place`, and checks the properties it affects.
     fn check(&mut self, place: usize, fact: &Fact<'_>) -> Check {
         let cluster = &mut self.cluster;
         let server = &mut cluster.servers[place];
