@@ -56,10 +56,11 @@ impl Plan {
     /// Returns the whole plan of a seed.
     pub fn new(seed: u64) -> Self {
         let rng = &mut Rng::new(seed).fork();
+
         let mut steps = Vec::new();
         let eras = if rng.chance(0.3) { 2 } else { 1 };
         for (era, most) in [14, 5].into_iter().enumerate().take(eras) {
-            // In a short era the activities overlap more, and meet the founding.
+            // In a short era, the activities overlap more with each other and with the bootstrap.
             let length = most * *rng.pick(&[200, 1000]);
             let uses = choose(USES, rng.range(most / 3..most), rng).into_iter().map(Action::Use);
             let faults =
@@ -67,6 +68,7 @@ impl Plan {
             let mut actions: Vec<_> =
                 uses.chain(faults).map(|it| (rng.millis(0..length), it)).collect();
             actions.sort_by_key(|(at, _)| *at);
+            // A disaster ends each era but the last.
             if era + 1 < eras {
                 actions.push((Duration::ZERO, Action::Destroy(choose(DISASTERS, 1, rng)[0])));
             }
@@ -74,15 +76,19 @@ impl Plan {
                 steps.push(Step { number: steps.len() + 1, era, at, seed: rng.seed(), action });
             }
         }
+
+        // The extra uses are drawn last, so that adding one does not change a seed's other steps.
         let first_era = steps.partition_point(|it| it.era == 0);
         for activity in EXTRA_USES {
             if rng.below(100) < activity.weight {
-                // It begins with a step of the first era, so that the two overlap.
+                // The activity begins together with a step of the first era, so that the two
+                // overlap.
                 let at = rng.pick(&steps[..first_era]).at;
                 let action = Action::Use(activity);
                 steps.push(Step { number: steps.len() + 1, era: 0, at, seed: rng.seed(), action });
             }
         }
+
         Self { bug: None, trace: None, seed, steps }
     }
 

@@ -47,6 +47,8 @@ impl Plan {
             Cluster::new(Setup::random(rng), Network::new(rng.fork()), journal, archive::bucket);
         operator::found(&cluster, rng)?;
         self.run_era(0, &cluster, rng).await?;
+
+        // If the plan has a disaster, the cluster that survives or replaces it runs the second era.
         for step in &self.steps {
             if let Action::Destroy(disaster) = step.action {
                 let mut own = Rng::new(step.seed);
@@ -56,9 +58,12 @@ impl Plan {
                 self.run_era(1, &cluster, rng).await?;
             }
         }
+
         for _ in 0..cluster.history.expired_files() {
             cluster.count("files expired");
         }
+
+        // Make the final checks. Those of disk space, garbage and idling run on an empty store.
         users::quotas::lift(&cluster, rng).await?;
         users::expiry::check_all_expire(&cluster, rng).await?;
         users::native::check_abandoned_upload(&cluster, rng).await?;

@@ -115,6 +115,7 @@ impl Setup {
     /// Writes the settings, tokens and secret of a server that knows these `peers`.
     pub(crate) fn install(&self, drive: &Drive, id: ServerId, data: &str, peers: &[ServerId]) {
         drive.write_text(REPLICAS, &peers.iter().max().unwrap_or(&id).0.to_string());
+
         let peers: Vec<_> =
             peers.iter().map(|it| format!("{}={}:{PEER_PORT}", it.0, ip_of(it.0))).collect();
         let id = id.0;
@@ -139,6 +140,8 @@ impl Setup {
             {tuning}
             "#
         );
+
+        // Add the optional settings, and the files that they name.
         if id % 3 == 1 {
             settings += &format!("audit-log = {AUDIT_LOG:?}\n");
         }
@@ -166,6 +169,7 @@ impl Setup {
             settings +=
                 &format!("founders = {:?}", Vec::from_iter(self.founders.iter().map(|it| it.0)));
         }
+
         drive.write_text(SETTINGS, &settings);
         drive.write_text(TOKENS, &tokens());
         drive.write_text(S3_SECRET, &blake3::hash(b"the same in every era").to_hex());

@@ -16,11 +16,14 @@ use crate::operator::disasters::{restore_anew, switch_off, write_a_file};
 use crate::random::Rng;
 use crate::violation::Check;
 
-/// Runs a drill. The original is the cluster of the second era, too.
+/// Runs a drill. The original cluster continues as the cluster of the second era.
 pub(crate) async fn drill(original: &Cluster, rng: &mut Rng) -> Check<Cluster> {
     if !original.setup.has_archive {
         return restore_anew(original, rng).await;
     }
+
+    // Copy the disks. The copy writes to the archive under the original's identity, so the audit
+    // must accept restore points from the history of either.
     let copy = original.copy(rng);
     let audit = original.lasting::<Audit>();
     let number = original.shared::<Number>();
@@ -33,14 +36,17 @@ pub(crate) async fn drill(original: &Cluster, rng: &mut Rng) -> Check<Cluster> {
         twin.is_damaged.set(machine.is_damaged.get());
     }
     original.count("disks copied");
+
     audit.store.list_exactly();
     audit.store.disturb(0.0, rng.millis(0..4000));
+
     let own = &mut rng.fork();
     let of_copy = async {
         heal(&copy, own).await?;
         work(&copy, own).await
     };
-    // A copy that finds later entries than its own in the series leaves it alone.
+    // A copy that finds later entries than its own in the series does not write to that series. So
+    // the original waits with its writes until the copy has a leader.
     let of_original = async {
         while !copy.machines().iter().any(|it| it.leads()) {
             sleep(rng.millis(1..300)).await;
@@ -48,6 +54,7 @@ pub(crate) async fn drill(original: &Cluster, rng: &mut Rng) -> Check<Cluster> {
         work(original, rng).await
     };
     try_join(of_original, of_copy).await?;
+
     switch_off(&copy).await;
     Ok(original.clone())
 }

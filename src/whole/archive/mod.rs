@@ -183,7 +183,7 @@ pub(crate) async fn points_in(bucket: Arc<dyn Bucket>) -> Check<Points> {
 }
 
 impl Audit {
-    /// Checks what the store has now, if that has changed.
+    /// Checks the current contents of the object store, if they have changed since the last check.
     async fn check(&self, cluster: &Cluster) -> Check {
         let (changes, overwritten) = self.store.changes();
         ensure!(
@@ -194,9 +194,14 @@ impl Audit {
         if self.changes.replace(changes) == changes {
             return Ok(());
         }
+
+        // Work on a copy, because the servers keep writing during the check.
         let copy = self.store.copy();
         let points = points_in(copy.clone()).await?;
         ensure!(points.faults.is_empty(), RESTORES, "{:?}", points.faults);
+
+        // Each restore point must have all its packs, and match the history of one of the clusters
+        // that may have written it.
         let missing =
             |packs: &[String]| packs.iter().find(|it| !copy.objects().contains_key(*it)).cloned();
         for point @ Point { summary, .. } in points.iter() {
@@ -222,6 +227,9 @@ impl Audit {
                 self.check_despite_corruption(point).await?;
             }
         }
+
+        // A restore may still be reading a point that is no longer listed, so its packs must stay
+        // for the grace period.
         for ((id, _), (packs, seen_at)) in &*self.restored.borrow() {
             let lost = missing(packs);
             let age = cluster.now() - *seen_at;
@@ -231,6 +239,9 @@ impl Audit {
                 "a restore of {id} lacks {lost:?} after {age:?}"
             );
         }
+
+        // A reported point may disappear only once a later one has replaced it, and the retention
+        // period has passed.
         for (reported, current_at) in &*self.reported.borrow() {
             if points.named(&reported.id).is_some_and(|it| it.summary == *reported) {
                 continue;
@@ -278,6 +289,8 @@ impl Audit {
 async fn difference(point: &Point, history: &History) -> Result<Option<String>, Error> {
     let state = history.state_at(point.summary.index);
     let found = point.files("", &|_| {}).await?;
+
+    // Compare each restored file, except those whose content the history does not know.
     let mut expected: BTreeSet<_> =
         state.files_in("").filter(|it| it.1.lock.is_none()).map(|it| it.0).collect();
     for file in &found.files {
@@ -296,7 +309,9 @@ async fn difference(point: &Point, history: &History) -> Result<Option<String>, 
             return Ok(Some(format!("it has another `{name}`")));
         }
     }
-    // The hints must lead to the same files, for a name and for its first folder.
+
+    // Restoring only one file, or its first folder, uses the hints in the packs to skip chunks. It
+    // must give the same files as the full restore.
     let name = found.files.get(point.summary.index as usize % found.files.len().max(1));
     let name = name.map_or("absent", |it| it.details.info.name.as_str());
     for name in name.split_inclusive('/').take(1).chain([name]) {
@@ -309,6 +324,8 @@ async fn difference(point: &Point, history: &History) -> Result<Option<String>, 
             return Ok(Some(format!("it has another `{name}` if only that is read")));
         }
     }
+
+    // No file may be missing, and the bucket settings and access keys must match.
     let is_whole = expected.is_empty()
         && found.lost.is_empty()
         && point.summary.files == found.files.len() as u64

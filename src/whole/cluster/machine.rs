@@ -81,7 +81,7 @@ pub(crate) enum Signal {
 pub(crate) type Downtime = Rc<()>;
 
 impl Machine {
-    /// Adds a machine to a cluster. Its server starts once the caller waits for something.
+    /// Adds a machine to a cluster. Its server cannot start before the caller's next `await`.
     pub(crate) fn add(
         cluster: &Cluster,
         id: ServerId,
@@ -107,6 +107,7 @@ impl Machine {
             signals: RefCell::new(mpsc::unbounded_channel().0),
         });
         cluster.machines.borrow_mut().push(machine.clone());
+
         let this = machine.clone();
         let cluster = cluster.clone();
         let rng = rng.fork();
@@ -216,6 +217,8 @@ impl Machine {
         let (sender, mut signals) = mpsc::unbounded_channel();
         self.signals.replace(sender);
         self.starts.update(|it| it + 1);
+
+        // Start the server in a task set of its own, with a simulated network, clock and drive.
         let interface = cluster.network.interface(self.id.0);
         let clock = skewed_clock(cluster.wall_clock(), self.skew.clone());
         let computer = Computer::new(interface.clone(), rng.fork());
@@ -224,6 +227,9 @@ impl Machine {
         let tasks = LocalSet::new();
         let (stop, stopped) = oneshot::channel::<()>();
         let mut main = tasks.spawn_local(self.clone().serve(cluster.clone(), environment, stopped));
+
+        // Run the process until it exits or a signal ends it. Its tasks make progress only inside
+        // `run_until`, so sleeping here pauses them.
         let mut stop = Some(stop);
         let (ended, has_power) = loop {
             let signal = tokio::select! {
@@ -237,7 +243,7 @@ impl Machine {
                 Signal::Kill => break (Ok(Ok(())), !self.drive.has_failed()),
                 Signal::PowerOff => break (Ok(Ok(())), false),
                 Signal::Pause(time) => {
-                    // The tasks of `Peers` run on, so the other servers must not hear them.
+                    // The tasks of `Peers` keep running, so cut them off from the other servers.
                     let _cut = cluster.network.between(self.host(), Hosts::SERVERS, Effect::Cut);
                     self.is_paused.set(true);
                     sleep(time).await;
@@ -245,7 +251,9 @@ impl Machine {
                 }
             }
         };
-        // Nothing that the tasks do while they are dropped reaches the drive or the network.
+
+        // Detach the drive and the network first, so that nothing that the tasks do while they are
+        // dropped can reach them.
         if has_power {
             self.drive.kill();
         } else {
@@ -255,6 +263,7 @@ impl Machine {
         self.last_heap.set(held_by(tasks));
         self.leads.set(false);
         cluster.note(format_args!("{self} has ended"));
+
         let ended =
             ended.map_err(|_| Violation::new("no_panic", format!("{self} has panicked")))?;
         Ok(ended.err().filter(|_| has_power))

@@ -99,7 +99,8 @@ impl Case {
         Self::in_clusters(&[(3, Moment::OneLags)], rng)
     }
 
-    /// Returns a case for each kind of block, damage, cluster and archive. The rest is drawn.
+    /// Returns a case for each combination of block, corruption, cluster and archive. The other
+    /// fields are chosen at random.
     fn in_clusters(clusters: &[(u64, Moment)], rng: &mut Rng) -> Vec<Self> {
         let mut cases = Vec::new();
         for block in BLOCKS {
@@ -127,6 +128,7 @@ impl Case {
                 }
             }
         }
+
         cases.retain(|case| !case.needs_salvage() && !case.is_redundant());
         cases
     }

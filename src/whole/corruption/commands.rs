@@ -167,7 +167,8 @@ impl<'a> Trial<'a> {
         self.read_all(rng).await
     }
 
-    /// Reads all files at each server. `doctor` must then list exactly those that have failed.
+    /// Reads all files at each server. `doctor` must then list each file whose read has failed, and
+    /// none that the corruption cannot have affected.
     async fn read_all(&self, rng: &mut Rng) -> Check {
         let mut failed = BTreeSet::new();
         for machine in self.cluster.machines() {

@@ -36,6 +36,7 @@ pub(super) async fn run(other: &Cluster, rng: &mut Rng) -> Check {
     succeeds(client.put_bytes("large", content.clone(), Attributes::default()).await)?;
     take_snapshots(cluster, rng).await;
 
+    // Slow down the link between the leader and one follower, and send the requests there.
     let (leaders, followers): (Vec<_>, _) =
         cluster.machines().into_iter().partition(|it| it.leads());
     let slow = Effect::Slow { delay: DELAY, bytes_per_ms: 100_000 };
@@ -44,11 +45,13 @@ pub(super) async fn run(other: &Cluster, rng: &mut Rng) -> Check {
     let _slow_link = cluster.network.between(leader, follower, slow);
     let client = cluster.client_of(&followers[..1], rng);
 
+    // A copy of intact bytes must succeed, although it outlasts the timeouts.
     let began = Instant::now();
     succeeds(client.copy("large", "first", None, Precondition::Absent).await)?;
     let took = began.elapsed();
     ensure!(took > LONGEST_TIMEOUT, "copy_takes_long", "the copy has taken only {took:?}");
 
+    // Once every replica of the file is corrupted, a copy must be refused.
     let sample = &content[FILE_BYTES - 16..];
     for machine in cluster.machines() {
         corrupt_disk(cluster, &machine, &[0; 16], sample)?;

@@ -2,7 +2,7 @@
 //! files in that block. No server may exit, every command must either work or name a corrupted
 //! file, and good bytes must repair it.
 //!
-//! A plan runs one [`Case`], or one of the cases in `records.rs`. The tests of this module sweep them
+//! A plan runs one [`Case`], or one of the cases in `records.rs`. The tests of this module run them
 //! all.
 
 mod case;
@@ -56,12 +56,14 @@ pub(crate) async fn any_case(cluster: &Cluster, rng: &mut Rng) -> Check {
     run(cluster, case, rng).await
 }
 
+/// Runs one case in a new cluster.
 async fn run(other: &Cluster, case: Case, rng: &mut Rng) -> Check {
     other.note(format_args!("{case:?}"));
     let cluster = &other.unrelated(setup(case, rng), open_archive, rng);
     operator::found(cluster, rng)?;
     heal(cluster, rng).await?;
 
+    // Store the files, and corrupt them at the moment that the case names.
     let model = Model::store(cluster, case, rng).await?;
     let mut trial = Trial::new(cluster, case, model);
     trial.prepare(rng).await?;
@@ -80,6 +82,8 @@ async fn run(other: &Cluster, case: Case, rng: &mut Rng) -> Check {
         trial.stop_after_first_read(rng).await?;
     }
 
+    // Run the commands in random order, so that any of them may be the first to meet the
+    // corruption.
     let mut commands = Command::ALL.to_vec();
     while !commands.is_empty() {
         let command = commands.swap_remove(rng.below(commands.len() as u64) as usize);
@@ -93,7 +97,8 @@ async fn run(other: &Cluster, case: Case, rng: &mut Rng) -> Check {
     for machine in cluster.machines() {
         machine.retire(Signal::Kill).await;
     }
-    // The model has judged all changes. This checks that the servers agree on the log.
+    // The model has already checked all changes, so claim every transition. The history still
+    // checks that the servers agree on the log.
     cluster.history.begin(String::new()).since(0).may_change_many(true, |_, _, _| true);
     cluster.history.check()
 }
@@ -120,7 +125,7 @@ fn open_archive(cluster: &Cluster, _: &mut Rng) -> Arc<dyn Bucket> {
     cluster.lasting::<ObjectStore>().0.clone()
 }
 
-/// Changes all copies of the samples on all disks.
+/// Corrupts all copies of the samples on all disks.
 async fn corrupt(cluster: &Cluster, case: Case, model: &Model, rng: &mut Rng) -> Check {
     if case.moment == Moment::Running || case.moment == Moment::Stopped && case.is_old {
         take_snapshots(cluster, rng).await;
@@ -142,7 +147,7 @@ async fn corrupt(cluster: &Cluster, case: Case, model: &Model, rng: &mut Rng) ->
             corrupt_disk(cluster, &machine, &case.damage.apply(sample, rng), sample)?;
         }
 
-        // The next start reads these settings.
+        // A late archive is switched on by the settings that the next start reads.
         if case.archive == Archive::Late {
             let mut setup = cluster.setup.clone();
             setup.has_archive = true;
@@ -199,8 +204,8 @@ async fn check_quiet(cluster: &Cluster) -> Check {
     Ok(())
 }
 
-/// Changes all copies of the sample while the last server is down, and lets the others notice. The
-/// block of the absent server describes other neighbours of the file.
+/// Corrupts all copies of the sample while the last server is down, and lets the others notice. The
+/// absent server's block of the snapshot has the file together with different neighbours.
 async fn corrupt_all_but_one(
     cluster: &Cluster,
     case: Case,
@@ -212,6 +217,7 @@ async fn corrupt_all_but_one(
     let absent = running.pop().expect("invariant: the cluster has three servers");
     let downtime = absent.stop(Signal::Terminate).await;
 
+    // The running servers take newer snapshots, and then lose their copies.
     let client = cluster.client_of(&running, rng);
     for _ in 0..3 {
         model.put(&client, "kept/neighbour", rng.bytes(20)).await?;
@@ -220,6 +226,7 @@ async fn corrupt_all_but_one(
     for machine in &running {
         corrupt_disk(cluster, machine, &case.damage.apply(model.sample(), rng), model.sample())?;
     }
+
     for name in [VICTIM, TWIN] {
         // The read waits for the absent server in vain.
         _ = model.read(&client, name, 0..model.files[name].len()).await;
@@ -229,6 +236,8 @@ async fn corrupt_all_but_one(
     drop(downtime);
     heal(cluster, rng).await?;
 
+    // The absent server had the only intact copy. Each affected file must be readable again, or
+    // that server must have saved its bytes for the operator.
     let client = cluster.client_of(std::slice::from_ref(&absent), rng);
     for name in &model.at_risk {
         if !model.is_intact(&client, name).await? {

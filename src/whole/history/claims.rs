@@ -24,6 +24,7 @@ pub(super) enum Claim {
 }
 
 pub(super) fn check(claims: &[Claim], transitions: &[Rc<Transition>]) -> Check {
+    // Each acknowledged call needs a transition of its own.
     let mut calls = Matching::default();
     for claim in claims {
         if let Claim::One { call, indexes } = claim
@@ -33,6 +34,8 @@ pub(super) fn check(claims: &[Claim], transitions: &[Rc<Transition>]) -> Check {
             return Err(Violation::new("acknowledged_change_is_made", text));
         }
     }
+
+    // Each change needs a call of its own, unless it fits a claim for any number of changes.
     let mut changes = Matching::default();
     for transition in transitions.iter().filter(|it| needs_call(it)) {
         let fitting: Vec<_> = (0..).zip(claims).filter(|(_, it)| it.fits(transition)).collect();

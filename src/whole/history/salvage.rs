@@ -64,6 +64,7 @@ impl History {
         self.0.borrow().corrupted.get(name) == Some(&file.index)
     }
 
+    /// Checks that the salvaged state `kept` differs from this history only as `damage` reports.
     fn explains(&self, kept: &State, salvage: &Salvage, damage: &Damage) -> Check {
         // The entries after the snapshot may never have been committed, and have other effects if
         // files are missing. Then only the files that those entries left alone can be compared.
@@ -72,6 +73,7 @@ impl History {
             last == Some(salvage.last.term) && damage.missing_files + damage.lost_entries == 0;
         let index = if is_exact { salvage.last.index.0 } else { salvage.snapshot.index.0 };
         let expected = self.state_at(index);
+
         // A salvage applies entries with the shipped limit, and so may give more files a hash.
         let unhashed = |file: &File| File { hash: None, ..file.clone() };
         for name in expected.files.keys().chain(kept.files.keys()) {
@@ -89,6 +91,9 @@ impl History {
                 "`{name}` was {was:?} at index {index}, and is {is:?} after the salvage"
             );
         }
+
+        // Unless the salvage reports uncertainty, its count of missing files must be right, and the
+        // uploads and bucket settings must match.
         let is_certain = damage.uncertain_writes + damage.lost_entries == 0;
         let missing = expected.files.keys().filter(|name| kept.file(name).is_none()).count() as u64;
         ensure!(

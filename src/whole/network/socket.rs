@@ -119,6 +119,8 @@ impl End {
     fn send(&mut self, other: &mut Self, links: &mut Links, mut bytes: Bytes) {
         links.writes += 1;
         let length = bytes.len() as u64;
+
+        // Apply the faults of this link. A cut takes effect at the reader, in `next_arrival`.
         let mut latency = LATENCY;
         let mut transfer = Duration::ZERO;
         let mut risk = 0.0;
@@ -132,12 +134,15 @@ impl End {
                 }
             }
         }
+
+        // A reset may lose any part of the end of this write.
         let rng = &mut links.rng;
         let is_reset = rng.chance(risk) || !other.is_open;
         if is_reset {
             bytes.truncate(rng.below(2 * length) as usize);
         }
-        // Some writes arrive in two pieces, so that readers meet every border.
+
+        // Some writes arrive in two pieces, so that readers see messages split at any offset.
         let border = if rng.chance(0.1) { rng.below(length) as usize } else { 0 };
         for piece in [bytes.split_to(border.min(bytes.len())), bytes] {
             if !piece.is_empty() {
@@ -147,6 +152,7 @@ impl End {
                 transfer = Duration::ZERO;
             }
         }
+
         other.reader.wake();
         if is_reset {
             other.end_input(true);

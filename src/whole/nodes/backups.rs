@@ -25,9 +25,12 @@ impl<M: AnyLedger> Service<'_, M> {
             }
         };
         let backup = eventually("tool_ends", save).await?;
+
+        // Append an entry after the backup. The restore must remove it.
         let later = rng.seed();
         let appended = to.client().propose(later).await;
         let (_, number) = appended.map_err(command_failed)?;
+
         if rng.chance(0.5) {
             self.restore_elsewhere(&backup, number, rng).await?;
         }
@@ -38,6 +41,7 @@ impl<M: AnyLedger> Service<'_, M> {
         if rng.chance(0.5) {
             self.restart(self.founders(), rng).await?;
         }
+
         let found = self.read_everywhere().await?;
         // A command of unknown outcome may have been applied just before the backup.
         let is_restored = found.starts_with(saved) && !found.contains(&later);

@@ -45,6 +45,7 @@ pub(crate) async fn replace(cluster: &Cluster, rng: &mut Rng) -> Check {
 }
 
 async fn fumble(cluster: &Cluster, rng: &mut Rng) -> Result {
+    // Issue a certificate for each server, and install it.
     let home = tempfile::tempdir()?;
     let uuid = cluster.setup.uuid;
     let authority = Authority::create(home.path(), uuid)?;
@@ -59,6 +60,9 @@ async fn fumble(cluster: &Cluster, rng: &mut Rng) -> Result {
         holders.push(Holder { machine, folder: tempfile::tempdir()?, running: None, due });
     }
     holders.iter_mut().try_for_each(Holder::copy_files)?;
+
+    // In each round, the operator runs one command. Some hosts get their new files only in a later
+    // round.
     for _ in 0..rng.range(5..20) {
         sleep(rng.millis(0..1000)).await;
         holders.iter_mut().try_for_each(|it| it.follow_process(uuid))?;

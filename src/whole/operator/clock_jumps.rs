@@ -52,6 +52,8 @@ struct Trial {
 }
 
 pub(crate) async fn jump_clocks(main: &Cluster, rng: &mut Rng) -> Check {
+    // The first phase may already have a wrong clock. If that is ahead, the witness is written only
+    // at the end.
     let mut trial = Trial::found(main, rng)?;
     trial.first_error = if rng.chance(0.3) { random_error(rng) } else { 0 };
     trial.set_clocks(trial.first_error, rng);
@@ -60,6 +62,7 @@ pub(crate) async fn jump_clocks(main: &Cluster, rng: &mut Rng) -> Check {
         trial.write_witness().await?;
     }
 
+    // Each later phase sets the clocks, with or without a restart.
     let mut error = trial.first_error;
     for phase in 1..=rng.range(2..6) {
         // An error may also last for several restarts.
@@ -79,6 +82,7 @@ pub(crate) async fn jump_clocks(main: &Cluster, rng: &mut Rng) -> Check {
         trial.jump_while_one_is_away(rng).await?;
     }
 
+    // With correct clocks, the witness must expire, and nothing may have expired early.
     trial.set_clocks(0, rng);
     trial.check_witness_expires().await?;
     trial.check_nothing_is_early()?;

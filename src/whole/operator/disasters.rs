@@ -22,16 +22,19 @@ pub(super) const STAYS: &str = "access_stays_revoked";
 /// Takes a backup, loses all machines, and restores the backup into a new cluster.
 pub(crate) async fn restore_anew(old: &Cluster, rng: &mut Rng) -> Check<Cluster> {
     start_without_volumes(old, rng).await?;
+
+    // The backup includes a token and an access key, if the cluster can create them.
     let token = old.client(rng).create_token("application", &["read"], None).await.ok();
     let mut wanted = KeyRequest::new("application");
     wanted.read.push("*".to_owned());
     let key = old.client(rng).create_key(&wanted).await.ok();
     let backup = tools::take_backup(old, rng).await?;
     switch_off(old).await;
+
     let mut setup = Setup::random(rng);
     setup.has_archive |= old.setup.has_archive;
     setup.has_rotated_secret = true;
-    // Only a founding id keeps two clusters with one uuid apart.
+    // Only a bootstrap ID keeps two clusters with the same UUID apart.
     if has_founding_id(&setup) && rng.chance(0.5) {
         setup.uuid = old.setup.uuid;
     }
@@ -39,11 +42,14 @@ pub(crate) async fn restore_anew(old: &Cluster, rng: &mut Rng) -> Check<Cluster>
     found(&new, rng)?;
     heal(&new, rng).await?;
     tools::restore_into(&new, rng, &backup).await?;
+
+    // The old token must work only after the credentials have been restored, too.
     if let Some(token) = token.filter(|_| has_level(&new.setup, FeatureLevel::BUCKET_SETTINGS)) {
         all_answer(&new, &token, 401).await?;
         tools::restore_credentials(&new, rng, &backup).await?;
         all_answer(&new, &token, 200).await?;
 
+        // Restoring the credentials again must not undo a revocation.
         let key = key.filter(|_| has_level(&new.setup, FeatureLevel::RECOVERY));
         revoke(&new, rng, key.as_ref())
             .await
@@ -67,18 +73,22 @@ async fn revoke(cluster: &Cluster, rng: &mut Rng, key: Option<&AccessKey>) -> Re
     Ok(())
 }
 
-/// All founders lose their disks while the later servers are cut off, and start again with the same
-/// settings. Then the two clusters meet. Each keeps its own history, which shows if they mix.
+/// Bootstraps a cluster twice. All initial members lose their disks while the servers that joined
+/// later are cut off, and start again with the same settings. Then the two clusters meet. Each has
+/// a history of its own, which reveals whether they mix.
 pub(crate) async fn found_again(old: &Cluster, rng: &mut Rng) -> Check<Cluster> {
     if !has_founding_id(&old.setup) {
         return restore_anew(old, rng).await;
     }
     start_without_volumes(old, rng).await?;
-    // Beside the old archive, the new cluster takes files only after a restore.
+
+    // With the old cluster's archive present, the new cluster accepts files only after a restore.
     let mut backup = None;
     if old.setup.has_archive {
         backup = Some(tools::take_backup(old, rng).await?);
     }
+
+    // Only the servers that join now survive, behind a partition.
     for _ in 0..rng.range(1..3) {
         members::add(old, rng).await?;
     }
@@ -87,6 +97,8 @@ pub(crate) async fn found_again(old: &Cluster, rng: &mut Rng) -> Check<Cluster> 
     }
     let later: Hosts = old.machines().iter().map(|it| it.host()).collect();
     let cut = old.network.between(later, Hosts::SERVERS.without(later), Effect::Cut);
+
+    // Bootstrap a new cluster with the old identity.
     let mut setup = old.setup.clone();
     setup.has_rotated_secret = true;
     let new = old.successor(setup);
@@ -96,6 +108,8 @@ pub(crate) async fn found_again(old: &Cluster, rng: &mut Rng) -> Check<Cluster> 
         tools::restore_into(&new, rng, backup).await?;
     }
     write_a_file(&new, rng).await?;
+
+    // End the partition. The new cluster must keep working, unaffected by the old servers.
     drop(cut);
     sleep(duration(rng)).await;
     write_a_file(&new, rng).await?;

@@ -25,11 +25,12 @@ const REVOKED_TOKEN: &str = "token-of-a-former-operator";
 /// No listing of the simulated object store is older than this.
 const LISTING_DELAY: Duration = Duration::from_secs(5);
 
-/// Runs the episode, if the cluster has an archive. Afterwards its last restore point has a file.
+/// Runs this scenario if the cluster has an archive. Afterwards its last restore point has a file.
 pub(crate) async fn start_without_volumes(old: &Cluster, rng: &mut Rng) -> Check {
     if !old.setup.has_archive {
         return Ok(());
     }
+
     // A cluster whose disks were full at its bootstrap has a lower level than its settings say.
     let client = old.client(rng);
     let level = eventually("heals", async || client.level().await.map_err(|it| it.to_string()));
@@ -38,6 +39,8 @@ pub(crate) async fn start_without_volumes(old: &Cluster, rng: &mut Rng) -> Check
     if has_revocations {
         revoke_a_token(old, rng).await?;
     }
+
+    // Give the archive a restore point with a file, and wait until every listing shows it.
     write_a_file(old, rng).await?;
     archive_now(old, rng).await?;
     sleep(LISTING_DELAY).await;
@@ -46,6 +49,8 @@ pub(crate) async fn start_without_volumes(old: &Cluster, rng: &mut Rng) -> Check
     if !has_founding_id(&old.setup) {
         return Ok(());
     }
+
+    // Cut the power, and start the same servers on empty disks.
     let mut downtimes = Vec::new();
     for machine in old.machines() {
         downtimes.push(machine.stop(Signal::PowerOff).await);
@@ -56,7 +61,7 @@ pub(crate) async fn start_without_volumes(old: &Cluster, rng: &mut Rng) -> Check
     list_the_token(&empty);
     old.count("starts without volumes");
 
-    // Clients come at any moment of a start, and of a restart.
+    // Clients may send requests at any moment of a start or restart.
     for _ in 0..rng.range(1..4) {
         for _ in 0..rng.range(5..40) {
             sleep(rng.millis(0..80)).await;
@@ -71,6 +76,8 @@ pub(crate) async fn start_without_volumes(old: &Cluster, rng: &mut Rng) -> Check
             }
         }
     }
+
+    // The empty cluster must report the missing data, and must not write a restore point.
     sleep(duration(rng)).await;
     expect_finding(&empty, rng).await?;
     let point = empty.client(rng).archive_now(|_, _| {}).await;

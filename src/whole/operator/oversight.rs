@@ -98,8 +98,10 @@ fn measure(state: &State, prefix: &str) -> (u64, u64) {
     })
 }
 
-/// Checks that an audit log has each change up to its last one, unless it admits a gap there.
+/// Checks that a server's audit log has every change up to the last one that it lists, except in
+/// the gaps that it reports.
 fn check_audit_log(cluster: &Cluster, machine: &Machine) -> Check {
+    // Each line is a change, or reports a gap of indexes.
     let text = machine.drive.files().read_text(Path::new(AUDIT_LOG), u64::MAX).unwrap_or_default();
     let mut logged = BTreeMap::<_, Vec<_>>::new();
     let mut gaps = BTreeSet::new();
@@ -116,6 +118,7 @@ fn check_audit_log(cluster: &Cluster, machine: &Machine) -> Check {
             logged.entry(change.index).or_default().push(change);
         }
     }
+
     let first = cluster.history.first_index();
     let last = logged.keys().next_back().copied().unwrap_or(0);
     for state in cluster

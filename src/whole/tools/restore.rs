@@ -49,21 +49,25 @@ pub(crate) async fn restore(cluster: &Cluster, rng: &mut Rng) -> Check {
         .map(drop)
 }
 
-/// Restores a backup into a cluster that is healthy and empty. That must then have all of the
-/// backup that its feature level can hold, and nothing else.
+/// Restores a backup into a healthy, empty cluster. The cluster must then have everything in the
+/// backup that its feature level supports, and nothing else.
 pub(crate) async fn restore_into(cluster: &Cluster, rng: &mut Rng, saved: &Saved) -> Check {
     let report = Restore { cluster, saved, replace: false, damaged: None }.finish(rng).await?;
     let report =
         report.ok_or_else(|| Violation::new("tool_ends", "a new cluster takes no restore"))?;
+
+    // A feature level without attributes also allows fewer file names.
     let state = cluster.history.latest();
     let keeps_all = keeps_attributes(&state);
     let names = saved.files.keys().filter(|name| keeps_all || FileName::new(name).is_ok());
-    // The restored rules may have deleted some of the files already.
+    // The restored expiry rules may have deleted some files already, so include the states just
+    // before each expiry.
     let states = cluster.history.states_since(0);
     let before_expiry =
         states.windows(2).filter(|pair| pair[1].expired_by.is_some()).map(|pair| &pair[0]);
     let files: BTreeMap<_, _> =
         before_expiry.chain([&state]).flat_map(|it| (*it.files).clone()).collect();
+
     ensure!(
         state.buckets == saved.buckets || !state.has_settings(),
         BRINGS_ALL_BACK,
@@ -80,6 +84,7 @@ pub(crate) async fn restore_into(cluster: &Cluster, rng: &mut Rng, saved: &Saved
         saved.files,
         state.files
     );
+
     cluster.count(if keeps_all {
         "restores into a new cluster"
     } else {
@@ -137,12 +142,14 @@ impl Restore<'_> {
         self.run(rng, false).await
     }
 
+    /// Runs `restore` once, and checks it. Returns its report, if it ends with one.
     async fn run(&self, rng: &mut Rng, interrupted: bool) -> Check<Option<RestoreReport>> {
         let Self { cluster, saved, replace, .. } = *self;
         let command = if replace { "restore --replace" } else { "restore" };
         let run = Run::new(cluster, rng, command.to_owned(), interrupted);
         let source = BackupSource::read(saved.folder.clone()).await;
         let source = source.map_err(|error| run.unexplained(error))?;
+
         let call = cluster.history.begin(run.command.clone());
         let outcome = run.wait_for(run.client.restore_from(&source, replace, |_, _| {})).await?;
         let states = call.states();
@@ -155,6 +162,9 @@ impl Restore<'_> {
             }
             Err(error) => return run.excuse(&error).map(|()| None),
         };
+
+        // The restore may write only saved files. It may overwrite a file only with `--replace`,
+        // and never a lock.
         let files = saved.files.clone();
         let keeps_all = keeps_attributes(&states[0]);
         let is_done = report
@@ -167,6 +177,7 @@ impl Restore<'_> {
                     .zip(after)
                     .is_some_and(|(saved, file)| is_restored(saved, file, keeps_all))
         });
+
         if let Some(report) = &report {
             self.check(&run, report, &states)?;
             self.check_settings(&run, report, &states)?;
@@ -213,10 +224,14 @@ impl Restore<'_> {
         for _ in 0..*stored {
             self.cluster.count("files restored");
         }
+
+        // The report must account for every saved file.
         let counted = stored + present + failed.len() + not_tried + skipped_markers.len();
         let all = self.saved.files.len();
         ensure!(counted == all, BRINGS_ALL_BACK, "{all} files were saved: {report:?}");
 
+        // Each failure needs a cause. Any other file that was tried must have existed as saved,
+        // except for the losses that the report lists.
         for (name, saved) in &self.saved.files {
             let mut versions = states.iter().filter_map(|state| state.file(name));
             let is_damaged = self.damaged.as_ref().is_some_and(|hash| *hash == hash_of(saved));

@@ -75,6 +75,7 @@ impl Program<'_> {
         Ok(())
     }
 
+    /// Tries to take the lock, and checks the outcome against the history.
     async fn acquire(&mut self) -> Check<Option<Lock>> {
         let Self { cluster, name, ttl, .. } = *self;
         let value = self.rng.uuid().to_string();
@@ -88,6 +89,9 @@ impl Program<'_> {
         };
         let outcome = taken.as_ref().map(Lock::token);
         self.note(&call, outcome)?;
+
+        // A granted lock must come from the entry that its token names. A call that has definitely
+        // failed must not hold the lock.
         let is_own =
             move |it: &File| it.content == value && it.lock.is_some_and(|it| it.ttl == ttl);
         match outcome {
@@ -110,7 +114,9 @@ impl Program<'_> {
                 })?;
             }
         }
-        // An attempt that finds the lock of an earlier one gone asks anew, however late it is.
+
+        // A retry that finds the lock of an earlier attempt gone takes it again, however late it
+        // arrives. So one call may take the lock several times.
         let is_refused = !matches!(outcome, Ok(_) | Err(Error::Unknown(_)));
         let name = name.to_owned();
         call.may_change_many(is_refused, move |changed, before, after| {
@@ -119,10 +125,11 @@ impl Program<'_> {
         Ok(taken.ok())
     }
 
-    /// Works under a lock for a while, and then lets go of it in one of three ways.
+    /// Works under a lock for a while, and then abandons, drops or releases it.
     async fn hold(&mut self, lock: Lock) -> Check {
         let history = &self.cluster.history;
         let token = lock.token();
+
         for _ in 0..self.rng.below(3) {
             self.write_fenced(token).await?;
             if let Ok(loss) = timeout(self.rng.millis(0..2500), lock.lost()).await {
@@ -133,9 +140,11 @@ impl Program<'_> {
                 break;
             }
         }
+
         let believed = lock.deadline();
         let is_late = lock.is_held() && Instant::now() >= believed;
         ensure!(!is_late, "one_holder_at_a_time", "the guard holds {token} beyond its deadline");
+
         let call = history.begin(format!("releasing {token}"));
         let releases = move |it: &Transition| {
             it.names.iter().filter_map(|name| it.deletes(name)).any(|it| has_token(it, token))
@@ -151,6 +160,7 @@ impl Program<'_> {
             }
             _ => self.judge(&call, token, &lock.release().await, releases)?,
         }
+
         check_belief(self.cluster, token, self.ttl, believed)
     }
 

@@ -1,5 +1,6 @@
-//! Simulates an application whose token has a scope, among users that change files on both sides of
-//! its border. It must see exactly the files of its scope, and change no others.
+//! Simulates an application whose token has a scope, among users that change files both inside and
+//! outside of that scope. The application must see exactly the files of its scope, and change no
+//! others.
 
 use std::time::Duration;
 
@@ -34,9 +35,12 @@ pub(crate) async fn tenant(cluster: &Cluster, rng: &mut Rng) -> Check {
     let Ok(secret) = admin.create_token(&name, &roles, None).await else { return Ok(()) };
     let http = cluster.client_with_token(&cluster.machines(), &secret, rng);
     let native = native::connect_as(cluster, &secret, rng).await;
+
     let leaves_at = cluster.now() + STAY;
     while cluster.now() < leaves_at {
         sleep(rng.millis(0..600)).await;
+
+        // Listings and sizes must cover exactly the files in the scope.
         let call = cluster.history.begin("a tenant lists its files");
         if let Ok(listing) = native.browse(Selection::new("")).await {
             let listed = || listing.files.iter().map(|file| file.info.name.as_str());
@@ -48,7 +52,8 @@ pub(crate) async fn tenant(cluster: &Cluster, rng: &mut Rng) -> Check {
             call.saw(&size, |state| files(state) as u64 == size.files)?;
         }
 
-        // The history reports a change that nobody has claimed, and so any outside the scope.
+        // Delete a file, which may be outside the scope. Only deletions inside the scope are
+        // claimed, so the history reports any other.
         let name = names::name(rng);
         let call = cluster.history.begin(format!("a tenant deletes {name}"));
         let (is_done, is_refused) = if rng.chance(0.5) {
@@ -64,6 +69,7 @@ pub(crate) async fn tenant(cluster: &Cluster, rng: &mut Rng) -> Check {
                 done => (done.is_ok(), false),
             }
         };
+
         let is_inside = is_own(&name);
         ensure!(if is_inside { !is_refused } else { !is_done }, "scope_is_kept", "{}", call.what);
         let deletes = move |it: &Transition| {

@@ -44,6 +44,7 @@ pub(crate) async fn slow_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
 pub(crate) async fn fill_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
     let shortage = cluster.shared::<Shortage>();
     let Ok(_only) = shortage.0.try_lock() else { return Ok(()) };
+
     let machines = one_or_all(cluster, rng);
     for machine in &machines {
         let most = *rng.pick(&[1, 1, 256 << 10, 4 << 20]);
@@ -52,6 +53,7 @@ pub(crate) async fn fill_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
         machine.is_full.set(true);
         machine.drive.set_free(free);
     }
+
     // A greedy program also takes what the servers free.
     let is_greedy = rng.chance(0.3);
     for _ in 0..rng.range(5..120) {
@@ -62,6 +64,7 @@ pub(crate) async fn fill_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
             }
         }
     }
+
     cluster.note("the disks have space again");
     for machine in &machines {
         machine.drive.set_capacity(CAPACITY);

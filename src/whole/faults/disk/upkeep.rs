@@ -1,7 +1,6 @@
 //! These checks run at the end, on a healthy cluster without files and users. Its servers must
 //! reclaim space, refuse what does not fit, and repair corrupted data even if no client reads it.
-//! That shows only with megabytes of files, so each check stores its own, and is made in only some
-//! of the runs.
+//! That takes megabytes of files, so each check stores its own, and runs for only some seeds.
 
 use std::time::Duration;
 
@@ -98,13 +97,16 @@ async fn check_large_disks(cluster: &Cluster, rng: &mut Rng) -> Check {
     .await
 }
 
-/// Disks that fill up must refuse large writes, take small ones, and have room after a deletion.
+/// Checks that disks that fill up refuse large writes, accept small ones, and have free space again
+/// after a deletion.
 async fn check_small_disks(cluster: &Cluster, rng: &mut Rng) -> Check {
     const PROPERTY: &str = "large_writes_stop_first";
     cluster.count("small disks filled");
+
+    // Restart each server with segments of the real size, and a few MiB to spare.
     for machine in cluster.machines() {
-        // A server keeps its margins in proportion to its segments, and those of small segments are
-        // less than one chunk of a file.
+        // A server's margins of free space are proportional to its segments. With small segments,
+        // they would be less than one chunk of a file.
         let _downtime = machine.stop(Signal::Terminate).await;
         let drive = &machine.drive;
         drive.set_free(REAL_MARGINS + rng.range(4 * MIB..5 * MIB) - drive.segment_bytes());
@@ -112,6 +114,8 @@ async fn check_small_disks(cluster: &Cluster, rng: &mut Rng) -> Check {
     }
     heal(cluster, rng).await?;
     sleep(SECOND).await;
+
+    // Write large files until one is refused. A small write must still succeed then.
     let mut ballast = Ballast::new(cluster, rng);
     let size = rng.range(MIB / 4..2 * MIB) as usize;
     let refusal = loop {
@@ -123,8 +127,10 @@ async fn check_small_disks(cluster: &Cluster, rng: &mut Rng) -> Check {
     let names_disks = is_full && refusal.to_string().contains("the disk of S");
     ensure!(names_disks, PROPERTY, "a file of {size} bytes gets {refusal:?}");
     succeeds(PROPERTY, ballast.put(rng.bytes(100)).await?)?;
+
     if rng.chance(0.3) {
-        // Another program takes the rest, so that only the reserves are left.
+        // Another program takes the remaining space, so that only the reserves are left. Deletions
+        // must still succeed.
         for machine in &cluster.machines() {
             machine.drive.set_free(0);
         }
@@ -134,6 +140,8 @@ async fn check_small_disks(cluster: &Cluster, rng: &mut Rng) -> Check {
             machine.drive.set_capacity(CAPACITY);
         }
     }
+
+    // Once the files are deleted, a large write must soon succeed again.
     ballast.delete(PROPERTY).await?;
     let content = rng.bytes(size);
     let began = cluster.now();
@@ -141,14 +149,15 @@ async fn check_small_disks(cluster: &Cluster, rng: &mut Rng) -> Check {
         ensure!(cluster.now() - began < FREEING_TIME, "space_returns", "no file is left: {error}");
         sleep(SECOND).await;
     }
+
     for machine in &cluster.machines() {
         machine.drive.set_capacity(CAPACITY);
     }
     ballast.delete(PROPERTY).await
 }
 
-/// A content that rots must be repaired in about the time of the setting `scrub`, though nobody
-/// reads it, and however many files share another content.
+/// Checks that corrupted content is repaired within about the period of the setting `scrub`, even
+/// if no client reads it, and however many files share another content.
 pub(crate) async fn check_scrub(cluster: &Cluster, rng: &mut Rng) -> Check {
     const PROPERTY: &str = "scrub_repairs";
     if !cluster.setup.scrubs_often() || !rng.chance(0.2) {
@@ -156,6 +165,8 @@ pub(crate) async fn check_scrub(cluster: &Cluster, rng: &mut Rng) -> Check {
     }
     let machine = expendable(cluster, rng).await.filter(|it| !it.is_unreliable.get());
     let Some(machine) = machine else { return Ok(()) };
+
+    // Store many files with one content and a single file with another, and take a snapshot.
     let mut ballast = Ballast::new(cluster, rng);
     let copied = rng.bytes(20_000);
     let content = rng.bytes(20_000);
@@ -165,18 +176,21 @@ pub(crate) async fn check_scrub(cluster: &Cluster, rng: &mut Rng) -> Check {
     sleep(SECOND).await;
     ballast.client.snapshots().await;
     sleep(SECOND).await;
+
+    // Corrupt the content of the single file, and wait for the scrub to repair it.
     if let Some(damage) = machine.drive.damage_content(rng, machine.data, &content) {
         note_damage(cluster, &machine, &damage);
         if has_all_chunks(cluster, &machine).is_err() {
             within(2 * FREQUENT_SCRUB, PROPERTY, || has_all_chunks(cluster, &machine)).await?;
             cluster.count("repaired by the scrub");
-            // The server has to get rid of the damaged copy, too, or it could not start again.
+            // The server must also remove the corrupted copy, or it could not start again.
             within(2 * FREQUENT_SCRUB, PROPERTY, || machine.drive.verify(machine.data)).await?;
             machine.is_damaged.set(false);
             machine.stop(Signal::Terminate).await;
             heal(cluster, rng).await?;
         }
     }
+
     ballast.delete(PROPERTY).await
 }
 

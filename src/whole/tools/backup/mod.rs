@@ -108,7 +108,8 @@ async fn check(run: &Run<'_>, oldest: u64, backup: &Backup, folder: Arc<Folder>)
 }
 
 impl Saved {
-    /// Checks that the folder has exactly the files, and names the locks of their state.
+    /// Checks that the backup has exactly the expected files, and lists the locks of `state` as
+    /// left out.
     fn check_folder(&self, backup: &Backup, manifest: &Value, state: &State) -> Check {
         let compare = |what: &str, found: &Value, expected: Value| {
             let index = backup.index;
@@ -119,11 +120,13 @@ impl Saved {
             );
             Ok(())
         };
+
         let names = Value::from_iter(backup.files.iter().map(|entry| &*entry.name));
         compare("its names", &names, self.files.keys().cloned().collect())?;
         let locks = state.files.keys().filter(|name| !self.files.contains_key(*name));
         compare("its locks", &manifest["left_out"]["locks"], locks.cloned().collect())?;
 
+        // Compare the metadata of each file, and then the stored contents.
         let mut contents = BTreeMap::new();
         for (found, (name, file)) in backup.files.iter().zip(&self.files) {
             let hash = hash_of(file);

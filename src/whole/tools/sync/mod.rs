@@ -139,6 +139,8 @@ impl User<'_> {
         let job = &command.job;
         let run = Run::new(cluster, rng, command.to_string(), interrupted);
         let call = cluster.history.begin(run.command.clone());
+
+        // List both sides.
         let walked = job.list_local(disk).map_err(|error| run.unexplained(error))?;
         let listed = match run.wait_for(job.list_stored(&run.client)).await? {
             Some(Ok(listed)) => listed,
@@ -146,6 +148,7 @@ impl User<'_> {
             None => return Ok(()),
         };
         let while_listed = call.states();
+
         let mut local = vec![self.local()];
         // In a large folder, a long time passes between the listing of a file and its turn.
         if rng.chance(0.4) {
@@ -154,6 +157,7 @@ impl User<'_> {
         let edited = (job.down && rng.chance(0.2)).then(|| self.interfere(rng)).flatten();
         local.push(self.local());
 
+        // Run the sync, and collect the versions that each side had meanwhile.
         let report = Report::new(&run);
         let ended = run.wait_for(job.run((disk, &walked), (&run.client, listed), &report)).await?;
         let has_succeeded = ended.is_some() && !report.has_failures();
@@ -163,6 +167,7 @@ impl User<'_> {
         let (sources, dests) = if job.down { (stored, local) } else { (local, stored) };
         let rules = Rules { command: command.clone(), sources, dests };
 
+        // Each reported conflict needs a cause.
         for (path, error) in report.conflicts.take() {
             let is_edited = edited.as_ref().is_some_and(|edited| is_within(edited, &path));
             let is_over_limit = path.is_empty() && job.max_delete.is_some();
@@ -174,12 +179,16 @@ impl User<'_> {
                 return Err(run.unexplained((error, rules.describe(&path))));
             }
         }
+
+        // An undisturbed, successful run must leave nothing to do.
         if has_succeeded && !job.dry_run && edited.is_none() {
             cluster.count(if job.down { "syncs down" } else { "syncs up" });
             if let Some(path) = rules.unfinished_path() {
                 return Err(Violation::new("sync_makes_both_sides_equal", rules.describe(path)));
             }
         }
+
+        // Every change to the destination must follow the rules, even if the run has failed.
         if job.down {
             return check_local_changes(&rules, edited.as_deref());
         }

@@ -138,18 +138,21 @@ impl Change {
         }
     }
 
-    /// Returns the fields of the answer, if the transition is this change.
+    /// Returns the expected fields of the response if the transition is this change, or else
+    /// `None`.
     fn answer_to(&self, transition: &Transition) -> Option<Value> {
         let Transition { before, after, .. } = transition;
         let name = self.name.as_str();
         let old = before.file(name);
         let new = after.file(name);
         require(self.condition.holds(old))?;
+
         match &self.action {
             Action::Put { content, attributes } => written(transition, name, content, attributes),
             Action::Append { content } => {
                 let old = old?;
                 let new = new?;
+                // An append invalidates the modification time, and S3's ETag and checksum.
                 let mut kept = old.attributes.clone();
                 kept.modified = None;
                 kept.etag = None;
@@ -233,6 +236,7 @@ impl Change {
         let file = state.file(&self.name);
         let usage = state.usage;
         let (added, size) = self.growth(state);
+
         match (code, &self.action) {
             ("precondition_failed", _) if self.condition.may_fail(file) => true,
             ("precondition_failed" | "name_exists", Action::Rename { to, target }) => {

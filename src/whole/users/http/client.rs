@@ -41,6 +41,7 @@ impl User<'_> {
     }
 }
 
+/// Makes a change with the client's method for it, and returns the result as JSON.
 pub(super) async fn call(client: &Client, change: &Change) -> Result<Value, Error> {
     let Change { name, condition, action } = change;
     let condition = match *condition {
@@ -50,6 +51,7 @@ pub(super) async fn call(client: &Client, change: &Change) -> Result<Value, Erro
         Condition::Revision((_, revision)) => Precondition::Revision(revision),
         other => unreachable!("invariant: {other:?} is drawn only for curl"),
     };
+
     let body = |content: &Bytes| Content::from_bytes(content.clone());
     Ok(match action {
         Action::Put { content, attributes } => {

@@ -157,11 +157,13 @@ impl User<'_> {
         Ok(())
     }
 
+    /// Builds the request for a change, choosing at random among equivalent spellings.
     fn spell(&mut self, Change { name, condition, action }: &Change) -> Curl {
         let at = |method, route: &str| Curl::new(method, format!("/v1/{route}/{}", escape(name)));
         let at_upload = |method, id| at(method, &format!("upload/{id}"));
         let rename = Curl::file("POST", name, "/rename");
         let delete = Curl::new("POST", "/v1/delete");
+
         let mut curl = match action {
             Action::Put { content, attributes } => {
                 let curl = self.with_attributes(Curl::file("PUT", name, ""), attributes);
@@ -202,9 +204,12 @@ impl User<'_> {
             }
             Action::Abort { upload } => at_upload("DELETE", upload.id),
         };
+
         if self.rng.chance(0.3) {
             curl = curl.header("prefer", format!("wait={}", self.rng.below(3)));
         }
+
+        // For a new file, `replace=false` is another way to spell `If-None-Match: *`.
         if *condition == Condition::Absent && !action.needs_file() && self.rng.chance(0.5) {
             return curl.parameter("replace", false);
         }

@@ -121,7 +121,9 @@ impl User<'_> {
         let view = View { consistency, at: None };
         let mut all = Vec::new();
         let mut listing = Listing { prefix, delimiter, after: None, limit: MAX_PAGE };
+
         loop {
+            // Each page is a call of its own, because the pages may come from different states.
             let call = self.begin(format_args!("list `{prefix:.40}` by {delimiter:?} in {view:?}"));
             let outcome = outcome::of_call(pages.next_page().await)?;
             let outcome =
@@ -130,6 +132,9 @@ impl User<'_> {
                 let Page { files, folders, .. } = listing.page_in(state);
                 answer == Ok(&(files, folders))
             })?;
+
+            // A page that is not full is the last. The next page begins after the greatest name in
+            // this one, whether of a file or a folder.
             let Ok((files, folders)) = &outcome else { return Ok(outcome.map(|_| all)) };
             all.extend_from_slice(files);
             if files.len() + folders.len() < MAX_PAGE {

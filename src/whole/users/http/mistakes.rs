@@ -24,7 +24,7 @@ const PAGES: [&str; 13] = [
     "/v1/uploads",
 ];
 
-/// Returns wrong requests about a file, each with the code of its refusal.
+/// Returns invalid requests about a file, each with the error code that it must get.
 fn mistakes(name: &str) -> Vec<(&'static str, Curl)> {
     let put = || Curl::file("PUT", name, "").body("a mistake");
     let get = || Curl::file("GET", name, "");
@@ -32,6 +32,7 @@ fn mistakes(name: &str) -> Vec<(&'static str, Curl)> {
     let rename = |body: &str| Curl::file("POST", name, "/rename").body(body.to_owned());
     let delete_each = |body: &'static str| Curl::new("POST", "/v1/delete").body(body);
     let put_at = |path: &str| Curl::new("PUT", format!("/v1/{path}")).body("a mistake");
+
     vec![
         ("bad_name", put_at("files/shared/")),
         ("bad_name", put_at("files/shared//a")),

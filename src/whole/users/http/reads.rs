@@ -60,8 +60,8 @@ impl User<'_> {
         View { consistency, at: self.rng.chance(0.15).then(|| self.random_index()) }
     }
 
-    /// Checks that a state which the view allows `explains` the answer to a read, or the code of
-    /// its refusal.
+    /// Checks the response to a read, or the code of its refusal. `explains` must accept it in one
+    /// of the states that the view allows.
     pub(super) fn account_for_read<T: Debug>(
         &self,
         call: Call<'_>,
@@ -75,12 +75,15 @@ impl User<'_> {
             Err(Failure::Refused(code)) => Err(code.as_str()),
             Err(Failure::Outage(_) | Failure::Unknown(_)) => return Ok(()),
         };
+
+        // A stale read may see states from before the call began.
         let call =
             if view.consistency == Consistency::Stale { call.since(self.oldest) } else { call };
         let history = &self.cluster.history;
         match (view.at, answer) {
             (None, _) => call.saw(answer, |state| explains(state, answer)),
-            // A server may lack what it has got from a snapshot, and versions that were replaced.
+            // A server may lack the history that it has skipped by installing a snapshot, and the
+            // versions that were replaced.
             (Some(at), Err("history_gone" | "http_410")) => call.saw(answer, |now| {
                 let is_kept = |version| now.files.values().any(|it| it.version() == version);
                 history.was_skipped(at + 1)
@@ -129,7 +132,7 @@ impl User<'_> {
         try_join!(self.download(&name, options, pause), rival.change_anything()).map(drop)
     }
 
-    /// Reads a file, and takes a pause after its first bytes. Returns why it did not get all.
+    /// Reads a file, and pauses after its first bytes. Returns the failure if it did not get all.
     pub(super) async fn download(
         &self,
         name: &str,
@@ -145,12 +148,16 @@ impl User<'_> {
             end = outcome::of_call(receive(download, &mut received, pause).await)?;
         }
         let outcome = begun.map(|it| (it.length(), it.modified(), it.mode(), end.clone()));
+
+        // One state must explain both the metadata and the received bytes. The download may break
+        // off with `changed` only if the file has changed since that state.
         let latest = self.cluster.history.latest();
         self.account_for_read(call, view, &outcome, |state, answer| {
             let Some(file) = state.file(name) else { return answer == Err("no_such_file") };
             if options.version.is_some_and(|version| version != file.version()) {
                 return answer == Err("precondition_failed");
             }
+
             let wanted = match &options.range {
                 Some(it) if it.start >= file.size() => {
                     return answer == Err("range_not_satisfiable");
@@ -158,6 +165,7 @@ impl User<'_> {
                 Some(it) => &file.content[it.start as usize..it.end.min(file.size()) as usize],
                 None => &file.content,
             };
+
             let is_end_explained = match &end {
                 Ok(()) => received.len() == wanted.len(),
                 Err(Failure::Refused(code)) => code == "changed" && latest.file(name) != Some(file),

@@ -40,6 +40,8 @@ impl User<'_> {
         let begin = Action::Begin { size, attributes: self.random_attributes() };
         let Ok(begun) = self.make(&Change::new(&name, begin)).await? else { return Ok(()) };
         let upload: Upload = from_value(begun).expect("invariant: the answer was checked");
+
+        // Take random steps, sometimes even after the upload has ended.
         let mut sent = BTreeMap::<u32, (Part, Bytes)>::new();
         let mut is_open = true;
         while self.goes_on().await && (is_open || self.rng.chance(0.3)) {
@@ -57,9 +59,10 @@ impl User<'_> {
                 3..7 if !sent.is_empty() => {
                     let completion = self.random_completion(upload, &sent);
                     is_open &= self.make(&completion).await?.is_err();
-                    // Without a key, the same completion would be taken for a repetition.
+                    // Without an idempotency key, a second completion with the same parts would be
+                    // taken for a retry.
                     sent.clear();
-                    // Few files are joined from parts, so the user stays with this one for a while.
+                    // Few files are made of parts, so the user keeps working on this one.
                     for _ in 0..3 {
                         self.last_name = Some(name.clone());
                         self.change_anything().await?;

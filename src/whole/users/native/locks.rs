@@ -23,6 +23,9 @@ pub(crate) async fn rival(cluster: &Cluster, rng: &mut Rng) -> Check {
         let call = cluster.history.begin(format!("native locking `{NAME}` as {value}"));
         let taken = client.lock(NAME, &value, ttl, rng.millis(0..4000)).await;
         cluster.note(format_args!("{}: {:?}", call.what, taken.as_ref().map(Lock::token)));
+
+        // A call that has definitely failed must not hold the lock. Its retries may have taken the
+        // lock several times, though.
         let is_own = move |it: &File| it.content == value;
         let is_refused = !matches!(taken, Ok(_) | Err(ClientError::Unknown));
         let is_held = cluster.history.latest().file(NAME).is_some_and(&is_own);
@@ -31,12 +34,17 @@ pub(crate) async fn rival(cluster: &Cluster, rng: &mut Rng) -> Check {
             name == NAME && before.is_none() && after.is_some_and(&is_own)
         });
         let Ok(lock) = taken else { continue };
+
+        // The token must be the index of the entry that granted the lock.
         let token = lock.token();
         call.changed(token, |it| it.after.index == token.index() && holds(&it.after, token))?;
         record(cluster, token)?;
+
         observe(cluster, &client, rng).await?;
         _ = timeout(rng.millis(0..2500), lock.lost()).await;
         write_fenced(cluster, &client, token, rng).await?;
+
+        // Release the lock, or drop it. It must not have ended while its guard relied on it.
         let believed = lock.deadline();
         call.may_change(move |it| it.deletes(NAME).is_some_and(|it| has_token(it, token)));
         if rng.chance(0.7) && lock.release().await.is_ok() {

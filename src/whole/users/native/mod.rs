@@ -57,7 +57,8 @@ pub(crate) async fn program(cluster: &Cluster, rng: &mut Rng) -> Check {
     Ok(())
 }
 
-/// Makes any call, and accounts for it. Returns its error, unless the store has answered.
+/// Makes a random call, and checks it against the history. Returns the call's error if the store
+/// gave no response.
 async fn make_call(
     cluster: &Cluster,
     client: &Client,
@@ -70,6 +71,7 @@ async fn make_call(
     let call = cluster.history.begin(format!("native {verb} {name}"));
     cluster.note(format_args!("{:.80} begins at index {}", call.what, call.began));
     cluster.count("native calls");
+
     let to = if name == "top" { "shared/a" } else { "top" };
     let written = if matches!(verb, "copy" | "rename") { to } else { &name };
     let checked = match verb {
@@ -130,6 +132,8 @@ async fn make_call(
             call.saw(&all, |it| it.files.keys().eq(all.iter().map(|it| it.name.as_str())))
         }),
     };
+
+    // A refusal needs a state that justifies it. The caller decides whether an outage is excusable.
     match checked {
         Ok(check) => check.map(|()| None),
         Err(ClientError::Refused(refusal)) => {

@@ -82,6 +82,8 @@ pub(crate) async fn slow_uploads(cluster: &Cluster, rng: &mut Rng) -> Check {
     }
     sleep(rng.millis(500..2500)).await;
 
+    // A large crowd uses up the share of its own credential, so only the credential without a crowd
+    // is sure to be admitted then.
     let bystanders = if crowd_size == SMALL_CROWD { &credentials[..] } else { &credentials[..1] };
     let mut responses = JoinSet::new();
     for credential in bystanders {
@@ -93,7 +95,7 @@ pub(crate) async fn slow_uploads(cluster: &Cluster, rng: &mut Rng) -> Check {
         ));
     }
 
-    // A fault may explain any other outcome than a lack of memory.
+    // A fault may explain any outcome other than a lack of memory.
     for response in responses.join_all().await.into_iter().flatten() {
         ensure!(
             !response.contains(NO_MEMORY),

@@ -57,6 +57,7 @@ pub(crate) async fn user(cluster: &Cluster, rng: &mut Rng) -> Check {
     let Some(key) = keys::obtain(cluster, rng).await? else { return Ok(()) };
     let longest_pause = *rng.pick(&[5, 100, 500]);
     let mut user = User { cluster, rng, key, repeats: Vec::new() };
+
     if user.rng.chance(0.7) {
         user.call(buckets::create(names::BUCKET, &user.key)).await?;
         // Applications configure their bucket when they start.
@@ -65,6 +66,7 @@ pub(crate) async fn user(cluster: &Cluster, rng: &mut Rng) -> Check {
             user.call(operation).await?;
         }
     }
+
     for _ in 0..user.rng.range(12..48) {
         user.act().await?;
         if cluster.now() > end {
@@ -72,6 +74,7 @@ pub(crate) async fn user(cluster: &Cluster, rng: &mut Rng) -> Check {
         }
         sleep(user.rng.millis(0..longest_pause)).await;
     }
+
     if user.rng.chance(0.7) {
         quotas::lift(cluster, user.rng).await?;
     }
@@ -79,6 +82,8 @@ pub(crate) async fn user(cluster: &Cluster, rng: &mut Rng) -> Check {
         keys::revoke(cluster, user.rng, &user.key).await?;
         user.act().await?;
     }
+
+    // Resend the remaining writes, while there is time.
     while !user.repeats.is_empty() && cluster.now() < end {
         user.repeat().await?;
     }
@@ -86,8 +91,10 @@ pub(crate) async fn user(cluster: &Cluster, rng: &mut Rng) -> Check {
 }
 
 impl User<'_> {
+    /// Performs one random operation.
     async fn act(&mut self) -> Check {
-        // A look at the store lets conditions, offsets and ranges be nearly right.
+        // The latest state lets the user choose conditions, offsets and ranges that are nearly
+        // right.
         let rng = &mut *self.rng;
         let state = &*self.cluster.history.latest();
         let mut operation = match rng.below(132) {
@@ -111,6 +118,8 @@ impl User<'_> {
             115..120 => browsers::preflight(rng, state),
             _ => return self.repeat().await,
         };
+
+        // Now and then, add a mistake for which the request must be refused.
         if operation.request.sender == Sender::Sdk && rng.chance(0.03) {
             operation.spoil(rng);
         }
@@ -126,6 +135,8 @@ impl User<'_> {
         let was_healed = cluster.is_healed();
         let reply = invocation.send(cluster, self.rng, request).await;
         operation.allow_side_effects(&call, invocation.attempts);
+
+        // Without a final reply, the request may still take effect at any time.
         let Some(reply) = reply else {
             // A single attempt may fail because of another write.
             ensure!(
@@ -137,6 +148,7 @@ impl User<'_> {
             operation.allow_effect(&call, &self.key.id, u64::MAX);
             return Ok(None);
         };
+
         cluster.count(if reply.is_success() { "S3 calls answered" } else { "S3 calls refused" });
         match request.sender {
             _ if !reply.last("access-control-allow-origin").is_empty() => {
@@ -146,6 +158,8 @@ impl User<'_> {
             Sender::Form { .. } if reply.is_success() => cluster.count("S3 forms stored"),
             _ => {}
         }
+
+        // Check the reply, and keep some writes to send them again later.
         operation.judge(&call, &self.key.id, &reply)?;
         if operation.is_remembered && invocation.has_id() && self.rng.chance(0.4) {
             self.repeats.push(Repeat { call, operation, invocation, first: reply.clone() });

@@ -74,12 +74,14 @@ impl Wanted {
     }
 }
 
-/// `GetObject` or `HeadObject`.
+/// Generates a `GetObject` or `HeadObject` operation.
 pub(super) fn get(rng: &mut Rng, now: &State) -> Operation {
     let object = Object::random_from(rng, now);
     let is_head = rng.chance(0.25);
     let mut get = Operation::on(if is_head { Method::HEAD } else { Method::GET }, &object);
     get.downloads = Some(object.clone());
+
+    // Choose the bytes to read, and the options of the request.
     let file = now.file(&object.name);
     let request = &mut get.request;
     let wanted = Wanted::random(rng, file.map_or(0, File::size), request);
@@ -96,12 +98,15 @@ pub(super) fn get(rng: &mut Rng, now: &State) -> Operation {
     if wants_checksum {
         request.header("x-amz-checksum-mode", "ENABLED");
     }
+
     if matches!(wanted, Wanted::Part(_)) {
-        // Unlike a range, a part is looked for before the conditions are evaluated.
+        // Unlike a range, a part number is checked before the conditions are evaluated.
         let name = object.name.clone();
         get.refuses(move |state| wanted.range(state.file(&name)?).err());
     }
+
     reading(get, rng, now, object, move |file| {
+        // If the ETag in `If-Range` is outdated, the whole object is sent.
         let has_changed = if_range.as_ref().is_some_and(|it| *it != etag(file));
         let wanted = if has_changed { Wanted::Whole } else { wanted };
         let Range { start, end } = wanted.range(file)?;

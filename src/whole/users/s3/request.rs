@@ -167,6 +167,7 @@ impl Invocation {
         None
     }
 
+    /// Builds and signs the next attempt. `time` is the client's Unix time, in seconds.
     pub(super) fn sign(&self, request: &Request, host: &str, time: u64) -> http::Request<Bytes> {
         let key = (&*self.key.id, self.key.secret.as_deref().unwrap_or_default());
         let (host, target) = match request.target.strip_prefix(&format!("/{BUCKET}/")) {
@@ -178,11 +179,15 @@ impl Invocation {
         let mut it = signer::Request::with_key(request.method.as_str(), &target, key, time);
         it = it.header("host", host).body(&request.body);
         it = request.headers.iter().fold(it, |it, (name, value)| it.header(name, value));
+
+        // The SDKs send these headers, by which a server recognizes a retry.
         if let Some(id) = self.id {
             let attempt = format!("attempt={}; max={MAX_ATTEMPTS}", self.attempts + 1);
             it = it.header("amz-sdk-invocation-id", id.to_string());
             it = it.header("amz-sdk-request", attempt);
         }
+
+        // A chunked body has its checksum in a trailer, and any other body in a header.
         let checksum = request.checksum.as_ref().map(|it| (it.algorithm.header(), &it.value));
         if matches!(self.signing, Signing::SignedChunks | Signing::UnsignedChunks) {
             it = it.header("content-encoding", "aws-chunked");
@@ -191,6 +196,7 @@ impl Invocation {
         }
         let trailer = checksum.map(|(name, value)| format!("{name}:{value}"));
         let chunk = (request.body.len() / 3).clamp(16, 64 << 10);
+
         let signed = match self.signing {
             Signing::Header => it,
             Signing::UnsignedPayload => it.header("x-amz-content-sha256", "UNSIGNED-PAYLOAD"),
@@ -208,6 +214,7 @@ impl Invocation {
                 Sender::Sdk | Sender::Anybody => it.anonymous(),
             },
         };
+
         const VALID: &str = "invariant: the target and the headers are encoded";
         // The simulated clients have a newer version of `http` than the server.
         let (head, body) = signed.finish().expect(VALID).into_parts();

@@ -50,15 +50,19 @@ impl User<'_> {
         let Some(upload) = self.begin_upload().await? else { return Ok(()) };
         let history = &self.cluster.history;
         let mut parts = BTreeMap::new();
+
+        // Parts before the last must have the minimum size, which is expensive. So only a few
+        // uploads begin with such a part.
         let is_large = self.rng.chance(0.01);
         if is_large {
             let size = MIN_PART + *self.rng.pick(&[0, 1, 1000]);
             let content = self.rng.bytes(size);
             parts.extend(self.put_part(&upload, 1, content).await?.map(|it| (1, it)));
         }
+
         for _ in 0..self.rng.range(1..4) {
             let number = *self.rng.pick(&[1, 1, 2, 9999]) + u32::from(is_large);
-            // A snapshot keeps only larger parts on the disk, where they can rot.
+            // A snapshot keeps only larger parts on the disk, where they can be corrupted.
             let size = names::size(self.rng) + *self.rng.pick(&[0, 0, 0, 16 << 10]);
             let content = self.rng.bytes(size);
             let stored = if self.rng.chance(0.6) {
@@ -69,9 +73,12 @@ impl User<'_> {
             let Some(content) = stored else { break };
             parts.insert(number, content);
         }
+
+        // Usually leave out the parts that would get the completion refused as `EntityTooSmall`.
         while parts.len() > 1 + usize::from(is_large) && self.rng.chance(0.9) {
             parts.pop_last();
         }
+
         // The upload may have ended before the last of these steps.
         for _ in 0..self.rng.below(4) {
             let operation = match self.rng.below(8) {
@@ -93,6 +100,9 @@ impl User<'_> {
         let algorithm = Algorithm::random(self.rng);
         let mut begin = Operation::on(Method::POST, &object);
         let attributes = random_attributes(self.rng, begin.request.parameter("uploads", ""));
+
+        // CRC32 and CRC32C can cover the parts or the whole object. CRC64NVME always covers the
+        // whole object, and the other algorithms always the parts.
         let is_composite = match algorithm.map(|it| it.name) {
             Some("CRC32" | "CRC32C") => self.rng.chance(0.5),
             name => name != Some("CRC64NVME"),
@@ -102,12 +112,15 @@ impl User<'_> {
             begin.request.header("x-amz-checksum-algorithm", algorithm.name);
             begin.request.header("x-amz-checksum-type", kind);
         }
+
+        // The reply must name the upload that the request has created.
         let name = object.name.clone();
         let begin = begin.makes(move |it| {
             let mut uploads = it.after.uploads.values().map(|it| &it.upload.upload);
             let new = uploads.find(|new| !it.before.uploads.contains_key(&new.id))?;
             (new.name == name).then(|| Expected::status(200).with("UploadId", new.id.simple()))
         });
+
         let id = self.call(begin).await?.and_then(|reply| reply.last("UploadId").parse().ok());
         Ok(id.map(|id| {
             Rc::new(Upload {
@@ -183,8 +196,8 @@ impl Upload {
         operation
     }
 
-    /// Completes an operation that stores a content as a part. `fields` says where its reply has
-    /// the ETag and the checksum.
+    /// Finishes the specification of an operation that stores a content as a part. `fields` names
+    /// the fields of its reply that have the ETag and the checksum.
     fn storing(
         self: &Rc<Self>,
         mut operation: Operation,
@@ -196,11 +209,14 @@ impl Upload {
         let this = Rc::clone(self);
         let new = content.clone();
         operation.request.parameter("partNumber", number);
+
+        // The size limit applies to all parts together, without the part that this one replaces.
         operation.needs_size(move |state| {
             let parts = state.uploads.get(&id).into_iter().flat_map(|it| &it.parts);
             let others: u64 = parts.filter(|it| it.label.number != number).map(|it| it.size).sum();
             Some(others + new(state)?.len() as u64)
         });
+
         let stored = move |state: &State| {
             let part = this.part(state, number)?;
             let content = content(state)?;
@@ -209,7 +225,9 @@ impl Upload {
             let expected = Expected::status(200).with(fields.0, quoted(&etag));
             (part.label.etag == etag).then(|| expected.with_checksum(fields.1, checksum.as_ref()))
         };
-        // A part that replaces its equal within the same instant leaves the state as it was.
+
+        // Replacing a part with an equal one at the same instant leaves the state unchanged, so the
+        // request may also succeed without a transition.
         let this = Rc::clone(self);
         operation.answers(stored.clone()).makes(move |it| {
             let is_new = this.part(&it.before, number) != this.part(&it.after, number);
@@ -242,7 +260,8 @@ impl Upload {
         })
     }
 
-    /// Completing an upload again succeeds, whatever its conditions, while its object is there.
+    /// Generates a `CompleteMultipartUpload` operation. Repeating it succeeds, whatever its
+    /// conditions, as long as the object exists.
     fn complete(
         self: &Rc<Self>,
         rng: &mut Rng,
@@ -255,6 +274,7 @@ impl Upload {
         let checksum = self.algorithm.map(|it| {
             if self.is_composite { it.composite(&contents) } else { it.checksum(&whole) }
         });
+
         let mut complete = Operation::on(Method::POST, &self.object);
         let request = complete.request.parameter("uploadId", self.id.simple());
         let listed: String = parts.iter().map(|(number, it)| self.to_xml(*number, it)).collect();
@@ -267,6 +287,7 @@ impl Upload {
         let conditions = Conditions::random(rng, now.file(&self.object.name), "", request);
         self.add_rules_of_completion(&mut complete, parts, conditions);
 
+        // The first completion creates the object. A repeated one may succeed without a change.
         let mut attributes = self.attributes.clone();
         attributes.checksum = checksum.as_ref().map(Checksum::to_stored);
         let reply = Expected::status(200).with("ETag", quoted(attributes.etag.insert(etag)));

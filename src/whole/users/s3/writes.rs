@@ -83,26 +83,33 @@ pub(super) fn copy(rng: &mut Rng, now: &State) -> Operation {
     let replacement = rng.chance(0.4).then(|| {
         random_attributes(rng, copy.request.header("x-amz-metadata-directive", "REPLACE"))
     });
+
+    // Copying an object onto itself is refused unless it sets the metadata or the checksum.
     if let Some(algorithm) = algorithm {
         copy.request.header("x-amz-checksum-algorithm", algorithm.name);
     } else if replacement.is_none() && source.name == target.name {
         copy.refuses_if((400, "InvalidRequest"), |_| true);
     }
+
     let name = source.name.clone();
     copy.needs_size(move |state| state.file(&name).map(File::size));
     copy.makes(move |it| {
         let old = it.before.file(&source.name)?;
         let new = it.writes(&target.name, &old.content)?;
         let checksum = algorithm.map(|it| it.checksum(&old.content));
+
+        // The copy keeps the source's ETag and checksum, unless the request names an algorithm.
         let mut attributes = replacement.as_ref().unwrap_or(&old.attributes).clone();
         (attributes.etag, attributes.checksum) = match &checksum {
             Some(checksum) => (Some(plain_etag(&old.content)), Some(checksum.to_stored())),
             None => (old.attributes.etag.clone(), old.attributes.checksum.clone()),
         };
+        // The tags come from the source even if the metadata is replaced. The ACL is not copied.
         if it.before.has_settings() {
             attributes.set_tags(&old.attributes.tags()).ok()?;
             attributes.set_public_acl(false);
         }
+
         let expected = Expected::status(200)
             .with("ETag", etag(new))
             .with("LastModified", xml_date(modified(new)))

@@ -145,7 +145,7 @@ impl Page<'_> {
         Ok(())
     }
 
-    /// Checks that a server may still be silent, and probes it once more.
+    /// Checks that the server is still allowed to be silent, and probes it once more.
     async fn check_silence(
         &self,
         server: &Machine,
@@ -169,10 +169,14 @@ impl Page<'_> {
             "stale_watch_ends",
             "{server} was not ready for {LONG_UNREADY:?}, and keeps a watch open"
         );
+
+        // A probe counts against the server only if it responds while it owes an ID or a change.
         let began = self.cluster.now();
         let mut is_ready = self.probe(server).await;
         let counts = is_ready.is_some() && (due.is_some() || !has_id);
         probes.answered = if counts { probes.answered + 1 } else { 0 };
+
+        // Keep probing a server that is not ready, to learn whether it stays so for too long.
         while is_ready == Some(false) && !probes.was_long_unready {
             sleep(TICK).await;
             is_ready = self.probe(server).await;

@@ -25,6 +25,8 @@ struct Watched(Cell<Option<Uuid>>);
 pub(crate) async fn program(cluster: &Cluster, rng: &mut Rng) -> Check {
     let history = &cluster.history;
     let client = cluster.client(rng).with_timeout(TIMEOUT);
+
+    // A position from an earlier era's cluster, or one beyond the log, must be refused.
     let ever = cluster.lasting::<Watched>();
     let in_era = cluster.shared::<Watched>();
     if let (Some(old), None) = (ever.0.get(), in_era.0.get()) {
@@ -41,13 +43,15 @@ pub(crate) async fn program(cluster: &Cluster, rng: &mut Rng) -> Check {
         Ok(watch) => watch,
         Err(error) => return explain(error, &opening),
     };
+    // Without a given position, the watch may begin at any index that was current while it opened.
     let starts = from.map_or(began..=history.committed(), |from| from..=from);
     cluster.note(format_args!("a program watches `{prefix}` from {starts:?}"));
     let mut audit = Audit::new(cluster, &prefix, starts);
+
     let end = cluster.now() + rng.millis(2000..12_000);
     let slowness = *rng.pick(&[1, 1, 100, 3000]);
     while cluster.now() < end {
-        // A wait that is given up must lose no change.
+        // Cancelling a wait must not lose a change.
         let waited = timeout(rng.millis(1..3000), advance(&mut watch, &mut audit)).await;
         if let Some(founding) = watch.founding() {
             for seen in &[&ever, &in_era] {
@@ -60,6 +64,7 @@ pub(crate) async fn program(cluster: &Cluster, rng: &mut Rng) -> Check {
         sleep(rng.millis(0..slowness)).await;
     }
 
+    // In the end, the watch must report every change that is committed by now, or fail.
     let last = history.committed();
     while !audit.has_reached(last) {
         let Ok(goes_on) = timeout(CATCH_UP_TIMEOUT, advance(&mut watch, &mut audit)).await else {
