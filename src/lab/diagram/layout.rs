@@ -271,6 +271,8 @@ impl<'s> Layout<'s> {
         if folds {
             self.fold(pause, &moment.folded);
         }
+
+        // Start below everything drawn so far, and repeat the column names after each page.
         let mut top = self.bottom() + if folds { 0 } else { MOMENT };
         if top - self.named_at > PAGE && !moment.steps.is_empty() {
             self.names(top + 12);
@@ -278,6 +280,8 @@ impl<'s> Layout<'s> {
         }
         self.top = top;
         self.skyline.fill(top);
+
+        // Position the steps, and find the topmost one.
         let texts = self.scene.texts.len();
         let rules = self.scene.rules.len();
         let mut first = None;
@@ -289,6 +293,9 @@ impl<'s> Layout<'s> {
                 break;
             }
         }
+
+        // The rule and the timestamp belong at the topmost step, so they are added last. Move them
+        // ahead of the steps' own rules and texts, because the scene is ordered from back to front.
         if let Some(y) = first {
             self.scene.rules.insert(rules, Rule { y, kind: RuleKind::Moment });
             self.text(NOTES_X - 12, y + 4, Anchor::End, TextKind::Time, moment.at.to_string());
@@ -461,7 +468,9 @@ impl<'s> Layout<'s> {
             Event::Became { why, .. } | Event::Failed(why) => format!("{id}: {why}"),
             _ => String::new(),
         };
-        // At the beginning of a run, all servers start.
+
+        // Draw a label on the lifeline if the event has one. The initial starts get none, because
+        // all servers start at the beginning of a run.
         let begins = matches!(event, Event::Started) && self.top <= TOP + MOMENT;
         let pill = if begins { None } else { mark_of(event, before, after) };
         let x = self.x(id);
@@ -478,6 +487,8 @@ impl<'s> Layout<'s> {
             }
             None => self.beside(id),
         };
+
+        // Mark the new term of a follower, unless it has just stepped down as the leader.
         if after.term != before.term
             && before.role != RoleKind::Leader
             && after.role == RoleKind::Follower
@@ -485,6 +496,8 @@ impl<'s> Layout<'s> {
             let kind = MarkKind::Term(after.term);
             self.scene.marks.push(Mark { x, y, kind, title: String::new() });
         }
+
+        // Add the text that some events have beside the lifeline or in the margins.
         match event {
             Event::Failed(why) => {
                 self.note(&format!("{id}: {why}"), TextKind::Alarm, None);
@@ -509,6 +522,7 @@ impl<'s> Layout<'s> {
             }
             _ => {}
         }
+
         if after != before {
             self.note_term(after.term);
             self.change(id, after, y);

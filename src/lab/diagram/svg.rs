@@ -66,6 +66,8 @@ fn color(term: Term) -> &'static str {
 
 fn legend(scene: &Scene, out: &mut String) -> fmt::Result {
     const MAX_TERMS: usize = 8;
+
+    // The first row explains the symbols. It is laid out from right to left.
     let mut x = scene.width - 24;
     let mut item = |out: &mut String, width: i32, sign: &dyn Fn(i32) -> String, text: &str| {
         x -= width;
@@ -95,6 +97,8 @@ fn legend(scene: &Scene, out: &mut String) -> fmt::Result {
         )
     };
     item(out, 88, &hollow, "candidate")?;
+
+    // The second row shows the colours of the latest terms.
     let mut x = scene.width - 24;
     let shown = scene.terms.iter().filter(|term| term.0 > 0).rev();
     for term in shown.take(MAX_TERMS) {
@@ -166,7 +170,8 @@ fn arrow(arrow: &Arrow, out: &mut String) -> fmt::Result {
         (_, true) => " stroke-dasharray=\"5 3\"",
         (_, false) => "",
     };
-    // A point relative to the arrow's end, in pixels along the line and across it.
+
+    // `at` returns a point relative to the arrow's end, in pixels along the line and across it.
     let dx = f64::from(to.0 - from.0);
     let dy = f64::from(to.1 - from.1);
     let length = dx.hypot(dy).max(1.0);
@@ -175,6 +180,8 @@ fn arrow(arrow: &Arrow, out: &mut String) -> fmt::Result {
         let y = f64::from(to.1) - (along * dy + across * dx) / length;
         format!("{x:.1} {y:.1}")
     };
+
+    // The line stops short of its end point, to leave space for the arrowhead or the cross.
     let (x1, y1) = from;
     let sign = match head {
         Head::Arrives => {
@@ -197,7 +204,8 @@ fn arrow(arrow: &Arrow, out: &mut String) -> fmt::Result {
         Head::Lost => at(14.0, 0.0),
         Head::Open => at(0.0, 0.0),
     };
-    // Long diagonal arrows cross many other elements.
+
+    // A diagonal arrow is drawn fainter, because it may cross many other elements.
     let faint = if dy == 0.0 { "" } else { " opacity=\"0.6\"" };
     let dot = format!("<circle cx=\"{x1}\" cy=\"{y1}\" r=\"2.2\" fill=\"{color}\"/>");
     writeln!(
@@ -210,9 +218,11 @@ fn arrow(arrow: &Arrow, out: &mut String) -> fmt::Result {
 
 fn mark(mark: &Mark, out: &mut String) -> fmt::Result {
     let Mark { x, y, kind, title } = mark;
+    // A group with a `<title>` gives the mark a tooltip.
     if !title.is_empty() {
         writeln!(out, "<g><title>{}</title>", Escaped(title))?;
     }
+
     let pill = |text: &str, width: i32, fill: &str, rest: &str| {
         format!(
             "<rect x=\"{}\" y=\"{}\" width=\"{width}\" height=\"17\" rx=\"8.5\" {fill}/>\
@@ -223,6 +233,7 @@ fn mark(mark: &Mark, out: &mut String) -> fmt::Result {
             Escaped(text)
         )
     };
+
     match kind {
         MarkKind::Role { text, width, term } => {
             writeln!(out, "{}", pill(text, *width, &format!("fill=\"{}\"", color(*term)), ""))?;
@@ -257,6 +268,7 @@ fn mark(mark: &Mark, out: &mut String) -> fmt::Result {
             tick(x - 20 - 5 * index.len() as i32, y + 10)
         )?,
     }
+
     if title.is_empty() { Ok(()) } else { out.write_str("</g>\n") }
 }
 

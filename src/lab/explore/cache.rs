@@ -87,6 +87,8 @@ impl TransitionCache {
             monitor_images: Images::new(permutations),
             outcome_images: Images::new(permutations),
         };
+
+        // Store the initial state of each server, with its image under every permutation.
         for id in (1..=servers).map(ServerId) {
             let images: Vec<_> = cache
                 .symmetry
@@ -96,6 +98,9 @@ impl TransitionCache {
                 .collect();
             cache.add_servers(images);
         }
+
+        // The initial monitor has seen every server start. The same monitor serves as its image
+        // under every permutation.
         let mut monitor = Monitor::new(cache.setup.founding.voters());
         for server in (1..=servers).map(ServerId) {
             let started = cache.setup.server(server).started();
@@ -121,6 +126,8 @@ impl TransitionCache {
         if !new {
             return number;
         }
+
+        // The event is new. Compute it for every permutation of the servers at once.
         let servers = self.server_images.all(server).to_vec();
         let actions = match action {
             Action::Deliver(packet) => {
@@ -135,10 +142,14 @@ impl TransitionCache {
             Ok(steps) => (steps, None),
             Err(text) => (Vec::new(), Some(text)),
         };
+
+        // Store the resulting servers. If an assertion failed, the server stays as it was.
         let nexts = match failed {
             None => self.add_servers(steps.iter().map(|step| step.server.clone()).collect()),
             Some(_) => servers,
         };
+
+        // Store one outcome for each distinct image. Several permutations can give the same image.
         let label = self.label(server, action);
         let mut numbers = Vec::new();
         for (permutation, image) in images.into_iter().enumerate() {

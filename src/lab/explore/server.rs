@@ -313,13 +313,14 @@ impl Step {
         }
     }
 
-    /// Steps the core and carries out its effects. Term and vote are written and synced
-    /// immediately, together with all earlier writes: nothing is sent before that, so no other
-    /// server could notice the difference.
+    /// Steps the core and carries out its effects. The term and the vote are written and synced
+    /// immediately, together with all earlier writes. A real server sends nothing until that sync
+    /// completes, so no other server could notice the difference.
     fn input(&mut self, input: Input<'_>, entries: &[Entry], setup: &Setup) {
         let mut applied = self.server.node.commit_index();
         let mut effects = Vec::new();
         self.server.node.step(now(), input, &mut constant, &mut effects);
+
         let mut synced = None;
         for effect in effects.into_iter().filter(setup.effect_filter) {
             match effect {
@@ -357,10 +358,14 @@ impl Step {
                     self.commit(applied, index);
                     applied = index;
                 }
-                // Responses to clients and operators, and snapshots, which do not occur here.
+                // The other effects are responses to clients and operators, and snapshot effects,
+                // which do not occur in the explorer.
                 _ => {}
             }
         }
+
+        // If saving the vote or the recovery also completed earlier writes, report that to the
+        // core.
         if let Some(input) = synced {
             self.input(input, &[], setup);
         }

@@ -138,6 +138,8 @@ impl World {
         action: Action,
     ) -> Result<Option<State>, Violation> {
         self.implied_sends.clear();
+
+        // Look up what the event does to the server, and let the monitor check the result.
         let server = state.servers[place];
         let number = self.cache.outcome(server, action);
         let outcome = &self.cache.outcomes[number as usize];
@@ -147,6 +149,9 @@ impl World {
         let next = outcome.next;
         let label = outcome.label as usize;
         let monitor = self.cache.observe(state.monitor, number)?;
+
+        // If nothing changes, there is no new state. Remember a message that has no effect at all,
+        // so that it is not delivered to this server state again.
         let outcome = &self.cache.outcomes[number as usize];
         if next == server && monitor == state.monitor {
             if outcome.sent.is_empty()
@@ -155,17 +160,22 @@ impl World {
             {
                 self.cache.summaries[server as usize].ignored.insert(packet);
             }
-            // Its messages have been sent before.
+            // Any messages that the event sends are in the network already.
             return Ok(None);
         }
+
         if self.coverage.len() <= label {
             self.coverage.resize(label + 1, 0);
         }
         self.coverage[label] += 1;
+
         let mut after = state.clone();
         after.servers[place] = next;
         after.monitor = monitor;
         after.spent = state.spent.after(action);
+
+        // Drop the messages that are obsolete because the server has entered a new term or has
+        // finished recovering.
         let term = |server: u32| self.cache.summaries[server as usize].term;
         if term(next) > term(server) {
             self.drop_dead_messages(&mut after, place);
@@ -176,6 +186,9 @@ impl World {
             let said = |packet: &Packet| packet.from == id && packet.is_from_recovering_sender();
             after.network.retain(|packet| !said(&self.cache.packets[packet]));
         }
+
+        // In its new state, the server may respond to its timer or to earlier messages without
+        // changing. Send those responses now, together with the messages of this event.
         if self.may_fire(next) {
             self.pending.push((place, Action::Timer));
         }
@@ -276,6 +289,9 @@ impl World {
     pub(crate) fn canonical(&self, state: &State) -> (Row, BitSet) {
         let cache = &self.cache;
         let class = |place: usize| cache.summaries[state.servers[place] as usize].class;
+
+        // Find the permutations that give the smallest row. Only those that put equivalent servers
+        // in ascending order of class are candidates.
         let mut least: Option<Row> = None;
         let mut permutations = Vec::new();
         for (permutation, origins) in cache.symmetry.origins.iter().enumerate() {
@@ -299,6 +315,8 @@ impl World {
         }
         let network = |permutation: &usize| -> BitSet {
             let image = |packet| cache.packet_images.all(packet)[*permutation];
+
+            // Break ties by the messages in the network.
             state.network.iter().map(image).collect()
         };
         let network = permutations.iter().map(network).min();

@@ -51,9 +51,10 @@ impl VisitedStates {
     }
 
     /// Adds a state in its canonical form, reached from `parent`, and returns its number. Returns
-    /// `None` if a known state can do everything that it can: one with the same servers, no more
-    /// crashes used and no fewer messages in flight. Conversely, known states that can do less are
-    /// marked as superseded. If `shortest` paths matter, only those that are no less deep are.
+    /// `None` if a known state subsumes it, that is, has the same servers, has used no more
+    /// crashes, and has at least the same messages in flight. Conversely, known states that the new
+    /// one subsumes are marked as superseded. If `shortest` paths matter, only states that are at
+    /// least as deep as the new one are marked.
     pub(crate) fn add(
         &mut self,
         (row, network, crashes): (Row, BitSet, u8),
@@ -65,6 +66,8 @@ impl VisitedStates {
         if new {
             self.newest.push(NONE);
         }
+
+        // Compare the state with every known state of the same row, newest first.
         let mut at = self.newest[row as usize];
         while at != NONE {
             let known = self.states[at as usize];
@@ -80,6 +83,8 @@ impl VisitedStates {
             }
             at = known.older;
         }
+
+        // No known state subsumes it, so it becomes the newest state of its row.
         let (network, _) = self.networks.insert(network);
         let number = self.states.len() as u32;
         let older = std::mem::replace(&mut self.newest[row as usize], number);

@@ -248,6 +248,8 @@ impl Attempt {
     fn announce(&mut self, verdict: Verdict) -> String {
         let Lesson { kind, moral, .. } = &self.lesson;
         let at = verdict.at;
+        // The first prediction or an earlier solution determines the grade, whatever this verdict
+        // says.
         let counts = self.settled.as_ref().unwrap_or(&verdict);
         let meaning = match (self.prediction(), counts.passed, verdict.passed) {
             (Some(_), true, true) => format!("Solved.\n{moral}"),
@@ -279,6 +281,7 @@ impl Attempt {
                 format!("Not yet, at {at} s. Go on, `rewind`, or ask for a `hint`.")
             }
         };
+
         let goals: Vec<String> = verdict.goals.iter().map(goal_line).collect();
         self.latest = Some(verdict);
         format!("{}\n\n{}", goals.join("\n"), meaning.trim_end())

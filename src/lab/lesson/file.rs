@@ -77,11 +77,14 @@ impl Lesson {
             return Err("a lesson begins with a line like `== title Split a vote`".to_owned());
         };
         let (part, rest) = heading.split_once(char::is_whitespace).unwrap_or((heading, ""));
+
+        // A part is read either as prose or as commands. Both may begin on the heading line.
         let prose = format!("{rest}\n{}", body.join("\n")).trim().to_owned();
         let commands = |text: &[&str]| -> Vec<String> {
             text.iter().filter(|it| !is_remark(it)).map(|it| it.trim().to_owned()).collect()
         };
         let lines = commands(&[&[rest], body].concat());
+
         match part.to_ascii_lowercase().as_str() {
             "title" => self.title = prose,
             "section" => self.section = prose,
@@ -90,6 +93,7 @@ impl Lesson {
             "allowed" => self.allowed = jangada_text::list(&prose).map(str::to_lowercase).collect(),
             "goal" => self.goal = lines,
             "then" => self.then = lines,
+            // Choices are named by the letters `a` to `z`.
             "choice" if self.choices.len() == 26 => {
                 return Err("a lesson can have at most 26 choices".to_owned());
             }

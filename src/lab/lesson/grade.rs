@@ -113,6 +113,8 @@ impl Lesson {
         let timeline = timeline(&run);
         let mut replayer = timeline.replayer(None).map_err(|error| error.to_string())?;
         let steps = &timeline.steps()[..run.steps.len()];
+
+        // Run the set-up, the moves and the goal, and record each line of the goal that fails.
         let until = Until { time: Time::default() + LONGEST, finished: true, seen: None };
         let mut goals: Vec<_> = goal.iter().map(|line| (line.clone(), None)).collect();
         loop {
@@ -120,7 +122,7 @@ impl Lesson {
                 StopReason::Failed { step, failure } if step < first_goal - moves.len() => {
                     return Err(format!("the lesson cannot be set up: {failure}"));
                 }
-                // As at the prompt, a move that fails is just a move.
+                // As at the prompt, a failed move does not end the run.
                 StopReason::Failed { step, .. } if step < first_goal => {}
                 StopReason::Failed { step, failure } => {
                     goals[step - first_goal].1 = Some(match failure {
@@ -138,6 +140,9 @@ impl Lesson {
                 }
             }
         }
+
+        // A failing verdict is dated at the end of the moves, which is when the goal's checks
+        // began.
         let passed = goals.iter().all(|(_, unmet)| unmet.is_none());
         let unmet = replayer.played().get(first_goal).filter(|_| !passed);
         Ok(Verdict {

@@ -44,8 +44,11 @@ impl Lesson {
     /// If it is for another lesson, has other settings, or is too long.
     pub fn read(&self, text: &str) -> Result<Work, String> {
         self.check_name(text)?;
+
+        // First take out the lines that only a prompt understands. Each is replaced by an empty
+        // line, so that the rest keeps its line numbers.
         let mut work = Work::default();
-        // These map line numbers to the lines that count, and to the mistakes.
+        // These map line numbers to the accepted lines, and to the mistakes.
         let mut lines = BTreeMap::new();
         let mut mistakes = BTreeMap::new();
         let mut rest = commands(text);
@@ -69,7 +72,8 @@ impl Lesson {
                     Ok(Some(Statement::TimeTravel(_))) => {
                         lines.insert(number, line.to_string());
                     }
-                    // The prompt refuses again what it has refused the student.
+                    // Keep every line of a terminal transcript. If the prompt refused it when the
+                    // student typed it, it will refuse it again.
                     _ if is_of_terminal && !line.is_empty() => {
                         lines.insert(number, line.to_string());
                     }
@@ -80,7 +84,9 @@ impl Lesson {
         }
         work.needs_prompt = !lines.is_empty();
 
-        // Moves without the set-up may use its variables all the same.
+        // Parse the rest as a scenario, and record each line that does not parse as a mistake. The
+        // moves may use the set-up's variables even if the text omits the set-up, so prepend the
+        // missing `let`s.
         let is_missing =
             |line: &&str| line.starts_with("let ") && !rest.iter().any(|it| it.starts_with(line));
         let bound: Vec<&str> = self.setup.iter().map(String::as_str).filter(is_missing).collect();
@@ -94,13 +100,16 @@ impl Lesson {
                     *line = "";
                 }
             }
-            // The parser lists only so many errors. Ignore the text from the next one on.
+            // The parser reports a limited number of errors. If more remain, ignore the text from
+            // the next one on.
             parse(&rest).or_else(|error| {
                 let Some(first) = error.errors.first() else { return Err(error) };
                 parse(&rest[..rest.len().min(first.number.saturating_sub(bound.len() + 1))])
             })
         });
         let given = given.map_err(|error| error.to_string())?;
+
+        // Skip the steps that repeat the set-up, and keep the moves that the lesson allows.
         let repeated = self.setup_steps_in(&given)?.max(bound.len());
         for (step, statement) in given.statements().into_iter().skip(repeated) {
             let it = Move::of(&statement);
@@ -121,6 +130,7 @@ impl Lesson {
             }
             work.orders += usize::from(matches!(it, Move::Order(_)));
         }
+
         work.mistake = mistakes.pop_first().map(|(number, why)| format!("line {number}: {why}"));
         if self.kind == Kind::Predict {
             // Nothing but the prediction counts.

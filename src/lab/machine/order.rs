@@ -75,14 +75,15 @@ fn check_queries(
     Ok(())
 }
 
-/// Checks that each execution has a call of its own, and that nobody saw the execution before that
-/// call began.
+/// Checks that each execution has a call of its own, and that no client saw the execution before
+/// that call began.
 fn check_commands(
     machine: &Blueprint,
     calls: &[Timed<'_>],
     executions: &[Execution<'_>],
 ) -> Result<(), String> {
-    // Equal commands are interchangeable, so the earliest call is the best for each execution.
+    // Queue the calls by command and, if they were answered, by index. Equal commands are
+    // interchangeable, so the earliest call is the best match for each execution.
     let mut unused = BTreeMap::<(&[u8], Option<Index>), VecDeque<Timed<'_>>>::new();
     for timed @ (call, _) in calls.iter().filter(|(call, _)| call.read.is_none()) {
         let index = match call.outcome {
@@ -92,6 +93,8 @@ fn check_commands(
         };
         unused.entry((&call.request, index)).or_default().push_back(*timed);
     }
+
+    // Match the executions in log order. No request may be executed twice.
     let mut requests = BTreeMap::new();
     for (place, execution) in executions.iter().enumerate() {
         let Execution { index, command, request, .. } = *execution;
@@ -103,6 +106,8 @@ fn check_commands(
                 described()
             ));
         }
+
+        // Prefer a call that was answered with this index to one whose outcome is unknown.
         let mut take = |index| unused.get_mut(&(command, index))?.pop_front();
         match take(Some(index)).or_else(|| take(None)) {
             Some((call, Some(before))) if place < before.commands => {
@@ -122,6 +127,8 @@ fn check_commands(
             }
         }
     }
+
+    // An answered call that is left over shares its execution with another call.
     let twin = unused.iter().find_map(|((_, index), calls)| index.zip(calls.front()));
     twin.map_or(Ok(()), |(index, (call, _))| {
         Err(format!(

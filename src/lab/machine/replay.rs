@@ -52,6 +52,9 @@ pub(super) fn replay<'a>(
     let executions = Vec::new();
     let earlier = blueprint.earlier().map(Blueprint::fresh);
     let mut reference = Reference { blueprint, machine, earlier, index: Index(0), executions };
+
+    // After each entry, compare the copy with everything that was observed at that index. The state
+    // machine is the user's code, so report a panic as a difference.
     let mut compare = |reference: &Reference<'_>| {
         seen.remove(&reference.index).iter().flatten().try_for_each(|it| reference.compare(it))
     };
@@ -67,6 +70,8 @@ pub(super) fn replay<'a>(
         let message = panic_message(&*panic).unwrap_or_default();
         Err(format!("a new `{name}` panics at entry {}: {message}", reference.index))
     })?;
+
+    // Any observation that is left refers to an index that the committed log does not contain.
     match seen.first_key_value() {
         Some((index, _)) => Err(format!(
             "a client saw the result of log entry {index}, but that entry is not committed"
@@ -146,8 +151,10 @@ impl<'a> Reference<'a> {
             let got = json(blueprint, got);
             Err(format!("`{}` returns {got} at entry {index}, but {own} in {}", call.text, copy()))
         };
+
         match *seen {
             Seen::Reply(call, got) => {
+                // One entry may contain several commands.
                 let mut here = self.executions.iter().rev().take_while(|it| it.index == index);
                 match here.find(|it| it.command == call.request).map(|it| it.reply.as_deref()) {
                     None => Err(format!(

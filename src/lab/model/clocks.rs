@@ -62,7 +62,8 @@ impl Clocks {
             EventKind::OrderIssued(Order::ClockJump { servers, by, back: true }) => {
                 let named = match servers {
                     Servers::Only(servers) => servers.iter().copied().map(Some).collect(),
-                    // It matters only that this is one server.
+                    // The leader's ID is unknown here, so use a placeholder. It matters only that
+                    // this is a single server.
                     Servers::Leader => vec![Some(ServerId(0))],
                     _ => vec![None],
                 };

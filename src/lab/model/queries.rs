@@ -15,8 +15,8 @@ use super::state::{File, State};
 use super::{Model, PREFIX};
 
 impl Model {
-    /// Checks what a client is told. The answer has to include the entry `includes`; without one,
-    /// the query was stale.
+    /// Checks the response to a query. The response must reflect the entry `includes`; `None` means
+    /// that the query was stale.
     pub(crate) fn check_query(
         &mut self,
         query: &Query,
@@ -24,6 +24,9 @@ impl Model {
         told: &Result<ClientResponse, ClientError>,
     ) {
         let Some(found) = Seen::of_result(told) else { return };
+
+        // Collect the states that the query could have seen. A successful stale query reflects
+        // exactly the index in its response. Any other may have seen a later state.
         let (first, last) = match (includes, told.as_ref().map(|response| response.index.0)) {
             (None, Ok(index)) => (index, index),
             (_, index) => (includes.unwrap_or(0).max(index.unwrap_or(0)), u64::MAX),
@@ -31,6 +34,8 @@ impl Model {
         let Some(start) = self.place_of(first) else { return };
         let states = self.states.range(start..).take_while(|state| state.index <= last);
         let states: Vec<&State> = states.map(|state| &**state).collect();
+
+        // Find what the model expected, if the response matches none of these states.
         let fault = match (query, told) {
             (_, Err(ClientError::Refused(refusal)))
                 if is_excused(query, refusal, includes.is_none(), &states) =>
@@ -41,7 +46,7 @@ impl Model {
                 Query::Changes { after, limit },
                 Ok(ClientResponse { answer: Answer::Changes { changes, next }, .. }),
             ) => {
-                // Only a full page may end before what it has to include.
+                // Only a full page may end before the entry that it must include.
                 let is_full = changes.len() as u64 >= *limit;
                 self.fault_of_page(*after..*next, if is_full { 0 } else { first }, changes)
             }
@@ -52,6 +57,7 @@ impl Model {
                 expected.map(|expected| format!("{:?}", expected[0]))
             }
         };
+
         if let Some(says) = fault {
             let asked = format!("{query:?}, as of entry {first},");
             self.fail(format!("{asked} is answered {found:?}; the model says {says}"));

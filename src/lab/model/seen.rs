@@ -102,7 +102,8 @@ impl Seen {
             Answer::Layout(parts) => {
                 Self::Layout(parts.into_iter().map(|it| (it.size, it.checksum)).collect())
             }
-            // What is used includes the files of others, and is checked after every entry.
+            // Only the capacity is compared. The usage includes the files of other clients, and is
+            // checked after every entry.
             Answer::Usage(usage) => Self::Capacity(usage.capacity),
             Answer::AccessKeys(mut keys) => {
                 keys.retain(|key| key.id.starts_with(PREFIX));

@@ -329,6 +329,8 @@ impl Debugger {
         let before = self.now();
         let end = self.timeline.end;
         self.pass_horizon(before + timeout)?;
+
+        // Start queueing output, and keep what is queued already. That may be enough.
         let trace_sink = self.replayer.trace_sink.clone();
         let queue = trace_sink.replace_queue(None).unwrap_or_default();
         trace_sink.replace_queue(Some(queue));
@@ -337,8 +339,10 @@ impl Debugger {
         if seen() {
             return Ok(StopReason::Seen);
         }
-        // Returning here leads to the end of this moment, so the rest of its output is kept. But at
-        // time zero nothing has begun.
+
+        // Run to the end of the current moment first, and then until the timeout. A rewind leads to
+        // the end of this moment, so the output up to there must be kept. Time zero is an
+        // exception, because nothing has begun there.
         let here = Some(before).filter(|now| *now > Time::default());
         let mut waiting = 0;
         for time in here.into_iter().chain([before + timeout]) {
@@ -348,6 +352,8 @@ impl Debugger {
                 return Ok(reason);
             }
         }
+
+        // The timeout has expired. Rewind, and discard the output of the time that is undone.
         let mut queue = trace_sink.replace_queue(None).unwrap_or_default();
         queue.truncate(waiting);
         self.goto(before)?;
@@ -406,13 +412,16 @@ impl Debugger {
         if let Err(misfit) = check_line(statement, text, self.timeline.machine()) {
             return Ok(Err(misfit));
         }
+
         if let Statement::Save(path) = statement {
             let observer = &self.replayer.observer;
             let saved = observer.save_with(path, |folder| self.scenario(Some(folder)));
             return Ok(saved.map(|()| Submitted::Inspected));
         }
+
         if looks(statement) || reads(statement) && self.has_future() {
-            // The query must not change what lies ahead.
+            // The query must not change the recorded future, so it runs on a copy if it could
+            // affect the run.
             let leaves_a_mark =
                 reads(statement) || self.replayer.is_untouched(&self.timeline.steps);
             let looked = if leaves_a_mark {
@@ -422,6 +431,8 @@ impl Debugger {
             };
             return Ok(looked.map(|_: Flow| Submitted::Inspected));
         }
+
+        // Any other statement replaces the recorded future.
         let forgotten = self.fork();
         if !self.timeline.push(self.now(), text) {
             let limit = Timeline::MAX_BYTES >> 20;

@@ -123,8 +123,9 @@ impl Replayer {
     ) -> io::Result<Self> {
         let time = VirtualTime::start()?;
         let mut options = timeline.options();
-        // Runs with a listener are only compared with each other, and need no monitor, unless a
-        // line may wait for what it sees. A needless one changes nothing.
+        // A run with a listener is compared only with other such runs, so it needs no monitor
+        // unless a line may wait for something that the monitor sees. An unnecessary monitor does
+        // not affect the run.
         let asks_monitor = |step: &Step| {
             let text = step.text.to_ascii_lowercase();
             ["entry", "split", "tied", "repeated", "violated", "submit"]
@@ -133,6 +134,8 @@ impl Replayer {
         };
         options.monitor = listener.is_none() || timeline.steps.iter().any(asks_monitor);
         options.monitor |= timeline.needs_facts;
+
+        // Start the sandbox, and connect its trace and its events.
         let trace_sink = TraceSink::new(checkpoints, listener);
         let replay_screen = Rc::new(ReplayScreen::new(screen, trace_sink.clone()));
         let sandbox = time.block_on(async { Sandbox::start(options) }).map_err(io::Error::other)?;
@@ -144,6 +147,8 @@ impl Replayer {
         });
         let watched = replay_screen.clone();
         sandbox.events().watch(move |event| watch(event, watched.shows_events()));
+
+        // Host writes begin disabled, because a replayed statement must not write its files again.
         let mut runner = Runner::new(sandbox, replay_screen.clone(), ClockKind::Virtual);
         if let Some((blueprint, attach)) = &timeline.machine {
             runner = attach(runner, blueprint.clone());
@@ -151,6 +156,7 @@ impl Replayer {
         runner.expects_violation = timeline.expects_violation;
         runner.narrows_orders = timeline.narrows_orders;
         runner.set_host_writes(false);
+
         Ok(Self {
             observer: runner.new_observer(),
             runner: Some(runner),
@@ -281,7 +287,7 @@ impl Replayer {
         self.next() >= steps.len() && self.under_way().is_none()
     }
 
-    /// Continues up to the next stop; `None` where nothing may be left to do.
+    /// Runs up to the next stop. Returns `None` if there may be nothing left to do.
     async fn next_stop(
         &mut self,
         steps: &[Step],
@@ -289,6 +295,7 @@ impl Replayer {
         until: Until<'_>,
     ) -> Option<StopReason> {
         loop {
+            // If no step is running, begin the next one when its time comes, or wait for the stop.
             if self.under_way().is_none() {
                 if without.contains(&self.next()) {
                     self.skip();
@@ -321,6 +328,9 @@ impl Replayer {
                     }
                 }
             }
+
+            // A step is running. If it was interrupted in the recorded run, interrupt it at the
+            // same moment, unless its timeout lets it overrun.
             let step = steps.get(self.next() - 1);
             let cut = step.and_then(|step| step.until).filter(|cut| *cut <= until.time);
             let mut woken = self.wait(self.delayed(cut.unwrap_or(until.time)), until.seen).await;
@@ -390,6 +400,8 @@ impl Replayer {
     fn begin(&mut self, step: &Step) {
         let runner = self.runner.take();
         let mut runner = runner.expect("invariant: a step begins when the one before has ended");
+
+        // Record that the step begins, and show it if it is a line of a scenario.
         self.trace_sink.begin(self.next());
         let statement =
             jangada_script::internal::parse(&step.text, runner.variables()).ok().flatten();
@@ -400,10 +412,13 @@ impl Replayer {
             let comment = step.comment.clone();
             self.replay_screen.step(&jangada_script::Step { number, text, comment });
         }
+
+        // The step runs as a future that owns the runner, and returns it even if it is interrupted.
         let (interrupt, mut interrupted) = oneshot::channel();
         let text = step.text.clone();
         let place = step.line.map(|number| format!("{}:{number}: ", step.file.display()));
-        // A typed line that found a leader waits for one now, as in a scenario.
+        // A typed line that found a leader in the original run now waits for one, as a scenario
+        // line does.
         let place = place.or_else(|| (!step.timeout.is_zero()).then(String::new));
         let work = Box::pin(async move {
             let carry_out = async {
@@ -435,16 +450,20 @@ impl Replayer {
     async fn wait(&mut self, at: Time, seen: Option<&dyn Fn() -> bool>) -> WakeReason {
         let clock = self.clock;
         let time = self.time.clone();
+
         let done = async {
             match &mut self.under_way {
                 Some(step) => (&mut step.work).await,
                 None => std::future::pending().await,
             }
         };
+
         let reached = async {
             clock.sleep_until(at).await;
             time.until_idle().await;
         };
+
+        // `look` checks the condition once for each moment, when all tasks are idle.
         let look = async {
             let Some(seen) = seen else { return std::future::pending().await };
             while !seen() {
@@ -455,6 +474,7 @@ impl Replayer {
                 time.until_idle().await;
             }
         };
+
         tokio::select! {
             biased;
             done = done => WakeReason::Done(Box::new(done)),

@@ -22,14 +22,15 @@ use super::replayer::Until;
 use super::timeline::{Step, StepExt, Timeline, TimelineExt};
 use crate::run::{Failure, readable, relocate, waits};
 
-/// Returns the scenario of a timeline that was `played` until `now`. If it is for a file in
-/// `folder`, its paths start there.
+/// Returns the scenario of a timeline that was `played` until `now`. If the scenario is to be saved
+/// in `folder`, its paths are relative to that.
 pub(super) fn write(
     timeline: &Timeline,
     played: &[Played],
     now: Time,
     folder: Option<&Path>,
 ) -> Result<String, Failure> {
+    // The header has the state machine and the settings.
     let settings = Scenario {
         servers: Some(timeline.servers()),
         seed: Some(timeline.seed()),
@@ -42,6 +43,8 @@ pub(super) fn write(
         machine.or(has_student_servers().then(|| EXERCISE.to_owned())).map(Statement::Machine);
     let machine = machine.map(|line| format!("{line}\n")).unwrap_or_default();
     let text = format!("# A session, as it ran in virtual time.\n{machine}{settings}");
+
+    // Write each step so that it begins at the same time, has the same effect, and succeeds.
     let mut script = Script { text, reached: Time::default(), as_typed: false, has_lines: false };
     for (step, played) in timeline.steps().iter().zip(played) {
         let (ended, ending) = played.end.unwrap_or((now, Ending::Interrupted));
@@ -52,6 +55,7 @@ pub(super) fn write(
         if let Some(folder) = folder {
             relocate(&mut repeated, step.file.parent().unwrap_or(Path::new("")), folder);
         }
+
         if step.was_typed() {
             script.go_on_as_typed();
         }
@@ -66,6 +70,7 @@ pub(super) fn write(
         }
         script.reached = ended;
     }
+
     // Without `as-typed`, the scenario would last until its jobs have ended.
     if script.has_lines || now > script.reached {
         script.go_on_as_typed();
@@ -120,8 +125,8 @@ impl Script {
     }
 }
 
-/// Returns a statement that does to the cluster what this one did in the time that it `took`, and
-/// succeeds. `None` if it did nothing but let that time pass.
+/// Returns a statement that succeeds, and has the same effect on the cluster as this one had in the
+/// time that it `took`. Returns `None` if this one only let that time pass.
 fn repeat(statement: &Statement, step: &Step, ending: Ending, took: Duration) -> Option<Statement> {
     let again = |statement: &Statement| repeat(statement, step, ending, took);
     Some(match (statement, ending) {

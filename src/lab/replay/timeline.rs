@@ -92,6 +92,7 @@ impl Timeline {
             ..Step::new(file.clone())
         };
         let mut steps: Vec<Step> = scenario.steps.iter().map(step).collect();
+
         // A scenario ends when everything that it started in the background has ended, unless it
         // quits or runs as typed.
         let begins = |step: &Step| {
@@ -104,6 +105,7 @@ impl Timeline {
         if steps.iter().any(begins) && !scenario.statements().iter().any(as_typed) {
             steps.push(Step { text: "wait jobs".to_owned(), ..Step::new(file) });
         }
+
         let bytes = steps.iter().map(|step| step.text.len()).sum();
         let first = scenario.steps.iter().take(2).cloned().collect();
         let settings = Scenario { steps: first, ..scenario.clone() };

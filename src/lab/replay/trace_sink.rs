@@ -141,12 +141,17 @@ impl SinkState {
             self.trace.lines += 1;
             return listener(TraceItem::Line(line));
         }
+
+        // Add the line to the fingerprint, and compare that with the checkpoints of earlier runs.
         self.line.clear();
         write!(self.line, "{line}").expect("invariant: a string takes any text");
         self.trace.add(self.line.as_bytes());
         if let Some(checkpoints) = &self.checkpoints {
             checkpoints.borrow_mut().pass(self.trace);
         }
+
+        // Queue the line for a user who steps through the run. Sent messages are remembered,
+        // because the line about a delivery or a loss has only the message's number.
         let at = line.at;
         let sent = |number| self.sent.get(number).map_or("again".to_owned(), Message::to_string);
         let output = match &line.kind {

@@ -279,6 +279,7 @@ impl Caller {
                 ))
             })
         };
+
         let (command, data, file, revision) = match part {
             FileCommand::Load(load) => {
                 let path = self.host_path(&load.path);
@@ -324,6 +325,7 @@ impl Caller {
             }
             _ => return Err(Failure::Other(format!("`{part}` cannot be part of a batch"))),
         };
+
         let command = match revision {
             Some(revision) => command.if_revision(&*file, revision),
             None => command,
@@ -356,6 +358,7 @@ impl Caller {
         let Some(holds) = seen.content.clone() else {
             return self.append_data(seen.file.name.as_str(), line.into()).await;
         };
+
         let file = &seen.file;
         let name = seen.file.name.as_str();
         let pending = self.begin(Some(&line), |content| Operation::AppendIf {
@@ -363,10 +366,12 @@ impl Caller {
             holds: jangada_invariants::Content(holds),
             content,
         });
+
         // The file is named by its uuid, because another file may have taken its name.
         let uuid = file.uuid.to_string();
         let client = self.client.if_revision(&uuid, file.revision);
         let done = client.append_bytes(&uuid, line).await;
+
         let calls = &mut *self.calls.borrow_mut();
         let outcome = match &done {
             Ok(_) => Outcome::Done,
@@ -401,17 +406,21 @@ impl Caller {
         view: &FileView,
         consistency: Consistency,
     ) -> Result<String, Failure> {
+        // If host writes are off, or the path is `/dev/null`, the file is read but not kept.
         let path = self.host_path(path);
         let folder = self.in_scenario.then_some(&*self.base_dir);
         let keeps = self.host_writes && path != Path::new(NOWHERE);
         let output = keeps.then(|| AtomicFile::create(&path, folder));
         let mut output = output.transpose()?;
+
+        // The progress display needs the size in advance.
         let size = match view {
             FileView::Whole => self.stat(file, consistency).await?.0.size,
             FileView::At(index) => self.version(file, *index, consistency).await?.size,
             FileView::Bytes { range, .. } => range.end.saturating_sub(range.start),
         };
         let transfer = self.transfer(format!("get {file}"), size);
+
         let mut done = 0;
         let write = |bytes: &[u8]| {
             done += bytes.len() as u64;
@@ -423,6 +432,7 @@ impl Caller {
             ClientError::Sink(error) => HostError::io("write", &path, &error).into(),
             error => Failure::File(error),
         })?;
+
         if let Some(output) = output {
             output.persist_large(self.clock_kind).await?;
         }
@@ -472,6 +482,7 @@ impl Caller {
             bytes += chunk.len() as u64;
             sink(chunk)
         };
+
         let client = self.client.with(consistency);
         let (what, index) = match view {
             FileView::Whole => {
@@ -495,6 +506,7 @@ impl Caller {
                 (what, done.index)
             }
         };
+
         Ok(format!("{what}: {}{}", ByteSize(bytes), as_of(consistency, index)))
     }
 
@@ -509,6 +521,8 @@ impl Caller {
             Consistency::Stale => PendingCall::unrecorded(),
             _ => self.begin(Some(&[]), |_| Operation::Read { name: file.to_owned() }),
         };
+
+        // Keep a copy of the content for the history, unless it grows too long.
         let mut kept = Some(Vec::new());
         let keep = |bytes: &[u8]| {
             if let Some(content) = &mut kept {
@@ -517,10 +531,15 @@ impl Caller {
             kept.take_if(|content| content.len() > MAX_CONTENT);
             sink(bytes)
         };
+
+        // A read is stale if it misses a change that was acknowledged before it began.
         let latest = self.calls.borrow().stale_reads.latest();
         let read = self.client.with(consistency).read(file, keep).await;
         let calls = &mut *self.calls.borrow_mut();
         let now = self.clock.now();
+
+        // Record a failed read. A corruption error counts as a false read, unless stale data was
+        // allowed.
         let (file, index) = match read.map(|done| (done.answer, done.index)) {
             Ok((Answer::Stat(file), index)) => (file, index),
             other => {
@@ -539,11 +558,15 @@ impl Caller {
                 return Err(error);
             }
         };
+
         calls.stale_reads.check(file.name.as_str(), latest, Some(index));
         let content = kept.map(Bytes::from);
         if consistency == Consistency::Stale {
             return Ok(ReadResult { file, content, index });
         }
+
+        // Record what was read. If the content was too long to keep, the linearizability check
+        // cannot cover this file.
         let name = file.name.as_str();
         calls.record_name(file.uuid, name);
         let outcome = match &content {

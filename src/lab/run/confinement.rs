@@ -50,8 +50,8 @@ impl Confinement {
     }
 }
 
-/// Reads the files that a scenario in this folder loads or submits, for a [`Confinement`]. One that
-/// is missing is left out: the scenario may expect that.
+/// Reads the files that a scenario in this folder loads or submits, for a [`Confinement`]. A
+/// missing file is skipped, because the scenario may expect it to be missing.
 ///
 /// # Errors
 /// If they are too large.
@@ -63,11 +63,14 @@ pub fn files_of(scenario: &Scenario, folder: &Path) -> Result<BTreeMap<PathBuf, 
         for (_, statement) in scenario.statements() {
             let submits = matches!(statement, Statement::Submit(_));
             for path in paths_read_by(statement) {
+                // Skip anything that is not a regular file, or has been read already.
                 let path = plain(&jangada_text::resolve(&inner, Path::new(&path)));
                 let host = folder.join(&path);
                 let size =
                     host.metadata().ok().filter(std::fs::Metadata::is_file).map(|it| it.len());
                 let Some(size) = size.filter(|_| !files.contains_key(&path)) else { continue };
+
+                // Check the limit before the file is read into memory.
                 left = left.checked_sub(size.max(MIN_BYTES)).ok_or_else(|| {
                     let host = host.display();
                     let most = ByteSize(MAX_BYTES);
@@ -75,6 +78,8 @@ pub fn files_of(scenario: &Scenario, folder: &Path) -> Result<BTreeMap<PathBuf, 
                         "with {host}, the scenario reads more than the {most} that the page takes"
                     )
                 })?;
+
+                // A submitted scenario may read further files, relative to its own directory.
                 let Ok(bytes) = std::fs::read(&host) else { continue };
                 if submits && let Ok(scenario) = Scenario::parse(&bytes) {
                     scenarios.push((scenario, path.parent().unwrap_or(&inner).to_owned()));

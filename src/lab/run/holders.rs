@@ -210,12 +210,17 @@ impl Claimant {
         let Take { claim, manner, .. } = &self.take;
         let (holder, lock) = names(claim);
         let wait = if let Manner::Lock { wait } = manner { *wait } else { Duration::ZERO };
+
+        // Make the first attempt to take the lock.
         let first = tokio::select! {
             biased;
             // The statement was interrupted.
             () = answer.closed() => return self.caller.holders.borrow_mut().remove(claim),
             first = self.acquire(wait) => first,
         };
+
+        // Answer the statement. If the lock is taken, only a candidate in an election keeps its
+        // claim.
         let (mut held, outcome) = match first {
             Ok((held, text)) => (Some(held), Ok(text)),
             Err(ClientError::Refused(Refusal::NameExists { .. })) => match manner {
@@ -229,6 +234,8 @@ impl Claimant {
         if is_refused {
             return self.caller.holders.borrow_mut().remove(claim);
         }
+
+        // Renew the lock until it is lost. A candidate then waits for it again.
         loop {
             if let Some((token, tenure)) = held {
                 let loss = self.client().keep(token, tenure, |tenure| self.note(tenure)).await;
@@ -242,6 +249,7 @@ impl Claimant {
                     return;
                 }
             }
+
             match self.acquire(Duration::MAX).await {
                 Ok((next, text)) => {
                     held = Some(next);

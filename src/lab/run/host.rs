@@ -155,9 +155,9 @@ pub(super) struct AtomicFile {
 }
 
 impl AtomicFile {
-    /// Creates a temporary file that will replace `target`. If a scenario writes it, this must be
-    /// in the `folder` of the scenario. A symbolic link is followed, and an existing file keeps its
-    /// permissions.
+    /// Creates a temporary file that will replace `target`. If a scenario writes the file, `target`
+    /// must be inside the scenario's `folder`. A symbolic link is followed, and an existing file
+    /// keeps its permissions.
     pub(super) fn create(target: &Path, folder: Option<&Path>) -> Result<Self, HostError> {
         confinement::check_write(target).map_err(HostError)?;
         if target.file_name().is_none() || target.is_dir() {
@@ -168,6 +168,8 @@ impl AtomicFile {
             let why = "is not a regular file, or a link to one: choose another name";
             return Err(HostError(format!("{} {why}", target.display())));
         }
+
+        // Resolve links first, so that a link cannot lead a scenario out of its folder.
         let resolved = target.canonicalize().unwrap_or_else(|_| target.to_owned());
         let directory = resolved.parent().filter(|parent| *parent != Path::new(""));
         let directory = directory.unwrap_or(Path::new("."));
@@ -178,8 +180,11 @@ impl AtomicFile {
                 target.display()
             )));
         }
+
+        // Create the temporary file in the target's directory, so that a rename can replace the
+        // target.
         let mut builder = tempfile::Builder::new();
-        // Subject to the umask, as for any new file.
+        // The umask applies to this mode, as for any new file.
         #[cfg(unix)]
         builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o666));
         let temporary = builder.prefix(".jangada-").tempfile_in(directory).map_err(|error| {
@@ -189,6 +194,7 @@ impl AtomicFile {
             };
             HostError::io("write", target, &error)
         })?;
+
         if let Some(existing) = existing {
             // Some file systems have no permissions.
             let _ = temporary.as_file().set_permissions(existing.permissions());

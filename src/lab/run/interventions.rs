@@ -39,6 +39,7 @@ impl<C: Cluster> Runner<C> {
 
     /// Carries out an intervention, and shows which servers and messages it meant.
     pub(super) async fn intervene(&self, order: &Intervention) -> Result<(), OrderError> {
+        // If this runner narrows orders, retry without each server that refuses.
         let mut narrowed = order.clone();
         let (meant, messages) = loop {
             match self.sandbox()?.intervene(narrowed.clone()).await {
@@ -48,6 +49,8 @@ impl<C: Cluster> Runner<C> {
                 done => break done?,
             }
         };
+
+        // Tell the user what the intervention affected.
         let meant = meant.to_string();
         if !meant.is_empty() {
             self.screen.info(&meant);

@@ -60,6 +60,8 @@ impl Jobs {
             let caller = Caller { number, ..caller };
             let done = caller.call(&call.command).await;
             outcome.set(CommandOutcome::of(&done));
+
+            // Show the result as soon as the command ends.
             let text = match &done {
                 Ok(result) if expected == Some(CommandOutcome::Unknown) => {
                     format!("`{call}` was carried out: {result}")
@@ -70,6 +72,8 @@ impl Jobs {
                 Err(failure) => format!("`{call}`: {failure}"),
             };
             caller.screen.info(&format!("[{number}] {text}"));
+
+            // Keep an unexpected outcome until a statement waits for the jobs.
             let state = &mut *state.borrow_mut();
             state.running -= 1;
             if expected.is_some_and(|expected| outcome.get() != expected) {

@@ -223,10 +223,12 @@ impl MachineClients {
     }
 
     async fn carry_out(&self, line: &FileCommand, caller: &Caller) -> Result<Reply, Failure> {
+        // In a simulation, the line may be a placeholder for a call that is generated only now.
         let undrawn = || Failure::Other(format!("no call was generated for `{line}`"));
         let drawn = self.drawer.get().map(|it| it.draw(line, self.time()).ok_or_else(undrawn));
         let drawn = drawn.transpose()?;
         let command = drawn.as_ref().unwrap_or(line);
+
         let request = match command {
             FileCommand::Propose(json) => self.blueprint.command_from_json(json.as_str()),
             FileCommand::Query(json, _) => self.blueprint.query_from_json(json.as_str()),
@@ -236,6 +238,8 @@ impl MachineClients {
             )),
         };
         let request = request.map_err(Failure::Other)?;
+
+        // Take an idle client or create one, so that overlapping calls never share a client.
         let pool = &self.idle[usize::from(caller.duplicates)];
         let idle = pool.borrow_mut().pop();
         let (number, client) = idle
@@ -244,6 +248,8 @@ impl MachineClients {
             client.duplicate_requests();
         }
         let asking = caller.server.map_or_else(|| client.clone(), |server| client.at(server));
+
+        // Make the call, and record it with its outcome in the history.
         let place = self.begin(number, command, &request);
         let done = match command.read_consistency() {
             None => asking.propose(request.clone()).await,
@@ -259,6 +265,8 @@ impl MachineClients {
             self.end(place, outcome);
         }
         let done = done.map_err(Failure::Machine)?;
+
+        // Tell the generator about the reply, because later calls may depend on it.
         if let Some(drawer) = self.drawer.get().filter(|_| command.is_write()) {
             let reply = done.answer.clone();
             let index = done.index;
@@ -267,6 +275,7 @@ impl MachineClients {
             let time = logged.unwrap_or_else(|| self.time());
             drawer.note(line, Answered { command: request, reply, index, time });
         }
+
         let json = if command.is_write() {
             self.blueprint.reply_to_json(&done.answer)
         } else {
@@ -327,6 +336,7 @@ impl OwnMachine for MachineClients {
             let clock = self.sandbox.clock();
             let deadline = clock.now() + WOKEN_WITHIN;
             loop {
+                // Bring a private copy of the state machine up to date, to learn its next alarm.
                 let entries = self.committed_log.borrow().log_after(applied);
                 for (index, entry) in entries {
                     copy.apply_without_reply(index, &entry);
@@ -335,6 +345,8 @@ impl OwnMachine for MachineClients {
                 let Some((alarm, _)) = copy.controls().and_then(|it| it.alarm()) else {
                     return Ok(Ok(()));
                 };
+
+                // Succeed unless the alarm is overdue by the leader's clock, or there is no leader.
                 let alarm = Duration::from_nanos(alarm.nanos().unsigned_abs());
                 let date = self.sandbox.leader().and_then(|leader| self.sandbox.date(leader));
                 let found = match date.map(|date| date.saturating_sub(alarm)) {
@@ -343,6 +355,7 @@ impl OwnMachine for MachineClients {
                     None => "the state machine has set an alarm, but there is no leader to fire it"
                         .to_owned(),
                 };
+
                 if clock.now() >= deadline {
                     return Ok(Err(found));
                 }

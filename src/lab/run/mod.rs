@@ -467,7 +467,7 @@ impl<C: Cluster> Runner<C> {
                     if unanswered { CommandOutcome::Unknown } else { CommandOutcome::Done };
                 self.start_call(call, Some(expected), outcome)?;
                 if let FileCommand::Take(_) = call.command {
-                    // The next line may name the holder.
+                    // Let the job start, because the next line may name the holder.
                     tokio::task::yield_now().await;
                 }
             }
@@ -514,7 +514,8 @@ impl<C: Cluster> Runner<C> {
                 self.save_with(path, |folder| self.recorded_scenario(folder))?;
             }
             Statement::History(path) if self.host_writes.get() => self.write_history(path)?,
-            // The line `machine` has been checked before it came here.
+            // A `machine` line has been checked already. `save` and `history` do nothing while host
+            // writes are off.
             Statement::Save(_) | Statement::History(_) | Statement::Machine(_) => {}
             Statement::Quit => return Ok(Flow::Quit),
             Statement::TimeTravel(travel) => {

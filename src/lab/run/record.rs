@@ -162,6 +162,7 @@ impl Recording {
         if self.is_full() {
             return Err(too_long());
         }
+
         let mut text = String::from(
             "# What was done by hand. Where servers are named, the same one is to lead as then:\n\
              # if another does, `try transfer` has it hand over.\n\n",
@@ -172,6 +173,9 @@ impl Recording {
         for statement in settings {
             line(statement);
         }
+
+        // Write each statement after its pause, and after the lines that restore the original
+        // leader.
         for entry in &self.entries {
             for wait in waits(rounded(entry.pause)) {
                 line(&wait);
@@ -185,6 +189,9 @@ impl Recording {
             relocate(&mut statement, Path::new(""), folder);
             line(&statement);
         }
+
+        // Let the remaining time pass. With `as-typed`, the scenario does not wait for its jobs at
+        // the end.
         for wait in waits(rounded(now.since(self.ended))) {
             line(&wait);
         }

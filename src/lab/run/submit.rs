@@ -25,6 +25,9 @@ impl<C: Cluster> Runner<C> {
                 path.display()
             )));
         }
+
+        // The cluster is running already, so it must have the scenario's settings. Only the seed
+        // may differ.
         let scenario = scenario_file::read_regular(&path)?;
         let settings = self.settings();
         for wanted in scenario.settings().iter().filter(|wanted| !settings.contains(wanted)) {
@@ -41,6 +44,7 @@ impl<C: Cluster> Runner<C> {
                 path.display()
             )));
         }
+
         self.submitted.push(real);
         let done = Box::pin(self.run_scenario(&scenario, &path)).await;
         self.submitted.pop();

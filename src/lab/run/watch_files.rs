@@ -23,6 +23,7 @@ impl<C: Cluster> Runner<C> {
                 would never end in a scenario or in virtual time";
             return Err(Failure::Other(message.to_owned()));
         }
+
         let clock = self.cluster.clock();
         let until = watch_files.time.map(|time| clock.now() + time);
         // The index up to which changes have been shown; `None` until it is known.
@@ -32,11 +33,15 @@ impl<C: Cluster> Runner<C> {
             if left.is_some_and(|left| left.is_zero()) {
                 return Ok(());
             }
+
+            // Fetch the next changes, but do not wait beyond the deadline.
             let asked = self.fetch_changes(after);
             let news = match left {
                 Some(left) => tokio::time::timeout(left, asked).await,
                 None => Ok(asked.await),
             };
+
+            // Ask again without a pause if there were changes, because more may follow.
             let mut pause = POLL;
             match news {
                 Ok(Ok((changes, next))) => {

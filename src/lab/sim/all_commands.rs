@@ -18,7 +18,7 @@ use super::random::{SimRng, ms};
 const EVERY: u64 = 12;
 const REMAINDER: u64 = 9;
 
-/// Adds the clients to an empty script, if this seed has any. Returns whether it has.
+/// Adds the clients to an empty script, if this seed has any. Returns whether it added them.
 pub(super) fn add_clients(
     seed: u64,
     script: &mut ScenarioBuilder,
@@ -28,6 +28,8 @@ pub(super) fn add_clients(
     if seed % EVERY != REMAINDER {
         return false;
     }
+
+    // A third of these worlds begin at an old feature level, and raise it during the run.
     let rng = &mut SimRng::for_extra_clients(seed);
     if rng.below(3) == 0 {
         let from =
@@ -36,6 +38,7 @@ pub(super) fn add_clients(
         let to = if stays_behind { FeatureLevel::ATTRIBUTES } else { FeatureLevel::NEWEST };
         script.raise_level(from, to, time, rng);
     }
+
     let count = rng.within(2, 4);
     let every = ms(*rng.choose(&[40, 80, 160]));
     let leases = leases_hold(faults);
@@ -43,17 +46,22 @@ pub(super) fn add_clients(
         if leases && rng.below(2) == 0 { Consistency::Lease } else { Consistency::Linearizable };
     let clients = Clients { count, time, every, at: None, reading, workload: Workload::All };
     script.add(Duration::ZERO, Statement::Clients(clients));
+
+    // Clock jumps would break leases, so they are added only if the faults rule out leases.
     if !leases {
         let at = rng.duration_around(time / 2);
-        // It takes more than the week, because expiry allows for clocks that are a little off.
+        // Jump by more than the week after which uploads expire, because expiry allows for clocks
+        // that are slightly off.
         for _ in 0..=MULTIPART_LIFETIME.as_secs().div_ceil(MAX_DURATION.as_secs()) {
             let servers = Servers::All;
             let by = MAX_DURATION;
             script.order(at, Order::ClockJump { servers, by, back: false });
         }
+
+        // Also set a single clock a day ahead or back.
         let at = rng.duration_around(time / 4);
         let back = rng.below(2) == 0;
-        // A leader outlasts a jump back, but not one ahead.
+        // A leader keeps its leadership after a jump back, but not after a jump ahead.
         let servers = if back { Servers::Leader } else { vec![ServerId(rng.within(1, 3))].into() };
         script.order(at, Order::ClockJump { servers, by: MAX_DURATION, back });
     }

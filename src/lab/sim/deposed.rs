@@ -19,8 +19,8 @@ const MAX_BURST_CLIENTS: u64 = 48;
 const LINGERS: Duration = Duration::from_secs(6);
 
 impl FaultInjector<'_> {
-    /// Adds many clients for a short time, because what is wrong only for a moment must be read at
-    /// that moment. They use any server that answers, or only one.
+    /// Adds many clients for a short time, because a state that is wrong only briefly must be read
+    /// at that moment. The clients use any server that responds, or only the server `at`.
     fn add_client_burst(
         &mut self,
         count: u64,
@@ -28,13 +28,15 @@ impl FaultInjector<'_> {
         from: Duration,
         time: Duration,
     ) {
-        // Clients that try one server after the other may do so until the end.
+        // Skip the burst if too many clients would run at once. Clients that try one server after
+        // another may keep running until the end of the world.
         let gone = at.map_or(Duration::MAX, |_| from + time + LINGERS);
         let there = self.bursts.iter().filter(|(came, left, _)| *came < gone && from < *left);
         if there.map(|(_, _, count)| count).sum::<u64>() + count > MAX_BURST_CLIENTS {
             return;
         }
         self.bursts.push((from, gone, count));
+
         let every = self.rng.millis(4, 16);
         let reading = if self.leases && self.rng.below(4) > 0 {
             Consistency::Lease
@@ -56,14 +58,18 @@ impl FaultInjector<'_> {
     }
 
     /// Deposes a leader without its knowledge, while clients use it and a possible successor; then
-    /// reconnects it (TRAPS 25, 26 and 29). With late answers, it receives replies from before
-    /// that, or from an earlier term (TRAPS 19 and 23).
+    /// reconnects it (TRAPS 25, 26 and 29). With late answers, the leader receives replies that
+    /// were sent before it was deposed, or in an earlier term (TRAPS 19 and 23).
     pub(super) fn depose(&mut self, fault: Fault, at: Duration) {
+        // Make a known server the leader, so that the later orders can name it.
         let old = ServerId(self.rng.within(1, self.founders));
         let others: Vec<_> = (1..=self.founders).map(ServerId).filter(|id| *id != old).collect();
         let heir = if others.is_empty() { old } else { *self.rng.choose(&others) };
         self.script.order(at, Order::Transfer(Some(old)));
         let leads = at + self.rng.millis(50, 200);
+
+        // Decide when the leader is cut off, and whether it cannot receive (`deaf`) or cannot send
+        // (`mute`).
         let mut lost = leads + self.rng.millis(20, 150);
         let mut deaf = true;
         let mut mute = self.rng.below(2) == 0;
@@ -89,21 +95,25 @@ impl FaultInjector<'_> {
                 lost += latency;
             }
         }
+
         if deaf {
             self.script.add_fault(lost, fault, Order::Cut { from: Servers::All, to: old.into() });
         }
         if mute {
             self.script.order(lost, Order::Cut { from: old.into(), to: Servers::All });
         }
+
+        // Keep clients busy until the leader is reconnected.
         let time = self.rng.millis(200, 700);
         let back = lost + time;
         self.add_client_burst(4, Some(old), leads, back - leads);
         match self.rng.below(3) {
-            // The entries that it accepts and cannot commit make its log the longest.
+            // The entries that the old leader accepts but cannot commit make its log the longest.
             0 => self.add_client_burst(12, Some(old), lost, ms(200)),
             _ => self.add_client_burst(4, Some(heir), lost, time),
         }
-        // The successor stands while a round of heartbeats is in progress, or just after it.
+
+        // The successor starts an election during a round of heartbeats, or just after it.
         let soon = lost + self.rng.millis(0, 60);
         match self.rng.below(5) {
             0 if !mute => self.script.order(soon, Order::Transfer(Some(heir))),
@@ -119,6 +129,7 @@ impl FaultInjector<'_> {
             }
             _ => {}
         }
+
         self.return_to_the_others(old, back);
     }
 
@@ -173,6 +184,7 @@ impl FaultInjector<'_> {
     /// history.
     pub(super) fn break_snapshot(&mut self, at: Duration, until: Duration) {
         let all = || Servers::All;
+        // In half of the cases, slow a server's disk and crash the server during its own snapshot.
         if self.rng.below(2) == 0 {
             let server = self.server();
             let servers = || Servers::from(server);
@@ -189,12 +201,17 @@ impl FaultInjector<'_> {
             self.script.order(until.max(crash), Order::Recover(servers()));
             return;
         }
-        // The old leader's log keeps growing, while that of the new one is compacted.
+
+        // Otherwise, isolate the leader. Its log keeps growing, while that of the new leader is
+        // compacted.
         self.add_client_burst(12, None, at, ms(500));
         self.script.order(at, Order::Cut { from: all(), to: Servers::Leader });
         self.script.order(at, Order::Cut { from: Servers::Leader, to: all() });
         let elected = at + self.rng.millis(200, 500);
         self.script.add_fault(elected, Fault::BrokenSnapshot, Order::Snapshot(all()));
+
+        // Reconnect the old leader, so that it can receive the snapshot, and crash all servers soon
+        // afterwards.
         let healed = elected + self.rng.millis(0, 200);
         self.script.order(healed, Order::Heal);
         let crash = healed + self.rng.millis(10, 200);

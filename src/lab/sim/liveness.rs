@@ -47,18 +47,21 @@ pub(super) struct LivenessCheck<'a> {
 
 impl LivenessCheck<'_> {
     pub(super) fn generate(mut self) -> Vec<Statement> {
+        // Once the faults are repaired, the cluster must elect a leader and make progress.
         self.mend();
         self.expect(ClusterState::Leader(None).within(WITHIN));
         self.expect(Expectation::Progress { within: WITHIN });
         self.settle();
-        // While a server recovers from the loss of its disk, the loss of another one may leave no
-        // quorum.
+
+        // Wait for the followers first. While a server recovers from the loss of its disk, the loss
+        // of another disk may leave no quorum.
         self.expect(ClusterState::CaughtUp(Servers::Followers).within(WITHIN));
-        // The leader may have detected damage in what it sent to the followers, and failed.
+        // The leader may have detected corruption in what it sent to the followers, and failed.
         self.replace_the_damaged();
         self.expect(ClusterState::CaughtUp(self.sound()).within(WITHIN));
         self.expect(Expectation::Progress { within: WITHIN });
         self.wait(ms(100));
+
         if self.has_locks {
             self.statements.extend(locks::outlive_a_holder());
             self.expect(Expectation::Progress { within: WITHIN });
@@ -67,6 +70,9 @@ impl LivenessCheck<'_> {
         if !self.paper {
             self.trial();
         }
+
+        // Once all clients have finished, the servers must agree, and the history must be
+        // linearizable.
         self.statements.push(Statement::Wait(Wait::Jobs));
         if self.has_locks {
             self.statements.extend(locks::expect_all_free(self.faults));

@@ -24,8 +24,8 @@ impl FaultInjector<'_> {
             Fault::Priority => {
                 let server = self.server();
                 let priority = self.rng.within(1, 3) as u8;
-                // A server that never leads may have entries that the others lack. If one more
-                // server is lost, or there are only a few, nobody could be elected.
+                // A server with priority 0 never leads, but may have entries that the others lack.
+                // If another server is lost, or the cluster is small, no server could be elected.
                 let barred = self.founders > 2 && self.rng.below(2) == 0 && !self.losses;
                 let (server, priority) = if barred && !self.changes {
                     (ServerId(self.founders), 0)
@@ -135,6 +135,8 @@ impl FaultInjector<'_> {
         let leader = || Servers::Leader;
         let soon = at + self.rng.millis(0, 20);
         let kind = self.rng.below(5);
+
+        // Link faults begin before the transfer is ordered.
         match kind {
             0 => self.script.order(at, Order::Cut { from: heir.into(), to: Servers::All }),
             1 => {
@@ -145,7 +147,9 @@ impl FaultInjector<'_> {
             }
             _ => {}
         }
+
         self.script.add_fault(at, Fault::BrokenTransfer, Order::Transfer(Some(heir)));
+        // Schedule the end of a link fault, or disturb the transfer just after it has begun.
         match kind {
             0 | 1 => self.script.order(until, Order::Heal),
             2 => {
@@ -173,10 +177,13 @@ impl FaultInjector<'_> {
         let second = self.change(second);
         let leader = || Servers::Leader;
         let all = || Servers::All;
+
+        // Order the first change, and cut the leader off: either shortly after the change, or just
+        // before it.
         let mut cut = at;
         let kind = self.rng.below(4);
         if kind == 0 {
-            // Some servers hear of the change.
+            // The change may reach some servers before the cut.
             let latency = self.rng.millis(1, 20);
             let jitter = Duration::ZERO;
             self.script.order(at, Order::Delay { from: leader(), to: all(), latency, jitter });
@@ -184,13 +191,15 @@ impl FaultInjector<'_> {
             cut += self.rng.millis(0, 30);
         }
         if kind != 1 {
-            // Without this, the old leader hears of the next one at once.
+            // Without this cut, the old leader hears from the next leader at once.
             self.script.order(cut, Order::Cut { from: all(), to: leader() });
         }
         self.script.order(cut, Order::Cut { from: leader(), to: all() });
         if kind != 0 {
             self.script.add_fault(at, Fault::RivalMembers, first);
         }
+
+        // Order the second change when a new leader is likely to have been elected.
         let elected = at + self.rng.millis(300, 900);
         self.script.order(elected, second);
         let later = elected + self.rng.millis(10, 300);

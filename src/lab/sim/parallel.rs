@@ -14,8 +14,8 @@ const STACK_BYTES: usize = 8 << 20;
 /// Calls `run` for each seed, on `jobs` threads, and `take` with each result on this thread. No
 /// further seed is begun once `take` has returned `false`.
 ///
-/// A run that loops cannot be stopped. If nothing has happened for as long as `timeout`, the
-/// threads are left behind, and their seeds are returned.
+/// A run that loops cannot be stopped. If no run begins or ends within `timeout`, the threads are
+/// abandoned, and the seeds that they are running are returned.
 ///
 /// # Errors
 /// If a thread cannot be created, or a run fails.
@@ -28,8 +28,11 @@ pub fn run_seeds<T: Send + 'static>(
 ) -> io::Result<BTreeSet<u64>> {
     let next = Arc::new(AtomicU64::new(seeds.start));
     let end = seeds.end;
-    // Few results are queued, so that a slow receiver holds the threads up.
+    // The queue is short, so that a slow receiver applies backpressure to the threads.
     let (sender, news) = mpsc::sync_channel(2 * jobs);
+
+    // Each thread takes the next seed, and sends `None` when the run begins and the result when it
+    // ends.
     let mut threads = Vec::new();
     for _ in 0..jobs {
         let sender = sender.clone();
@@ -50,6 +53,8 @@ pub fn run_seeds<T: Send + 'static>(
         threads.push(thread.spawn(work)?);
     }
     drop(sender);
+
+    // Collect the results until all threads have ended, or the remaining runs appear to be stuck.
     let mut running = BTreeSet::new();
     loop {
         match wait_in_steps(timeout, |step| news.recv_timeout(step)) {

@@ -108,6 +108,7 @@ pub(super) fn run_and_inspect<T>(
         let watch = Rc::new(RunObserver { faults_by_step, before_check, ..RunObserver::default() });
         let watching = watch.clone();
         sandbox.events().watch(move |event| watching.see(event));
+
         let clock = sandbox.clock();
         let mut runner = Runner::new(sandbox, watch.clone(), ClockKind::Virtual);
         if let Some(machine) = machine {
@@ -117,8 +118,11 @@ pub(super) fn run_and_inspect<T>(
             runner.draw_calls(drawer);
         }
         runner.keep_whole_history();
+
         let done = runner.run_scenario(scenario, Path::new("world.jangada")).await;
         let at = Duration::from_nanos(clock.now().as_nanos());
+
+        // Add the totals of the run to the events that the observer has counted.
         let mut tally = watch.tally.take();
         tally.seeds = 1;
         tally.virtual_time = at;
@@ -129,6 +133,8 @@ pub(super) fn run_and_inspect<T>(
         tally.unknown = calls.unknown;
         tally.unchecked = u64::from(calls.unchecked);
         tally.undecided = u64::from(done.as_ref().err().is_some_and(Failure::is_undecided));
+
+        // A violation that the monitor reported takes precedence over the scenario's own failure.
         let seen = watch.violation.take();
         let failure = done.as_ref().err();
         let violation = seen.or(failure.and_then(|failure| Violation::of(failure, at)));

@@ -83,6 +83,7 @@ impl World {
         let faults = if focused { few(&among, rng) } else { many(among, rng) };
         let mut snapshots = snapshots(rng);
 
+        // Add the clients.
         let mut script = ScenarioBuilder::default();
         if let Some(machine) = machine {
             for line in machine.heading() {
@@ -116,11 +117,16 @@ impl World {
                 script.add(Duration::ZERO, Statement::Order(order));
             }
         }
-        // Without pre-vote and stickiness, a removed server deposes every leader.
+
+        // Some worlds run Raft as in the paper. Their members must not change: without pre-vote and
+        // stickiness, a removed server deposes every leader.
         let paper = rng.below(8) == 0 && !faults.iter().any(|fault| fault.changes_members());
         if paper {
             script.add(Duration::ZERO, Statement::Intervene(Intervention::PaperRaft));
         }
+
+        // Inject faults at random intervals. A focused world lets each fault end before the next
+        // one.
         let mut injector = FaultInjector::new(servers, &faults, rng, script);
         let mut now = begin;
         while now < fault_duration && !faults.is_empty() {
@@ -131,6 +137,9 @@ impl World {
             }
             now += injector.rng.duration_around(fault_interval);
         }
+
+        // Generate the closing checks, which repair the faults and verify that the cluster
+        // recovers.
         let founders = || (1..=servers).map(ServerId).collect();
         let voters = if injector.changes { injector.voters() } else { founders() };
         let new_server = ServerId(injector.servers + 1);
@@ -145,6 +154,8 @@ impl World {
             statements: Vec::new(),
         };
         let mut checks = check.generate();
+
+        // Everything so far was generated for the file store. Adapt it to a custom state machine.
         if let Some(machine) = machine {
             let mut adapter = machine.adapter(seed, servers);
             if options.profile != Profile::Calm {
@@ -156,6 +167,7 @@ impl World {
             checks = adapter.adapt_checks(checks);
             snapshots = Some(adapter.snapshots());
         }
+
         let closing = checks.len();
         if rng.below(2) == 0 {
             // Without latency, all work would end in the moment in which it begins, and no crash
@@ -167,9 +179,11 @@ impl World {
             let latency = rng.millis(1, 10);
             script.order(Duration::ZERO, Order::DiskLatency { servers, latency });
         }
+
+        // Assemble the scenario.
         let (mut statements, faults_by_step) = script.finish(fault_duration);
         statements.extend(checks);
-        // Drawn last, so that everything else is the same in both cases.
+        // This is drawn last, so that the rest of the world is the same in both cases.
         if rng.below(2) == 0 {
             soften_disk_faults(&mut statements);
         }
@@ -181,6 +195,7 @@ impl World {
         let faults_by_step =
             faults_by_step.into_iter().map(|(place, fault)| (scenario.steps[place].number, fault));
         let faults_by_step = faults_by_step.collect();
+
         let faults: String = faults.iter().map(|fault| format!(" {fault}")).collect();
         let locks = if has_locks { ", locks" } else { "" };
         let all = if uses_all { ", all commands" } else { "" };

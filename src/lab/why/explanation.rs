@@ -30,7 +30,7 @@ pub fn explain(timeline: &Timeline, inquiry: &Inquiry, now: Time) -> io::Result<
 /// Answers a question as [`explain`] does, but fails with
 /// [`Interrupted`](io::ErrorKind::Interrupted) as soon as `given_up` says that nobody waits for the
 /// answer any more, because it may take many replays. The steps `added` were not part of the
-/// original run: they are never left out, and no causes.
+/// original run: they are never left out, and never named as causes.
 pub fn explain_unless(
     given_up: &dyn Fn() -> bool,
     timeline: &Timeline,
@@ -42,11 +42,14 @@ pub fn explain_unless(
     if at > now {
         return Ok(Answer::not_yet(at, now));
     }
+
     let question = inquiry.question;
     let mut timeline = timeline.clone();
     let watched = question.overwritten_index();
     timeline.needs_facts = watched.is_some();
     let timeline = &timeline;
+
+    // Replay the run as it was, and look for the symptom.
     let observe = |at, thorough| -> io::Result<Result<(Trial, Symptom), Answer>> {
         if given_up() {
             return Err(io::ErrorKind::Interrupted.into());
@@ -61,8 +64,8 @@ pub fn explain_unless(
         let symptom = Symptom::find(question, at, &trial.observation);
         Ok(symptom.map(|symptom| (trial, symptom)).map_err(Answer::not_true))
     };
-    // An event may lie far back. What counts are the messages, the voters and the timeouts of its
-    // moment.
+    // An event may lie far in the past, and is explained by the messages, voters and timeouts of
+    // that time. So find the event first, and then replay up to it with all messages recorded.
     let is_event = question.is_about_event();
     let observed = match observe(at, !is_event)? {
         Ok((_, symptom)) if is_event => observe(symptom.at(), true)?,
@@ -75,17 +78,23 @@ pub fn explain_unless(
     let Some(timing) = observation.statuses.last().and_then(|status| status.timing) else {
         return Ok(Answer::not_true("The simulated cluster has stopped.".to_owned()));
     };
+
     let run_log = &observation.run_log;
     if !run_log.has_all_events() {
         // The log has dropped events, which may include orders, so no cause can be confirmed.
         return Ok(symptom.into_answer(None, &observation, timing));
     }
+
+    // The suspects are the steps that gave orders before the symptom.
     let (mut suspects, refused) = run_log.suspects(symptom.seq());
     suspects.retain(|suspect| !added.contains(&suspect.step));
     let mut played = replayer.played()[..run_log.steps_before(symptom.seq())].to_vec();
     drop(replayer);
+
+    // Pin each step to its original time, so that leaving out one step does not shift the others.
     for suspect in &suspects {
-        // The step may have waited for a leader. A run log is exact to a microsecond.
+        // The step may have waited for a leader before it gave its order. Times in a run log are
+        // exact only to a microsecond.
         let step = &mut played[suspect.step];
         if suspect.at.since(step.began) > Duration::from_micros(1)
             && !matches!(step.statement, Some(Statement::Submit(_) | Statement::TryFor { .. }))
@@ -95,11 +104,15 @@ pub fn explain_unless(
     }
     let timeout = TIMEOUT.max(timing.election_timeout_max.saturating_mul(4));
     let pinned = timeline.pinned(&played, timeout);
+
+    // Replay without some of the suspects, to find those that cause the symptom.
     let never = refused.into_iter().collect();
     let mut trials = Trials::new(&pinned, &symptom, timing, never, given_up);
     let (verdict, given) = cause::find(timeline, &suspects, &symptom, &mut trials)?;
     let replays = trials.count();
     let examined = trials.examined(suspects.len(), given);
+
+    // Describe how the causes led to the symptom.
     let causes: BTreeSet<usize> = verdict.causes().iter().map(|cause| cause.step).collect();
     let named: Vec<&Suspect> = suspects.iter().filter(|it| causes.contains(&it.step)).collect();
     let chain = symptom.chain(&named, &observation, timing);

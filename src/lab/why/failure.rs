@@ -21,7 +21,8 @@ use crate::run::shown_calls::ShownCall;
 const MAX_REPLAYS: usize = 256;
 
 /// Explains the first violation in a run that has come as far as `present`. If there is none,
-/// explains the latest check of safety that failed, or call that failed or still waits.
+/// explains the latest safety check that failed, or the latest call that failed or is still
+/// waiting.
 ///
 /// # Errors
 /// Fails for the same reasons as [`explain_unless`].
@@ -33,6 +34,7 @@ pub fn explain_failure(
     let now = present.now();
     let played = present.played();
     let run = Run { given_up, timeline, played };
+
     if let Some((at, violation)) = present.sandbox().events().timed_violations().first() {
         let begun = played.partition_point(|step| step.began <= *at);
         let lines = run.lines_needed(begun, begun, *at, &|replayer, _| {
@@ -40,6 +42,9 @@ pub fn explain_failure(
         })?;
         return Ok(format!("At {at} s, {violation}\n{lines}"));
     }
+
+    // There is no violation. Explain the latest failed check or unsuccessful call, whichever is
+    // later.
     let check = played.iter().enumerate().rev().find_map(|(place, step)| match step {
         Played { statement: Some(statement), end: Some((at, Ending::Failed)), .. } => {
             checks_safety(statement).then_some((place, statement, *at))
@@ -110,9 +115,9 @@ impl Run<'_> {
         Ok(format!("{what}\nAt {at} s the cluster had a leader, and no entry was stuck."))
     }
 
-    /// Leaves out as many of the first `optional` steps as it can while a replay of the first
-    /// `steps` still `shows` what happened `at` this time. That gets the steps whose expectations
-    /// were not met. Describes the optional steps that remain.
+    /// Leaves out as many of the first `optional` steps as possible while a replay of the first
+    /// `steps` still `shows` what happened `at` this time. `shows` receives the steps whose
+    /// expectations were not met. Returns a description of the optional steps that remain.
     fn lines_needed(
         &self,
         optional: usize,
@@ -136,6 +141,8 @@ impl Run<'_> {
             }
             Ok(shows(&replayer, &unmet))
         };
+
+        // The failure must be reproducible with all steps.
         let mut kept: Vec<usize> = (0..optional).collect();
         if !is_enough(&kept)? {
             return Ok(
@@ -144,6 +151,9 @@ impl Run<'_> {
                     .to_owned(),
             );
         }
+
+        // Try to leave out a whole group of steps, and split it in two if the failure disappears.
+        // Repeat until a pass removes nothing, or the limit on replays is reached.
         let mut replays = 1;
         let mut before = Vec::new();
         while kept != before {
@@ -162,6 +172,7 @@ impl Run<'_> {
                 }
             }
         }
+
         let mut text = match (kept.len(), replays < MAX_REPLAYS) {
             (0, _) => "It happens even without any of the commands",
             (1, _) => "This line is enough to cause it",

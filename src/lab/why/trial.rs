@@ -35,14 +35,18 @@ pub(super) fn run(
     let listening = run_log.clone();
     let mut replayer =
         timeline.replayer(Some(Box::new(move |item| listening.borrow_mut().record(item))))?;
+    // With steps left out, an order may name a server that cannot carry it out. It must still reach
+    // the other servers.
     if !without.is_empty() {
         replayer.narrow_orders();
     }
+
     let listening = run_log.clone();
     replayer
         .sandbox()
         .events()
         .watch_facts(move |at, fact| listening.borrow_mut().record_fact(at, fact));
+
     let lacks_server = Rc::new(Cell::new(false));
     let watching = lacks_server.clone();
     replayer.sandbox().events().watch(move |event| {
@@ -50,11 +54,13 @@ pub(super) fn run(
             watching.set(true);
         }
     });
+
     let mut statuses = Vec::new();
     for time in observation_times {
         replayer.follow_past_failures(timeline.steps(), without, Until::time(*time));
         statuses.extend(replayer.status());
     }
+
     let observation =
         Observation { run_log: run_log.take(), statuses, servers: timeline.servers() };
     Ok(Trial { observation, replayer, lacks_server: lacks_server.get() })

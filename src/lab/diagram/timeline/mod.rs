@@ -137,6 +137,9 @@ impl Timeline {
     pub(super) fn read(trace: impl BufRead, view: &View) -> io::Result<Self> {
         let from = Time::default() + view.from;
         let to = view.to.map(|to| Time::default() + to);
+
+        // Read up to the end of the view. Lines before its start are not shown, but they determine
+        // the initial state.
         let mut lines = TraceLines::new(trace);
         let mut known = BTreeSet::new();
         let mut initial = InitialState::default();
@@ -158,6 +161,8 @@ impl Timeline {
                 visible.push(line);
             }
         }
+
+        // If there is nothing to draw, tell the user what the trace contains instead.
         let nothing =
             |why: String| Err(io::Error::other(format!("there is nothing to draw: {why}")));
         if let Some(unknown) = view.servers.iter().find(|server| !known.contains(server)) {
@@ -172,6 +177,7 @@ impl Timeline {
                 (Some(next), _) => format!("the next line is at {next} s"),
             });
         }
+
         let shown = |server: &ServerId| view.servers.is_empty() || view.servers.contains(server);
         let servers = known.into_iter().filter(shown).collect();
         let mut timeline = Self {
@@ -249,18 +255,21 @@ impl Timeline {
         }
     }
 
-    /// Groups the lines of one moment. A broadcast takes the place of its first message, and
-    /// replies that of their last one, so that nothing precedes its cause.
+    /// Groups the lines of one moment into steps. A broadcast is placed at its first message, and a
+    /// group of replies at its last one, so that no step precedes its cause.
     fn steps(&self, lines: Vec<Content>) -> Vec<Step> {
         let mut placed: BTreeMap<usize, Step> = BTreeMap::new();
         // Messages whose arrival or loss is already part of a step.
         let mut grouped = BTreeSet::<u64>::new();
         let mut ended = BTreeSet::<u64>::new();
+
+        // Group the sent messages into broadcasts and sets of equal replies.
         for at in 0..lines.len() {
             let Content::Sent { number, from, .. } = &lines[at] else { continue };
             if grouped.contains(number) {
                 continue;
             }
+
             let transmission = &self.messages[number];
             let at_once = transmission.at_once();
             let near = &lines[at..lines.len().min(at + NEAR)];
@@ -269,6 +278,7 @@ impl Timeline {
                 [_] if at_once && transmission.lost.is_none() => self.answers(near, transmission),
                 _ => (Vec::new(), 0),
             };
+
             let (place, step) = if answers.len() > 1 {
                 (at + last, Step::Answers { to: transmission.to, numbers: answers })
             } else if at_once {
@@ -276,6 +286,7 @@ impl Timeline {
             } else {
                 (at, Step::Departs { from: *from, numbers })
             };
+
             if let Step::Broadcast { numbers, .. }
             | Step::Answers { numbers, .. }
             | Step::Departs { numbers, .. } = &step
@@ -287,6 +298,8 @@ impl Timeline {
             }
             placed.insert(place, step);
         }
+
+        // Every line that is not part of a group becomes a step of its own.
         for (at, line) in lines.into_iter().enumerate() {
             let step = match line {
                 Content::Sent { .. } => continue,
@@ -300,6 +313,7 @@ impl Timeline {
             };
             placed.insert(at, step);
         }
+
         placed.into_values().collect()
     }
 

@@ -65,6 +65,7 @@ pub(super) fn find(
     mut history: LinkHistory,
 ) -> Redundant {
     let mut redundant = Redundant::default();
+    // For each server, this holds its current pre-vote attempt and the previous one.
     let mut attempts: BTreeMap<ServerId, (Attempt, Option<Attempt>)> = BTreeMap::new();
     for (place, line) in lines.iter().enumerate() {
         match &line.content {
@@ -73,6 +74,8 @@ pub(super) fn find(
                 if !history.record(transmission) {
                     redundant.messages.insert(*number);
                 }
+
+                // Add a pre-vote request or reply to the attempt of the server that is asking.
                 if message.is_pre_vote {
                     let (asking, other) = if message.is_reply { (to, from) } else { (from, to) };
                     if let Some((attempt, _)) = attempts.get_mut(asking) {

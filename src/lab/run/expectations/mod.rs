@@ -61,7 +61,7 @@ impl<C: Cluster> Runner<C> {
             Expectation::Lasting { state, within, time } => self.lasts(state, *within, *time).await,
             Expectation::Not(expectation) => {
                 if let Expectation::Content { file, .. } = &**expectation {
-                    // A read that gets no answer does not show that the content is another.
+                    // A read that gets no response does not prove that the content differs.
                     drop(self.no_file(file).await?);
                 }
                 let checked = Box::pin(self.check(expectation)).await?;
@@ -222,6 +222,8 @@ impl<C: Cluster> Runner<C> {
         if let Some(machine) = &self.machine {
             return Ok(machine.linearizable().await?.map(|checked| self.screen.info(&checked)));
         }
+
+        // Report the violations that were detected while the calls ran.
         let calls = self.calls.borrow();
         if let Some(false_read) = calls.false_read() {
             return Ok(Err(false_read.to_owned()));
@@ -233,6 +235,8 @@ impl<C: Cluster> Runner<C> {
                 None => self.screen.info("the clients that use all commands agree with the model"),
             }
         }
+
+        // Check the recorded history.
         match calls.check() {
             Ok(checked) => {
                 // Say what the check does not cover, so that its result is not trusted too far.
@@ -336,9 +340,11 @@ impl<C: Cluster> Runner<C> {
     async fn lasts(&self, state: &ClusterState, within: Duration, time: Duration) -> CheckResult {
         let clock = self.cluster.clock();
         let began = clock.now();
-        // Since when it holds, and under which leader in which term, if it is about a leader.
+
+        // Since when the state has held and, if it is about a leader, under which leader and term.
         let mut holding = None;
         loop {
+            // Check the state. A change of leader or term counts as an interruption.
             let status = self.cluster.status().await?;
             let passed = status.at.since(began);
             let leader = status.leader().filter(|_| matches!(state, ClusterState::Leader(_)));
@@ -347,6 +353,8 @@ impl<C: Cluster> Runner<C> {
             if found.is_ok() && holding.is_some_and(|(_, before)| before != leader) {
                 found = Err(format!("there was an election: {}", describe_roles(&status)));
             }
+
+            // Work out how much longer to wait: for the state to last, or for it to begin.
             let left = match found {
                 Ok(()) => {
                     let (since, _) = *holding.get_or_insert((passed.min(within), leader));
@@ -360,6 +368,7 @@ impl<C: Cluster> Runner<C> {
                     within - passed
                 }
             };
+
             if left.is_zero() {
                 return Ok(Ok(()));
             }
@@ -386,6 +395,8 @@ impl<C: Cluster> Runner<C> {
         let members = up.filter(|server| status.membership(server.id) != Membership::NonMember);
         let up: Vec<_> = members.collect();
         let Some((first, others)) = up.split_first() else { return Ok(Ok(())) };
+
+        // The logs must end at the same position.
         if others.iter().any(|server| server.last_log != first.last_log) {
             let ends = up.iter().map(|it| {
                 format!(
@@ -395,6 +406,8 @@ impl<C: Cluster> Runner<C> {
             });
             return Ok(Err(ends.collect::<Vec<_>>().join("; ")));
         }
+
+        // Compare the entries page by page.
         let last = first.last_log.index;
         // Compacted entries cannot be compared.
         let base = up.iter().filter_map(|server| server.raft.as_ref()).map(|raft| raft.log_base);

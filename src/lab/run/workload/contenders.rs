@@ -55,6 +55,9 @@ impl Contender {
         let operation = LockOperation::Take { lock: lock.to_owned() };
         let Ok(Some(token)) = self.record(operation, take).await else { return };
         let taken = Taken { lock, token };
+
+        // For a random number of rounds, use the ledger or renew the lock. After a stall, the
+        // contender carries on even if the lock has expired.
         let mut renewed = self.now();
         while self.client.random_below(8) > 0 && self.client.pause().await {
             let stalls = self.client.random_below(8) == 0;
@@ -65,6 +68,7 @@ impl Contender {
                 self.use_ledger(taken).await;
                 continue;
             }
+
             let client = self.any_server();
             let renew = async { client.renew(token).await.map(|_| None) };
             let operation = LockOperation::Renew { lock: lock.to_owned(), token: token.index() };
@@ -72,6 +76,8 @@ impl Contender {
                 renewed = self.now();
             }
         }
+
+        // A contender that dies leaves its lock to expire.
         if !self.dies() {
             let client = self.any_server();
             let release = async { client.release(token).await.map(|()| None) };

@@ -54,6 +54,7 @@ impl<C: Cluster> Runner<C> {
         let at = self.resolve_one(clients.at)?;
         let model = (clients.workload == Workload::All).then(|| self.model()).transpose()?;
         self.jobs.extend_clients_end(clock.now() + clients.time);
+
         for _ in 0..clients.count {
             let number = self.jobs.register()?;
             let mut client = self.cluster.client();
@@ -62,6 +63,8 @@ impl<C: Cluster> Runner<C> {
             if let Some(server) = at {
                 client = client.at(server);
             }
+
+            // Each client has its own stream of random numbers, derived from the seed.
             let mut rng = ChaCha8Rng::seed_from_u64(!self.cluster.seed());
             rng.set_stream(number);
             let client = WorkloadClient {
@@ -74,6 +77,7 @@ impl<C: Cluster> Runner<C> {
                 every: clients.every,
                 reading: clients.reading,
             };
+
             match (clients.workload, model.clone()) {
                 (_, Some(model)) => self.jobs.spawn(AllCommands::new(client, model).run()),
                 (Workload::Locks(ttl), _) => self.jobs.spawn(Contender::new(client, ttl).run()),
@@ -137,7 +141,8 @@ impl WorkloadClient {
         };
         let line = Bytes::from(format!("{}.{turn}\n", self.caller.number));
         let caller = self.random_caller();
-        // The results are in the history.
+
+        // The results can be dropped, because the caller records them in the history.
         match kind {
             0..380 => drop(caller.append_data(file, line.into()).await),
             380..420 => {

@@ -122,9 +122,12 @@ impl Counterexample {
         self.0.file.as_deref().ok()
     }
 
-    /// Returns the likely cause. What has survived shrinking is needed, so the scenario tells.
+    /// Returns the likely cause. Every statement that survived shrinking is needed for the failure,
+    /// so the scenario points to the cause.
     fn hint(&self) -> Option<&'static str> {
         let Report { scenario, violation, .. } = &*self.0;
+
+        // Find out which features the scenario needs.
         let mut snapshots = scenario.snapshots.is_some();
         let mut restarts = false;
         let mut is_sequence = true;
@@ -151,13 +154,16 @@ impl Counterexample {
                 _ => {}
             }
         }
+
+        // Choose the first hint that fits these features and the kind of violation.
         let breaks = violation.property.starts_with(INVARIANT);
         let stops = violation.property.starts_with(PANIC) || violation.property == ERROR;
         let is_of_machine = breaks || stops || violation.is_difference();
         match violation {
             _ if violation.is_endless() => Some(ENDLESS),
             _ if [PROPERTY, UPGRADE].iter().any(|it| violation.property.starts_with(it)) => None,
-            // A file may have been written by hand.
+            // A scenario file may have been written by hand, so its faults are not necessarily
+            // needed.
             _ if !is_of_machine || !(is_sequence || snapshots) => self.seed().map(|_| NEEDS_FAULTS),
             _ if snapshots && is_upgrade && !is_raised => Some(NOT_STORED_YET),
             _ if snapshots => Some(INCOMPLETE_SNAPSHOT),

@@ -100,6 +100,8 @@ impl Counts {
 
     fn warnings(&self, shapes: &Shapes) -> Vec<String> {
         let commands = self.by_command();
+
+        // Warn of the kinds of commands and replies that never occurred.
         let replies: BTreeSet<_> = self.calls.keys().map(|(_, reply)| reply).collect();
         let mut no_command = shapes.command().kinds();
         let mut no_reply = shapes.reply().kinds();
@@ -108,9 +110,11 @@ impl Counts {
         let mut warnings = Vec::new();
         warnings.extend(listed(&no_command).map(|kinds| format!("no command was {kinds}")));
         warnings.extend(listed(&no_reply).map(|kinds| format!("no reply was {kinds}")));
+
+        // Warn of the commands that never had an effect.
         for (command, replies) in commands {
             let is_refusal = |(reply, _): &(&str, u64)| reply.split('(').next() == Some("Err");
-            // A command that only reads changes nothing either, but it should see different things.
+            // A read-only command changes nothing either, but it should get varying replies.
             if !self.effective.contains(command)
                 && (self.replies[command].len() == 1 || replies.iter().all(is_refusal))
             {

@@ -486,6 +486,7 @@ impl<M: AnyMachine> Simulation<M> {
     }
 
     fn check_here(&self, test: Option<&str>) -> io::Result<Verdict> {
+        // Incompatible types show without running any scenario.
         if let Some(mistake) = self.upgrade.as_ref().and_then(|it| (it.check_types)()) {
             let scenario = Scenario::default();
             let violation = mistake.at(Duration::ZERO);
@@ -497,9 +498,12 @@ impl<M: AnyMachine> Simulation<M> {
                 test,
             )));
         }
+
+        // If the environment names a scenario, run only that.
         let variable = |name| env::var_os(name).filter(|value| !value.is_empty());
         if let Some(file) = variable(SCENARIO_VARIABLE).map(PathBuf::from) {
-            // One test may simulate several machines, or one with an upgrade and without.
+            // One test may simulate several machines, or one machine with and without an upgrade. A
+            // simulation that the scenario is not meant for passes.
             return match machine_of(&file) {
                 Some((name, is_upgrade))
                     if name != M::NAME || is_upgrade && self.upgrade.is_none() =>
@@ -509,6 +513,8 @@ impl<M: AnyMachine> Simulation<M> {
                 _ => self.check_file(&file, test),
             };
         }
+
+        // Otherwise, run the saved scenarios and then the seeds.
         let seeds = match variable(SEEDS_VARIABLE) {
             Some(text) => parse_seeds(&text.to_string_lossy()).map_err(io::Error::other)?,
             None => self.seeds.clone(),
@@ -540,6 +546,9 @@ impl<M: AnyMachine> Simulation<M> {
         // The records of the worlds that are running or have failed.
         let records = Arc::new(Mutex::new(BTreeMap::new()));
         let running = Self::counting(subject.clone(), &counts);
+
+        // Define how a seed is expanded and run. Only the first world pauses until the next second
+        // of real time, which exposes a state machine that reads a clock in seconds.
         let first = seeds.start;
         let expanding = generators.clone();
         let kept = records.clone();
@@ -559,6 +568,8 @@ impl<M: AnyMachine> Simulation<M> {
             }
             Ok((outcome, CallCounts::default()))
         };
+
+        // Run the worlds on all processors.
         let jobs = thread::available_parallelism().map_or(1, usize::from);
         let batch = Batch { seeds, options: self.options, jobs, keep_going: false };
         let report =
@@ -568,6 +579,8 @@ impl<M: AnyMachine> Simulation<M> {
             let shapes = Shapes::of::<M>(M::VERSION);
             return Ok(Ok(Coverage::new(M::NAME, report.tally, counts, Some(&shapes))));
         };
+
+        // Shrink the first failure into a counterexample.
         let record = lock(&records).get(&failed.world.seed).map(|it| it.lock().clone());
         let shrunk = shrink::shrink(&subject, &generators, failed, record)?;
         let origin = Origin::World { seed: failed.world.seed, scenario: &failed.world.scenario };

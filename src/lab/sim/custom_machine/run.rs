@@ -118,6 +118,8 @@ impl Subject {
         let drawer = self.record.clone().map(&*self.new_drawer);
         let before_check: Box<dyn Fn()> = Box::new(move || pause.pass());
         let setup = Setup { faults_by_step, machine, drawer, before_check: Some(before_check) };
+
+        // Run the scenario, and catch any panic of the state machine.
         let mut log = Vec::new();
         let mut is_upgrade = false;
         let (done, panic) = catch_panics(self.is_quiet, || {
@@ -136,7 +138,9 @@ impl Subject {
         };
         let (mut outcome, (calls, difference, error)) = done?;
         outcome.tally.add(&calls);
-        // The panic of a query stops no server, and is a fault of the machine all the same.
+
+        // Restate the violation in the program's terms. A panic in a query stops no server, but it
+        // is still a bug in the state machine.
         let contained = || panic.clone().map(|panic| violation_of(panic, Duration::ZERO));
         outcome.violation = outcome.violation.or_else(contained).map(|violation| {
             match (panic, error, difference) {
@@ -146,6 +150,8 @@ impl Subject {
                 _ => violation,
             }
         });
+
+        // Review what the state machine does with the committed log.
         let inputs = specimen::inputs(log.iter().map(|(index, entry)| (*index, &entry[..])));
         let review = |review: &Review| self.review(review, &inputs, outcome.tally.virtual_time);
         let upgrade = self.upgrade.as_ref().filter(|_| is_upgrade);

@@ -102,6 +102,7 @@ fn shrink_as_sequence(
     generators: &Generators,
     FailedWorld { world, violation }: &FailedWorld,
 ) -> io::Result<Option<Shrunk>> {
+    // Run the world again, to collect what its state machine saw.
     let shared = generators.numbers_lines.then(|| SharedRecord::of_seed(world.seed));
     let running = shared.as_ref().map_or_else(|| subject.clone(), |it| subject.drawing(it));
     let mut seen = Vec::new();
@@ -109,6 +110,9 @@ fn shrink_as_sequence(
         seen = happenings(runner, &subject.blueprint);
     })?;
     let record = shared.map(|it| it.lock().clone());
+
+    // `shrink` shrinks one sequence, or returns `None` if the sequence does not reproduce the
+    // failure.
     let sequence = |interlude| sequence(generators, &seen, record.as_ref(), interlude, violation);
     let shrink = |scenario: &Scenario, record, pause, limit| -> io::Result<Option<Shrunk>> {
         let mut trials = Trials { subject, record };
@@ -121,14 +125,19 @@ fn shrink_as_sequence(
         let shrunk = Shrinker::of_sequence(scenario, first, limit, &mut fails_alike).shrink()?;
         Ok(Some(Shrunk { scenario: trials.fill_in(&shrunk.scenario), ..shrunk }))
     };
+
+    // Try the plain sequence of calls first.
     let calm = sequence(Interlude::Nothing);
     let mut shrunk = shrink(&calm, record.clone(), Pause::Short, SEQUENCE_RUNS)?;
-    // Without a pause, a clock in seconds shows only while the scenario is long.
+    // Without a pause, a dependency on a clock in seconds shows only while the scenario is long. So
+    // retry with a pause if the result is missing or still long.
     if violation.is_difference() && shrunk.as_ref().is_none_or(|it| it.orders > FEW_ORDERS) {
         let (best, record) =
             shrunk.as_ref().map_or((&calm, record.clone()), |it| (&it.scenario, None));
         shrunk = shrink(best, record, Pause::UntilNextSecond, SLOW_RUNS)?.or(shrunk);
     }
+
+    // If the calls alone do not fail, add a snapshot and a restore of some kind after each command.
     let exchange = generators.is_upgrade().then_some(Interlude::Exchange);
     for interlude in
         [Some(Interlude::Restart), exchange, Some(Interlude::Transfer)].iter().flatten()
@@ -233,6 +242,9 @@ fn sequence(
     let mut now = None;
     let mut is_raised = !generators.is_upgrade();
     statements.extend((!is_raised).then(|| install(Program::New, Servers::All)));
+
+    // `reach` returns the statement that advances to a time: a wait or, for a long gap, a clock
+    // jump.
     let mut reach = |time: Duration| {
         let time = ms(time.as_millis() as u64);
         let before = now.unwrap_or(time);
@@ -243,6 +255,8 @@ fn sequence(
             passed => Some(Statement::Wait(Wait::Time(passed))),
         }
     };
+
+    // Turn each happening into statements, and add the interlude after each write.
     for (index, happening) in happenings {
         let command = match (happening, record) {
             (Happening::Time(time), _) => {
@@ -257,7 +271,7 @@ fn sequence(
             (Happening::Call(command), None) => command.clone(),
             (Happening::Call(command), Some(record)) => {
                 let Some((line, time)) = record.line_of(*index, command) else { continue };
-                // Its generator may have put the time into it.
+                // The call's generator may have put the time into the command.
                 statements.extend((!uses_time && line.is_write()).then(|| reach(time)).flatten());
                 line
             }
@@ -269,7 +283,8 @@ fn sequence(
             statements.extend(interlude.statements(is_raised));
         }
     }
-    // A server looks at its clock once a second.
+
+    // Let the servers finish. A server checks its clock only once a second.
     statements.push(wait(if uses_time { 2000 } else { 1000 }));
     if violation.is_difference() {
         statements.push(Statement::Expect(Expectation::Linearizable));

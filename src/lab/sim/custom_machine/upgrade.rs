@@ -141,12 +141,15 @@ fn compare<Old: AnyMachine, New: AnyMachine>(
     [old, new]: &[Shapes; 2],
     inputs: &Inputs<'_>,
 ) -> DiskResult<Option<Finding>> {
+    // The two programs must agree only until the version is raised.
     let is_raise =
         |(_, input): &(_, Input<'_>)| matches!(input, Input::Raise(to) if *to > Old::VERSION);
     let inputs = &inputs[..inputs.iter().position(is_raise).unwrap_or(inputs.len())];
     if let Some(finding) = check_hidden_types::<Old, New>(inputs)? {
         return Ok(Some(finding));
     }
+
+    // Find the first input on which the programs differ.
     let is_same_version = New::VERSION == Old::VERSION;
     let Some(found) = first_difference::<Old, New>(inputs, Treatment::Nothing)? else {
         return if is_same_version { unreachable_rule::<Old, New>(inputs) } else { Ok(None) };
@@ -157,6 +160,8 @@ fn compare<Old: AnyMachine, New: AnyMachine>(
         // The machine is not deterministic, which the ordinary checks find and explain better.
         return Ok(None);
     }
+
+    // Describe the difference.
     let call = &found.call;
     let mut mistake = CHANGED_RULE;
     let evidence = match &found.what {
@@ -177,6 +182,9 @@ fn compare<Old: AnyMachine, New: AnyMachine>(
         What::State(_) => format!("After {call}, the two programs have different states."),
         What::Alarm => format!("After {call}, the two programs have different alarms."),
     };
+
+    // Look for a more specific cause. A difference that disappears when the state is restored
+    // before each input comes from a field that is not stored yet.
     if is_same_version || is_unknown {
         mistake = LOW_VERSION;
     } else if first_difference::<Old, New>(inputs, Treatment::Restore)?.is_none() {
@@ -255,6 +263,7 @@ fn first_difference<A: AnyMachine, B: AnyMachine>(
         if matches!(input, Input::Command(_, it) if decode::<A::Command>(it).is_err()) {
             return found(What::Command);
         }
+
         match treatment {
             Treatment::Nothing => {}
             Treatment::Restore => second.restore()?,
@@ -263,6 +272,8 @@ fn first_difference<A: AnyMachine, B: AnyMachine>(
                 second.take(index, Input::Found(version))?;
             }
         }
+
+        // Give the input to both copies, and compare their replies.
         let calls = first.calls();
         if let (Some(one), Some(other)) = (first.take(index, input)?, second.take(index, input)?) {
             let replies = [encode(&one)?, encode(&other)?];
@@ -270,6 +281,8 @@ fn first_difference<A: AnyMachine, B: AnyMachine>(
                 return found(What::Replies(replies));
             }
         }
+
+        // Compare the states and the alarms only if the input has called the state machine.
         if first.calls() > calls {
             let version = first.context().version();
             let one = first.stored(version)?;

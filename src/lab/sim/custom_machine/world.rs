@@ -139,22 +139,29 @@ impl Adapter<'_> {
         }
     }
 
-    /// Replaces the old program in the middle of a world. In half of them, some or all servers go
-    /// back to it once. The version is raised afterwards.
+    /// Replaces the old program in the middle of a world. In half of the worlds, some or all
+    /// servers roll back to it once. The version is raised afterwards.
     pub(in crate::sim) fn add_upgrade(&mut self, script: &mut ScenarioBuilder, time: Duration) {
         if !self.generators.is_upgrade() {
             return;
         }
+
+        // Plan the rounds. Each installs one program on a number of servers.
         let all = self.servers;
         let some = self.rng.within(1, self.servers);
         let rounds = match self.rng.below(2) {
             0 => vec![(Program::New, all)],
             _ => vec![(Program::New, some), (Program::Old, some), (Program::New, all)],
         };
+
+        // The rounds share the middle of the run equally.
         let percent = time.as_millis() as u64 / 100;
         let mut at = ms(self.rng.within(10, 25) * percent);
         let end = self.rng.within(50, 75) * percent;
         let length = (end - at.as_millis() as u64) / rounds.len() as u64;
+
+        // Each round replaces its servers one by one or, sometimes, all at once. All rounds start
+        // at the same server, so that a rollback affects those that were upgraded.
         let first = self.server();
         for (program, count) in rounds {
             let servers = (0..count).map(|place| ServerId(1 + (first.0 + place) % all));
@@ -168,7 +175,9 @@ impl Adapter<'_> {
                 at += ms(each);
             }
         }
-        // This reaches the servers that were added meanwhile. An attempt to raise may fail.
+
+        // A final installation covers the servers that were added meanwhile. Raising the version
+        // may fail, so it is tried three times.
         script.add(at, attempt(ms(1000), install(Program::New, Servers::All)));
         for _ in 0..3 {
             script.add(at, attempt(self.rng.millis(1, 50), Statement::Raise));

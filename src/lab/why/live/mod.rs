@@ -49,6 +49,7 @@ pub fn explain_live(
     if at > now {
         return Ok(Answer::not_yet(at, now));
     }
+
     if let AnyQuestion::Overwritten(..) = inquiry.question {
         return restage::explain(given_up, &live, inquiry.question, at);
     }
@@ -58,11 +59,15 @@ pub fn explain_live(
             "What the logs contained at that time is not known any more: ask without `at`.";
         return Ok(Answer::not_true(instead.to_owned()));
     }
-    // Other explanations count messages, and would take those that are not recorded for lost.
+
+    // Add the recorded votes only for a question about a vote. Other explanations count messages,
+    // and would treat unrecorded ones as lost.
     if let AnyQuestion::RefusedVote(_) = inquiry.question {
         events.extend(votes);
         events.sort_by_key(|event| event.at);
     }
+
+    // Find the symptom in the events of the real run.
     let run_log = RunLog::of(&events, at);
     let mut observation = Observation { run_log, statuses: vec![status], servers: settings.0 };
     let symptom = match Symptom::find(inquiry.question, at, &observation) {
@@ -70,19 +75,24 @@ pub fn explain_live(
         Err(instead) => return Ok(Answer::not_true(instead)),
     };
     if symptom.at() < now {
-        // Who runs now says nothing about that moment.
+        // The current status of the servers says nothing about that earlier moment.
         observation.statuses.clear();
     }
+
     let inquiry = AnyInquiry { at: None, ..*inquiry };
     let mut lines = lines;
     if let Some(lines) = &mut lines {
         // Every line has its time, so there is no need to wait.
         lines.retain(|(_, line)| !line.starts_with("wait"));
     }
+
+    // `again` replays the lines in virtual time. It returns the answer only if the replay shows the
+    // same incident.
     let again = |lines: &[(Time, String)], added: Option<usize>| -> io::Result<Option<Answer>> {
         let Some(timeline) = Timeline::recorded(settings, lines) else { return Ok(None) };
         let mut answer = explain_unless(given_up, &timeline, added.as_slice(), &inquiry, at)?;
-        // In the replay, `leader` may be another server than it was.
+        // In the replay, `leader` may refer to another server, so name the causes by the servers
+        // that were meant in the real run.
         let mut meant = lines.to_vec();
         let forced = added.map(|added| (added, meant.remove(added)));
         let mut meant = resolved(meant, &observation.run_log);
@@ -92,10 +102,13 @@ pub fn explain_live(
         for cause in answer.verdict.causes_mut() {
             cause.text.clone_from(&meant[cause.step].1);
         }
+
         let confirms = !matches!(answer.verdict, Verdict::NotTrue | Verdict::Unconfirmed)
             && answer.symptom.as_ref().is_some_and(|it| it.is_same_incident(&symptom, &timing));
         Ok(confirms.then_some(answer))
     };
+
+    // If the plain replay confirms nothing, try again with the original leader forced into place.
     let answer = match lines {
         Some(lines) => match again(&lines, None)? {
             None => replay_with_forced_leader(&symptom, &observation.run_log, lines, again)?,
@@ -138,6 +151,7 @@ fn resolved(mut lines: Vec<(Time, String)>, run_log: &RunLog) -> Vec<(Time, Stri
     let ends = lines.iter().skip(1).map(|(began, _)| Some(*began)).chain([None]);
     let ends: Vec<_> = ends.collect();
     let mut carried_out = run_log.orders().peekable();
+
     for ((began, line), end) in lines.iter_mut().zip(ends) {
         let Ok(Some(mut statement)) = jangada_script::internal::parse(line, &Variables::new())
         else {
@@ -148,12 +162,14 @@ fn resolved(mut lines: Vec<(Time, String)>, run_log: &RunLog) -> Vec<(Time, Stri
             Statement::BothWays { there, back } => vec![there, back],
             _ => continue,
         };
-        // A line that was interrupted is not recorded, but its order is.
+
+        // Skip the orders from before this line: an interrupted line is not recorded, but its order
+        // is.
         while carried_out.next_if(|(at, _)| *at + Duration::from_millis(1) < *began).is_some() {}
         for order in orders {
             let kind = discriminant(&*order);
-            // There is no event if the order was refused, or is too old. The next one is of a later
-            // line.
+            // An order has no event if it was refused or is too old. The next event then belongs to
+            // a later line.
             let own = |(at, meant): &(Time, &Order)| {
                 end.is_none_or(|end| *at < end) && discriminant(*meant) == kind
             };

@@ -54,6 +54,7 @@ impl AllCommands {
         let name = self.any_name();
         let file = self.reference();
         let replace = !self.one_in(4);
+
         let command = match self.below(15) {
             _ if self.state.files.len() > MANY_FILES => {
                 self.kind("delete", Command::Delete { file })
@@ -115,12 +116,15 @@ impl AllCommands {
     async fn on_an_upload(&mut self) -> Change {
         let count = self.state.uploads.len();
         let known = self.some_upload();
+        // Begin an upload if none is known, and sometimes also while few are open.
         let Some((upload, open)) = known.filter(|_| count >= MANY_UPLOADS || !self.one_in(6))
         else {
             let upload = Multipart::new(self.any_name(), self.new_uuid());
             let command = Command::BeginMultipart { upload, attributes: self.attributes() };
             return (self.kind("begin multipart", command), Bytes::new());
         };
+
+        // Otherwise, act on the known upload.
         let mut label = PartLabel::new(1 + self.below(3) as u32, self.text());
         label.checksum = self.maybe(Self::text);
         let command = match self.below(12) {
@@ -136,7 +140,8 @@ impl AllCommands {
             5..7 => {
                 let (file, known) = self.some_file();
                 let size = known.as_ref().map_or(0, |file| file.size());
-                // A copy may have only so many pieces, and a joined file has those of its parts.
+                // A copy may have only a limited number of pieces, and a joined file has those of
+                // all its parts.
                 let is_plain = known.is_some_and(|it| it.layout.is_empty() && size < MANY_BYTES);
                 let start = self.below(size + 1);
                 let length = self.below((size - start).min(if is_plain { size } else { 60 }) + 2);
@@ -221,8 +226,8 @@ impl AllCommands {
         }
     }
 
-    /// Draws a content, and sometimes stages it in two chunks. Returns its size, and its upload or
-    /// its data. If a chunk fails, the command that follows must be refused.
+    /// Generates random content, and sometimes stages it in two chunks. Returns its size, and
+    /// either its upload or its data. If a chunk fails, the command that follows must be refused.
     async fn content(
         &mut self,
         stage: impl Fn(Uuid, u64) -> (&'static str, Command),
@@ -231,7 +236,7 @@ impl AllCommands {
         let size = match self.below(48) {
             // This is more than the store keeps in the tail of a file.
             0 => (64 << 10) + self.below(8 << 10) as usize,
-            // The hashes of parts are joined at multiples of this.
+            // The hashes of parts are joined at multiples of 1024 bytes.
             1..12 => 1024 * (1 + self.below(2) as usize),
             12 => return (0, None, Bytes::new()),
             _ => line.len(),
@@ -240,6 +245,9 @@ impl AllCommands {
         if !self.one_in(4) {
             return (size as u64, None, content);
         }
+
+        // Stage the content. Each chunk is a command of its own, so set aside the kinds that were
+        // collected for the enclosing command.
         let upload = self.new_uuid();
         let cut = 1 + self.below(size as u64 - 1) as usize;
         let kinds = std::mem::take(&mut self.kinds);
@@ -274,16 +282,19 @@ impl AllCommands {
         attributes
     }
 
-    /// Gives one command in so many a condition, often on a file that it changes.
+    /// Adds a condition to the command with a probability of 1 in `one_in`. The condition is often
+    /// on a file that the command changes.
     fn with_condition(&mut self, command: Command, one_in: u64) -> Command {
         if !self.one_in(one_in) {
             return command;
         }
+
         let (name, file) = match target_of(&command).filter(|_| !self.one_in(4)) {
             Some(name) => (name.to_owned(), self.state.files.get(name).cloned()),
             None => self.some_file(),
         };
         let version = file.as_ref().map(|file| (file.uuid, file.revision));
+
         match self.below(12) {
             0 | 1 => {
                 let revision = version.map_or(0, |(_, revision)| revision);
