@@ -193,6 +193,8 @@ impl Display for Answer {
     /// Writes several lines: the symptom, its causes, and how it came about.
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.statement)?;
+
+        // Introduce the causes, and say how they were tested.
         let orders = &self.examined;
         match &self.verdict {
             Verdict::NotTrue => return Ok(()),
@@ -238,10 +240,13 @@ impl Display for Answer {
                 writeln!(f, "No replay has confirmed a cause. What is recorded:")?;
             }
         }
+
         for cause in self.verdict.causes() {
             let line = cause.line.map_or(String::new(), |line| format!("   (line {line})"));
             writeln!(f, "  {:>8} s  {}{line}", cause.at, cause.text)?;
         }
+
+        // Add the caveats about the replays.
         if !orders.given.is_empty() {
             let given: Vec<_> = orders.given.iter().map(|it| format!("`{}`", it.text)).collect();
             writeln!(
@@ -259,6 +264,9 @@ impl Display for Answer {
                 "(The session was replayed in virtual time, so the times differ slightly.)"
             )?;
         }
+
+        // For an unconfirmed verdict, the introduction above already serves as the heading of the
+        // chain.
         if self.verdict != Verdict::Unconfirmed {
             writeln!(f, "How it happened:")?;
         }

@@ -20,15 +20,17 @@ struct Running {
 }
 
 impl Leadership {
-    /// Derives the changes of leader from the log of a run with this many founders. If all events
-    /// are about a single server, its own view counts, because nobody else says whom a majority
-    /// follows.
+    /// Derives the changes of leader from the log of a run with this many initial members. If all
+    /// events are about a single server, that server's view is used, because the log does not show
+    /// which leader a majority follows.
     pub(super) fn of(run_log: &RunLog, servers: u64) -> Self {
         let sole_observer = run_log.sole_observer();
         let mut running: BTreeMap<ServerId, Running> = BTreeMap::new();
         let mut changes = vec![(Time::default(), None)];
         let mut members = (Index(0), Configuration::new((1..=servers).map(ServerId)));
+
         for event in run_log.events() {
+            // Track the state of each server, and the latest committed configuration.
             match &event.what {
                 Event::Ordered { order: Order::Pause(who), refused: false } => {
                     pause(&mut running, who, true);
@@ -52,6 +54,8 @@ impl Leadership {
                 }
                 _ => continue,
             }
+
+            // Record a change if this event has altered which leader is followed.
             let leader = match sole_observer {
                 Some(sole_observer) => running.get(&sole_observer).and_then(|it| it.leader),
                 None => followed(&running, &members.1),

@@ -42,6 +42,7 @@ fn sentence(order: &Order, both: bool, all: &BTreeSet<ServerId>) -> String {
             format!("from {} to {}", name(from), name(to))
         }
     };
+
     match order {
         Order::Speed { servers, latency } if latency.is_zero() => {
             format!("{} became fast again", name(servers))
@@ -111,7 +112,7 @@ fn sentence(order: &Order, both: bool, all: &BTreeSet<ServerId>) -> String {
             format!("election timeouts became {} to {}", Time(*min), Time(*max))
         }
         Order::Snapshot(servers) => format!("{} told to take a snapshot", were(servers)),
-        // All of these take a while, and may fail.
+        // Orders to the leader take a while and may fail, so say only that they were given.
         Order::Add { server, .. } => format!("the leader was told to add {server}"),
         Order::Remove(servers) => format!("the leader was told to remove {}", name(servers)),
         Order::Members(voters) => {

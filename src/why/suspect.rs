@@ -33,9 +33,10 @@ impl RunLog {
         let mut suspects: Vec<Suspect> = Vec::new();
         let mut refused = Vec::new();
         let mut step = None;
-        // The orders that are not undone yet, each as the indexes of its suspect and among its
-        // orders.
+        // The orders that have not been undone yet, each as the index of its suspect and its index
+        // among that suspect's orders.
         let mut in_force: Vec<(usize, usize)> = Vec::new();
+
         for event in self.events().take_while(|event| event.seq < before) {
             match (&event.what, step) {
                 (Event::Step(begun), _) => step = Some(*begun),
@@ -46,12 +47,16 @@ impl RunLog {
                     refused.extend(step);
                 }
                 (Event::Ordered { order, .. }, Some(step)) => {
+                    // Mark the earlier orders that this one undoes.
                     in_force.retain(|(suspect, place)| {
                         let suspect = &mut suspects[*suspect];
                         let is_undone = undoes(order, &suspect.orders[*place]);
                         suspect.undone[*place] = is_undone.then_some(event.at);
                         !is_undone
                     });
+
+                    // Add the order to its step's suspect. It stays in force unless its effect is
+                    // momentary.
                     let place = place_of(step, event, &mut suspects);
                     let suspect = &mut suspects[place];
                     let is_over = is_over_at_once(order);
@@ -66,6 +71,8 @@ impl RunLog {
                 _ => {}
             }
         }
+
+        // A step counts as refused only if none of its orders was carried out.
         refused.retain(|step| suspects.binary_search_by_key(step, |it| it.step).is_err());
         (suspects, refused)
     }

@@ -393,6 +393,7 @@ impl Symptom {
                 }
             }
             Self::LostLeadership { server, since, at, .. } => {
+                // Look at the server's last period as leader that overlaps the original one.
                 let reigns = reigns(*server, &observation.run_log);
                 let meant = |reign: &&Reign<'_>| {
                     reign.since < *at && reign.end.is_none_or(|end| end.at > *since)
@@ -406,6 +407,9 @@ impl Symptom {
                 let [then, now] = observation.statuses.as_slice() else {
                     return Reproduced::Unclear;
                 };
+
+                // Any entry that stays uncommitted between the two observations counts, whatever
+                // its index.
                 let committed = committed(now, &observation.run_log);
                 if longest(then) > committed {
                     Reproduced::Yes

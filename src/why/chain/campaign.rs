@@ -17,6 +17,7 @@ impl ChainBuilder<'_> {
         let Event::Became { server, role, term, why, .. } = &event.what else { return };
         let server = *server;
         let seq = event.seq;
+
         let text = match (role, why) {
             (RoleKind::Candidate, RoleChangeReason::Forced) => {
                 format!("{server} started an election in term {term}, as it was told to")
@@ -51,6 +52,9 @@ impl ChainBuilder<'_> {
             ),
         };
         self.add(Rank::Near, event.seq, event.at, text);
+
+        // Go one step further back: to the pre-vote, to the end of the leader's process, or to the
+        // last message from the leader. That message is irrelevant if this server has led since.
         let led = |event: &Event| {
             matches!(event, Event::Became { server: it, role: RoleKind::Leader, .. }
                 if *it == server)
@@ -93,6 +97,7 @@ impl ChainBuilder<'_> {
     }
 
     pub(super) fn no_leader(&mut self, at: Time, since: Time, last: Option<ServerId>) {
+        // Explain how the last leader was lost.
         let rise = last.and_then(|last| Some((last, self.last_election(last, since)?)));
         if let Some((last, rise)) = rise {
             self.explain_leader_loss(last, rise, since);
@@ -104,6 +109,8 @@ impl ChainBuilder<'_> {
                 }
             }
         }
+
+        // Add the voters that are down, and check whether the others form a quorum.
         let status = self.observation.statuses.last();
         let is_up = |id: ServerId| match status {
             Some(status) => status.server(id).is_some_and(ServerStatus::is_up),
@@ -120,17 +127,19 @@ impl ChainBuilder<'_> {
         let has_quorum =
             idle.is_empty() || self.members.reached_by_quorum(|id| !idle.contains(&id));
         let Some(status) = status else {
-            // The events say only who was down.
+            // Without a status, the events show only which servers were down.
             if !has_quorum {
                 self.conclude(Rank::End, at, silence);
             }
             return;
         };
+
         let alone = status.leader().filter(|leader| leader.is_up()).map(|leader| leader.id);
         let stand: Vec<_> = status.servers.iter().filter(|server| may_stand(server)).collect();
         let next = stand.iter().filter_map(|server| Some((server.timer?, server.id))).min();
-        // The last leader may have been elected and lost at the same moment. Its own campaign does
-        // not count.
+
+        // Add the last two campaigns since the leader was lost. The last leader may have been
+        // elected and lost at the same moment, so exclude its own campaign by sequence number.
         let rise = rise.map_or(0, |(_, (_, seq))| seq);
         let stood = |event: &&Record<Event>| {
             event.at >= since
@@ -152,6 +161,8 @@ impl ChainBuilder<'_> {
         if let [.., previous, _] = campaigns.as_slice() {
             self.add_campaign(Rank::Near, previous, 0);
         }
+
+        // Conclude with the most fundamental obstacle to an election.
         let text = if self.members.voters().is_empty() {
             "no running server knows who may vote: each of them has lost its disk".to_owned()
         } else if !has_quorum {
@@ -230,13 +241,16 @@ impl ChainBuilder<'_> {
     fn explain_leader_loss(&mut self, last: ServerId, (term, rise): (Term, u64), since: Time) {
         let run_log = self.run_log();
         let after = || run_log.events().filter(move |event| event.seq > rise);
+
+        // The leader itself may have ended or stepped down.
         if let Some(event) = after().find(|event| event.what.changes() == Some(last))
             && let Some(how) = Loss::by(&event.what)
         {
             return self.lost_leadership(last, term, event.at, event.seq, &how, Rank::Near);
         }
-        // The leader did not change, but its followers left it. Servers that began to follow it at
-        // the same moment do not count.
+
+        // Otherwise, its followers left it. Servers that began to follow it at the same moment do
+        // not count.
         let left = |event: &&Record<Event>| match &event.what {
             Event::Became { leader, .. } => event.at == since && *leader != Some(last),
             Event::Ended { .. } => event.at == since,
@@ -258,15 +272,19 @@ impl ChainBuilder<'_> {
         }
     }
 
-    /// Adds that a server asked for votes or pre-votes in this event, and the answers. Says that it
-    /// was the last of `many` attempts by all servers, unless that is 0.
+    /// Adds a link for the request for votes or pre-votes in this event, with the responses. Unless
+    /// `many` is 0, the link says that this was the last of `many` attempts by all servers.
     fn add_campaign(&mut self, rank: Rank, event: &Record<Event>, many: usize) {
         let Event::Became { server, role, term, .. } = event.what else { return };
         let pre_vote = role == RoleKind::PreCandidate;
         let term = if pre_vote { term.next() } else { term };
+
+        // The campaign lasts until the candidate's role changes again.
         let mut events = self.run_log().events();
         let ended = events.find(|it| it.seq > event.seq && it.what.changes() == Some(server));
         let end = ended.map_or(u64::MAX, |it| it.seq);
+
+        // Collect each peer's response, and the last known state of the messages to and from it.
         let mut answers: BTreeMap<ServerId, Option<String>> = BTreeMap::new();
         let mut silent: BTreeMap<ServerId, &'static str> = BTreeMap::new();
         let within = |it: &&Record<MessageEvent>| it.seq > event.seq && it.seq < end;
@@ -301,11 +319,15 @@ impl ChainBuilder<'_> {
             };
             silent.insert(peer, state);
         }
+
+        // Group the peers that have not responded by that state.
         silent.retain(|id, _| !answers.contains_key(id));
         let mut states: BTreeMap<&str, Vec<ServerId>> = BTreeMap::new();
         for (id, state) in silent {
             states.entry(state).or_default().push(id);
         }
+
+        // List the votes, the refusals and the missing responses in one sentence.
         let granted = answers.iter().filter(|(_, refusal)| refusal.is_none()).map(|(id, _)| *id);
         let granted: Vec<ServerId> = granted.collect();
         let mut parts = Vec::new();

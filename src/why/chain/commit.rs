@@ -12,7 +12,8 @@ impl ChainBuilder<'_> {
     pub(super) fn not_committed(&mut self, index: Index, at: Time) {
         let Some(status) = self.observation.statuses.last() else { return };
         let holders = |it: &&ServerStatus| it.last_log.index >= index;
-        // The leader, which counts the copies, or the server that last did.
+        // Take the view of the leader, which counts the replicas. If there is none, use the server
+        // with the highest term among those that have the entry.
         let leader =
             status.leader().or(status.servers.iter().filter(holders).max_by_key(|it| it.term));
         let Some(leader) = leader else { return };
@@ -21,6 +22,9 @@ impl ChainBuilder<'_> {
         let bound = leader.raft.as_ref().is_some_and(|raft| raft.no_commit_before.is_some());
         // These servers have an entry at the index, but not necessarily the same one.
         let has: Vec<ServerId> = status.servers.iter().filter(holders).map(|it| it.id).collect();
+
+        // If the leader lacks the entry, explain its election and how far the entry's last sender
+        // replicated it.
         if leader.last_log.index < index {
             let text = format!(
                 "entry {index} is in the log of {} alone; {id} leads, and its log ends at {}",
@@ -36,6 +40,8 @@ impl ChainBuilder<'_> {
             }
             return self.conclude(Rank::End, at, text);
         }
+
+        // Otherwise, say what keeps the leader from committing the entry.
         let copies = self.copies(id, index);
         let is_replicated = self.members.reached_by_quorum(|id| copies.contains(&id));
         let text = if !followed {
@@ -76,6 +82,8 @@ impl ChainBuilder<'_> {
         let carries = |it: &MessageEvent| {
             it.from == leader && Some(it.message.term()) == term && brings(it, index)
         };
+
+        // Add when the leader first sent the entry.
         let run_log = self.run_log();
         let messages = || run_log.messages();
         let first =
@@ -85,6 +93,8 @@ impl ChainBuilder<'_> {
             let text = format!("{leader} began to send entry {index}");
             self.add(Rank::Near, first.seq, first.at, text);
         }
+
+        // The leader counts itself only once the entry is durable on its own disk.
         let mut have = Vec::new();
         let own = self
             .observation
@@ -94,6 +104,9 @@ impl ChainBuilder<'_> {
         if own.is_some_and(|raft| raft.durable_index >= index) {
             have.push(leader);
         }
+
+        // A peer counts once the leader has its acknowledgement. For every other peer, note the
+        // direction in which a message is missing.
         let mut missing = Vec::new();
         for peer in self.others(leader) {
             let answered = messages().find(|it| {
@@ -120,6 +133,7 @@ impl ChainBuilder<'_> {
                 (None, None) => missing.push((leader, peer)),
             }
         }
+
         self.explain_lost_messages(&missing, first_place.saturating_sub(1), u64::MAX);
         have.sort_unstable();
         have

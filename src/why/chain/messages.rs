@@ -53,6 +53,7 @@ impl<'a> ChainBuilder<'a> {
 
     /// Explains why a leader had no answers from a majority.
     pub(super) fn quorum_lost(&mut self, leader: ServerId, seq: u64) {
+        // Sort the peers by the last heartbeat that each has answered, oldest first.
         let peers = self.others(leader);
         let last_answer = |peer: ServerId| {
             self.message_before(seq, |it| {
@@ -68,8 +69,9 @@ impl<'a> ChainBuilder<'a> {
             })
             .collect();
         answers.sort_unstable_by_key(|(asked, peer, _)| (*asked, *peer));
-        // The peers whose answers are the oldest are silent: as many as it takes to leave no
-        // quorum.
+
+        // Treat the peers with the oldest responses as silent, and take just enough of them to
+        // leave no quorum.
         let lacks_quorum = |silent: &usize| {
             let heard = |id: ServerId| {
                 id == leader || answers[*silent..].iter().any(|(_, peer, _)| *peer == id)
@@ -79,6 +81,9 @@ impl<'a> ChainBuilder<'a> {
         let silent = (0..answers.len()).find(lacks_quorum).unwrap_or(answers.len());
         answers.truncate(silent);
         let silent: Vec<ServerId> = answers.iter().map(|(_, peer, _)| *peer).collect();
+
+        // Add the last response from a silent peer, with its delay if that is a heartbeat interval
+        // or more.
         let latest = answers.iter().filter_map(|(.., answer)| *answer).max_by_key(|it| it.seq);
         let mut after = 0;
         if let Some(answer) = latest {
@@ -94,6 +99,8 @@ impl<'a> ChainBuilder<'a> {
             self.add(Rank::Near, answer.seq, answer.at, text);
             after = answers.iter().filter_map(|(.., it)| it.map(|it| it.seq)).min().unwrap_or(0);
         }
+
+        // Explain what happened to the later messages, in both directions.
         let both = silent.iter().flat_map(|peer| [(leader, *peer), (*peer, leader)]);
         self.explain_lost_messages(&both.collect::<Vec<_>>(), after, seq);
     }
@@ -119,6 +126,7 @@ impl<'a> ChainBuilder<'a> {
         after: u64,
         until: u64,
     ) -> BTreeMap<Trouble, Troubled> {
+        // Index the fate of each message by its number.
         let mut arrived = BTreeMap::new();
         let mut lost = BTreeMap::new();
         for it in self.run_log().messages() {
@@ -132,6 +140,9 @@ impl<'a> ChainBuilder<'a> {
                 _ => {}
             }
         }
+
+        // Group the affected messages by their trouble. A message is late if it took a heartbeat
+        // interval or more, or has not arrived yet.
         let mut troubles: BTreeMap<Trouble, Troubled> = BTreeMap::new();
         let mut began = BTreeMap::new();
         let within = |it: &&Record<MessageEvent>| it.seq > after && it.seq < until;
@@ -149,6 +160,7 @@ impl<'a> ChainBuilder<'a> {
                 (_, Some(at)) if at.since(it.at) < self.timing.heartbeat => continue,
                 _ => Trouble::Late,
             };
+
             let troubled = troubles.entry(trouble).or_insert_with(|| Troubled {
                 seq: it.seq,
                 at: it.at,
@@ -171,6 +183,7 @@ impl<'a> ChainBuilder<'a> {
         until: u64,
     ) {
         for (trouble, troubled) in self.troubles(links, after, until) {
+            // Compare the number of affected messages with all that were sent on the same links.
             let sent = self.run_log().messages().filter(|it| {
                 let pair = (it.what.from, it.what.to);
                 (troubled.seq..until).contains(&it.seq)
@@ -181,6 +194,7 @@ impl<'a> ChainBuilder<'a> {
                 (all, sent) if all == sent => pluralize(all, "message"),
                 (some, sent) => format!("{some} of {sent} messages"),
             };
+
             let who = describe_links(&troubled.pairs);
             let text = match trouble {
                 Trouble::Lost(why, _) if why.starts_with("the server") => {
@@ -195,6 +209,8 @@ impl<'a> ChainBuilder<'a> {
             };
             self.add(Rank::Near, troubled.seq, troubled.at, text);
         }
+
+        // Also add the outage of any server at either end of a link.
         for (from, to) in links {
             self.add_outage(*from, until);
             self.add_outage(*to, until);

@@ -67,6 +67,7 @@ impl Symptom {
         observation: &Observation,
         timing: Timing,
     ) -> Vec<ChainLink> {
+        // Note which causes ended servers or disturbed clocks, because later links refer to them.
         let ends = |order: &Order| matches!(order, Order::Crash(_) | Order::Stop(_));
         let ends = causes.iter().filter(|it| it.orders.iter().any(ends)).map(|it| it.at).collect();
         let clocks = causes.iter().flat_map(|it| &it.orders).filter_map(|order| match order {
@@ -76,11 +77,14 @@ impl Symptom {
             _ => None,
         });
         let clocks = clocks.collect();
+
         let members = observation.statuses.last().and_then(ClusterStatus::configuration).cloned();
         let members = members
             .unwrap_or_else(|| observation.run_log.configuration(observation.servers, self.seq()));
         let mut builder =
             ChainBuilder { observation, members, timing, ends, clocks, links: BTreeMap::new() };
+
+        // Each cause is a link.
         for cause in causes {
             let text = match (&cause.orders[..], &cause.interventions[..]) {
                 ([], [order, ..]) => format!("`{order}` was ordered"),
@@ -88,6 +92,8 @@ impl Symptom {
             };
             builder.add(Rank::End, cause.seq, cause.at, text);
         }
+
+        // Work backwards from the symptom to find the other links.
         match self {
             Symptom::NoLeader { at, since, last } => builder.no_leader(*at, *since, *last),
             Symptom::LostLeadership { server, term, at, seq, how, .. } => {
@@ -259,9 +265,11 @@ impl<'a> ChainBuilder<'a> {
         self.add(rank, seq, at, text);
     }
 
-    /// Whether this leader had begun to hand over to that server before this sequence number. If
-    /// so, adds why.
+    /// Returns whether this leader had begun to hand over to `to` before this sequence number. If
+    /// so, adds a link with the reason.
     fn handed_over(&mut self, server: ServerId, to: ServerId, seq: u64) -> bool {
+        // The handover counts only if it was not aborted, and the server was not elected again
+        // since.
         let about = |event: &Event| match event {
             Event::HandingOver { server: it, .. } | Event::HandoverAborted { server: it, .. } => {
                 *it == server
@@ -274,6 +282,7 @@ impl<'a> ChainBuilder<'a> {
         if *other != to {
             return false;
         }
+
         let text = match why {
             HandoverReason::Ordered => {
                 format!("{server} handed over to {to}, on request (thesis 3.10)")
@@ -326,6 +335,8 @@ impl<'a> ChainBuilder<'a> {
         reason: VoteRefusal,
     ) {
         let kind = if pre_vote { "pre-vote" } else { "vote" };
+
+        // Find the request that was refused.
         let asked = |it: &MessageEvent| {
             it.is_delivered(candidate, voter)
                 && matches!(it.message, Message::RequestVote(request)
@@ -338,16 +349,22 @@ impl<'a> ChainBuilder<'a> {
         };
         // The candidate may have stood again after it sent the request that was refused.
         let sent = request.and_then(|request| self.sending(request));
+
         let started = self.event_before(seq, |event| *event == Event::Started(voter));
-        // If it has heard from a leader since it started, more than one leader may rely on it.
+        // If the voter has heard from a leader since it started, the reason is that more than one
+        // leader may rely on it.
         let heard = self.last_heard(voter, None, seq).filter(|heard| {
             reason == VoteRefusal::JustStarted && started.is_none_or(|it| it.seq < heard.seq)
         });
+
+        // Add the refusal, and the candidacy that led to it.
         let why = refusal(reason, voter, candidate, term, last, heard.is_some());
         let text = format!("{voter} refused {candidate} its {kind}: {why}");
         self.add(Rank::End, seq, at, text);
         let roles = [RoleKind::PreCandidate, RoleKind::Candidate];
         self.explain_last_candidacy(sent.map_or(seq, |sent| sent.seq), candidate, &roles);
+
+        // Add the event on the voter's side that explains its reason.
         match reason {
             VoteRefusal::LeaderAlive(leader) if leader != voter => {
                 self.heard_leader(voter, leader, seq);

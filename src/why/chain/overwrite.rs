@@ -18,11 +18,15 @@ impl ChainBuilder<'_> {
         else {
             return;
         };
+
+        // Add how far the entry was replicated, and how a leader was elected without it.
         let holders = self.spread(entry, seq);
         let heard = self.last_heard(server, None, seq);
         if let Some(heard) = heard {
             self.elected_without(entry, heard.what.from, heard.what.message.term());
         }
+
+        // Say whether Raft was allowed to discard the entry.
         let who = list(&holders);
         let text = if committed {
             format!("{who} had {entry}, and it was committed: Raft must never lose such an entry")
@@ -35,6 +39,8 @@ impl ChainBuilder<'_> {
             format!("only {who} had {entry}, so it was not committed: it takes {}", self.quorum())
         };
         self.add(Rank::End, seq, at, text);
+
+        // End with the overwrite itself.
         let leader = heard.map_or("its leader".to_owned(), |heard| heard.what.from.to_string());
         let what =
             by.map_or(format!("deleted {entry}"), |by| format!("replaced {entry} with {by}"));
@@ -84,6 +90,9 @@ impl ChainBuilder<'_> {
                 if (*server, *of) == (leader, term))
         };
         let Some(won) = self.event_before(u64::MAX, won) else { return };
+
+        // Collect the votes that the leader received, and the end of its log according to its
+        // request.
         let mut voters = BTreeSet::new();
         let mut last = None;
         let earlier = self.run_log().messages().take_while(|it| it.seq < won.seq);
@@ -100,6 +109,7 @@ impl ChainBuilder<'_> {
                 _ => {}
             }
         }
+
         let mut text = format!("{leader} became the leader of term {term} without {entry}");
         if let Some(last) = last.filter(|_| !voters.is_empty()) {
             let voters = list(&Vec::from_iter(voters));

@@ -376,6 +376,8 @@ impl RunLog {
             TraceKind::Recovered { server, .. } => Event::Recovered(server),
             _ => return,
         };
+
+        // Track the roles, to resolve later orders that name the leader or the followers.
         if let Event::Became { server, role, term, .. } = event {
             self.roles.insert(server, (role, term));
         }
