@@ -203,8 +203,9 @@ impl CheckArguments {
         if self.scenario.is_some() { "scenario" } else { stage.name() }
     }
 
-    /// Checks a folder up to its first failure, which it leaves there for `show`. `found` gets
-    /// the run and the finding of that at once, because shrinking takes a while.
+    /// Checks the program in `dir` up to its first failure, and saves that failure there for
+    /// `show`. `found` receives the failed run and its finding immediately, because shrinking takes
+    /// a while.
     fn check(
         &self,
         dir: &Path,
@@ -219,6 +220,7 @@ impl CheckArguments {
                 .scenario
                 .as_ref()
                 .is_some_and(|own| Mode::of_scenario(&own.text, &[]).is_relaxed);
+
         for stage in self.stages(dir)? {
             let mode = Mode { stage, is_relaxed };
             let checked = match &self.scenario {
@@ -233,6 +235,8 @@ impl CheckArguments {
                     found(stage, origin, it);
                 }),
             };
+
+            // Save a failure as a scenario, unless the program was only too slow to be judged.
             let flag = if is_relaxed { ", with --relaxed" } else { "" };
             let what =
                 if self.scenario.is_some() { "a scenario of the stage" } else { "the check" };
@@ -243,7 +247,7 @@ impl CheckArguments {
                 }
                 let mark = format!("machine {EXERCISE}\n");
                 let lines = failure.scenario.to_string().replace(&mark, "");
-                // A link in its place must not be followed.
+                // Remove the file first, so that a symbolic link in its place is not followed.
                 let _ = fs::remove_file(&path);
                 if let Err(why) = replace(&path, &(heading + &mark + &lines)) {
                     print_error(&format!(
@@ -252,6 +256,9 @@ impl CheckArguments {
                 }
                 return Ok(Some((stage, failure)));
             }
+
+            // The stage has passed. Remove the saved failure if it came from this same check, or if
+            // all stages are being checked.
             let is_whole = self.stage.is_empty() && self.scenario.is_none();
             let is_outdated = |text: String| text.starts_with(&heading) || is_whole;
             if path.is_file()

@@ -72,17 +72,20 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
         }
         jangada::museum::switch_on(bug);
     }
+
     if !arguments.quiet {
         super::note_debug_build();
     }
     let clock = stopwatch();
-    // A failed assertion in the Raft core is a finding, and reported as one.
+
+    // A failed assertion in the Raft core is reported as a finding, so do not print its panic.
     let hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         if !is_of_the_core(panic) {
             hook(panic);
         }
     }));
+
     let report = explore(&bounds, |progress| {
         if !arguments.quiet {
             let seconds = clock().as_secs_f64();
@@ -97,6 +100,7 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     });
     drop(std::panic::take_hook());
     let took = clock();
+
     // Standard output may be closed.
     let _ = show(&report, took);
     if let Some(path) = &arguments.json {

@@ -41,6 +41,8 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
         Arguments::Dump { directory, from } => (directory, Some(Index(*from))),
         Arguments::Verify { directory } => (directory, None),
     };
+
+    // Scan the log. `dump` prints every line from the requested index on.
     let mut begun = from == Some(Index(0));
     // The reader may close standard output early, as `head` does. The check goes on then.
     let mut written = Ok(());
@@ -51,6 +53,8 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
         }
     });
     let inspection = inspection.map_err(invalid)?;
+
+    // Describe the directory.
     let Inspection { identity, summary, damage, in_use } = &inspection;
     let _ = writeln!(out, "directory   {}", directory.display());
     let _ = writeln!(out, "identity    {identity}");
@@ -61,6 +65,9 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     if let (Arguments::Verify { .. }, Some(last)) = (arguments, summary.last_entry()) {
         let _ = writeln!(out, "last entry  term {}, index {}", last.term, last.index);
     }
+
+    // Find out whether a server could start. In an intact directory that no server is using,
+    // `verify` also looks for files that were corrupted earlier.
     let can_start = match damage {
         None | Some(StorageError::ChunkLost { .. }) => true,
         Some(_) => DataPath::real(directory).starts_despite_corruption(*identity),
@@ -70,6 +77,7 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
         .then(|| earlier_corruption(&DataPath::real(directory), &inspection))
         .flatten();
 
+    // Print the verdict, and what the operator should do next.
     let (verdict, next) = match damage {
         None if earlier.is_some() => {
             let verdict = "the log is intact, but these files were corrupted earlier".to_owned();
@@ -106,6 +114,7 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
         let _ = writeln!(out, "{line}");
     }
     let _ = out.flush();
+
     if let Some(process) = in_use {
         let process = process.map_or(String::new(), |id| format!(" (pid {id})"));
         print_error(&format_args!(
@@ -124,13 +133,14 @@ pub(super) fn diagnosis(error: &StorageError) -> String {
     before.rsplit_once(". ").map_or(before, |(sentences, _)| sentences).to_owned()
 }
 
-/// Says what is damaged in a directory that has lost data, and what to do if nobody has a copy.
+/// Describes the corruption in a directory that has lost data, and says what to do if no other
+/// server has a copy.
 fn without_other_servers(
     directory: &Path,
     inspection: &Inspection,
     can_start: bool,
 ) -> Vec<String> {
-    // Only a start tells whether the lost data can be repaired.
+    // Only starting the server shows whether the lost data can be repaired.
     let unless_archived = |remedy: &str| {
         if can_start {
             format!(
@@ -141,6 +151,7 @@ fn without_other_servers(
             remedy.to_owned()
         }
     };
+
     let damage = match inspect_damage(&DataPath::real(directory), inspection) {
         Ok(damage) => damage,
         Err(error) => {
@@ -151,6 +162,8 @@ fn without_other_servers(
             return vec![format!("if alone    {remedy}, because this cannot be salvaged: {why}")];
         }
     };
+
+    // Advise salvaging, unless the server can start and the corruption has a simpler remedy.
     let salvage = "stop the server, and continue with the new directory that `jangada salvage` \
          creates from this one";
     let lacks_more =

@@ -173,7 +173,9 @@ fn run(cli: Cli) -> Outcome {
     if let Some(complaint) = jangada::museum::unavailable() {
         return Err(invalid(complaint));
     }
-    // A server that has a bug on purpose may fail an assertion, which its run reports as a violation.
+
+    // A server with a deliberate bug may fail an assertion, which its run reports as a violation.
+    // Print such a panic only if `JANGADA_BUG` is set.
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         if !jangada_museum::Bug::ALL.iter().copied().any(jangada_museum::internal::is_on)
@@ -182,6 +184,8 @@ fn run(cli: Cli) -> Outcome {
             report(panic);
         }
     }));
+
+    // Each command has a default log filter, which `--log` or `RUST_LOG` overrides.
     let quiet = match &cli.command {
         // A server starts logging itself, after it has read the filter from its settings.
         Some(Command::Serve(_)) => None,
@@ -193,7 +197,7 @@ fn run(cli: Cli) -> Outcome {
         Some(Command::Sim(arguments)) if arguments.is_whole() => Some("off"),
         #[cfg(feature = "museum")]
         Some(Command::Museum(_)) => Some("off"),
-        // These commands also damage disks on purpose, in up to thousands of simulated clusters.
+        // These commands also corrupt disks on purpose, in up to thousands of simulated clusters.
         Some(Command::Sim(_) | Command::Web(_)) => Some("error"),
         _ => Some("warn"),
     };
@@ -212,6 +216,7 @@ fn run(cli: Cli) -> Outcome {
         }
         logger.parse_filters(log.as_deref().unwrap_or(quiet)).init();
     }
+
     match cli.command {
         Some(Command::Cluster(arguments)) => cluster::run(&arguments),
         Some(Command::Serve(arguments)) => serve::serve(arguments),

@@ -82,8 +82,10 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     let bugs = &bugs[..];
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
     let jobs = arguments.jobs.map_or(processors, usize::from);
+
     // Assertions catch many of the bugs. Do not print their panics.
     std::panic::set_hook(Box::new(|_| {}));
+
     let outcome = look_for_all(bugs, arguments, jobs).and_then(|findings| {
         let missed = findings.iter().filter(|finding| finding.caught.is_none()).count();
         println!("{} of {} bugs caught", findings.len() - missed, findings.len());
@@ -98,6 +100,7 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
         }
         Ok(missed)
     });
+
     match outcome {
         Ok(0) => Ok(ExitCode::SUCCESS),
         Ok(_) => Ok(ExitCode::FAILURE),
@@ -109,7 +112,9 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
 fn look_for_all(bugs: &[Bug], arguments: &Arguments, jobs: usize) -> io::Result<Vec<Finding>> {
     let next = AtomicUsize::new(0);
     let known = arguments.known.as_ref().map_or(Ok(String::new()), fs::read_to_string)?;
+
     std::thread::scope(|scope| {
+        // Each worker takes the next bug from the list until none is left.
         let (sender, results) = mpsc::channel();
         for _ in 0..jobs {
             let sender = sender.clone();
@@ -126,6 +131,8 @@ fn look_for_all(bugs: &[Bug], arguments: &Arguments, jobs: usize) -> io::Result<
             thread.stack_size(STACK_BYTES).spawn_scoped(scope, work)?;
         }
         drop(sender);
+
+        // Print the findings as they arrive, but return them sorted by bug.
         let mut findings = Vec::new();
         for finding in results {
             let finding = finding?;

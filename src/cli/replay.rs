@@ -33,6 +33,8 @@ pub(crate) struct Arguments {
 /// Opens the console on a scenario, and exits as the console does; or replays recordings.
 pub(crate) fn replay(arguments: &Arguments) -> Outcome {
     let Arguments { run, trace, world, session } = arguments;
+
+    // A directory holds the recordings of a real server.
     if run.iter().any(|run| Path::new(run).is_dir()) {
         if *world != WorldArguments::default() {
             return Err(invalid(
@@ -42,6 +44,7 @@ pub(crate) fn replay(arguments: &Arguments) -> Outcome {
         }
         return recordings(run, trace.as_deref());
     }
+
     let [run] = &run[..] else {
         return Err(invalid(
             "only one scenario or seed at a time; several arguments must be data directories",
@@ -52,13 +55,16 @@ pub(crate) fn replay(arguments: &Arguments) -> Outcome {
             "`--trace` is for recordings; for a scenario, use `jangada run --trace`",
         ));
     }
-    let seed = run.to_str().and_then(|text| text.parse().ok());
+
     // A number is a seed, unless a file has that name.
+    let seed = run.to_str().and_then(|text| text.parse().ok());
     if let Some(seed) = seed.filter(|_| !Path::new(run).exists()) {
         let world = World::expand(seed, world.options());
         let name = format!("seed {seed}");
         return Ok(console::replay(&world.scenario, Path::new(&name), *session));
     }
+
+    // Anything else is a scenario file.
     if *world != WorldArguments::default() {
         return Err(invalid(
             "`--profile`, `--servers` and `--minutes` are for a seed, not for a file: omit them",

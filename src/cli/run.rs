@@ -79,6 +79,8 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
             "standard input can be read only once: pass `-` for only one scenario",
         ));
     }
+
+    // Check all scenarios before running any, so that all mistakes are reported at once.
     let mut scenarios = Vec::new();
     let mut all_valid = true;
     for path in &files {
@@ -111,6 +113,7 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     if !all_valid {
         return Ok(ExitCode::from(2));
     }
+
     // A trace or a history belongs to one cluster.
     let records = [("--trace", &arguments.trace), ("--history", &arguments.history)];
     if scenarios.len() > 1
@@ -120,6 +123,8 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
         return Err(invalid(why));
     }
     let trace = arguments.trace.as_deref().map(Trace::create).transpose().map_err(invalid)?;
+
+    // Run every scenario, even after a failure. The exit code is the worst of theirs.
     let mut worst = 0;
     for (path, scenario) in &scenarios {
         let took = stopwatch();
@@ -140,6 +145,7 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
             };
         worst = worst.max(code);
     }
+
     if let Some(Err(error)) = trace.map(|mut trace| trace.flush()) {
         print_error(&format!("the trace is not complete: {error}"));
         worst = worst.max(1);
@@ -228,6 +234,7 @@ async fn run_on(
     let clock = cluster.clock();
     let screen = Rc::new(arguments.screen());
     let over = Rc::new(Cell::new(false));
+
     if arguments.verbose {
         let screen = screen.clone();
         let over = over.clone();
@@ -237,13 +244,16 @@ async fn run_on(
             }
         });
     }
+
     let mut runner = Runner::new(cluster, screen, clock_kind);
     let done = runner.run_scenario(scenario, path).await;
     let inside = Duration::from_nanos(clock.now().as_nanos());
     let history = arguments.history.as_ref().map(|path| (runner.history(), path));
-    // Do not print that the servers stop now: it is not part of the scenario.
+
+    // Silence the notices: the shutdown of the servers is not part of the scenario.
     over.set(true);
     runner.end().await;
+    // The history is written even if the scenario has failed.
     if let Some(((history, gaps), path)) = history {
         write_history(&history, gaps, path)?;
     }

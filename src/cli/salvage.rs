@@ -41,8 +41,8 @@ pub(crate) fn run(Arguments { old, new, cluster, .. }: &Arguments) -> Outcome {
     }
 }
 
-/// Salvages a directory beside itself, and then exchanges the two. A run that was interrupted at any
-/// step can be repeated.
+/// Salvages a data directory into a draft next to it, and then moves the draft into its place. A
+/// run that was interrupted at any step can be repeated.
 fn replace(data: &Path, cluster: Option<Uuid>) -> Outcome {
     let data = &PathBuf::from_iter(data.components());
     let draft = data.with_added_extension("salvage-in-progress");
@@ -55,6 +55,8 @@ fn replace(data: &Path, cluster: Option<Uuid>) -> Outcome {
         ),
     };
 
+    // An earlier run has moved the old directory aside. Finish its second rename if necessary.
+    // Otherwise accept the result only if it has the requested UUID.
     if aside.exists() {
         if !data.exists() && draft.exists() {
             rename(&draft, data).map_err(failed)?;
@@ -95,13 +97,15 @@ fn salvage(old: &Path, new: &Path, name: &Path, cluster: Option<Uuid>) -> Result
         salvage_damaged(&DataPath::real(old), &DataPath::real(new), cluster)
             .map_err(|error| failure_of("salvage", &error))?;
 
+    // Refuse an empty result, which would start a cluster without any data.
     if salvage.last.index == Index(0) && damage.lost_entries == 0 {
         let mut why = format!(
             "jangada salvage: {} has no data, like the directory of a server that has lost its disk: \
              run this command on the host of a server that still has its data",
             old.display()
         );
-        // A directory that was there before may have other files.
+        // Remove the result only if this command has created the directory. One that existed before
+        // may contain other files.
         if !is_own || fs::remove_dir_all(new).is_err() {
             why += &format!(". Do not start a server in {}", new.display());
         }

@@ -119,6 +119,7 @@ pub(crate) fn serve(Arguments { check, given }: Arguments) -> Outcome {
     let config = layers.and_then(|layers| Ok((layers.config()?, setting_warnings(&layers))));
     let standalone = config.as_ref().ok().filter(|(config, _)| is_standalone(config));
     let standalone_has_archive = standalone.map(|(config, _)| config.archive.is_some());
+
     let served = config.map_err(ServerError::Config).and_then(|(config, warnings)| {
         start_logging(&config.settings.log, config.settings.log_format);
         print_panics_after_log();
@@ -131,6 +132,8 @@ pub(crate) fn serve(Arguments { check, given }: Arguments) -> Outcome {
         {
             log::warn!("MINIO_DEFAULT_BUCKETS is ignored: list the buckets in JANGADA_BUCKETS");
         }
+
+        // `--check` stops short of serving.
         if check {
             given.warn_if_dependent_on_shell(&config);
             return config.check();
@@ -138,9 +141,12 @@ pub(crate) fn serve(Arguments { check, given }: Arguments) -> Outcome {
         if let Some(note) = super::DEBUG_BUILD_NOTE {
             log::info!("{note}");
         }
+        // A pipe can be read only once, so a reload reuses the settings that came from it.
         let for_good = given.file.as_deref().is_some_and(is_stream).then(|| config.clone());
         config.serve(move || for_good.clone().map_or_else(|| given.config(), Ok))
     });
+
+    // Flush the log first, so that an error is the last thing printed.
     log::logger().flush();
     let Err(error) = served else { return Ok(ExitCode::SUCCESS) };
     let message = standalone_has_archive
@@ -150,7 +156,7 @@ pub(crate) fn serve(Arguments { check, given }: Arguments) -> Outcome {
     Ok(ExitCode::from(error.exit_code()))
 }
 
-/// Replaces the message of an error that advises a server to join its cluster again, which a
+/// Returns another message for an error that advises the server to join its cluster again, which a
 /// standalone server cannot do.
 fn describe_standalone_loss(error: &ServerError, has_archive: bool) -> Option<String> {
     let (data, error) = match error {

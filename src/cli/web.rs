@@ -87,6 +87,7 @@ fn subject(arguments: &Arguments) -> Result<Subject, super::Failure> {
         let options = client::Options { endpoints, authority, token, ..Default::default() };
         return Subject::cluster(options).map_err(failed);
     }
+
     match &subject[..] {
         [] => Ok(Subject::default()),
         folders if !arguments.exam && folders.iter().any(|path| path.is_dir()) => {

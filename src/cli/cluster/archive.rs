@@ -71,10 +71,12 @@ impl Arguments {
         Ok(Some(setup))
     }
 
-    /// Gives the cluster on this machine its archive, from the next start of each server on. It is
-    /// founded only if the archive works.
+    /// Configures the archive of the local cluster. Each server uses it from its next start on. A
+    /// new cluster is bootstrapped only if the archive works.
     pub(super) fn turn_on(&self, dir: &Path, shape: Shape, program: &Path) -> Result {
         let Some(url) = self.archive.as_deref().map(jangada_text::trim) else { return Ok(()) };
+
+        // Never replace the cluster's key: its restore points cannot be read without it.
         let own = Some(dir.join(ARCHIVE_KEY)).filter(|it| it.exists());
         if let Some((own, given)) = own.as_ref().zip(self.archive_key.as_ref())
             && read(own)? != read(given)?
@@ -86,6 +88,8 @@ impl Arguments {
                 own.display()
             ));
         }
+
+        // Nothing is left to do if every server already uses this archive.
         let has_it = |server| {
             read_settings(server).is_ok_and(|it| it.archive.is_some_and(|it| it.url == url))
         };
@@ -93,6 +97,8 @@ impl Arguments {
         if own.is_some() && existing.as_ref().is_ok_and(|it| it.servers.iter().all(has_it)) {
             return Ok(());
         }
+
+        // Check access to the object store before anything is written.
         let mut files = Vec::new();
         if url != "off" {
             let (setup, opened) = Setup::prepare(url, own.or_else(|| self.given_key()))?;
@@ -107,6 +113,7 @@ impl Arguments {
             }
             files = setup.files;
         }
+
         // The access keys of the archived cluster work only with its secret.
         let secret = self.archive_key.as_ref().map(|key| key.with_file_name(layout::S3_SECRET));
         match secret {
@@ -119,6 +126,8 @@ impl Arguments {
             }
             _ => {}
         }
+
+        // Bootstrap the cluster if necessary, and save the secrets that it does not have yet.
         let folder = Folder::open_or_found(dir, Shape { s3: false, ..shape }, program)?;
         let _alone = lock(dir)?;
         for (name, text) in files.iter().filter(|(name, _)| !dir.join(name).exists()) {
@@ -127,6 +136,8 @@ impl Arguments {
                 say(advice(&dir.join(ARCHIVE_KEY)));
             }
         }
+
+        // Replace the two archive settings in each server's configuration file.
         let [url, key] = [url, &dir.join(ARCHIVE_KEY).to_string_lossy()].map(toml_string);
         folder.servers.iter().try_for_each(|server| {
             let path = server.config();
@@ -149,7 +160,7 @@ impl Arguments {
 }
 
 impl Setup {
-    /// Reads the key and the credentials as a server would. Without a key, it makes one.
+    /// Reads the key and the credentials as a server would. Generates a key if none is given.
     fn prepare(url: &str, key: Option<PathBuf>) -> Result<(Self, OpenArchive)> {
         let draft = tempfile::tempdir().map_err(at(&std::env::temp_dir()))?;
 
@@ -161,6 +172,8 @@ impl Setup {
             ArchiveSettings::new(url, key.unwrap_or_else(|| draft.path().join(ARCHIVE_KEY)));
         settings.credentials = std::env::var_os("JANGADA_ARCHIVE_CREDENTIALS").map(PathBuf::from);
         let opened = settings.open(&Environment::system(), true).map_err(|it| it.to_string())?;
+
+        // Warn if a credentials file overrides different values in the environment.
         let exported = Credentials::from_variables(|name| std::env::var(name).ok())
             .relative_to(Path::new(""))
             .to_string();
@@ -178,6 +191,7 @@ impl Setup {
                 file.display()
             ));
         }
+
         let mut files = vec![(ARCHIVE_KEY, read(&settings.key)?), (Credentials::FILE, used)];
         files.retain(|(_, text)| !text.is_empty());
         Ok((Self { url: url.to_owned(), files, saved_secret }, opened))

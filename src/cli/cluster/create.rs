@@ -104,6 +104,8 @@ pub(super) fn run(
                 .to_owned(),
         );
     }
+
+    // Plan the cluster. A standalone server keeps its UUID and its S3 port.
     let base = shape.port.unwrap_or(DEFAULT_PORT);
     let machines = machines(&arguments.hosts, base, shape.s3 || arguments.from.is_some())?;
     let standalone =
@@ -125,11 +127,15 @@ pub(super) fn run(
         archive,
         standalone,
     };
-    // A failure leaves nothing that would be in the way of the next attempt.
+
+    // Write into a temporary directory first, so that a failure leaves no files that would block
+    // the next attempt.
     fs::create_dir_all(dir).map_err(at(dir))?;
     let draft = tempfile::tempdir_in(dir).map_err(at(dir))?;
     plan.write(draft.path())?;
     publish(draft.path(), dir)?;
+
+    // Tell the operator what to do next, and what to watch out for.
     say(plan.instructions(dir));
     let s3 = plan.machines[0].address(&plan.machines[0].host, S3_PORT_OFFSET);
     for change in plan.standalone.iter().flat_map(|it| it.changes(&s3)) {
@@ -156,6 +162,8 @@ impl Plan<'_> {
             write(&dir.join(CLIENT), name, &(joined(self.machines.iter().map(url), ",") + "\n"))
         };
         endpoints(ENDPOINTS, scheme, 0)?;
+
+        // Each server gets the archive's files, and the operator keeps a copy for restores.
         if let Some(archive) = &self.archive {
             write(&dir.join(layout::ARCHIVE_FOLDER), archive::URL, &format!("{}\n", archive.url))?;
             for folder in self
@@ -167,6 +175,9 @@ impl Plan<'_> {
                 archive.files.iter().try_for_each(|(name, text)| write(&folder, name, text))?;
             }
         }
+
+        // Prefer the S3 secret of the standalone server or of the archived cluster to a new one, so
+        // that existing access keys keep working.
         let mut secret = self.standalone.as_ref().map(|it| it.s3_secret.clone());
         if let Some(archive) = self.archive.as_ref().filter(|_| secret.is_none()) {
             secret = archive.saved_s3_secret(self.s3)?;
@@ -182,11 +193,13 @@ impl Plan<'_> {
                 write(&dir.join(layout::ARCHIVE_FOLDER), layout::S3_SECRET, &secret)?;
             }
         }
+
         for machine in &self.machines {
             let folder = dir.join(machine.folder());
             let name = format!("{}.toml", machine.id.0);
             write(&folder, &name, &self.settings(machine))?;
         }
+
         if self.insecure { Ok(()) } else { self.write_secrets(dir) }
     }
 
@@ -194,6 +207,8 @@ impl Plan<'_> {
         let home = dir.join(AUTHORITY);
         let client = dir.join(CLIENT);
         let authority = Authority::create(&home, self.cluster).map_err(|it| it.to_string())?;
+
+        // Add tokens for administration and metrics to those of the standalone server, if any.
         let old_tokens = self.standalone.as_ref().and_then(|it| it.tokens.as_deref());
         old_tokens.map(|text| write(&home, TOKENS, text)).transpose()?;
         for (name, roles) in [("admin", "read,write,admin"), ("metrics", "metrics")] {
@@ -203,6 +218,9 @@ impl Plan<'_> {
             let token = token::generate(&unique, roles, &home.join(TOKENS))?;
             write(&client, &format!("{name}.token"), &format!("{token}\n"))?;
         }
+
+        // Clients get the CA's certificate. Each server also gets the token file, and a certificate
+        // and key of its own.
         let copy = |from: &Path, folder: &Path| {
             let name = from.file_name().unwrap_or_default().to_string_lossy();
             write(folder, &name, &fs::read_to_string(from).map_err(at(from))?)
@@ -216,7 +234,7 @@ impl Plan<'_> {
             for file in [&home.join(CA), &home.join(TOKENS), &own.certificate, &own.key] {
                 copy(file, &folder)?;
             }
-            // The originals would be in the way when the certificate is renewed.
+            // Remove the originals, which would block the renewal of the certificate.
             [own.certificate, own.key].iter().try_for_each(fs::remove_file).map_err(at(&home))?;
         }
         Ok(())
@@ -229,11 +247,14 @@ impl Plan<'_> {
         let [http, listen] = machine.addresses_at(machine.listening_host());
         let peer = |it: &Machine| toml_string(&format!("{}={}", it.id.0, it.addresses()[1]));
         let peers = joined(self.machines.iter().map(peer), ", ");
-        // A server alone has nobody to ask whether it has lost its disk.
+
+        // A single server has no peer to ask whether it has lost its disk, so it gets no
+        // `founders`.
         let founders = match self.machines.len() {
             1 => String::new(),
             count => format!("founders = [{}]  # never change this\n", joined(1..=count, ", ")),
         };
+
         let security = if self.insecure {
             "insecure = true\nhttp-open = true"
         } else {
@@ -247,6 +268,7 @@ impl Plan<'_> {
         let kept = self.standalone.as_ref().map(|it| it.kept_settings(self.archive.is_some()));
         let kept = kept.unwrap_or_default();
         let archive = self.archive.as_ref().map(archive::Setup::settings).unwrap_or_default();
+
         format!(
             "# `jangada serve --help` describes every setting.\n\
              id = {id}\n\
@@ -280,6 +302,8 @@ impl Plan<'_> {
                 archive::advice(&dir.join(layout::ARCHIVE_FOLDER).join(layout::ARCHIVE_KEY))
             }),
         );
+
+        // A standalone server already has its data and its host, so it only needs a restart.
         if self.standalone.is_some() {
             let jangada = own_name();
             let config = quote_path(&dir.join("1/1.toml"));
@@ -294,6 +318,7 @@ impl Plan<'_> {
             ]);
             return lines.join("\n");
         }
+
         if let [alone] = &self.machines[..] {
             let folder = alone.folder();
             let cluster = self.cluster;
@@ -307,6 +332,7 @@ impl Plan<'_> {
                 ),
             ]);
         }
+
         lines.push(
             "\nCopy each server's directory to its host. Start the server from the parent \
              directory with:"
@@ -318,6 +344,7 @@ impl Plan<'_> {
             let host = &machine.host;
             format!("  jangada serve --config {folder}/{id}.toml    # on {host}")
         }));
+
         let jangada = own_name();
         let client = quote_path(&dir.join(CLIENT));
         lines.extend([

@@ -256,15 +256,19 @@ pub(super) fn lock(path: &Path) -> Result<File> {
 
 fn found(path: &Path, shape: Shape, program: &Path) -> Result {
     remove_unfinished_founding(path)?;
+
     // The ports are checked before anything is written, so that the user can still choose another
     // --port.
     shape.numbers().flat_map(|number| shape.ports(number)).try_for_each(ensure_free)?;
     if shape.s3 {
         shape.numbers().try_for_each(|it| ensure_free(shape.ports(it)[0] + S3_PORT_OFFSET))?;
     }
+
+    // Mark the bootstrap as unfinished until all files are written.
     let cluster = Uuid::new_v4();
     let founding = path.join(FOUNDING);
     fs::write(&founding, format!("{cluster}\n")).map_err(at(&founding))?;
+
     let security = if shape.insecure {
         "insecure = true".to_owned()
     } else {
@@ -272,6 +276,8 @@ fn found(path: &Path, shape: Shape, program: &Path) -> Result {
         certify(&tls, cluster, shape).map_err(|error| error.to_string())?;
         format!("tls = {}", toml_string(&tls.to_string_lossy()))
     };
+
+    // Create each server's data directory and configuration file.
     let addresses = |number| shape.ports(number).map(|port| format!("127.0.0.1:{port}"));
     let peers: Vec<_> = shape.numbers().map(|it| format!("{it}={}", addresses(it)[1])).collect();
     let voters = joined(shape.numbers(), ",");
@@ -292,7 +298,9 @@ fn found(path: &Path, shape: Shape, program: &Path) -> Result {
     if shape.s3 {
         turn_on_s3(path, &shape.numbers().map(server).collect::<Vec<_>>())?;
     }
-    // If a power failure undid this, the next start would take the data for an unfinished founding.
+
+    // Mark the bootstrap as complete, durably. If a power failure undid the rename, the next start
+    // would mistake the data for an unfinished bootstrap.
     let renamed = sync(&founding).and_then(|()| fs::rename(&founding, path.join(FOUNDED)));
     renamed.and_then(|()| sync(path)).map_err(at(path))?;
     say(format_args!("bootstrapped cluster {cluster} with servers {voters} in {}", path.display()));

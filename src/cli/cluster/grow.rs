@@ -49,7 +49,7 @@ impl Arguments {
         Self { host: new.address(&new.host, 0), id: Some(new.id), wait, token_file: None }
     }
 
-    /// Makes the new machine's server a voter, in place of `old` if that is given.
+    /// Makes the server on the new host a voter, in place of `old` if that is given.
     pub(super) async fn run(&self, dir: &Path, shape: Shape, old: Option<u64>) -> Result {
         if shape.servers.is_some() || shape.port.is_some() || shape.insecure || shape.s3 {
             return Err(
@@ -58,9 +58,12 @@ impl Arguments {
                     .to_owned(),
             );
         }
+
         let folders = Template::all(dir)?;
         let token_file = self.token_file.as_deref();
         let client = client_of(dir, token_file, folders.last().map(|it| &it.machine))?;
+
+        // Lock the directory, so that only one command at a time adds a server.
         let turn = File::open(dir).map_err(at(dir))?;
         if let Err(TryLockError::WouldBlock) = turn.try_lock() {
             return Err(
@@ -68,6 +71,9 @@ impl Arguments {
                     .to_owned(),
             );
         }
+
+        // Check the cluster before anything is written: it needs a leader and servers that are
+        // recent enough, and the token needs the role `admin`.
         let status = client.status().await.map_err(|it| it.to_string())?;
         if status.leader.is_none() {
             return Err(
@@ -75,14 +81,14 @@ impl Arguments {
                     .to_owned(),
             );
         }
-        // Servers that are too old, and a token without the role `admin`, are noticed before
-        // anything is written.
         client.checkup().await.map_err(|it| it.to_string())?;
         if let Err(error) = client.tokens().await
             && error.code() == "forbidden"
         {
             return Err(error.to_string());
         }
+
+        // Write the new server's directory, and wait until that server runs and votes.
         let new = self.prepare(dir, &folders, &status, old)?;
         if membership(&status, new.id.0).is_none() {
             let id = new.id.0;
@@ -96,6 +102,8 @@ impl Arguments {
         let client = client_of(dir, token_file, Some(&new))?;
         Procedure::new(&client, PROCEDURE).begin().await;
         self.wait_for_vote(&client, &new, old).await?;
+
+        // Point clients at the new server, and retire the directories of servers that have left.
         let announced = read_urls(&dir.join(CLIENT).join(ENDPOINTS))?;
         let has_left = |it: &&Machine| {
             Some(it.id.0) == old
@@ -107,7 +115,8 @@ impl Arguments {
         update_endpoints(dir, &new, &former)?;
         // The first client may only know a server that has just been removed.
         let remaining = client_of(dir, token_file, None)?;
-        // A repeated command finds no former directory, and so does not revive a dismissed finding.
+        // A repeated command finds the old server's directory already retired, and so does not
+        // raise a dismissed finding again.
         if let Some(old) = old.filter(|old| former.iter().any(|it| it.id.0 == *old)) {
             warn_of(record_exposure(&remaining, old).await);
         }
@@ -120,6 +129,7 @@ impl Arguments {
                 "moved {from} to {to}; a server that still runs from the old path will exit"
             ));
         }
+
         say(format_args!(
             "{} votes now, and has been added to the endpoints in {}",
             new.id,
@@ -131,15 +141,17 @@ impl Arguments {
                  wipe its copy of the data"
             ));
         }
+
+        // Finish the procedure, and warn of the problems that remain.
         Procedure::new(&remaining, PROCEDURE).finish().await;
         let findings = remaining.diagnose().await.unwrap_or_default();
-        // These are to be expected just after a change.
+        // These findings are expected just after a membership change.
         let expected = ["not_ready", "not_member", "changing", "secrets_exposed"];
         warn_of(findings.into_iter().filter(|it| !expected.contains(&it.code)));
         Ok(())
     }
 
-    /// Returns the new server. Writes its folder, unless an earlier run has.
+    /// Returns the new server. Writes its directory, unless an earlier run has done so.
     fn prepare(
         &self,
         dir: &Path,
@@ -158,17 +170,21 @@ impl Arguments {
         })?;
         let base = template.machine.base_port();
         let numbered = |id: u64| Machine::parse(&self.host, id as u16, base);
+
+        // A replacement is still due while the old server is a voter or is joining.
         let old_is_due = old.is_some_and(|old| {
             matches!(membership(status, old), Some(Membership::Voter | Membership::Joining))
         });
         if old_is_due {
             Client::check_replacement(status, old).map_err(|it| it.to_string())?;
         }
+
+        // Resume an interrupted run if it has left a directory for this host.
         let announced = read_urls(&dir.join(CLIENT).join(ENDPOINTS))?;
         let is_of_earlier_run = |it: &&Template| {
             let id = it.machine.id;
-            // The earlier run was complete if clients were told. Its server may have died or left
-            // since.
+            // An earlier run is complete once its server is in the clients' endpoints. That server
+            // may have died or left since.
             let is_over = is_among(&it.machine, &announced)
                 && !status.members.iter().any(|member| member.id == id.0 && member.connected);
             let is_founder = jangada_text::list(&it.founders()).any(|it| it.parse() == Ok(id.0));
@@ -196,6 +212,8 @@ impl Arguments {
             }
             _ => {}
         }
+
+        // Otherwise choose an ID that no server has had. The default follows the highest used ID.
         let next = (1..=ServerId::MAX_NUMBER).rfind(is_used).unwrap_or(0) + 1;
         let new = numbered(self.id.map_or(next, |id| id.0))?;
         if is_used(&new.id.0) || new.id.0 > ServerId::MAX_NUMBER {
@@ -205,6 +223,7 @@ impl Arguments {
                 new.id.0
             ));
         }
+
         self.check_place(&new, status, old)?;
         let peers =
             status.members.iter().filter_map(|it| Some(format!("{}={}", it.id, it.peer.as_ref()?)));
@@ -212,14 +231,15 @@ impl Arguments {
         Ok(new)
     }
 
-    /// Refuses a host that does not exist, or has a server already. With a port, sharing it is
-    /// meant.
+    /// Refuses a host that cannot be resolved or reached, or that already has a server. An explicit
+    /// port means that the operator intends to share the host.
     fn check_place(&self, new: &Machine, status: &Status, old: Option<u64>) -> Result {
         let host = &new.host;
         let has_port = self.host.ends_with(&format!(":{}", new.http));
         (host.as_str(), 0).to_socket_addrs().map_err(|error| {
             format!("cannot resolve the host `{host}`: {error}; check its spelling and DNS")
         })?;
+
         let is_loopback = |host: &str| {
             host == "localhost" || host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback())
         };
@@ -235,6 +255,9 @@ impl Arguments {
                  address by which they reach the new host"
             ));
         }
+
+        // A server that is being replaced may share its host with the new one, and its addresses
+        // too once it is disconnected.
         for member in status.members.iter().filter(|it| Some(it.id) != old || it.connected) {
             let mut addresses = member.http.iter().chain(&member.peer);
             let may_share = has_port || Some(member.id) == old;
@@ -278,8 +301,8 @@ impl Arguments {
     }
 }
 
-/// Returns a client with the files in `dir`. It also knows the `newest` server, which may come to
-/// be the only one.
+/// Returns a client that is configured from the files in `dir`. If they list only one endpoint, the
+/// client also gets that of the `newest` server, which may become the only member.
 pub(in crate::cli) fn client_of(
     dir: &Path,
     token_file: Option<&Path>,
@@ -293,6 +316,7 @@ pub(in crate::cli) fn client_of(
             dir.display()
         )
     })?;
+
     let mut urls = read_urls(&endpoints)?;
     urls.extend(
         newest
@@ -304,6 +328,7 @@ pub(in crate::cli) fn client_of(
         .into_iter()
         .map(|url| url.parse().map_err(|why| format!("{why}")))
         .collect::<Result<_>>()?;
+
     let token =
         read_token(token_file.map(Path::to_owned).or_else(|| existing("admin.token")).as_deref())
             .map_err(|it| it.to_string())?;

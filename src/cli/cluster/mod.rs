@@ -137,9 +137,12 @@ impl Arguments {
                  another --dir"
             ));
         }
+
         let shape =
             Shape { servers: self.count, port: self.port, insecure: self.insecure, s3: self.s3 };
         let open = || Folder::open(&dir, shape);
+
+        // Set up the archive first, because servers read their settings when they start.
         if matches!(self.verb, Verb::Up) && self.archiving.archive.is_some() {
             processes::ensure_not_up(&dir)?;
         }
@@ -154,6 +157,7 @@ impl Arguments {
             }
             _ => {}
         }
+
         match &self.verb {
             Verb::Up => processes::up(&dir, shape, &self.program()?, &self.next_steps(&dir)),
             Verb::Down => open().map(|folder| processes::down(&folder)),
@@ -170,8 +174,8 @@ impl Arguments {
             Verb::Env => match create::client_variables(&dir)? {
                 Some(variables) => print_exports(&variables),
                 None => {
-                    // The endpoints are printed first: getting the S3 key may fail, and the
-                    // commands that mend that need them.
+                    // Print the endpoints first: getting the S3 key may fail, and the commands that
+                    // fix that failure need the endpoints.
                     let folder = open()?;
                     print_exports(&[("JANGADA_ENDPOINTS", folder.endpoints()?)])?;
                     print_exports(&archive::variables(&folder))?;

@@ -18,23 +18,29 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How many changes of role may wait for a terminal that is blocked. Later ones are not shown.
 const MAX_WAITING: usize = 1024;
 
-/// Founds the cluster unless another terminal has, and runs one of its servers.
+/// Bootstraps the cluster unless another terminal has done so, and runs one of its servers.
 pub(super) fn run(dir: &Path, shape: Shape, program: &Path, number: &str) -> Result {
+    // Reject an invalid server number before a cluster is bootstrapped for it.
     if !Folder::exists(dir) {
         let ids: Vec<_> = shape.numbers().map(|number| ServerId(number.into())).collect();
         position(number, &ids)?;
     }
     let folder = Folder::open_or_found(dir, shape, program)?;
     let config = folder.config(folder.server(number)?)?;
+
+    // Role changes reach the loop below through a channel, so printing never blocks the server.
     let mut narrator = Narrator { id: config.settings.id, last: None };
     let (changed, mut changes) = mpsc::channel(MAX_WAITING);
     let on_role = move |role, term, leader| _ = changed.try_send((role, term, leader));
+
     jangada::client::run(async {
         let catch = |kind| signal(kind).map_err(|error| format!("cannot handle signals: {error}"));
         let server = Server::start_observed(config, on_role).map_err(|error| error.to_string())?;
         let mut interrupt = catch(SignalKind::interrupt())?;
         let mut terminate = catch(SignalKind::terminate())?;
         say(format_args!("{} listens at http://{}", narrator.id, server.http_address()));
+
+        // Narrate role changes until a signal arrives or the server ends.
         loop {
             tokio::select! {
                 Some((role, term, leader)) = changes.recv() => {

@@ -108,12 +108,14 @@ impl<'a> Process<'a> {
     }
 }
 
-/// Starts all servers, and stops them at a signal. Returns also when `down` has stopped them.
+/// Starts all servers, and stops them when a signal arrives. Also returns once `down` has stopped
+/// them.
 pub(super) fn up(dir: &Path, shape: Shape, program: &Path, next_steps: &str) -> Result {
     let folder = Folder::open_or_found(dir, shape, program)?;
     let claim = claim(&dir.join(UP))?;
     let is_claimed = || claim.metadata().is_ok_and(|file| file.nlink() > 0);
     let mut all: Vec<_> = folder.servers.iter().map(Process::new).collect();
+
     client::run(async {
         let ended = end_signal().map_err(|error| format!("cannot handle signals: {error}"))?;
         let run = async {
@@ -121,8 +123,9 @@ pub(super) fn up(dir: &Path, shape: Shape, program: &Path, next_steps: &str) -> 
             for process in &mut all {
                 process.wait_until_serving().await?;
             }
-            // The S3 key is made now, so that `env` has it even while servers are down. If that
-            // fails, the servers still have to run: the cure may be to raise their feature level.
+
+            // Create the S3 key now, so that `env` has it even while servers are down. If that
+            // fails, the servers must still run: the fix may be to raise their feature level.
             if let Err(why) = s3::variables(&folder).await {
                 print_error(&why);
             }
@@ -131,6 +134,8 @@ pub(super) fn up(dir: &Path, shape: Shape, program: &Path, next_steps: &str) -> 
             }
             crate::cli::note_debug_build();
             say(format_args!("up; Ctrl+C ends it. In another terminal:{next_steps}"));
+
+            // Wait until the file `up` is deleted.
             while is_claimed() {
                 // This collects the exit status of servers that have ended, which would otherwise
                 // stay as zombies.
@@ -141,6 +146,7 @@ pub(super) fn up(dir: &Path, shape: Shape, program: &Path, next_steps: &str) -> 
             }
             Ok(())
         };
+
         let outcome = tokio::select! {
             outcome = run => outcome,
             () = ended => {
@@ -148,6 +154,7 @@ pub(super) fn up(dir: &Path, shape: Shape, program: &Path, next_steps: &str) -> 
                 Ok(())
             }
         };
+
         if is_claimed() {
             stop(&folder, &mut all).await;
         } else {

@@ -117,6 +117,7 @@ impl Arguments {
             );
         }
 
+        // Assemble the directory as a draft, so that a failure leaves no partial result.
         fs::create_dir_all(new).map_err(at(new))?;
         let draft = tempfile::tempdir_in(new).map_err(at(new))?;
         let [home, client] = [AUTHORITY, CLIENT].map(|it| draft.path().join(it));
@@ -127,6 +128,9 @@ impl Arguments {
                 &draft.path().join(layout::ARCHIVE_FOLDER),
             )?;
         }
+
+        // The survivor becomes the only endpoint. With TLS, the new cluster gets a new CA but keeps
+        // the survivor's tokens.
         let lost: Vec<_> = folders.iter().map(|it| &it.machine).collect();
         update_endpoints(draft.path(), &template.machine, &lost)?;
         if template.setting("tls").is_some() {
@@ -134,6 +138,7 @@ impl Arguments {
             copy_if_present(&home.join(CA), &client)?;
             copy_if_present(&old.join(template.machine.folder()).join(TOKENS), &home)?;
         }
+
         template.write_survivor(draft.path(), cluster)?;
         publish(draft.path(), new)?;
         Ok(cluster)

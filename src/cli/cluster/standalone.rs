@@ -57,6 +57,8 @@ impl Standalone {
                     .to_owned(),
             );
         }
+
+        // The data directory must belong to server 1, with no other members.
         let found = jangada::storage::inspect(data, |_| {}).map_err(|it| it.to_string())?;
         if found.identity.server != ServerId(1) || found.summary.members().len() > 1 {
             return Err(format!(
@@ -65,6 +67,8 @@ impl Standalone {
                 quote_path(data)
             ));
         }
+
+        // Read the secrets from the files that the server's recorded settings name.
         let settings = read_settings(data)?;
         let read = |name, file: &Path| {
             jangada_text::read(file, Tokens::MAX_FILE_BYTES).map_err(|error| {
@@ -77,6 +81,7 @@ impl Standalone {
         let s3_secret = read("s3-secret", &secret)?;
         let tokens = settings.get("tokens").map(|file| read("tokens", Path::new(file)));
         let tokens = tokens.transpose()?;
+
         let data = data.canonicalize().map_err(at(data))?;
         Ok(Self { data, cluster: found.identity.cluster, s3_secret, tokens, settings })
     }

@@ -138,8 +138,8 @@ impl Template {
         Ok(())
     }
 
-    /// Writes the files for TLS into the new server's `folder`, if this server has them. The
-    /// certificate gets the further names of this one, such as that of a load balancer.
+    /// Writes the TLS files into the new server's `folder`, if the template server uses TLS. The
+    /// certificate inherits the template's additional names, such as that of a load balancer.
     fn certify(
         &self,
         home: &Path,
@@ -157,7 +157,9 @@ impl Template {
             )
             .into());
         }
+
         let authority = Authority::open(home)?;
+
         let id = self.machine.id.0;
         let own = CertificateInfo::of_file(&self.folder.join(format!("server{id}.pem")))?;
         let is_further = |host: &&String| {
@@ -165,6 +167,8 @@ impl Template {
         };
         let further = own[0].names.iter().filter(is_further);
         let hosts: Vec<_> = [&new.host].into_iter().chain(further).cloned().collect();
+
+        // Refuse a CA that belongs to another cluster than the new server's settings name.
         let written = Self::read(new.id.0 as u16, &folder.join(format!("{}.toml", new.id.0)))?;
         if written.setting("cluster") != Some(&authority.cluster().to_string()) {
             return Err(format!(
@@ -173,6 +177,7 @@ impl Template {
             )
             .into());
         }
+
         let (certificate, key) =
             authority.certify(&Role::Server(new.id), &hosts, Validity::default(), None)?;
         write(folder, CA, &fs::read_to_string(home.join(CA)).map_err(at(home))?)?;

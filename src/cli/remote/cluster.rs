@@ -82,6 +82,9 @@ impl ClientCommand for Status {
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let (all, levels, checkups) =
             tokio::join!(client.statuses(), client.levels(), client.checkups());
+
+        // Take the warnings, the archive's status and the free space from the checkups. If no
+        // endpoint reports the archive, ask the leader, which may not be among them.
         let checkups = checkups.iter().filter_map(|(_, checkup)| checkup.as_ref().ok());
         let mut warnings = checkups.clone().flat_map(|it| &it.warnings);
         let missing_data = warnings.find(|it| it.starts_with(DATA_MISSING));
@@ -100,17 +103,19 @@ impl ClientCommand for Status {
             .max_by_key(|(it, _)| it.status.term);
         let free: BTreeMap<_, _> =
             checkups.filter_map(|it| Some((it.status.id, it.disk.free_bytes?))).collect();
+
         let answers: Vec<_> = all.iter().filter_map(|(_, status)| status.as_ref().ok()).collect();
         let known = |address: &str| {
             answers.iter().flat_map(|it| &it.members).any(|member| is_at(member, address))
         };
-        // Nothing need run at a default endpoint, or another program may.
+        // A default endpoint may have no server, or belong to another program.
         let is_worth_reporting = |address: &str, error: &Error| {
             let refuses_token = matches!(error.code(), "unauthorized" | "forbidden");
             !screen.uses_default_endpoints()
                 || known(address)
                 || refuses_token && answers.is_empty()
         };
+
         // A server that was removed while it was down still believes it is a member, and knows no
         // leader. So prefer the configuration of the latest term, with a leader, from the leader
         // itself.
@@ -118,11 +123,14 @@ impl ClientCommand for Status {
             .iter()
             .max_by_key(|it| (it.term, it.leader.is_some(), it.leader == Some(it.id)));
         let current = latest.map_or(&[][..], |it| it.members.as_slice());
+
         let mut rows = Vec::new();
         let mut entries = Vec::new();
         let mut failed = None;
         let mut silent: BTreeSet<u64> = BTreeSet::new();
         let mut has_machines = false;
+
+        // Look up the public buckets. Without a leader, only a stale read can succeed.
         let has_settings = levels
             .iter()
             .filter_map(|(_, level)| level.as_ref().ok())
@@ -134,6 +142,8 @@ impl ClientCommand for Status {
         } else {
             Ok(BTreeMap::new())
         };
+
+        // Build a table row and a JSON entry for each endpoint.
         for ((endpoint, status), (_, level)) in all.iter().zip(levels) {
             let address = endpoint.to_string();
             let (level, machine) = level.ok().map(|it| (it.level, it.machine)).unzip();
@@ -146,7 +156,7 @@ impl ClientCommand for Status {
                         Ok(public) => entry["public"] = json!(public),
                         Err(error) => entry["public_error"] = error.to_string().into(),
                     }
-                    // Feature levels say nothing about another machine.
+                    // Feature levels do not apply to a custom state machine, so show its name.
                     let mut runs = level.map(|level| level.to_string());
                     if let Some(name) = machine.flatten() {
                         runs = Some(name.escape_debug().to_string());
@@ -175,6 +185,7 @@ impl ClientCommand for Status {
                 Err(_) => {}
             }
         }
+
         // Members that were added later may be missing from the endpoints. Only a request
         // would show whether they speak HTTPS, so their addresses have no scheme.
         for member in current.iter().filter(|it| answers.iter().all(|status| status.id != it.id)) {
@@ -183,6 +194,7 @@ impl ClientCommand for Status {
                 rows.push(row_without_status(format!("S{}", member.id), "not asked", address));
             }
         }
+
         if screen.is_json() {
             screen.print_json(&entries)?;
         } else if !rows.is_empty() {
@@ -209,8 +221,11 @@ impl ClientCommand for Status {
                 )?;
             }
         }
+
+        // If any server has responded, the cluster's problems decide the exit code.
         if !answers.is_empty() {
-            // This is no failure, because a script that restores the data first waits for `status`.
+            // Missing data is only a warning, because a script that restores the data first waits
+            // for `status` to succeed.
             if let Some(warning) = missing_data {
                 print_error(&format!("jangada: warning: {warning}"));
             }
@@ -224,6 +239,7 @@ impl ClientCommand for Status {
                 Err(Failure::AlreadyReported(UNAVAILABLE))
             };
         }
+
         if screen.uses_default_endpoints() && failed.is_none() {
             screen.say(
                 "jangada: no server responds at http://127.0.0.1:3001 to 3005, the default \
@@ -277,6 +293,7 @@ fn troubles(
     silent: &BTreeSet<u64>,
 ) -> Vec<String> {
     let mut troubles = Vec::new();
+
     // Usually both servers of a pair report the same refusal: print it once.
     let mut pairs = BTreeSet::new();
     for status in answers {
@@ -290,10 +307,14 @@ fn troubles(
             }
         }
     }
+
     for status in answers.iter().filter(|status| status.disk_full) {
         let id = status.id;
         troubles.push(format!("the disk of S{id} is full: delete files, or enlarge it"));
     }
+
+    // Find the members that are unreachable. A refused connection counts as contact, since it was
+    // reported above.
     let reaches = |status: &jangada::client::Status, id: u64| {
         let mut members = status.members.iter();
         members.any(|member| member.id == id && (member.connected || member.refusal.is_some()))
@@ -317,6 +338,7 @@ fn troubles(
             ));
         }
     }
+
     if answers.iter().all(|it| it.leader.is_none()) {
         troubles.push("there is no leader".to_owned());
     }

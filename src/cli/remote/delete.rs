@@ -35,7 +35,7 @@ pub(crate) struct Rm {
 
 impl Rm {
     async fn delete_folders(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
-        // One of the folders may contain another.
+        // List the files into one map, because one of the folders may contain another.
         let mut found = BTreeMap::new();
         let mut failed = None;
         for name in &self.names {
@@ -52,6 +52,7 @@ impl Rm {
             }
         }
 
+        // Keep the markers of buckets, and point out a bucket that will end with its last file.
         let buckets = self.emptied_buckets(client).await?;
         let mut notes = Vec::new();
         for bucket in buckets {
@@ -69,7 +70,8 @@ impl Rm {
         }
 
         let report = Report::of_count(screen, "deleted", "");
-        // The marker of a folder, which has its mode, goes after what is in it.
+        // Skip locks. Delete in reverse order, so that a folder's marker, which holds its mode, is
+        // deleted after the folder's contents.
         let (locks, files): (Vec<_>, Vec<_>) =
             found.values().rev().partition(|it| it.ttl_ms.is_some());
         for lock in locks.iter() {

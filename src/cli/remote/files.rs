@@ -138,15 +138,18 @@ impl ClientCommand for Ls {
         if let Some(path) = self.prefix.strip_prefix("s3://") {
             screen.say(format!("a bucket is a top-level folder: write `{path}` without `s3://`"));
         }
+
         let mut list = if self.one_level {
             client.list_level(&self.prefix, self.reads.consistency())
         } else {
             client.list(&self.prefix, self.reads.consistency())
         };
+
         let mut out = screen.out();
         let mut first = true;
         let json = screen.is_json() && !self.names;
         while let Some(ListPage { files, folders, .. }) = list.next_page().await? {
+            // Merge the page's folders and files into one list, sorted by name.
             let files = files.iter().map(|details| (&details.file.name, Some(details)));
             let mut entries: Vec<_> =
                 folders.iter().map(|name| (name, None)).chain(files).collect();
@@ -173,6 +176,7 @@ impl ClientCommand for Ls {
                 first = false;
             }
         }
+
         if json {
             writeln!(out, "{}]", if first { "[" } else { "\n" })?;
         }
@@ -240,6 +244,7 @@ impl ClientCommand for Mv {
     }
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
+        // Two names that end in `/` are folders.
         if let (Some(old), Some(new)) = (self.old.strip_suffix('/'), self.new.strip_suffix('/')) {
             let index = rename_folder(client, old, new).await?;
             let summary = json!({ "from": self.old, "name": self.new, "index": index });
@@ -247,6 +252,7 @@ impl ClientCommand for Mv {
             report_ended_buckets(client, screen, &[&self.old]).await;
             return Ok(());
         }
+
         let condition = self.condition.precondition();
         let renamed = if self.replace {
             client.rename_over(&self.old, &self.new, condition).await
@@ -269,6 +275,7 @@ impl ClientCommand for Mv {
                 return Err(error.into());
             }
         };
+
         let revision = done.revision;
         screen.show(&done, format!("{} is now {}, revision {revision}", self.old, self.new))?;
         report_ended_buckets(client, screen, &[&self.old]).await;
@@ -276,7 +283,8 @@ impl ClientCommand for Mv {
     }
 }
 
-/// Renames a folder, unless a lock is in it: its holder would lose it, and another could take it.
+/// Renames a folder, unless it contains a lock. The holder would lose that lock, and another client
+/// could acquire it.
 async fn rename_folder(client: &Client, old: &str, new: &str) -> Result<u64, Error> {
     let prefix = format!("{old}/");
     let mut files = Vec::new();
@@ -297,11 +305,14 @@ async fn rename_folder(client: &Client, old: &str, new: &str) -> Result<u64, Err
             lock.file.name
         )));
     }
+
     let refusal = match client.rename_folder(old, new).await {
         Err(error) if error.code() == "name_exists" => error,
         renamed => return renamed,
     };
-    // If both folders have a marker, that of the destination stays.
+
+    // The destination is taken. If both folders have a marker, keep that of the destination: delete
+    // the source's marker, and try again.
     let Some(marker) = files.first().filter(|it| it.file.name == prefix && it.file.size == 0)
     else {
         return Err(refusal);
@@ -313,6 +324,8 @@ async fn rename_folder(client: &Client, old: &str, new: &str) -> Result<u64, Err
     }
     client.delete(&prefix, Precondition::Version(marker.file.uuid, marker.file.revision)).await?;
     let renamed = client.rename_folder(old, new).await;
+
+    // Put the marker back if the second attempt has failed too.
     if renamed.is_err() {
         let mut options = PutOptions::default();
         options.attributes = marker.attributes.clone();
@@ -334,6 +347,7 @@ impl ClientCommand for Stat {
             screen.print_json(&stat)?;
             return Ok(());
         }
+
         let expires = buckets::expiry_of(client, &stat).await.filter(|_| self.at.is_none());
         let file = stat.file;
         let mut out = screen.out();
@@ -345,6 +359,8 @@ impl ClientCommand for Stat {
         writeln!(out, "revision  {}", file.revision)?;
         writeln!(out, "version   {}", file.version())?;
         writeln!(out, "index     {}", file.index)?;
+
+        // Print only those attributes that the file has.
         let attributes = stat.attributes;
         let tags =
             attributes.tags().into_iter().map(|(key, value)| ("tag", format!("{key}={value}")));

@@ -46,17 +46,20 @@ impl ClientCommand for Limits {
         };
         self.file_size.inspect(|it| warn_if_tight("file-size", *it, 0));
         self.store_size.inspect(|it| warn_if_tight("store-size", *it, limits.used_bytes));
-        // A server of an older version has no checkup.
+
+        // Find the disk with the least free space. A server of an older version has no checkup.
         let room = client
             .checkup()
             .await
             .ok()
             .and_then(|it| it.room.into_iter().min_by_key(|(_, bytes)| *bytes));
+
         if screen.is_json() {
             let mut all = json!(limits);
             all["free_bytes"] = room.map(|(_, bytes)| bytes).into();
             return Ok(screen.print_json(&all)?);
         }
+
         let size = |bytes| ByteSize(bytes).to_string();
         let rows = vec![
             vec!["file-size".to_owned(), size(limits.file_bytes), "-".to_owned()],

@@ -254,12 +254,14 @@ impl<T: ClientCommand> WithOptions<T> {
                  use a file for the other arguments";
             return Err(Failure::Usage(reason.to_owned()));
         }
+
         let options = if self.command.uses_cluster() {
             self.options.client()?
         } else {
             options::default_client()
         };
         self.command.prepare()?;
+
         jangada::client::run(async {
             let client = Client::new(options)?.waiting_for_servers(self.options.has_timeout());
             let client = match fence {
@@ -267,6 +269,7 @@ impl<T: ClientCommand> WithOptions<T> {
                 None => client,
             };
             let screen = Screen::new(&self.options);
+
             let run = async {
                 let done = self.command.run(&client, &screen).await;
                 // A command for many files may have written some, although it has failed.
@@ -277,6 +280,9 @@ impl<T: ClientCommand> WithOptions<T> {
                 }
                 self.command.names().report(&client, done).await
             };
+
+            // Run the command until it ends or a signal interrupts it. The last two branches only
+            // print, and never complete.
             tokio::select! {
                 done = run => done,
                 signal = options::signal(), if !self.command.handles_signals() => {

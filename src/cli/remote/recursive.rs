@@ -74,6 +74,8 @@ impl Tree {
             ..Settings::default()
         };
         let report = Report::of_count(screen, "stored", &self.prefix);
+
+        // List the destination. If that fails, no file is tried.
         let dest = match stored.list(self.links, |_| false).await {
             // A token may write without the right to read.
             Err(error) if error.code() == "forbidden" => {

@@ -151,6 +151,7 @@ impl ClientCommand for Put {
     fn prepare(&mut self) -> Result<(), Failure> {
         let path = &self.source.path;
         let standard = self.source.path == Path::new(STANDARD);
+
         if self.recursive && standard {
             let reason = "-r needs a directory, not standard input: omit -r, or name a directory";
             return Err(Failure::Usage(reason.to_owned()));
@@ -166,7 +167,9 @@ impl ClientCommand for Put {
                 format!("{} is a directory: use -r to store the files in it", path.display());
             return Err(Failure::Usage(reason));
         }
-        // With `-r`, all files are stored below the name anyway.
+
+        // Without a name, or with that of a folder, append the local file's name. With `-r`, all
+        // files are stored below the given name anyway.
         let is_folder = |name: &String| name.ends_with('/') && !self.recursive;
         if self.name.as_ref().is_none_or(is_folder) {
             let folder = self.name.as_deref().unwrap_or_default();
@@ -187,6 +190,7 @@ impl ClientCommand for Put {
             })?;
             self.name = Some(format!("{folder}{text}"));
         }
+
         if self.recursive {
             let name = self.name.as_deref().unwrap_or_default();
             self.tree = Some(Tree::read(&self.source.path, name, self.preserve, self.links)?);
@@ -308,6 +312,7 @@ impl ClientCommand for Get {
             let Self { name, preserve, links, .. } = self;
             return recursive::get(client, screen, name, reads, dest, *preserve, *links).await;
         }
+
         if self.name.ends_with('/') && !self.only_prints() {
             // The folder's marker may exist as a file, but is not what the user means.
             let absent = nothing_below(&self.name);
@@ -320,6 +325,8 @@ impl ClientCommand for Get {
             .await
             .into());
         }
+
+        // Choose the local path. In a directory, the file gets the last part of its name.
         let last = self.name.rsplit('/').next().unwrap_or(&self.name);
         let is_folder = |dest: &&Path| dest.as_os_str().as_bytes().ends_with(b"/");
         let into = self.dest.as_deref().filter(is_folder);
@@ -331,6 +338,8 @@ impl ClientCommand for Get {
             Some(dest) => dest.clone(),
             None => PathBuf::from(last),
         };
+
+        // Start the download first, so that no directory is created for a file that does not exist.
         let mut download = match client.read(&self.name, self.part.reading()).await {
             Ok(download) => download,
             Err(error) => {
@@ -347,6 +356,7 @@ impl ClientCommand for Get {
         let saved = save(&mut download, &dest, self.preserve, |length| bar.inc(length)).await;
         bar.finish_and_clear();
         saved?;
+
         let length = download.length();
         let hash = download.hash();
         // The name of a local file need not be UTF-8.

@@ -61,6 +61,8 @@ impl Upgrade {
     ) -> Result<(), Failure> {
         let MachineVersions { machine, in_force, members, .. } = versions;
         let newest = members.iter().filter_map(|it| it.version).fold(*in_force, u32::max);
+
+        // Raise the version. That should also raise an outdated edition, so check that it has.
         if self.raise {
             if self.to.is_none() && members.iter().all(|it| it.version.is_none()) {
                 let why = "no node reports the version of its binary, so nothing was raised. The \
@@ -83,11 +85,13 @@ impl Upgrade {
             let message = format!("version {version} of `{machine}` is active");
             return Ok(screen.show(&json!({ "machine": machine, "in_force": version }), message)?);
         }
+
         if screen.is_json() {
             let mut all = json!(cluster);
             all["versions"] = json!(versions);
             return Ok(screen.print_json(&all)?);
         }
+
         let row = |it: &MemberVersion| {
             vec![
                 format!("S{}", it.id),
@@ -95,6 +99,8 @@ impl Upgrade {
             ]
         };
         screen.print_table(&["NODE", "VERSION"], members.iter().map(row).collect())?;
+
+        // Say whether the version can be raised, and which members prevent that.
         let obstacle = |MemberVersion { id, version, .. }: &MemberVersion| match version {
             None => Some(format!("S{id} does not serve")),
             Some(own) => (*own < newest).then(|| format!("S{id} runs version {own}")),

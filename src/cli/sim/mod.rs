@@ -71,6 +71,8 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     let Arguments { seeds, world, whole, .. } = arguments;
     let options = world.options();
     whole.check_selection(seeds).map_err(invalid)?;
+
+    // `--print` shows what each seed expands to, and runs nothing.
     if arguments.print {
         if whole.whole && arguments.json.is_some() {
             return Err(invalid(
@@ -90,11 +92,13 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
         }
         return Ok(ExitCode::SUCCESS);
     }
+
     check_files(arguments).map_err(invalid)?;
     if !whole.whole && whole::enabled_bug().is_some_and(jangada_museum::Bug::needs_whole_server) {
         return Err(invalid(jangada_museum::internal::ONLY_IN_WHOLE_SERVER));
     }
     super::note_debug_build();
+
     // If a file is written to standard output, messages must stay out of it.
     let say = |text: String| match arguments.piped_files() {
         0 => _ = is_read(&text),
@@ -107,9 +111,12 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
         let Some(path) = &arguments.json else { return Ok(()) };
         write(path, &format!("{report:#}\n")).map_err(|error| cannot_write("report", path, &error))
     };
+
     if whole.whole {
         return whole.run(&batch, say, save);
     }
+
+    // Run the seeds, describe the failures, and shrink one of them to a short scenario.
     if seeds.end - seeds.start == 1 {
         say(format!("{}\n", World::expand(seeds.start, options)));
     }
@@ -124,6 +131,8 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     }
     say(summary(&report, wall, jobs));
     save(as_json(&report, shrunk.as_ref(), wall)).map_err(failed)?;
+
+    // A fault that never happens is a gap in coverage, and fails the run like a violation.
     let missing = report.missing(&options);
     for (first, fault) in &missing {
         print_error(&format!(
@@ -279,6 +288,7 @@ fn summary(report: &Report, wall: Duration, jobs: usize) -> String {
         none if none.is_empty() => none,
         commands => format!("commands, done/run: {commands}\n"),
     };
+
     let unchecked = match tally.unchecked {
         0 => String::new(),
         worlds => format!("; {worlds} worlds have calls that were not checked"),
@@ -292,6 +302,7 @@ fn summary(report: &Report, wall: Duration, jobs: usize) -> String {
             format!("{worlds} not decided to be linearizable or not: seeds {seeds}{more}\n")
         }
     };
+
     let verdict = verdict(report.violations);
     format!(
         "faults: {faults}\nmessages: {messages}\n{locks}{commands}{} seeds in {:.1} s on {jobs} \

@@ -107,6 +107,7 @@ impl WholeArguments {
         if self.bug.is_some() && !cfg!(feature = "museum") {
             return Err(invalid("`--bug` needs a binary built with `--features museum`"));
         }
+
         let (jobs, bar) = if self.trace {
             (1, ProgressBar::hidden())
         } else {
@@ -118,7 +119,9 @@ impl WholeArguments {
         let describe = |plan: &Plan, violation: &Violation| {
             format!("{violation}\nagain: {} --trace\n\n", plan.command())
         };
-        // Outcomes count in the order of their seeds, so the report does not depend on the threads.
+
+        // Count the outcomes in the order of their seeds, so that the report does not depend on the
+        // threads. `take` returns whether more seeds should be started.
         let mut early = BTreeMap::new();
         let mut take = |seed, outcome: whole::Outcome| {
             early.insert(seed, outcome);
@@ -134,6 +137,8 @@ impl WholeArguments {
             }
             false
         };
+
+        // A seed that exceeds the timeout counts as a violation.
         let run = move |seed| Ok(this.plan(seed).run());
         let endless = run_seeds(batch.seeds.clone(), jobs, SEED_TIMEOUT, run, &mut take)
             .map_err(|error| failed(format!("jangada: the simulation was aborted: {error}")))?;
@@ -144,6 +149,8 @@ impl WholeArguments {
         }
         let wall = took();
         bar.finish_and_clear();
+
+        // Shrink the first violation, unless its run never ends.
         let mut report = totals.as_json(wall);
         if let Some((seed, violation)) = totals.violations.first_key_value()
             && !(self.no_shrink || self.trace || endless.contains(seed))
@@ -153,6 +160,7 @@ impl WholeArguments {
             say(format!("seed {seed}, shrunk:\n{}{ending}", shrunk.describe()));
             report["shrunk"] = json!({ "steps": shrunk.step_count(), "command": shrunk.command() });
         }
+
         say(totals.summary(wall, jobs));
         save(report).map_err(failed)?;
         Ok(if totals.violation_count == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })

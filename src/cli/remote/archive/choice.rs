@@ -130,7 +130,7 @@ impl Choice {
         }
     }
 
-    /// Chooses a point, and says which.
+    /// Chooses a restore point by its ID or by time, and tells the user which one.
     pub(super) fn choose(
         &self,
         points: &Points,
@@ -139,10 +139,13 @@ impl Choice {
     ) -> Result<Point, Failure> {
         let at =
             self.at.as_deref().map(jangada_text::trim).filter(|it| !["now", "latest"].contains(it));
+
+        // The ID of a restore point begins with eight hexadecimal digits and a dot.
         let is_name = |it: &&str| {
             it.split_once('.')
                 .is_some_and(|(it, _)| it.len() == 8 && u32::from_str_radix(it, 16).is_ok())
         };
+
         let point = match at.filter(is_name) {
             Some(name) => points.named(name).ok_or_else(|| {
                 not_found(format!(
@@ -220,12 +223,14 @@ fn check_order(points: &Points, chosen: &Point, time: i64) -> Result<(), Failure
     .into())
 }
 
-/// Returns the last point up to a time, unless it is open which cluster is meant.
+/// Returns the last restore point up to a time. Fails if several clusters have used the archive and
+/// it is unclear which of them is meant.
 fn by_time<'a>(
     points: &'a Points,
     time: Option<i64>,
     own: Option<Own<'_>>,
 ) -> Result<&'a Point, Failure> {
+    // The candidates are the last point of each series up to that time.
     let time_of = |point: &Point| point.summary.time_ms;
     let last_in = |series: &'a Vec<Point>| {
         Some((series, series.iter().rfind(|it| time.is_none_or(|time| time_of(it) <= time))?))
@@ -238,23 +243,30 @@ fn by_time<'a>(
             "no restore point is as old as {time}: the oldest is {first}"
         )));
     };
+
+    // The latest series succeeds the earlier ones if it began after they ended, and has been at
+    // least as large.
     let have_ended =
         earlier.iter().all(|(it, _)| it.last().map(time_of) < latest.first().map(time_of));
-    // A rebuild that was given up leaves a later series with a part of the files.
+    // An abandoned rebuild leaves a later series that has only some of the files.
     let most = |size: fn(&Point) -> u64| latest.iter().map(size).max().unwrap_or_default();
     let files = most(|it| it.summary.files);
     let bytes = most(|it| it.summary.bytes);
     let is_partial =
         earlier.iter().any(|(_, it)| it.summary.files > files || it.summary.bytes > bytes);
     let is_successor = have_ended && !is_partial;
-    // Sizes only suggest that a cluster is rebuilt. A wrong guess would make the restore of everything
-    // end without an error, and without the files or the credentials that it was to bring back.
+
+    // Sizes only suggest that a cluster was rebuilt, so rely on them only to restore a file or a
+    // folder. After a wrong guess, a full restore would succeed without the files or credentials
+    // that it was meant to bring back.
     let is_undo =
         is_successor && own.is_some_and(|it| it.wants_part && it.series == point.series());
     let own = own.map(|it| it.series);
     let first_own = points.iter().find(|it| Some(it.series()) == own);
     let is_predecessor =
         first_own.is_none_or(|own| latest.last().map(time_of) < Some(time_of(own)));
+
+    // Choose only if the answer is clear. Otherwise list the candidates for the user.
     match candidates.iter().find(|(_, it)| Some(it.series()) == own) {
         Some((_, own)) if time.is_some() || earlier.is_empty() || is_undo => Ok(own),
         None if is_successor && is_predecessor => Ok(point),

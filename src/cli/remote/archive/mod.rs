@@ -104,11 +104,13 @@ impl ClientCommand for List {
                 point.summary.id
             ));
         }
+
         if screen.is_json() {
             screen.print_json(&Vec::from_iter(points.iter().map(|it| &it.summary)))?;
             return choice::check_complete(&points);
         }
-        // Names that begin with a digit would be aligned like numbers.
+
+        // Pad the IDs, because the table would align those that begin with a digit like numbers.
         let width = points.iter().map(|it| it.summary.id.len()).max().unwrap_or_default();
         let padded = |name: &str| format!("{name:width$}");
         let row = |point @ Point { summary, .. }: &Point| {
@@ -138,10 +140,13 @@ impl ClientCommand for Now {
             sent.send_if_modified(|before| std::mem::replace(before, now) != now);
             progress_on(&bar)(now as usize, all as usize);
         });
+
+        // `stalled` completes once the upload has made no progress for `--timeout`.
         let stalled = async { while timeout(screen.timeout, changes.changed()).await.is_ok() {} };
         let status = tokio::select! {
             biased;
-            // The leader tells a slow store from a silent one better, but takes that long for it.
+            // The leader is better at telling a slow object store from a silent one, but needs
+            // `SILENCE` to do so. Give up here only if `--timeout` is shorter.
             () = stalled, if screen.timeout < SILENCE => {
                 Err(Error::Unavailable("the upload of the restore point made no progress within \
                      --timeout; see `jangada status`".into()))
@@ -159,6 +164,7 @@ impl ClientCommand for Now {
             return Ok(screen.show(point, format!("{name} has all changes"))?);
         }
 
+        // The restore point exists, but lacks the files that are corrupted on the server.
         let mut summary = json!(point);
         summary["corrupted_on_server"] = json!(corrupted_files);
         screen.show(&summary, format!("{name} is incomplete"))?;
@@ -180,6 +186,7 @@ impl ClientCommand for Ls {
         let points = self.choice.points(&self.choice.source.open(screen)?).await?;
         let point = self.choice.choose(&points, None, screen)?;
         let found = files_of(&point, self.prefix.as_deref(), screen).await?;
+
         let mut out = screen.out();
         for FileDetails { info, attributes, .. } in found.files.iter().map(|it| &it.details) {
             let modified = attributes.modified.map(attributes::format_time);
@@ -202,6 +209,7 @@ impl ClientCommand for Ls {
         }
         out.flush()?;
 
+        // Name the files that cannot be restored, and fail if there are any.
         let mut lost = found.corrupted_on_server().await?;
         lost.extend(found.lost);
         for (name, why) in &lost {
@@ -222,6 +230,7 @@ impl ClientCommand for Verify {
     }
 
     async fn run(&self, _: &Client, screen: &Screen) -> Result<(), Failure> {
+        // Verify the restore point that `--at` selects, or else all of them.
         let archive = self.choice.source.open(screen)?;
         let points = self.choice.points(&archive).await?;
         let one = self
@@ -235,6 +244,8 @@ impl ClientCommand for Verify {
         let verdict = archive.verify(&points, &progress_on(&bar)).await;
         bar.finish_and_clear();
         let verdict = verdict?;
+
+        // Report each problem on its own line.
         for fault in verdict.faults.iter() {
             print_error(&format!("jangada: {fault}"));
         }
@@ -253,6 +264,7 @@ impl ClientCommand for Verify {
             ));
         }
 
+        // Sum up, and say how a corrupted archive can be repaired.
         let is_sound = verdict.faults.is_empty() && verdict.corrupted_on_server.is_empty();
         let count = jangada_script::internal::pluralize(points.len(), "point");
         let last = &last_point.summary;
@@ -274,6 +286,7 @@ impl ClientCommand for Verify {
             } else {
                 format!("the archive is corrupted: the corruption affects {affected} of {count}")
             };
+
             // The latest point of a rebuilt cluster may lack just what the corruption has hit.
             let has_one_series = points.iter().all(|it| last.id.starts_with(it.series()));
             if !verdict.corrupted_on_server.is_empty() {
@@ -282,6 +295,7 @@ impl ClientCommand for Verify {
             } else if has_one_series && !verdict.damaged_points.contains(&last.id) {
                 message += &format!(". The latest, {}, is intact", last.id);
             }
+
             if affected > 0 {
                 message +=
                     &format!(". The affected points are {}", some_of(&verdict.damaged_points));
@@ -300,6 +314,7 @@ impl ClientCommand for Verify {
             }
             message
         };
+
         let mut summary = json!(verdict);
         summary["sound"] = is_sound.into();
         summary["points"] = points.len().into();
@@ -336,14 +351,17 @@ async fn print_earlier_versions(point: &Point, names: &[String]) {
     }
 }
 
-/// Reads what a point knows of a file, a folder or all files.
+/// Reads the metadata that a restore point has for a file, a folder or all files.
 async fn files_of(point: &Point, prefix: Option<&str>, screen: &Screen) -> Result<Files, Failure> {
     let name = prefix.unwrap_or_default().trim_start_matches("s3://");
     let name = name.trim_start_matches("./").trim_start_matches('/');
+
     let bar = screen.bytes("reading names", point.summary.bytes);
-    // The first few bytes would make for an estimate of weeks.
+    // Count only whole MiB: the first few bytes would produce a time estimate of weeks.
     let found = point.files(name, &|passed| bar.set_position(passed >> 20 << 20)).await;
     bar.finish_and_clear();
+
+    // If the name matches nothing, not even a lost file, advise on the most likely mistake.
     match found? {
         found
             if found.files.is_empty()

@@ -31,6 +31,7 @@ pub(super) fn parse(text: &str, now: &Zoned) -> Result<i64, String> {
 }
 
 fn interpret(text: &str, now: &Zoned) -> Option<Timestamp> {
+    // Try Unix time (`@1700000000`), the output of `date`, and a time followed by `utc`.
     if let Some(seconds) = text.strip_prefix('@') {
         return Timestamp::UNIX_EPOCH
             .checked_add(jangada_text::duration(&format!("{seconds}s")).ok()?)
@@ -42,6 +43,8 @@ fn interpret(text: &str, now: &Zoned) -> Option<Timestamp> {
     if let Some(rest) = text.strip_suffix(" utc") {
         return interpret(rest, &now.with_time_zone(TimeZone::UTC));
     }
+
+    // Try a span before now, such as `last week`, `an hour ago` or `-10m`.
     let (text, is_last) = text.strip_prefix("last ").map_or((text, false), |rest| (rest, true));
     if is_last && let Some(moment) = interpret(&format!("1 {text} ago"), now) {
         return Some(moment);
@@ -56,9 +59,14 @@ fn interpret(text: &str, now: &Zoned) -> Option<Timestamp> {
     if let Some(span) = span.parse::<jiff::Span>().ok().filter(|_| text.ends_with(" ago")) {
         return Some(now.checked_sub(span.abs()).ok()?.timestamp());
     }
+
+    // Try a timestamp with a UTC offset.
     if let Ok(moment) = text.replace(" +", "+").replace(" -", "-").parse() {
         return Some(moment);
     }
+
+    // What remains is local time: a day, a time of day, or both. A weekday or a bare time of day
+    // means its most recent occurrence.
     let today = now.date();
     let yesterday = now.date().yesterday().ok()?;
     let (day, time) = text.split_once(' ').unwrap_or((text, ""));

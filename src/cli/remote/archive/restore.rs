@@ -59,6 +59,7 @@ impl ClientCommand for Restore {
     }
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
+        // Choose the restore point. With several series, the cluster's own series matters.
         let points = self.choice.points(&self.choice.source.open(screen)?).await?;
         let own = if self.uses_cluster() && points.series.len() > 1 {
             series_of(client).await?
@@ -74,9 +75,12 @@ impl ClientCommand for Restore {
             }
         };
         self.chosen.get_or_init(|| point.summary.id.clone());
+
         if point.machine().is_some() && self.prefix.is_none() {
             return self.restore_machine(&point, client, screen).await;
         }
+
+        // Restore the files into a local directory, or else into the cluster.
         let mut found = files_of(&point, self.prefix.as_deref(), screen).await?;
         let loss = found.loss.take();
         let corrupted = found.corrupted_on_server().await;
@@ -97,6 +101,8 @@ impl ClientCommand for Restore {
                           soon as these are restored, although it lacks all others",
                     );
                 }
+
+                // Do not give another cluster access that a later restore point has revoked.
                 let mut buckets = found.settings.iter().flat_map(|it| it.buckets.values());
                 let grants_access =
                     self.rules.credentials || buckets.any(BucketSettings::is_public);
@@ -123,6 +129,7 @@ impl ClientCommand for Restore {
             }
         };
 
+        // Point to earlier versions of corrupted files, and say how to resume after an error.
         if matches!(restored, Err(Failure::AlreadyReported(_))) {
             print_earlier_versions(&point, &Vec::from_iter(corrupted.into_keys())).await;
         }
@@ -177,6 +184,7 @@ impl Restore {
             bar.finish_and_clear();
             (Vec::new(), done?)
         };
+
         let mut message = format!("{} restored, {present} already there", files(stored));
         for (name, error) in &failed {
             print_error(&format!("jangada: `{name}` is not restored: {error}"));
@@ -193,6 +201,8 @@ impl Restore {
             screen
                 .show(&json!({ "stored": stored, "present": present, "failed": errors }), message)?
         }
+
+        // Exit with the failures' code if they all have the same one.
         let code = failed
             .values()
             .map(code_of)
@@ -200,7 +210,8 @@ impl Restore {
         code.map_or(Ok(()), |code| Err(Failure::AlreadyReported(code)))
     }
 
-    /// Makes a backup of the point, and keeps that in the folder, or sends it to the cluster.
+    /// Downloads a custom state machine's restore point as a backup. Keeps that backup in the
+    /// directory of `--to`, or else restores it into the cluster.
     async fn restore_machine(
         &self,
         point: &Point,
@@ -229,11 +240,12 @@ impl Restore {
         let file = downloaded.map_err(|error| self.with_resumption(error))?;
         let source = MachineSource::open(file.path())?;
 
-        // The download stays for the next attempt, unless the cluster has taken it.
+        // The download is kept for the next attempt until the cluster has accepted it.
         if self.to.is_none() {
             self.rules.restore_machine(client, screen, &source).await?;
             return Ok(file.close().map_err(failed)?);
         }
+
         replace_durably(file.as_file(), file.path(), &path).map_err(failed)?;
         Ok(screen.show(
             source.backup(),

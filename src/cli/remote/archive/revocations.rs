@@ -7,8 +7,9 @@ use jangada_client::internal::{LaterState, StoreSettings};
 use super::super::backup::RestoreRules;
 use super::print_error;
 
-/// Takes out of the `settings` of a point what the last point of its series, or of a later one, shows
-/// to be revoked. As in the original cluster, `--replace` brings back everything but tokens.
+/// Removes from a restore point's `settings` the access that has since been revoked, according to
+/// the last point of its series or of a later series. As in the original cluster, `--replace`
+/// brings back everything but tokens.
 pub(super) async fn keep_later_revocations(
     settings: &mut StoreSettings,
     points: &Points,

@@ -136,7 +136,7 @@ impl RestoreRules {
         }
     }
 
-    /// Restores a backup whose settings have been [selected](Self::select), and reports on that.
+    /// Restores a backup whose settings have been [selected](Self::select), and reports the result.
     /// `fetched` is the progress bar of a source that reports the bytes which it fetches.
     pub(super) async fn restore_files(
         &self,
@@ -160,6 +160,8 @@ impl RestoreRules {
             partial: self.partial,
             expiry: Some((buckets::now(), expired)),
         };
+
+        // Plan the restore before anything changes. A dry run ends with the plan.
         let mut plan = match client.plan_restore(source, options).await {
             Err(Error::Refused(mut refusal)) if refusal.code == OTHER_MACHINE => {
                 refusal.detail =
@@ -175,6 +177,8 @@ impl RestoreRules {
         }
         plan.require_no_obstacle()?;
 
+        // Carry out the plan. Progress counts bytes if the source reports them, and otherwise
+        // files.
         let bar = match fetched {
             Some(bytes) => {
                 bytes.reset();
@@ -191,6 +195,7 @@ impl RestoreRules {
         fetched.unwrap_or(&bar).finish_and_clear();
         let (mut done, credentials) = done?;
 
+        // The restore stays on record as unfinished if it has failed to bring something back.
         let refused = credentials.as_ref().map_or(0, |it| it.refused.len());
         let is_incomplete = source.backup().corruption().is_some() || origin.has_lost_files;
         procedure.end_restore(&done, refused + usize::from(is_incomplete)).await;
@@ -311,6 +316,7 @@ impl ClientCommand for Backup {
     }
 
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
+        // `--verify` only checks an existing backup.
         if self.verify {
             let what = jangada_text::name(&self.dir);
             if let Some(backup) = &self.verified_machine {
@@ -323,6 +329,9 @@ impl ClientCommand for Backup {
                 }
             };
         }
+
+        // Back up the file store. A cluster with a custom state machine refuses that, and gets its
+        // own kind of backup.
         let bar = screen.files("backup");
         let done = self.write(client, &bar).await;
         bar.finish_and_clear();
@@ -332,6 +341,7 @@ impl ClientCommand for Backup {
             }
             done => done?,
         };
+
         let count = backup.files.len();
         let index = backup.index;
         let dir =
@@ -347,13 +357,14 @@ impl ClientCommand for Backup {
             screen.say("keys and tokens are not saved, because this token lacks the role `admin`");
         }
 
+        // The backup is written, but the command fails if it may be stale or is incomplete.
         let stale = backup.staleness().map(|why| {
             format!(
                 "{dir} may lack acknowledged writes: {why}. Without a leader, a restarted server \
                  has only its last snapshot; `jangada salvage` saves everything on its disk"
             )
         });
-        // A warning has named each file.
+        // A warning has already named each corrupted file.
         let corrupted = backup.corruption().map(|_| {
             format!(
                 "{dir} is incomplete, because files are corrupted on the server. Keep your \

@@ -110,18 +110,22 @@ pub(super) fn warnings(screen: &Screen, plan: &RestorePlan<'_>) {
     }
 }
 
-/// Prints the plan of a restore into a cluster, and fails as that restore is known to.
+/// Prints the plan of a restore into a cluster. Fails if the plan shows that the restore would
+/// fail.
 pub(super) fn plan(screen: &Screen, plan: &RestorePlan<'_>) -> Result<(), Failure> {
     let RestoreReport { present, failed, unconfigured_buckets, doubts, .. } = &plan.report;
     let mut written =
         Vec::from_iter(plan.files().map(|(entry, replaces)| (&*entry.name, replaces)));
     written.sort_unstable();
     let buckets = Vec::from_iter(plan.changed_buckets().map(|(name, _)| name));
+
     for doubt in doubts.iter() {
         warn(doubt);
     }
     print_failures(failed);
     print_unconfigured(unconfigured_buckets);
+
+    // Show the changes to each bucket's settings as a diff.
     let mut lines = Vec::new();
     for (name, settings) in plan.changed_buckets() {
         let [before, after] = settings.each_ref().map(describe_settings);
@@ -136,6 +140,7 @@ pub(super) fn plan(screen: &Screen, plan: &RestorePlan<'_>) -> Result<(), Failur
         "obstacles": plan.obstacles,
     });
     dry_run(screen, &written, *present, lines, more)?;
+
     plan.require_no_obstacle()?;
     outcome(&plan.report)?;
     let Some(obstacle) = plan.obstacles.first() else { return Ok(()) };
@@ -178,6 +183,8 @@ pub(super) fn restore(screen: &Screen, report: &RestoreReport) -> Result<(), Fai
     for doubt in report.doubts.iter() {
         warn(doubt);
     }
+
+    // Warn of what the restored files lack, grouped by what is missing, and say why.
     let mut lacking = BTreeMap::<_, Vec<_>>::new();
     for loss in &report.losses {
         for what in loss.lacks.iter() {
@@ -203,6 +210,8 @@ pub(super) fn restore(screen: &Screen, report: &RestoreReport) -> Result<(), Fai
              see `jangada upgrade`",
         );
     }
+
+    // List what was left out or has failed, and which buckets were configured.
     if !screen.is_json() {
         for line in left_out(&report.left_out) {
             screen.say(format!("left out: {line}"));
@@ -216,6 +225,7 @@ pub(super) fn restore(screen: &Screen, report: &RestoreReport) -> Result<(), Fai
             some_of(&report.configured_buckets)
         ));
     }
+
     let mut message = format!("{} restored, {present} already there", files(*stored));
     if !failed.is_empty() {
         message += &format!(", {} failed", failed.len());

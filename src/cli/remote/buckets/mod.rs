@@ -120,7 +120,8 @@ impl BucketCommand {
 }
 
 impl Set {
-    /// Shows the bucket after the change, which stands even if the token may not read.
+    /// Shows the bucket after a change. The change has been made, so a failure to read the bucket,
+    /// as with a token that may not read, is not an error.
     async fn report(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let bucket = match client.bucket_details(&self.name).await {
             Ok(bucket) if screen.is_json() => return Ok(screen.print_json(&bucket)?),
@@ -135,6 +136,9 @@ impl Set {
         for line in describe(&bucket).iter() {
             screen.say(line);
         }
+
+        // Point out likely mistakes: a prefix that repeats the bucket's name, a list or a boolean
+        // given as one prefix, and a tight quota.
         let BucketSettings { public_read, public_list, expiry, .. } = &bucket.settings;
         let name = &self.name;
         let mut prefixes =
@@ -187,6 +191,9 @@ impl Set {
             change = read_settings(path)
                 .map_err(|why| format!("{}: {why}", jangada_text::name(path)))?;
         }
+
+        // The flags override the file. `--private` comes first, so that the other flags can grant
+        // access again.
         if self.private {
             change.public_read = Some(Vec::new());
             change.public_list = Some(Vec::new());
@@ -211,6 +218,8 @@ impl Set {
                     .collect::<Result<_, _>>()?,
             );
         }
+
+        // Validate the change locally, by applying it to the default settings.
         BucketSettings::default().changed(change.clone()).map_err(|refusal| refusal.to_string())?;
         Ok(change)
     }
@@ -270,6 +279,7 @@ impl ClientCommand for Show {
 
 impl ClientCommand for List {
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
+        // A bucket need not have settings, so add the top-level folders that are buckets too.
         let configured = client.configured_buckets(Consistency::Linearizable).await?;
         let mut all: BTreeMap<_, _> =
             configured.into_iter().map(|it| (it.name.clone(), it)).collect();
@@ -278,16 +288,18 @@ impl ClientCommand for List {
             for name in page.folders.iter().map(|folder| folder.trim_end_matches('/')) {
                 if is_bucket(name) && !all.contains_key(name) {
                     match client.bucket_details(name).await {
-                        // The scope of a token may have only a part of a bucket.
+                        // A token's scope may cover only a part of a bucket.
                         Err(error) if matches!(error.code(), "no_such_file" | "forbidden") => {}
                         found => drop(all.insert(name.to_owned(), found?)),
                     }
                 }
             }
         }
+
         if screen.is_json() {
             return Ok(all.values().try_for_each(|bucket| screen.print_json(bucket))?);
         }
+
         let row = |Bucket { name, files, bytes, settings, .. }| {
             vec![
                 name,

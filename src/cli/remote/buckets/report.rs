@@ -102,8 +102,8 @@ pub(super) async fn effects_of_change(
     Ok(effects)
 }
 
-/// Says which files the rules of buckets publish or delete. `--quiet` hides no immediate deletion, and
-/// no publication of content that `may_have_been_private`.
+/// Says which files the buckets' rules make public or delete. Even with `--quiet`, it reports an
+/// immediate deletion, and the publication of content that `may_have_been_private`.
 pub(in crate::cli) fn print_effects(
     screen: &Screen,
     effects: &RuleEffects,
@@ -112,6 +112,7 @@ pub(in crate::cli) fn print_effects(
     for (name, effects) in &effects.0 {
         let BucketEffects { settings, public: readable, listed, expired, expiring, first_expiry } =
             effects;
+
         let shown = if readable.count > 0 { readable } else { listed };
         if shown.count > 0 {
             let note = format!(
@@ -120,6 +121,7 @@ pub(in crate::cli) fn print_effects(
             );
             if may_have_been_private { print_error(&note) } else { screen.say(note) }
         }
+
         let Some((date, rule)) = first_expiry else { continue };
         let start = format!("the bucket {name} deletes {}", expiry(rule));
         match expired.count {

@@ -248,6 +248,7 @@ impl Terms {
     ) -> Result<(), Failure> {
         let grace = self.grace()?;
         let mut signals = catch_signals()?;
+
         // The watchdog is started before the wait for the lock, during which an upgrade may replace
         // this program's file.
         let watchdog = (!command.is_empty()).then(Watchdog::start).transpose();
@@ -257,11 +258,14 @@ impl Terms {
                 format!("cannot start the watchdog process that runs the command: {error}"),
             )
         })?;
+
+        // Acquire the lock. `--min-hold` adds a second lock, the marker, which excludes other
+        // clients for that long even if this process is killed.
         let asked = Instant::now();
         let lock = self.take(client, screen, name, value, &mut signals).await?;
         let mut marker = None;
         if let Some(ttl) = min_hold {
-            // Nothing renews this second lock, so it ends at `min_hold` if this process is killed.
+            // Nothing renews the marker, so it expires after `min_hold` at the latest.
             let wait = self.wait.map(|it| it.saturating_sub(asked.elapsed()));
             let terms = Self { life: Life { ttl }, wait, grace: None };
             let name = format!("{name}.min-hold");
@@ -276,12 +280,15 @@ impl Terms {
                 }
             }
         }
+
         let began = Instant::now();
         let lost = |loss: Loss| fail(LOST, format!("the lock `{name}` is lost: {loss}"));
         let Some(watchdog) = watchdog else {
             print_token(screen, &lock, value)?;
             return Err(lost(hold_until_lost(lock, screen, &mut signals).await));
         };
+
+        // Run the command. The lock must not be released while a process of the job still runs.
         let outcome = match watchdog.run(command, lock.token(), lock.deadline()).await {
             Ok(mut job) => {
                 let outcome = supervise(&mut job, &lock, grace, &mut signals).await;
@@ -307,6 +314,9 @@ impl Terms {
                 Err(fail(code, format!("`{}` cannot be run: {reason}", command[0].display())))
             }
         };
+
+        // Release the lock, or leave it held for the rest of `--min-hold`. Then remove the marker,
+        // unless the lock was lost or could not be left held.
         let mut marker = marker.filter(|_| lock.is_held());
         match min_hold.and_then(|it| it.checked_sub(began.elapsed())).filter(|_| outcome.is_ok()) {
             Some(rest) => {
@@ -318,7 +328,7 @@ impl Terms {
             None => release(lock, screen, &mut signals).await,
         }
         if let Some(marker) = marker {
-            // It may have expired, and otherwise it will.
+            // A failure does not matter: the marker has expired already, or will expire.
             let _ =
                 unless_signalled(&mut signals, timeout(self.life.ttl, client.unlock(marker))).await;
         }
@@ -349,15 +359,17 @@ async fn despite_outage<T, F: Future<Output = Result<T, Error>>>(
     }
 }
 
-/// Keeps a job running as long as the lock is held and its command has not ended, and then kills
-/// its processes. Before that, they have `grace` to end, unless the lock may have passed on
-/// already, or a signal asks for haste.
+/// Lets a job run until its command ends or the lock is lost, and then kills its processes. They
+/// first get `grace` to exit, unless another client may already hold the lock, or a fatal signal
+/// arrives.
 async fn supervise(
     job: &mut Job,
     lock: &Lock,
     grace: Duration,
     signals: &mut Signals,
 ) -> Result<Exit, Loss> {
+    // Extend the job's deadline with each renewal. Without one, stop `grace` before the deadline,
+    // so that the job ends while the lock is still held.
     let outcome = loop {
         let deadline = job.deadline();
         tokio::select! {
@@ -371,11 +383,13 @@ async fn supervise(
                 if Instant::now() < deadline {
                     break Ok(status);
                 }
-                // This process was stopped, and the watchdog has done its work.
+                // This process was suspended past the deadline, so the watchdog has killed the job.
                 break Err(Loss::Unconfirmed);
             },
         }
     };
+
+    // Ask the remaining processes to exit, and then kill them.
     tokio::select! {
         biased;
         _ = lock.lost() => {}

@@ -84,6 +84,7 @@ impl ClientCommand for Synchronize {
                     .to_owned(),
             ));
         }
+
         let name = if self.down { &self.source } else { &self.dest };
         let not_utf8 = || {
             Failure::Usage(format!(
