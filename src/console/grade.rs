@@ -66,8 +66,11 @@ pub fn doubts_about(lesson: &Lesson) -> Vec<String> {
     doubts.into_iter().map(|doubt| format!("check the lesson `{}`: {doubt}", lesson.name)).collect()
 }
 
-/// Returns a session after the first `check` of these lines that passes, or else one at their end.
+/// Runs the lines of a student's work. Returns the session after the first `check` that passes, or
+/// else after the last line.
 fn type_in(lesson: &Lesson, work: Work) -> Result<Session, String> {
+    // Start an attempt at the lesson. `spend` charges simulated seconds to the submission, and
+    // returns whether it has exceeded the limit.
     let seconds = Rc::new(Cell::new(0));
     let spend = move |more: u64| seconds.replace(seconds.get() + more) + more > MAX_SECONDS;
     let tick = spend.clone();
@@ -85,12 +88,15 @@ fn type_in(lesson: &Lesson, work: Work) -> Result<Session, String> {
             Ok(Some(Statement::Save(_))) => "check",
             _ => line,
         };
+
         let before = session.debugger.now();
-        // As at the prompt, a move that fails is just a move.
+        // As at the prompt, a line that fails does not end the attempt.
         let _ = session.carry_out(line).map_err(|it| it.to_string())?;
         if has_passed(&session) {
             return Ok(session);
         }
+
+        // A line that reruns the scenario is charged for all the time up to this point.
         let replays =
             line == "check" || line == "fix" || line == "mend" || session.debugger.has_future();
         if spend(if replays { before.since(Time::default()).as_secs() } else { 0 }) {
@@ -101,6 +107,8 @@ fn type_in(lesson: &Lesson, work: Work) -> Result<Session, String> {
             ));
         }
     }
+
+    // Check the final state. A line that was not accepted matters only if that check fails.
     let checked = session.carry_out("check").map_err(|it| it.to_string())?;
     work.mistake.filter(|_| !has_passed(&session)).map_or(Ok(()), Err)?;
     checked.map_err(|it| it.to_string())?;

@@ -82,6 +82,7 @@ fn paths(partial: &str) -> Vec<Pair> {
     let Ok(entries) = fs::read_dir(if directory.is_empty() { "." } else { directory }) else {
         return Vec::new();
     };
+
     let mut pairs: Vec<Pair> = entries
         .flatten()
         .filter_map(|entry| {
@@ -89,6 +90,7 @@ fn paths(partial: &str) -> Vec<Pair> {
             let hidden = found.starts_with('.') && !name.starts_with('.');
             if hidden || !found.starts_with(name) {
                 return None;
+
             }
             // Follows links, as opening the file will.
             let is_directory = fs::metadata(entry.path()).is_ok_and(|about| about.is_dir());
@@ -103,6 +105,7 @@ fn paths(partial: &str) -> Vec<Pair> {
         })
         .take(MAX_PATHS)
         .collect();
+
     pairs.sort_by(|one, other| one.display.cmp(&other.display));
     pairs
 }

@@ -100,19 +100,25 @@ impl Row<'_> {
     }
 }
 
+/// Returns the rows of the table for the indexes above `after`.
 fn rows(after: Index, logs: &[Log]) -> Vec<Row<'_>> {
+    // An entry is committed if any server that has it knows it to be.
     let committed = committed(logs);
     let is_committed = |entry: &LogLine| {
         let mut logs = logs.iter().zip(&committed);
         logs.any(|((_, lines), last)| entry.index <= *last && lines.contains(entry))
     };
+
     let last = logs.iter().map(|(server, _)| server.last_log.index).max().unwrap_or_default();
     let mut rows: Vec<Row<'_>> = Vec::new();
     for index in (after.0 + 1..=last.0).map(Index) {
+        // Collect the distinct entries at this index: committed ones first, then by falling term.
         let there = logs.iter().filter_map(|(_, lines)| lines.iter().find(|it| it.index == index));
         let mut entries: Vec<_> = there.map(|entry| (is_committed(entry), entry)).collect();
         entries.sort_by_key(|(committed, entry)| Reverse((*committed, entry.term)));
         entries.dedup();
+
+        // No server shows an entry here. Consecutive indexes that look alike share one row.
         if entries.is_empty() {
             let cells: Vec<_> = logs.iter().map(|log| placeholder(log, index).to_owned()).collect();
             match rows.last_mut() {
@@ -126,6 +132,8 @@ fn rows(after: Index, logs: &[Log]) -> Vec<Row<'_>> {
                 }),
             }
         }
+
+        // The first entry gets the main row, and each other entry a row as a conflict.
         for (place, (committed, entry)) in entries.into_iter().enumerate() {
             let kind = match (place, committed) {
                 (0, true) => RowKind::Committed,

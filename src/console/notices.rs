@@ -71,10 +71,11 @@ impl NoticeSender {
 }
 
 impl NoticeFilter {
-    /// Returns the notice about an event, if it is worth one. These are not: orders, which the user
-    /// gave; the chunks of an upload; a server that starts for the first time, or becomes a
-    /// follower without having led.
+    /// Returns the notice about an event, if it deserves one. There is none for an order (the user
+    /// gave it), for the chunks of an upload, for a server's first start, or for a server that
+    /// becomes a follower without having led.
     pub(crate) fn notice(&mut self, event: &Event, paint: Paint) -> Option<Notice> {
+        // Track which servers lead and which have ended, since that decides what is news.
         let shown = match &event.kind {
             EventKind::OrderIssued(_) | EventKind::OrderRefused(_) => false,
             // All servers report a new configuration; the leader's report is enough.
@@ -96,12 +97,14 @@ impl NoticeFilter {
             },
             _ => true,
         };
+
         let text = shown.then(|| match in_plain_words(&event.kind) {
             Some(words) if !self.verbatim => {
                 paint.paint(Color::Grey, format!("{:>8} s  {words}", event.at))
             }
             _ => render::event(event, paint),
         })?;
+
         match &event.kind {
             EventKind::Applied { command, .. } if is_routine(command) => None,
             EventKind::Applied { .. } => Some(Notice::Command(text)),

@@ -31,8 +31,8 @@ pub(super) async fn is_scenario(lines: &mut Lines) -> io::Result<bool> {
     Ok(false)
 }
 
-/// Reads up to the end of the input, or the first line that is meant for the prompt. Options that
-/// differ from their defaults replace the settings.
+/// Reads a scenario up to the end of the input, or up to the first line that is meant for the
+/// prompt. Options that differ from their defaults override the scenario's settings.
 pub(super) async fn read_scenario(
     lines: &mut Lines,
     options: &Options,
@@ -60,12 +60,14 @@ pub(super) async fn read_scenario(
             }
             _ => {}
         }
-        // The lines before the first statement keep their numbers.
+
+        // Pad with empty lines for those that were skipped, so that line numbers match the input.
         text.extend((numbered + 1..line.number.min(MAX_BYTES)).map(|_| '\n'));
         text.extend([&line.text, "\n"]);
         numbered = line.number;
         lines.done();
     }
+
     Ok(Scenario::parse(text.as_bytes()).map(|scenario| Scenario {
         servers: Some(options.servers).filter(|it| *it != Scenario::SERVERS).or(scenario.servers),
         seed: options.seed.or(scenario.seed),

@@ -127,15 +127,18 @@ pub(crate) fn interactive_lines(mut editor: LineEditor, prompt: Prompt) -> Lines
         // If the directory cannot be created, the history is not saved.
         let _ = path.parent().map(fs::create_dir_all);
     });
+
     let mut number = 0;
     let mut pasted = VecDeque::new();
     Lines::start(move || {
         loop {
+            // Return the lines of a paste one by one before prompting again.
             if let Some(text) = pasted.pop_front() {
                 number += 1;
                 let columns = editor.dimensions().map(|(columns, _)| usize::from(columns));
                 return Ok(Some(Line { text, number, columns }));
             }
+
             match editor.readline(&prompt.get()) {
                 Ok(text) => {
                     let kept = editor.add_history_entry(text.as_str()).unwrap_or(false);
@@ -144,6 +147,7 @@ pub(crate) fn interactive_lines(mut editor: LineEditor, prompt: Prompt) -> Lines
                     }
                     pasted.extend(text.lines().map(str::to_owned));
                 }
+                // Ctrl-C only discards the current line.
                 Err(ReadlineError::Interrupted) => {}
                 Err(ReadlineError::Eof) => return Ok(None),
                 Err(ReadlineError::Io(error)) => return Err(error),

@@ -45,6 +45,8 @@ fn log(server: &ServerStatus, entries: &[LogLine], paint: Paint) -> String {
     let cells =
         |line: &LogLine| [line.index.to_string(), line.term.to_string(), line.command.clone()];
     let lines = table::lines(&columns, entries.iter().map(cells));
+
+    // The heading gives the range of the log, the commit index and the size on disk.
     let base = server.raft.as_ref().map(|raft| raft.log_base);
     let last = server.last_log.index;
     let mut text = match base {
@@ -64,6 +66,8 @@ fn log(server: &ServerStatus, entries: &[LogLine], paint: Paint) -> String {
         text.push_str(&format!(", and a snapshot up to {} in {chunks} of chunks", snapshot.index));
     }
     text.push('\n');
+
+    // Below the column titles, say whether earlier entries are left out.
     let mut lines = lines.iter();
     if let Some(titles) = lines.next() {
         text.push_str(&format!("{}\n", paint.paint(Color::Bold, titles)));
@@ -74,6 +78,8 @@ fn log(server: &ServerStatus, entries: &[LogLine], paint: Paint) -> String {
         None if first.index > Index(1) => text.push_str("  ... what is before these is left out\n"),
         None => {}
     }
+
+    // A server that is down has no commit index, so none of its entries is marked.
     let mut open = false;
     for (line, entry) in lines.zip(entries) {
         let committed = server.role.is_none() || entry.index <= server.commit_index;

@@ -78,6 +78,8 @@ pub fn main(options: &Options) -> ExitCode {
 async fn run(options: &Options) -> io::Result<ControlFlow<u8, Lines>> {
     let context = SharedContext::default();
     let prompt = Prompt::default();
+
+    // With `--connect`, attach to a running cluster.
     if !options.connect.is_empty() {
         let remote = match RemoteCluster::connect(options.remote_options()?).await {
             Ok(remote) => remote,
@@ -99,6 +101,8 @@ async fn run(options: &Options) -> io::Result<ControlFlow<u8, Lines>> {
         let session = Session::start(remote, screen, context);
         return session.run_lines(lines, options.session).await.map(ControlFlow::Break);
     }
+
+    // Otherwise start a sandbox in this process.
     let seed = options.seed();
     context.update(|context| context.servers = (1..=options.servers).map(ServerId).collect());
     let greeting = format!(
@@ -119,6 +123,8 @@ async fn run(options: &Options) -> io::Result<ControlFlow<u8, Lines>> {
     });
     let sandbox = sandbox.map_err(io::Error::other)?;
     let session = Session::start(sandbox, screen, context);
+
+    // A piped scenario runs in virtual time instead, so hand the input back to the caller.
     if !session.screen.terminal && piped::is_scenario(&mut lines).await? {
         session.runner.end().await;
         return Ok(ControlFlow::Continue(lines));

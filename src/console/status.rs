@@ -54,13 +54,17 @@ const ROLE: usize = 1;
 pub(crate) fn status(cluster: &ClusterStatus, width: usize, paint: Paint) -> String {
     let cells: Vec<[String; COLUMNS.len()]> =
         cluster.servers.iter().map(|server| cells(server, cluster)).collect();
-    // A server of a sandbox has a deadline even if its timer is held.
+
+    // Leave out the columns that a server process does not report. A process has no deadline,
+    // whereas a sandbox server has one even if its timer is held.
     let is_process = |server: &ServerStatus| {
         server.timer.is_none()
             && server.raft.as_ref().is_some_and(|raft| raft.deadline.as_nanos() == 0)
     };
     let mut left_out = if cluster.servers.iter().any(is_process) { UNREPORTED } else { 0 };
     let snapshots = cluster.servers.iter().any(|server| snapshot(server) > Index(0));
+
+    // Drop further columns one by one until the table fits.
     let lines = loop {
         let shown = |at: &usize| {
             let title = COLUMNS[*at].title;
@@ -76,6 +80,7 @@ pub(crate) fn status(cluster: &ClusterStatus, width: usize, paint: Paint) -> Str
         }
         left_out += 1;
     };
+
     let mut text = format!("{}\n", summary(cluster));
     let mut lines = lines.iter();
     if let Some(titles) = lines.next() {
@@ -85,6 +90,8 @@ pub(crate) fn status(cluster: &ClusterStatus, width: usize, paint: Paint) -> Str
         text.push_str(&painted(line, server, &cells[ROLE], paint));
         text.push('\n');
     }
+
+    // Below the table, report clocks and failures.
     for server in &cluster.servers {
         if let Some(clock) = server.clock {
             text.push_str(&format!("clock of {}: {clock}\n", server.id));
@@ -94,6 +101,8 @@ pub(crate) fn status(cluster: &ClusterStatus, width: usize, paint: Paint) -> Str
             text.push_str(&format!("{} {what}: {failure}\n", server.id));
         }
     }
+
+    // Report the faults whose columns were left out, so that none goes unnoticed.
     for (server, cells) in cluster.servers.iter().zip(&cells) {
         for (Column { title, .. }, cell) in COLUMNS.iter().zip(cells) {
             match *title {
@@ -138,6 +147,7 @@ fn cells(server: &ServerStatus, cluster: &ClusterStatus) -> [String; COLUMNS.len
     let volatile = |value: String| if runs { value } else { "-".to_owned() };
     let last = server.last_log.index;
     let lost = server.lost_log().is_some();
+
     [
         server.id.to_string(),
         role(server, cluster),

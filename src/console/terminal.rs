@@ -86,6 +86,9 @@ pub(super) fn open_terminal(
     let output = options.color.paint(io::stdout().is_terminal());
     let errors = options.color.paint(io::stderr().is_terminal());
     let bar = SharedProgressBar::default();
+
+    // In real time, notices arrive while the user types, so an interactive session prints them
+    // above the prompt.
     let mut notice_sink = match clock_kind {
         ClockKind::Virtual => NoticeSink::Inline,
         ClockKind::Real => NoticeSink::Stderr,
@@ -105,6 +108,7 @@ pub(super) fn open_terminal(
     } else {
         prompt::piped_lines()
     };
+
     Ok((lines, Rc::new(Terminal::new(output, errors, interactive, notice_sink, bar))))
 }
 

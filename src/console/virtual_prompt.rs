@@ -87,6 +87,8 @@ pub(super) fn run_piped(
     screen.echoes = false;
     let screen = Rc::new(screen);
     let wall_clock = Rc::new(WallClock::new(false)?);
+
+    // If the input begins with a scenario, that scenario becomes the timeline.
     let timeline = if wall_clock.block_on(piped::is_scenario(&mut lines))? {
         let read = piped::read_scenario(&mut lines, options);
         let file = Path::new(piped::NAME);
@@ -102,6 +104,8 @@ pub(super) fn run_piped(
     } else {
         new_timeline(options)
     };
+
+    // Play the scenario to its end. Without `--keep-going`, the first failure ends the session.
     let timeline = with_machine(timeline, machine);
     let mut session = Session::new(timeline, screen.clone(), wall_clock.clone())?;
     let mut status = 0;
@@ -116,6 +120,8 @@ pub(super) fn run_piped(
             return Ok(status);
         }
     }
+
+    // The remaining lines run as if they were typed at the prompt.
     let after = run_lines(session, lines, &screen, &wall_clock, options.session, |_| {})?;
     Ok(status.max(after))
 }

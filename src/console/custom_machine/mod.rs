@@ -99,6 +99,8 @@ pub fn prompt_with<M: AnyMachine>(simulation: &Simulation<M>) -> ExitCode {
 
 fn main(arguments: &Arguments, machine: &Blueprint) -> ExitCode {
     let Arguments { seed, servers, disks, session, .. } = *arguments;
+
+    // Without a scenario, open a prompt in virtual time.
     let Some(path) = &arguments.scenario else {
         let options = Options {
             servers: servers.unwrap_or(Scenario::SERVERS),
@@ -113,6 +115,8 @@ fn main(arguments: &Arguments, machine: &Blueprint) -> ExitCode {
         };
         return virtual_prompt::open(&options, Some(machine));
     };
+
+    // Read the scenario. The command line overrides its settings.
     let path = &expand_home(path);
     if arguments.open && is_standard(path) {
         report(
@@ -133,6 +137,7 @@ fn main(arguments: &Arguments, machine: &Blueprint) -> ExitCode {
             return ExitCode::from(EXIT_PARSE_ERROR);
         }
     };
+
     let ran = jangada_engine::run(ClockKind::Virtual, run(arguments, &scenario, path, machine));
     match ran.flatten() {
         Ok((end, _)) if arguments.open => {

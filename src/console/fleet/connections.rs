@@ -150,6 +150,9 @@ impl Connections {
             };
             clients.map(|(id, client)| (id, tasks.spawn_local(fetch(client)))).collect()
         };
+
+        // Store each status. Of the failures, only a rejected token is kept, to be shown to the
+        // user.
         let mut answered = Vec::new();
         let mut token_refusal = None;
         for (id, request) in requests {
@@ -169,6 +172,7 @@ impl Connections {
                 answered.push(id);
             }
         }
+
         *self.token_refusal.borrow_mut() = token_refusal;
         answered
     }

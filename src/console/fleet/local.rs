@@ -74,11 +74,13 @@ impl LocalCluster {
                 "the directory {folder} already exists: choose another path, or remove it"
             )));
         }
+
         let io = |error: io::Error| cannot_create(&folder, &error);
         std::fs::create_dir_all(&folder).map_err(io)?;
         let path = folder.canonicalize().map_err(io)?;
         let cluster = Uuid::new_v4();
         std::fs::write(path.join("cluster"), format!("{cluster}\n")).map_err(io)?;
+
         let connections =
             Connections::open(cluster, Security::Insecure, Credentials::default()).await?;
         let fleet = Self {
@@ -92,6 +94,8 @@ impl LocalCluster {
             timing: Cell::default(),
             active_faults: RefCell::default(),
         };
+
+        // Bootstrap every data directory with all servers as voters, and then start the servers.
         let ids: Vec<_> = (1..=servers).map(ServerId).collect();
         for id in &ids {
             fleet.create(*id, |data, identity| jangada_daemon::bootstrap(data, identity, &ids))?;
@@ -133,6 +137,8 @@ impl LocalCluster {
     /// Starts servers that are down, and waits until they serve.
     async fn start(&self, ids: &[ServerId]) -> Result<(), OrderError> {
         let flags = self.flags();
+
+        // Start all processes before waiting for any of them.
         {
             let processes = &mut *self.processes.borrow_mut();
             let peers: Vec<_> = processes
@@ -149,6 +155,7 @@ impl LocalCluster {
                     .map_err(|error| OrderError::Process(format!("cannot start {id}: {error}")))?;
             }
         }
+
         let deadline = self.clock().now() + START_TIMEOUT;
         for id in ids {
             while !self.with(*id, Process::serves).map_err(OrderError::Process)? {
@@ -160,6 +167,9 @@ impl LocalCluster {
                 }
                 self.clock().sleep(POLL_INTERVAL).await;
             }
+
+            // A new process knows nothing of earlier orders, so send it the active faults and the
+            // timing.
             let mut orders = self.active_faults.borrow().clone();
             let timing = self.timing.get();
             if timing != Timing::default() {
@@ -171,9 +181,11 @@ impl LocalCluster {
             for order in orders {
                 self.connections.inject_fault(*id, &order.to_string()).await?;
             }
+
             self.connections.wait_until_connected(*id).await;
             self.events().record(EventKind::Started(*id));
         }
+
         self.update_voters_up();
         Ok(())
     }
@@ -266,6 +278,7 @@ impl LocalCluster {
         if let Some(why) = unsupported_reason(order) {
             return Err(OrderError::Process(why.to_owned()));
         }
+
         match order {
             Order::Crash(servers) => {
                 let ids = self.running(servers)?;
@@ -307,7 +320,8 @@ impl LocalCluster {
                 }
             }
             order if is_for_leader(order) => {
-                // As in a sandbox, nobody else is asked if the leader is paused.
+                // As in a sandbox, the order fails if the leader is paused: no other server is
+                // asked.
                 self.unpaused(&Servers::Leader)?;
                 self.connections.ask_leader(order, &self.up()).await?;
                 // New servers are created only after the leader has accepted them as members.
@@ -315,6 +329,7 @@ impl LocalCluster {
             }
             fault => self.inject_fault(fault).await?,
         }
+
         self.update_voters_up();
         Ok(())
     }
@@ -345,8 +360,8 @@ impl LocalCluster {
         self.update_voters_up();
     }
 
-    /// Sends a fault to every running server, each of which applies what affects it. Records it for
-    /// servers that are resumed or start later.
+    /// Sends a fault to every running server, which applies the part that affects it. Also records
+    /// the fault for servers that are resumed or started later.
     async fn inject_fault(&self, order: &Order) -> Result<(), OrderError> {
         if let Order::Timeout(servers) = order {
             // Each server gets the whole list: one that cannot become leader refuses unless another
@@ -357,6 +372,8 @@ impl LocalCluster {
             }
             return Ok(());
         }
+
+        // A paused server cannot respond, so it gets the fault when it is resumed.
         let Some(order) = self.connections.with_server_ids(order, &self.alive())? else {
             return Ok(());
         };
@@ -367,11 +384,13 @@ impl LocalCluster {
                 _ => self.connections.inject_fault(id, &text).await?,
             }
         }
+
+        // Remember the fault for servers that start later.
         match &order {
             Order::ElectionTimeout { .. } | Order::Heartbeat(_) => {
                 self.timing.set(order.change_timing(self.timing.get())?);
             }
-            // `heal` mends only the links: other faults stay active.
+            // `heal` repairs only the links: other faults stay active.
             Order::Heal => self.active_faults.borrow_mut().retain(|order| {
                 matches!(
                     order,

@@ -60,6 +60,7 @@ impl Connections {
             let leader = self.leader(up).ok_or(OrderError::NoLeader)?;
             self.client_starting_with(leader, up)
         };
+
         let change = match order {
             Order::Add { server, learner } => {
                 let add = Some(NewMember { id: server.0, learner: *learner });

@@ -55,6 +55,8 @@ impl RemoteCluster {
     /// If no server answers, or its native port cannot be used.
     pub async fn connect(options: RemoteClusterOptions) -> Result<Self, OrderError> {
         let RemoteClusterOptions { endpoints, credentials, tls } = options;
+
+        // Ask any endpoint over HTTP for the cluster's ID and members.
         let secure = endpoints.iter().any(Endpoint::is_secure);
         let any = credentials.client(endpoints)?;
         let status = any.status().await.map_err(process_error)?;
@@ -65,6 +67,8 @@ impl RemoteCluster {
                 status.cluster
             ))
         })?;
+
+        // Choose the security of the native connections.
         let role = Role::Client(super::connections::NAME.to_owned());
         // Servers with HTTPS use TLS on the native port, too. In plain text, anyone on the network
         // could read the token.
@@ -85,10 +89,13 @@ impl RemoteCluster {
             }
             None => Security::Insecure,
         };
+
         let connections = Connections::open(cluster, security, credentials).await?;
         let remote = Self { connections, any, secure, up: RefCell::default() };
         remote.add_members(&status.members);
         Cluster::refresh(&remote).await;
+
+        // Check one native connection now, so that a wrong setup is reported at the start.
         let first = remote.up.borrow().first().copied();
         if let Some(id) = first
             && !remote.connections.wait_until_connected(id).await
@@ -181,7 +188,7 @@ impl RemoteCluster {
     }
 }
 
-/// What to do instead of an order that cannot be carried out from here.
+/// Returns advice on what to do instead of an order that this console cannot carry out.
 fn alternative_to(order: &Order) -> Option<&'static str> {
     Some(match order {
         Order::Crash(_) => {

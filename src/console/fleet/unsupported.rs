@@ -43,9 +43,11 @@ fn check(
         let path = path.display();
         format!("{path}:{number}: not for a cluster of processes: {why}\n    {line}")
     };
+
     if let Some(kind) = scenario.disks.filter(|kind| *kind != DiskKind::default()) {
         let setting = Statement::Setting(Setting::Disks(kind));
-        // Parsed settings have no line numbers, so look it up in the file. A pipe is empty now.
+        // Parsed settings have no line numbers, so find the line in the file. A pipe cannot be read
+        // again, so its setting is reported as line 0.
         let text = path.is_file().then(|| jangada_text::read(path, MAX_BYTES as u64).ok());
         let text = text.flatten().unwrap_or_default();
         let is_here = |line: &str| {
@@ -54,6 +56,7 @@ fn check(
         let number = text.lines().position(is_here).map_or(0, |place| place + 1);
         found.push(error(number, &setting.to_string(), DISK));
     }
+
     for (step, statement) in scenario.statements() {
         let statement = match statement {
             Statement::TryFor { line, .. } => *line,

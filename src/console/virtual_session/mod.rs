@@ -111,10 +111,12 @@ impl Session {
 
     /// Executes a line. The outer error ends the session.
     pub fn carry_out(&mut self, text: &str) -> io::Result<Result<Flow, Failure>> {
+        // A lesson sees the line first: it responds to its own commands, and may refuse others.
         if let Some(answer) = self.attempt.as_mut().and_then(|it| it.take(text, &mut self.debugger))
         {
             return Ok(answer.map(|answer| self.screen.print(&answer)).map(|()| Flow::Next));
         }
+
         let statement = match jangada_script::internal::parse(text, self.debugger.variables()) {
             Ok(None) => return Ok(Ok(Flow::Next)),
             Ok(Some(Statement::Quit)) => return Ok(Ok(Flow::Quit)),
@@ -124,7 +126,9 @@ impl Session {
                 return Ok(Err(Failure::Parse(line_error)));
             }
         };
-        // The runner does this for the other lines.
+
+        // Show the line's remarks here only for statements that bypass the runner, which shows them
+        // for all others.
         if matches!(statement, Statement::Why(_) | Statement::TimeTravel(_)) {
             show_remarks(&*self.screen, "", text, self.debugger.variables());
         }
@@ -134,6 +138,8 @@ impl Session {
             Statement::TimeTravel(travel) => self.travel(travel)?,
             statement => self.execute(text, &statement)?,
         };
+
+        // Fail if a replay has diverged from the recorded run. The line's own failure comes first.
         let differs = self.debugger.take_difference().map(|line| {
             let suspect = match self.debugger.timeline().machine() {
                 Some(_) => "the state machine is not deterministic",
@@ -246,8 +252,8 @@ impl Session {
         }
     }
 
-    /// Lets time pass until this moment or Ctrl-C. Without a moment, stops at the end of what is
-    /// recorded, if anything lies ahead.
+    /// Lets time pass until the given moment, or until Ctrl-C. Without a moment, it stops at the
+    /// end of the recorded run, if any of that lies ahead.
     fn play(&mut self, until: Option<Time>) -> Result<(), Failure> {
         let recorded = until.is_none() && self.debugger.has_future();
         if until.is_none() && !recorded && !self.screen.is_terminal() {
@@ -256,6 +262,8 @@ impl Session {
                     .to_owned();
             return Err(Failure::Other(message));
         }
+
+        // Advance in slices, so that the run can be paced and interrupted.
         let wall_clock = self.wall_clock.clone();
         let mut pacer = wall_clock.pacer(self.pace);
         loop {
@@ -269,6 +277,7 @@ impl Session {
             let time = end.map_or(now + slice, |end| end.min(now + slice));
             // The recorded steps come first, then the rest of the recorded time.
             let finished = recorded && steps;
+
             // Stop when a violation is detected, but only the first time.
             let violated = self.debugger.violated();
             let seen = if violated() { None } else { Some(&violated as &dyn Fn() -> bool) };
@@ -286,6 +295,7 @@ impl Session {
                 StopReason::Seen => return Ok(()),
                 StopReason::Reached | StopReason::Finished => {}
             }
+
             let now = self.debugger.now();
             if until.is_some_and(|until| now >= until)
                 || recorded && !self.debugger.has_future()
@@ -301,9 +311,12 @@ impl Session {
         fn arrived(output: &ReplayOutput) -> bool {
             matches!(output, ReplayOutput::Delivered(_))
         }
+        // Run first, and print afterwards.
         let watching = self.screen.set_watching(false);
         let reason = self.debugger.step(arrived, count, STEP_TIMEOUT)?;
         self.screen.set_watching(watching);
+
+        // Print the output up to the requested arrival, and only count the later arrivals.
         let mut left = count;
         let paint = self.screen.output_paint();
         while left > 0
@@ -322,6 +335,7 @@ impl Session {
             let more = format!("            ... {more} more at this moment");
             self.screen.show(&paint.paint(Color::Grey, more));
         }
+
         Ok(self.step_result(
             reason,
             &match count {
