@@ -19,6 +19,8 @@ pub async fn delete_listed(
     report: &dyn Reporter,
 ) {
     report.add_steps(files.len());
+
+    // Deletes a single file, on condition that it still has the listed version.
     let delete = async |listed: &&FileDetails| {
         let FileInfo { name, uuid, revision, .. } = &listed.file;
         let path = &name[prefix.len()..];
@@ -44,7 +46,9 @@ pub async fn delete_listed(
         }
         Ok(())
     };
-    // Older servers and some proxies refuse the request for many files.
+
+    // Try each batch with one request, until that kind of request is refused, as it is by older
+    // servers and some proxies.
     let mut takes_many = true;
     for files in steps(files) {
         let mut deleted = vec![false; files.len()];
@@ -60,6 +64,8 @@ pub async fn delete_listed(
                 }
             }
         }
+
+        // Retry the remaining files one by one, which gives each its own outcome.
         let mut rest = Vec::new();
         for (listed, is_deleted) in files.iter().zip(deleted) {
             if is_deleted {

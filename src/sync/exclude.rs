@@ -87,6 +87,8 @@ impl Rule {
                           write `[\\!]` for the character";
             return Err(reason.to_owned());
         }
+
+        // Strip the sign and the outer slashes, and reject a pattern that can never match.
         let includes = text.starts_with(b"+ ");
         let pattern = if includes || text.starts_with(b"- ") { &text[2..] } else { text };
         let path = pattern.strip_suffix(b"/").unwrap_or(pattern);
@@ -100,6 +102,8 @@ impl Rule {
                  matches; write `/a` for `a` at the top of the folder";
             return Err(reason.to_owned());
         }
+
+        // The form of the pattern decides where in a path a match may begin.
         let start = match path {
             [b'/', ..] => Start::Top,
             [b'*', b'*', ..] => Start::BeforeTop,

@@ -14,9 +14,9 @@ use jangada_text::twins::composed;
 use crate::file_system::Metadata;
 use crate::side::{Side, is_folder, split};
 
-/// Moves each entry of `dest` that `find` returns under a path of `source` to that path, so that
-/// the two are compared, and the entry is not taken for surplus. Returns the paths that differ in
-/// their case, each with the name that the destination has.
+/// Moves each entry of `dest` that `find` returns for a path of `source` to that path, so that the
+/// two are compared and the entry does not count as surplus. Returns the paths that differ in case,
+/// each with its name in the destination.
 ///
 /// An entry is not moved if the source has its own spelling, too. The other path then collides with
 /// it, and fails when it is to be created.
@@ -31,15 +31,20 @@ pub(crate) fn match_spellings(
             || side.entries.contains_key(&format!("{name}/"))
             || side.reason(name).is_some()
     };
-    // The names that only the destination has, by their folded paths. No path changes that form.
+
+    // The names that only the destination has, by their folded paths. The map is built on first
+    // use, and stays valid because moving an entry does not change its folded path.
     let mut unclaimed: Option<BTreeMap<String, BTreeSet<String>>> = None;
     for path in source.entries.keys().skip(1) {
+        // Look for a path that was not listed, but that the file system finds anyway.
         let wanted = path.trim_end_matches('/');
         let (folder, name) = split(path);
         if has(dest, wanted) || !dest.entries.contains_key(folder) {
             continue;
         }
         let Some(found) = find(wanted) else { continue };
+
+        // Find the listed entry that is the same file under another spelling.
         let unclaimed = unclaimed.get_or_insert_with(|| {
             let mut names = BTreeMap::<_, BTreeSet<_>>::new();
             for path in dest.entries.keys().filter(|path| !source.entries.contains_key(*path)) {
@@ -56,6 +61,7 @@ pub(crate) fn match_spellings(
         let Some(listed) = unclaimed.get(&folded(path)).and_then(|it| it.iter().find(is_it)) else {
             continue;
         };
+
         let new = format!("{wanted}{end}");
         move_entries(dest, &format!("{folder}{listed}{end}"), &new);
         if normalized(listed) != normalized(name) {

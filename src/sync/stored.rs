@@ -52,6 +52,9 @@ impl<'a> StoredFolder<'a> {
         while let Some(page) = list.next_page().await? {
             for details in page.files {
                 let path = details.file.name[self.prefix.len()..].to_owned();
+
+                // A file is left out if it or one of its folders is excluded, if it has a TTL, or
+                // if it is a link and links are not wanted.
                 let is_new = |step: &&str| !side.entries.contains_key(*step);
                 let excluded =
                     downwards(&path).skip(1).filter(is_new).find(|it| excludes(it.as_bytes()));
@@ -63,12 +66,15 @@ impl<'a> StoredFolder<'a> {
                     }
                     None => None,
                 };
+
+                // Add the folders above the entry, which need not have markers of their own.
                 let own = left_out.as_ref().map_or(&*path, |(step, _)| step);
                 for folder in downwards(own).filter(|it| it.is_empty() || *it != own) {
                     if !side.entries.contains_key(folder) {
                         side.entries.insert(folder.to_owned(), Entry::IMPLIED);
                     }
                 }
+
                 match left_out {
                     Some((step, reason)) => {
                         side.left_out.insert(step.trim_end_matches('/').into(), reason);
@@ -139,8 +145,8 @@ impl<'a> StoredFolder<'a> {
         Ok(details.ttl_ms.is_none().then_some(details))
     }
 
-    /// Begins to read a listed file, or a later version of the same kind. Returns `None` if a file
-    /// with a time to live has its name by now.
+    /// Begins to read a listed file, or a later version of the same kind. Returns `None` if the
+    /// name now belongs to a file with a TTL.
     pub(crate) async fn read(
         &self,
         path: &str,
@@ -155,6 +161,7 @@ impl<'a> StoredFolder<'a> {
             read => return read.map(Some),
         }
 
+        // The file has changed since it was listed.
         let Some(now) = self.current(path).await? else { return Ok(None) };
         if kind_of(&now) != listed.kind {
             return Err(Error::Conflict(
@@ -162,13 +169,15 @@ impl<'a> StoredFolder<'a> {
             ));
         }
 
-        // Read the very version whose kind was checked. It comes from the history, because a file that
-        // is appended to all the time would never still have it.
+        // Read exactly the version whose kind was checked. Take it from the history, because a file
+        // that is constantly appended to would have moved on by the time of the read.
         let at = ReadOptions { at: Some(now.file.index), ..options(None) };
         match self.client.read(&name, at).await {
             Err(error) if error.code() == "history_gone" => {}
             read => return read.map(Some),
         }
+
+        // The history no longer has that version, so read it only if it is still current.
         self.client
             .read(&name, options(Some((now.file.uuid, now.file.revision))))
             .await

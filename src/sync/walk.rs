@@ -30,7 +30,9 @@ impl Side {
         let mut side = Side::default();
         let mut folders = vec![String::new()];
         side.entries.extend(Entry::of_local(&top).map(|entry| (String::new(), entry)));
+
         while let Some(folder) = folders.pop() {
+            // Only an unreadable top directory is an error. Any other is left out, with the reason.
             let children = match files.children(&dir.join(&folder)) {
                 Ok(children) => children,
                 Err(error) if folder.is_empty() => return Err(local_error(dir, error)),
@@ -45,6 +47,7 @@ impl Side {
                     continue;
                 }
             };
+
             for Child { name, is_dir, metadata } in children {
                 let path = [folder.as_bytes(), name.as_bytes()].concat();
                 let examined = match metadata {
@@ -63,6 +66,7 @@ impl Side {
                 }
             }
         }
+
         Ok(side)
     }
 

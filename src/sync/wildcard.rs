@@ -89,14 +89,16 @@ impl Token {
     }
 }
 
-/// Reads a class from behind its `[` to behind its `]`.
+/// Reads a character class, from after its `[` through its `]`. Returns which bytes it matches.
 fn class(rest: &mut &[u8]) -> Result<[bool; 256], String> {
     let whole = *rest;
     let is_negated = matches!(rest.first(), Some(b'!' | b'^'));
     *rest = &rest[usize::from(is_negated)..];
+
     let mut table = [false; 256];
     let mut range_start = None;
-    // The first member may be a `]`.
+    // Each round reads a named class, the end of a range, or a single byte. The closing `]` is
+    // checked only afterwards, because the first member may be a `]`.
     loop {
         if let Some(name) = class_name(rest) {
             let has = named_class(name)?;
@@ -118,11 +120,13 @@ fn class(rest: &mut &[u8]) -> Result<[bool; 256], String> {
             table[usize::from(byte)] = true;
             range_start = Some(byte);
         }
+
         if let Some(after) = rest.strip_prefix(b"]") {
             *rest = after;
             break;
         }
     }
+
     if str::from_utf8(&whole[..whole.len() - rest.len()]).is_ok_and(|text| !text.is_ascii()) {
         let reason = "a `[...]` class matches one byte, but a non-ASCII character has several; \
              write a separate pattern for each such character";

@@ -49,11 +49,12 @@ struct Extraction<'a> {
     done: RefCell<Extracted>,
 }
 
-/// Writes files below `dir`, under their whole names. A file with another content stays unless it
-/// is to `replace` that. `progress` is called with each number of bytes that has been dealt with.
+/// Writes a restore point's files below `dir`, under their full names. An existing file with
+/// different content is kept unless `replace` is set. `progress` receives the number of bytes after
+/// each step.
 ///
 /// # Errors
-/// If the store fails, or the folder cannot be written at all.
+/// If the object store fails, or the directory cannot be written at all.
 pub async fn extract(
     point: &Files,
     dir: &Path,
@@ -67,6 +68,8 @@ pub async fn extract(
     for (name, why) in &point.lost {
         this.record(name, Err(Error::Damaged(why.clone())));
     }
+
+    // Create the directories, and collect the files that have a place to go.
     let folders = this.create_folders(&local, point);
     let mut files = Vec::new();
     for file in &point.files {
@@ -81,6 +84,8 @@ pub async fn extract(
             name => this.fail(name, "its parent directory could not be created"),
         }
     }
+
+    // Write the files in log order: small ones in batches, then large ones as streams.
     files.sort_by_cached_key(|it| it.details.info.index);
     let is_large =
         |it: &&ArchivedFile| it.details.info.size > LARGE_BYTES && form_of(it).0 == Kind::File;
@@ -102,6 +107,9 @@ pub async fn extract(
             Ok(())
         })
         .await?;
+
+    // Set the directories' times and modes last, children first, because writing into a directory
+    // changes its time and needs permission.
     for (folder, time_and_mode) in folders.into_iter().rev() {
         let set = local
             .restore_mode(folder)
@@ -110,6 +118,7 @@ pub async fn extract(
             this.record(folder, Err(error));
         }
     }
+
     File::open(dir).and_then(|it| sync_disk(&it)).map_err(|it| local_error(dir, it))?;
     Ok(this.done.into_inner())
 }
@@ -142,7 +151,8 @@ pub async fn plan_extraction<'a>(
 }
 
 impl Extraction<'_> {
-    /// Returns the folders that exist afterwards, none of which is a link, with their attributes.
+    /// Creates the directories of a restore point. Returns those that exist afterwards, with their
+    /// attributes. None of them is a link.
     fn create_folders<'a>(
         &self,
         local: &LocalFolder<'_>,
@@ -153,6 +163,8 @@ impl Extraction<'_> {
             .iter()
             .filter_map(|it| name_of(it).get(..=name_of(it).rfind('/')?))
             .collect();
+
+        // Sorted order puts each directory before those inside it.
         let mut created = BTreeMap::from([("", TimeAndMode::NONE)]);
         for folder in BTreeSet::from_iter(parents.into_iter().flat_map(|it| downwards(it).skip(1)))
         {
@@ -170,9 +182,10 @@ impl Extraction<'_> {
                 )),
                 Err(_) => local.create_folder(folder, time_and_mode.mode()),
             };
+
             match made {
                 Ok(()) => {
-                    // A folder with attributes of its own is a file of the store.
+                    // A folder with a marker is a file in the store, so it counts in the report.
                     if point.named(folder).is_some() {
                         self.record(folder, Ok(is_new));
                     }
@@ -209,7 +222,8 @@ impl Extraction<'_> {
         Ok(())
     }
 
-    /// Returns whether the file had to be written.
+    /// Streams a large file to disk. Returns whether the file had to be written, or given its time
+    /// or mode.
     async fn write_large(&self, file: &ArchivedFile) -> Result<bool, Error> {
         let mut target = Target::new(self.dir, file, self.replace);
         if let Some(last) = file.extents.last_chunk::<1>()
@@ -217,6 +231,8 @@ impl Extraction<'_> {
         {
             target.set_last_extent(&self.chunks.fetch_extents(last).await?.pieces(last)?[0]);
         }
+
+        // Skip a file that is already there. Otherwise resume the draft of an earlier run, if any.
         let resume = |mut target: Target| {
             target.is_needed().map(|is_needed| (is_needed.then(|| target.resume()), target))
         };
@@ -227,6 +243,8 @@ impl Extraction<'_> {
         };
         let (mut draft, kept) = resumed.map_err(|it| target.error(it))?;
         (self.progress)(file.extents[..kept].iter().map(|(_, range)| range.len() as u64).sum());
+
+        // Write the remaining extents, fetching the next pieces while the current ones are written.
         let mut rest = self.chunks.stream(&file.extents[kept..]);
         let mut next = rest.try_next().await;
         while let Some(pieces) = next? {
@@ -238,6 +256,7 @@ impl Extraction<'_> {
             draft = written.map_err(|it| target.error(it))?;
             next = following;
         }
+
         target.finish(&draft).map(|()| true).map_err(|it| target.error(it))
     }
 

@@ -131,6 +131,7 @@ impl Run<'_> {
         let gone = gone.filter_map(|path| self.dest.entries.get(path));
         let gone = Vec::from_iter(gone.filter(|entry| !entry.is_implied()));
 
+        // Only the net growth counts: entries that are replaced or in the way free their space.
         let size =
             |entries: &[&Entry]| entries.iter().map(|it| it.size).fold(0, u64::saturating_add);
         let bytes = size(&added).saturating_sub(size(&gone));

@@ -112,6 +112,7 @@ impl<'a> Run<'a> {
             .map(String::as_str)
             .partition(|path| plan::is_in_the_way(path, self.source, &surplus));
 
+        // Before an upload changes anything, ask the cluster what it would refuse.
         if let (Route::Up(_, folder, _), Some(now)) = (self.route, self.settings.forecast_at) {
             let changes = Changes { steps: &steps, in_the_way: &in_the_way, surplus: &others };
             match self.forecast(folder, &changes, now).await {
@@ -120,6 +121,7 @@ impl<'a> Run<'a> {
             }
         }
 
+        // Delete the entries that block a copy.
         self.prepare_local_folders(&steps, &surplus);
         if self.delete(&in_the_way).await {
             for path in &in_the_way {
@@ -127,6 +129,8 @@ impl<'a> Run<'a> {
                 self.respelled.remove(*path);
             }
         }
+
+        // Copy the folders, and then the files.
         self.report.set_steps(steps.len());
         let (folders, files): (Vec<Step<'_>>, _) = steps.iter().partition(|it| is_folder(it.0));
         // The top folder is copied first and alone, which shows whether the destination accepts
@@ -140,6 +144,7 @@ impl<'a> Run<'a> {
             })
             .await;
         }
+
         self.delete(&others).await;
         self.finish_local_folders();
     }
@@ -221,13 +226,14 @@ impl<'a> Run<'a> {
 
     /// Deletes entries of the destination, and returns whether all are gone.
     ///
-    /// After a failure it deletes nothing: what seems to be missing in the source may only be
-    /// unreadable, or be what could not be copied under a new name.
+    /// After any failure it deletes nothing: an entry that seems to be missing from the source may
+    /// only be unreadable, or may have been renamed there and failed to copy under its new name.
     async fn delete(&self, paths: &[&str]) -> bool {
         let entries = paths.iter().rev().map(|path| (*path, &self.dest.entries[*path]));
         let (folders, files): (Vec<_>, Vec<_>) =
             entries.filter(|it| !it.1.is_implied()).partition(|it| is_folder(it.0));
-        // A folder keeps its marker, and with that its mode, while a file in it may have stayed.
+
+        // Delete files first. If one of them stays, its folder keeps its marker, and thus its mode.
         for entries in [files, folders] {
             let record = |path: &str, deleted: Result<(), Error>| match deleted {
                 Ok(()) => self.report.done(Action::Delete, path, 0),
@@ -255,6 +261,7 @@ impl<'a> Run<'a> {
                 }
             }
         }
+
         !self.report.has_failures()
     }
 }

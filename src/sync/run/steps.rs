@@ -51,11 +51,12 @@ impl Run<'_> {
         }
     }
 
-    /// Makes one entry of the destination like that of the source.
+    /// Makes one entry of the destination match that of the source.
     async fn copy_or_update(&self, path: &str, difference: Difference) -> Result<Outcome, Error> {
         if let Some(reason) = self.check_way(path)? {
             return Ok(Outcome::Skipped(reason));
         }
+
         let entry = &self.source.entries[path];
         let there = self.dest.entries.get(path);
         let there = there.filter(|there| !there.is_implied());
@@ -73,8 +74,10 @@ impl Run<'_> {
         if keeps_folders && entry.kind == Kind::Folder && there.is_some() {
             return Ok(Outcome::Nothing);
         }
+
+        // `equal` is the destination's entry if its content need not be copied.
         let equal = match difference {
-            // The marker of the top may be the record of a bucket, with attributes of its own.
+            // The top folder's marker may be the record of a bucket, with attributes of its own.
             Difference::Content if path.is_empty() && !matches!(self.route, Route::Down(..)) => {
                 there
             }
@@ -82,6 +85,8 @@ impl Run<'_> {
             Difference::Unknown if !self.has_equal_hashes(path, entry).await? => None,
             Difference::Unknown | Difference::TimeAndMode => there,
         };
+
+        // Do the least that is needed: nothing, an update of the time and mode, or a copy.
         match (equal, self.respelled.get(path)) {
             (Some(there), _) if entry.time_and_mode.holds_for(there.time_and_mode) => {
                 Ok(Outcome::Nothing)
@@ -103,7 +108,8 @@ impl Run<'_> {
         }
     }
 
-    /// Checks that nothing is in the way of a path. Returns a reason if that is no error.
+    /// Checks that nothing blocks a path in the destination. Returns a reason if the path is to be
+    /// skipped without an error.
     pub(super) fn check_way(&self, path: &str) -> Result<Option<Reason>, Error> {
         let reason = match plan::obstacle(path, self.source, &self.dest) {
             Some(Obstacle::LeftOut(name, Reason::TimeToLive)) if name == path => {
@@ -137,6 +143,7 @@ impl Run<'_> {
             }
             None => return Ok(None),
         };
+
         Err(match self.route {
             Route::Down(_, local) => local.error(path, io::Error::other(reason)),
             Route::Up(..) | Route::Within(..) => Error::Conflict(reason),
@@ -167,7 +174,7 @@ impl Run<'_> {
         }
     }
 
-    /// Copies an entry to the place of what was `there`.
+    /// Copies an entry to the destination, where it replaces the entry `there`, if any.
     async fn copy(
         &self,
         path: &str,
@@ -176,6 +183,7 @@ impl Run<'_> {
     ) -> Result<Outcome, Error> {
         let preserve = self.settings.preserve;
         let has_become_lock = Ok(Outcome::Skipped(Reason::TimeToLive));
+
         match self.route {
             Route::Up(local, stored, options) => {
                 let (content, time_and_mode) = local.content(path, entry.kind)?;
@@ -190,6 +198,7 @@ impl Run<'_> {
                 let attributes = attributes(original.attributes);
                 to.copy(&original.file.name, path, attributes.as_ref(), there).await?;
             }
+            // Local directories were created before this step, so only check the folder's marker.
             Route::Down(_, local) if entry.kind == Kind::Folder => {
                 if self.is_unusable(path) {
                     return Ok(Outcome::Nothing);
