@@ -68,6 +68,7 @@ fn help_for_all() -> String {
 /// `log all`, for an expectation, such as `expect no leader`, or for `all` commands. The error
 /// suggests the nearest.
 pub fn help_for(topic: &str) -> Result<String, String> {
+    // Three topics are lists.
     if topic.eq_ignore_ascii_case("all") {
         return Ok(help_for_all());
     }
@@ -85,6 +86,8 @@ pub fn help_for(topic: &str) -> Result<String, String> {
         let words: Vec<_> = glossary::glossary().iter().map(|it| it.names[0]).collect();
         return Ok(format!("`help WORD` explains each of these:\n{}", indented(&words.join(", "))));
     }
+
+    // Look the topic up as a command, then in the glossary, then as a bare expectation.
     let (command, rest) = topic.split_once(' ').unwrap_or((topic, ""));
     let expectation = |topic: &str| {
         let find = |name| keywords::find(EXPECTATIONS, name);
@@ -103,6 +106,8 @@ pub fn help_for(topic: &str) -> Result<String, String> {
             format!("there is no command {}; {advice}", quoted(command))
         });
     };
+
+    // Describe the keyword, followed by its glossary entry if it has one.
     let mut text = format!("{}\n  {}.\n  For example: {}\n", word.usage, word.help, word.example);
     if let [_, aliases @ ..] = word.names
         && !aliases.is_empty()

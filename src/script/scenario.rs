@@ -294,6 +294,7 @@ impl Reader {
     }
 
     fn take(&mut self, number: usize, statement: &Statement) -> Result<(), &'static str> {
+        // The `machine` line is stored as a step, but counts as a setting.
         let has_begun = self.scenario.steps.len() > usize::from(self.names_machine);
         match statement {
             Statement::Machine(_) if has_begun => {

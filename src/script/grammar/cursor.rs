@@ -52,6 +52,7 @@ impl<'a> Cursor<'a> {
     pub(crate) fn new(line: &'a str, variables: &'a Variables) -> Result<Self> {
         let line = line.strip_suffix('\n').unwrap_or(line);
         let line = line.strip_suffix('\r').unwrap_or(line);
+
         if line.len() > MAX_LINE {
             let message = format!(
                 "the line has {} bytes; the limit is {MAX_LINE}. Put long text into a file, and \
@@ -68,6 +69,7 @@ impl<'a> Cursor<'a> {
             );
             return Err(ParseError::new(at..at + c.len_utf8(), message));
         }
+
         let semicolon_ends_word = false;
         let any_blank_ends_word = false;
         let remarks = Vec::new();
@@ -368,6 +370,7 @@ impl<'a> Cursor<'a> {
         if name.is_empty() || !closed {
             return Ok(None);
         }
+
         let span = self.at..self.at + length;
         match self.variables.get(name) {
             Some(value) => {

@@ -235,7 +235,9 @@ pub(super) fn attempt(c: &mut Cursor<'_>) -> Result<Statement> {
 fn attempt_for(c: &mut Cursor<'_>) -> Result<Statement> {
     let time = value::duration(c, None)?;
     let start = c.position();
-    // Checked first, so that a line of many `try`s cannot exhaust the stack.
+
+    // Reject a nested `try` before parsing it, so that a line of many `try`s cannot exhaust the
+    // stack.
     let mut ahead = c.clone();
     Prefix::parse(&mut ahead)?;
     let line = if ahead.eat_keyword("try") {
@@ -244,6 +246,7 @@ fn attempt_for(c: &mut Cursor<'_>) -> Result<Statement> {
     } else {
         Some(statement(c)?)
     };
+
     match line {
         None
         | Some(

@@ -130,14 +130,17 @@ fn question(c: &mut Cursor<'_>) -> Result<AnyQuestion> {
     if c.eat_keyword("no-leader") {
         return Ok(AnyQuestion::NoLeader);
     }
-    // The spelling that `expect` uses.
+    // `no leader` is the spelling that `expect` uses.
     if c.eat_keyword("no") {
         c.expect_keyword("leader")?;
         return Ok(AnyQuestion::NoLeader);
     }
+
     // The verb may come first: `why was entry 4 overwritten?`
     let has_verb = eat_verb(c);
     let has_noun = c.eat_keyword("entry");
+
+    // The subject is a server (`S2`), an index (`4`), or an index with its term (`4@1`).
     let token = c.next_word("`no-leader`, a server or an index")?;
     let number = |digits: &str| digits.parse::<u64>().ok().filter(|number| *number > 0);
     let numbers = match token.text.split_once('@') {
@@ -150,6 +153,8 @@ fn question(c: &mut Cursor<'_>) -> Result<AnyQuestion> {
             "{found} is neither `no-leader` nor a server nor an entry, such as 4 or 4@1"
         )));
     };
+
+    // The remaining words decide whether a bare number is an entry or a server.
     let is_entry = has_verb || eat_verb(c) || has_noun || term.is_some();
     if c.eat_keyword("overwritten") {
         Ok(AnyQuestion::Overwritten(Index(number), term))

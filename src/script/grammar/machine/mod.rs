@@ -158,19 +158,22 @@ impl Statement {
         Some(if fits { Ok(()) } else { Err(OrderError::NotInExercise.to_string()) })
     }
 
-    /// Checks that this statement, which was parsed from `line`, can run on a user's own state
+    /// Checks that this statement, which was parsed from `line`, can run on the given custom state
     /// machine or, without one, on the file store.
     ///
     /// # Errors
-    /// If it is for another machine, or its JSON is not what the machine takes.
+    /// If the statement is for another state machine, or its JSON does not fit this one.
     pub fn check_for(&self, machine: Option<&dyn Schema>, line: &str) -> Result<()> {
         let whole = 0..line.trim_end().len();
         let refuse = |message: String| Err(ParseError::new(whole.clone(), message));
+
         if machine.is_none()
             && let Some(checked) = self.check_for_exercise()
         {
             return checked.or_else(refuse);
         }
+
+        // Checks JSON against the machine's schema, and points to the mistake in the line.
         let check = |machine: &dyn Schema, part, json: &Json| {
             machine.check(part, json.as_str()).map_err(|error| {
                 let (why, place) = json.locate(&error);
@@ -184,6 +187,7 @@ impl Statement {
                 ParseError::new(place.unwrap_or(whole.clone()), message)
             })
         };
+
         match (self.need(), machine) {
             (Need::Named(name), _) if name == machine.map_or(FILES, Schema::name) => Ok(()),
             (Need::Named(name), _) => {
