@@ -170,6 +170,7 @@ impl<R: Read> Lines<R> {
         self.number += 1;
         let mut line = Vec::new();
         loop {
+            // Refill an empty buffer. The last line of the input needs no line ending.
             if self.start == self.buffer.len() {
                 if self.broken {
                     return Err(Error::BrokenUtf16(self.number));
@@ -180,11 +181,15 @@ impl<R: Read> Lines<R> {
                 self.fill()?;
                 continue;
             }
+
+            // Skip the LF of a CRLF, whose CR has already ended the previous line.
             let rest = &self.buffer[self.start..];
             if std::mem::take(&mut self.after_cr) && rest[0] == b'\n' {
                 self.start += 1;
                 continue;
             }
+
+            // Take the bytes up to a line ending or a NUL, which marks the input as binary.
             let end = rest.iter().position(|byte| matches!(byte, b'\n' | b'\r' | 0));
             let length = end.unwrap_or(rest.len());
             if line.len() + length > self.limits.line {
@@ -192,6 +197,7 @@ impl<R: Read> Lines<R> {
             }
             line.extend_from_slice(&rest[..length]);
             self.start += length;
+
             match rest.get(length) {
                 None => {}
                 Some(0) => return Err(Error::Binary(self.number)),

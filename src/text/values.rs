@@ -55,6 +55,8 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     let mut total = 0_u128;
     let mut previous = u64::MAX;
     let malformed = || format!("{} is not a duration; write it like 200ms or 2s", quoted(text));
+
+    // Add up one number with its unit in each round.
     loop {
         let (number, name, after) = quantity(rest)?.ok_or_else(malformed)?;
         if name.is_empty() {
@@ -64,16 +66,20 @@ pub fn duration(text: &str) -> Result<Duration, String> {
                 malformed()
             });
         }
+
+        // The units must descend, as in `1m30s`, so none can occur twice.
         let unit = factor(&TIME, name).ok_or_else(|| {
             format!("{} is not a unit of time; valid are d, h, m, s, ms, us and ns", quoted(name))
         })?;
         if unit >= previous {
             return Err(malformed());
         }
+
         let (nanoseconds, exact) = scaled(number, unit)?;
         if !exact {
             return Err(format!("{} is finer than a nanosecond", quoted(number)));
         }
+
         rest = after;
         total += nanoseconds;
         previous = unit;
