@@ -86,6 +86,9 @@ impl ClusterEngine {
         for (endpoint, status) in answers {
             answered.entry(ServerId(status.id)).or_insert((endpoint, status));
         }
+
+        // Take the members from the server with the newest configuration, and add the address of
+        // each one that has not responded to the endpoints.
         let before = self.endpoints.len();
         let newest = answered.values().max_by_key(|(_, it)| (it.term, it.configuration_index));
         if let Some((endpoint, Status { members, .. })) = newest {
@@ -102,10 +105,14 @@ impl ClusterEngine {
                     .extend(endpoint.filter(|it| has_room && !self.endpoints.contains(it)));
             }
         }
+
+        // Poll again if there are new endpoints. The old client is dropped, since it lacks them.
         if self.endpoints.len() > before {
             return self.poll();
         }
         self.client = Some(client);
+
+        // Show a server that does not respond as crashed, with its last known status.
         let up: Vec<_> = answered.keys().copied().collect();
         self.servers.extend(answered.into_iter().map(|(id, answer)| (id, Some(answer))));
         let server = |(id, answer): (&ServerId, &Option<(Endpoint, Status)>)| {

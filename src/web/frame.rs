@@ -30,6 +30,8 @@ pub(crate) fn frame(
     let server = |it: &ServerStatus| {
         server(it, status, chronicle.servers.get(&it.id).unwrap_or(&unknown), entries(it))
     };
+
+    // Until a configuration is known, show every server as a voter.
     let members = match status.configuration() {
         Some(known) => Members {
             voters: known.incoming().to_vec(),
@@ -41,6 +43,7 @@ pub(crate) fn frame(
             ..Members::default()
         },
     };
+
     Frame {
         now: Moment(status.at),
         end: Moment(status.at),
@@ -69,6 +72,7 @@ fn server(it: &ServerStatus, cluster: &ClusterStatus, past: &Past, entries: Vec<
         };
         Timer { kind, due: Moment(cluster.at + left), longest: milliseconds(longest.max(left)) }
     });
+
     let peer = |peer: &PeerStatus| Peer {
         id: peer.id,
         next_index: peer.next_index,
@@ -76,9 +80,11 @@ fn server(it: &ServerStatus, cluster: &ClusterStatus, past: &Past, entries: Vec<
         alive: peer.alive,
         snapshot: peer.fetched.is_some(),
     };
+
     let snapshot = raft.map_or(it.sizes.snapshot.index, |raft| raft.snapshot);
     let first = entries.first().map_or(snapshot, |first| first.index.previous());
     let campaigns = matches!(it.role, Some(RoleKind::Candidate | RoleKind::PreCandidate));
+
     Server {
         id: it.id,
         condition: match it.condition {
@@ -176,13 +182,15 @@ pub(crate) fn lamps(violations: &[Violated]) -> Vec<Lamp> {
     LAMPS.map(lamp).into()
 }
 
-/// Returns the questions that have an answer now.
+/// Returns the `why` questions that have an answer at this moment.
 pub(crate) fn questions(status: &ClusterStatus, chronicle: &Chronicle) -> Vec<protocol::Question> {
     let ask = |question, about, server: Option<ServerId>, index| {
         let line = AnyInquiry { question, at: None }.to_string();
         protocol::Question { line, about, server, index }
     };
     let mut questions = Vec::new();
+
+    // Ask about the cluster unless a quorum follows a leader.
     let followers = |leader: &ServerStatus| {
         let follows =
             |id| status.server(id).is_some_and(|it| it.is_up() && it.leader == Some(leader.id));
@@ -191,6 +199,7 @@ pub(crate) fn questions(status: &ClusterStatus, chronicle: &Chronicle) -> Vec<pr
     if !status.leader().is_some_and(followers) {
         questions.push(ask(AnyQuestion::NoLeader, "cluster", None, None));
     }
+
     for (&id, past) in &chronicle.servers {
         if past.lost_leadership {
             questions.push(ask(AnyQuestion::LostLeadership(id), "server", Some(id), None));
@@ -199,6 +208,8 @@ pub(crate) fn questions(status: &ClusterStatus, chronicle: &Chronicle) -> Vec<pr
             questions.push(ask(AnyQuestion::RefusedVote(id), "vote", Some(id), None));
         }
     }
+
+    // Ask about the newest entries that are uncommitted, and the newest that were overwritten.
     let most =
         |of: fn(&ServerStatus) -> Index| status.servers.iter().map(of).max().unwrap_or_default();
     let open =

@@ -24,6 +24,7 @@ impl Sent {
             Message::AppendEntries(it) => it.last - it.prev_log.index,
             _ => 0,
         };
+
         let mut text = message.to_string();
         let mut fields = fields(from, &message);
         if has_student_servers() {
@@ -39,6 +40,7 @@ impl Sent {
                 text = format!("a message of a type that your program defines, term={}", it.term);
             }
         }
+
         protocol::Message {
             number,
             from,
@@ -78,7 +80,7 @@ pub(crate) fn kind(message: &Message) -> (&'static str, bool, Option<bool>) {
     }
 }
 
-/// Returns its arguments or results, by their names in the paper.
+/// Returns a message's arguments or results, by their names in the paper.
 fn fields(from: ServerId, message: &Message) -> Vec<(&'static str, String)> {
     let position =
         |index, term, it: Position| [(index, it.index.to_string()), (term, it.term.to_string())];

@@ -121,12 +121,15 @@ impl Chronicle {
         }
         self.track.lines += 1;
         self.track.end = line.at;
+
+        // Find the message that this line delivers or loses.
         let about = match &line.kind {
             TraceKind::Delivered { number, .. } | TraceKind::Lost { number, .. } => {
                 self.sent.get(number).copied()
             }
             _ => None,
         };
+
         // Narrate the line first, because its sentence depends on the state before it.
         if let Some(happening) = narration::of_line(line, about.as_ref(), &self.servers) {
             if let TraceKind::Applied { command, .. } = &line.kind
@@ -136,6 +139,8 @@ impl Chronicle {
             }
             self.tell(happening);
         }
+
+        // Update what is remembered of the messages and the servers, and mark the tape.
         let at = line.at;
         match line.kind {
             TraceKind::Sent { from, to, number, message, .. } => {

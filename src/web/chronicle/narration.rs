@@ -28,8 +28,8 @@ fn notable(server: ServerId, rule: impl Into<Option<&'static str>>, text: String
     Happening { notable: true, ..routine(server, rule, text) }
 }
 
-/// Tells a line of a trace. `about` is the message that has arrived or was lost, and `servers` is
-/// what was known before the line.
+/// Narrates a line of a trace. `about` is the message that has arrived or was lost, and `servers`
+/// is what was known before the line.
 pub(crate) fn of_line(
     line: &TraceEvent,
     about: Option<&Sent>,
@@ -40,6 +40,7 @@ pub(crate) fn of_line(
     let plain = || format!("{}.", line.kind);
     let arrow =
         |server, to| Some(Transition { from: past(server).role.map_or("down", role_name), to });
+
     let happening = match line.kind {
         TraceKind::Sent { from, to, message, .. } => sent(from, to, &message, past(from))?,
         TraceKind::Delivered { to, .. } => delivered(about?, past(to))?,
@@ -127,6 +128,7 @@ pub(crate) fn of_line(
             Happening { server: None, ..notable(ServerId(0), None, text) }
         }
     };
+
     Some(Happening { at: Moment(line.at), ..happening })
 }
 
@@ -184,6 +186,8 @@ fn became(
             (rule, format!("{server} is a follower in term {term}: {why}."))
         }
     };
+
+    // A follower that stays a follower is routine.
     let stays = role == RoleKind::Follower && past.role == Some(role);
     Happening { notable: !stays, ..routine(server, rule, text) }
 }

@@ -108,6 +108,7 @@ pub(crate) struct RecordingEngine {
 
 impl Incident {
     pub(crate) fn open(folders: &[PathBuf]) -> Result<Self, String> {
+        // Replay everything once, to build the time axis.
         let mut chronicle = Chronicle::default();
         let mut times = Vec::new();
         let mut end = Time::default();
@@ -131,10 +132,12 @@ impl Incident {
                 }
             }
         })?;
+
         let violation = report.violation().map(|(at, text)| {
             let (property, text) = text.split_once(" is violated: ").unwrap_or(("other", text));
             Violated { at: Moment(at), property: property.to_owned(), text: text.to_owned() }
         });
+
         let folders = folders.to_vec();
         let track = chronicle.track;
         let report = report.to_string();
@@ -187,6 +190,9 @@ fn replay(
 ) -> Result<Report, String> {
     let recordings: Result<Vec<_>, _> = folders.iter().map(|it| Recording::open(it)).collect();
     let recordings = recordings.map_err(|error| error.to_string())?;
+
+    // The replay writes its trace as text. Pass on the pending lines before each state of a core,
+    // and once more at the end, so that the items are numbered in order.
     let mut trace = SharedText::default();
     let mut number = 0;
     let written = trace.clone();
@@ -204,6 +210,7 @@ fn replay(
             next(at.unwrap_or_default(), Item::Line(line));
         }
     };
+
     let report = replay_watched(&recordings, Some(&mut trace), &mut |at, node, local| {
         lines(&mut next);
         // Round to microseconds, as the lines are, so that the items stay in order.

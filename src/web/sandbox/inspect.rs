@@ -40,6 +40,8 @@ impl Run {
         add_latency(&mut status, &interventions);
         let interceptions =
             interventions.iter().filter(|it| matches!(it, Intervention::Messages { .. }));
+
+        // Read the end of each server's log.
         let entries = |server: &ServerStatus| {
             let last = server.last_log.index;
             let base = server.raft.as_ref().map_or(Index(0), |raft| raft.log_base);
@@ -47,16 +49,20 @@ impl Run {
             let lines = present.inspect(present.sandbox().log(server.id, after, last));
             lines.unwrap_or_default().into_iter().map(frame::entry).collect::<Vec<_>>()
         };
-        // The chronicle must not be borrowed while the sandbox runs.
+        // Collect the logs first: the chronicle must not be borrowed while the sandbox runs.
         let mut logs = status.servers.iter().map(entries).collect::<Vec<_>>().into_iter();
         let chronicle = &*self.chronicle.borrow();
         let frame = frame::frame(&status, chronicle, |_| logs.next().unwrap_or_default());
+
+        // Messages in flight take precedence over those that have ended.
         let flying = present.sandbox().messages().into_iter().take(MAX_MESSAGES).map(message);
         let messages = flying.chain(frame.messages).take(MAX_MESSAGES).collect();
+
         // Ask the monitor for the violations, because the trace has only the first.
         let violations = present.sandbox().events().timed_violations().into_iter();
         let mut violations: Vec<_> = violations.map(violated).collect();
         violations.extend(self.wall.clone().filter(|wall| status.at >= tick_before(wall.at)));
+
         let fingerprint = present.fingerprint();
         let (begun, busy) = debugger.progress();
         let output = present.sandbox().events().output().into_iter();

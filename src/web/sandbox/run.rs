@@ -364,16 +364,22 @@ impl Run {
                 self.budget.limits.script_bytes
             ));
         }
-        // The words of a lesson are no statements, and start sandboxes of their own.
+
+        // Note the line, in case it breaks the engine. A lesson's commands do not parse as
+        // statements, and start sandboxes of their own.
         let statement = jangada_script::internal::parse(line, self.debugger().variables());
         let is_step = !matches!(statement, Ok(Some(Statement::TimeTravel(_))));
         rescue::note(|it| {
             it.line = is_step.then(|| line.into());
             it.moves = statement.is_ok();
         });
+
         let steps = self.debugger().timeline().steps().to_vec();
         self.session.waits = waits;
         let done = self.session.carry_out(line).map_err(text)?;
+
+        // If the line has changed the timeline, a panic that was found earlier may no longer
+        // happen.
         let lines = |steps: &[jangada_lab::replay::Step]| {
             steps.iter().map(|step| (step.line, step.text.clone())).collect::<Vec<_>>()
         };
@@ -384,6 +390,8 @@ impl Run {
         if !self.debugger().has_future() {
             self.ahead.take();
         }
+
+        // Show the result. Reaching a limit is an error, even if the line itself has succeeded.
         self.complete_moment();
         self.keep_text();
         let stopped = self.check_lines().and_then(|()| {

@@ -99,6 +99,8 @@ impl StorePage {
 }
 
 async fn respond(request: HttpRequest, body: Payload, site: Data<Site>) -> HttpResponse {
+    // A request needs the secret prefix. The ticket stands in for it once, and only leads to a
+    // redirect to the page.
     let has_ticket = || {
         guard::check(&request, &site.ticket).is_ok()
             && !site.is_ticket_used.swap(true, Ordering::Relaxed)
@@ -108,6 +110,7 @@ async fn respond(request: HttpRequest, body: Payload, site: Data<Site>) -> HttpR
         Err(_) if has_ticket() => "",
         Err(why) => return refuse(StatusCode::FORBIDDEN, why),
     };
+
     let client = &site.client;
     let query = request.query_string();
     let answer = match path.splitn(3, '/').collect::<Vec<_>>()[1..] {
@@ -115,7 +118,8 @@ async fn respond(request: HttpRequest, body: Payload, site: Data<Site>) -> HttpR
             forward(&site, &request, path, body).await
         }
         ["archive", route] => match &site.past {
-            // The page words its own message for a cluster that is `unavailable`.
+            // Change the error's kind, because the page would take `unavailable` to be about the
+            // cluster, and show its own message.
             Some(past) => past
                 .respond(client, request.method(), route, query)
                 .await

@@ -104,13 +104,15 @@ impl Past {
     }
 }
 
-/// Returns a page of what is directly in a folder.
+/// Returns one page of the files and folders that are directly in a folder.
 fn listing(Files { files, lost, loss, .. }: &Files, folder: &str, after: &str) -> Value {
     let mut lost = lost.iter().filter(|(name, _)| name.starts_with(folder));
     let loss = loss.clone().or_else(|| {
         let (name, why) = lost.next()?;
         Some(format!("`{name}` and {} other files in this folder are lost: {why}", lost.count()))
     });
+
+    // The files are sorted by name, so those in a subfolder are adjacent and become one entry.
     let mut rest =
         &files[files.partition_point(|it| it.details.info.name.as_str() <= folder.max(after))..];
     let mut entries: Vec<Value> = Vec::new();
@@ -120,6 +122,7 @@ fn listing(Files { files, lost, loss, .. }: &Files, folder: &str, after: &str) -
         if entries.len() == PAGE {
             return json!({ "entries": entries, "next": entries[PAGE - 1]["name"], "loss": loss });
         }
+
         let name = format!("{folder}{}", inner.split_inclusive('/').next().unwrap_or_default());
         let is_folder = name.ends_with('/');
         let count = if is_folder {
@@ -131,9 +134,11 @@ fn listing(Files { files, lost, loss, .. }: &Files, folder: &str, after: &str) -
         let modified = first.attributes.modified.filter(|_| !is_folder).map(format_time);
         let mode = first.attributes.metadata.get("mode").filter(|_| !is_folder);
         let entry = json!({ "name": name, "size": size, "modified": modified, "mode": mode });
+        // The subfolder that ended the previous page sorts before its files, and so comes up again.
         entries.extend((name != after).then_some(entry));
         rest = &rest[count..];
     }
+
     json!({ "entries": entries, "loss": loss })
 }
 
