@@ -36,16 +36,21 @@ pub(crate) fn suspects(
     if roles.1 == Role::Follower {
         blanks.extend(handlers(event, roles.1));
     }
-    // A missing save and a crash can also be in what a handler calls.
+
+    // A missing save, a crash or a hang can also be in what a handler calls: blank 2 leads to 10,
+    // and blank 8 to 11.
     if [PERSIST, CRASH, HANG].iter().any(|it| it.name == rule.name) {
         blanks.extend(blanks.contains(&2).then_some(10));
         blanks.extend(blanks.contains(&8).then_some(11));
     }
+
     blanks.extend(of_rule.flat_map(|(_, blanks)| *blanks));
+    // With a snapshot, a restart (16) continues from it (19), and a heartbeat may send it (20).
     if has_snapshot {
         blanks.extend(blanks.contains(&16).then_some(19));
         blanks.extend((rule.name == HEARTBEAT.name).then_some(20));
     }
+
     blanks.sort_unstable();
     blanks.dedup();
     let numbers: Vec<_> = blanks.iter().map(u8::to_string).collect();

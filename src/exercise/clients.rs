@@ -114,18 +114,22 @@ impl Clients {
             );
             return Some(Finding::new(rules::PROTOCOL, now, what));
         };
+
+        // Keep the first two replies, and every reply to a read that has a new value.
         let Sent { request, replies, .. } = &mut self.requests[place];
         let is_new_read =
             request.operation == Operation::Get && replies.iter().all(|it| it.value != *value);
         if is_new_read || replies.len() < 2 {
             replies.push(Received { from, at, value: value.clone() });
         }
+
         // Only a read can reveal a contradiction.
         if !is_new_read || self.has_failed {
             return None;
         }
         let request = &self.requests[place].request;
         let operations = contradiction(self.operations_on(&request.key))?;
+
         let what = format!(
             "{from} replies {value:.200?} to {request}, but no order of these operations explains that"
         );

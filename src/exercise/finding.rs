@@ -110,17 +110,20 @@ impl Finding {
     }
 }
 
-/// Says why a program that has `printed` this has given no answer within a `limit`.
+/// Explains why a program has not responded within `limit`, using what it has `printed`.
 pub(crate) fn breach_of(trouble: Trouble, limit: Duration, printed: &str) -> Breach {
     let lacks_memory = ["MemoryError", "memory allocation", "out of memory", "bad_alloc"];
     let lacks_threads =
         ["Cannot fork", "new thread", "new OS thread", "esource temporarily unavailable"];
+
+    // The likely cause is the last line that looks like an error, or else the very last line.
     let mut lines = printed.lines().map(str::trim).filter(|line| !line.is_empty());
     let cause = lines
         .clone()
         .rfind(|it| ["Error", "panicked at", "panic: "].iter().any(|mark| it.contains(mark)))
         .or(lines.next_back());
     let cause = cause.map(|line| format!(" ({line:.200})")).unwrap_or_default();
+
     match trouble {
         Trouble::Ended(_) if lacks_memory.iter().any(|words| printed.contains(words)) => {
             rules::MEMORY.broken(format!("needs more than {MAX_MEMORY_MIB} MiB of memory"))
@@ -130,7 +133,7 @@ pub(crate) fn breach_of(trouble: Trouble, limit: Duration, printed: &str) -> Bre
         }
         Trouble::Ended(status) => match status.code().or(status.signal().map(|it| 128 + it)) {
             Some(126 | 127) => rules::SETUP.broken(format!("cannot be started{cause}")),
-            // The shell reports a signal so.
+            // The shell reports a signal as 128 plus its number.
             Some(137) => rules::KILLED.broken("is killed with signal 9"),
             Some(code @ 129..=192) => {
                 rules::CRASH.broken(format!("crashes with signal {}{cause}", code - 128))

@@ -63,6 +63,8 @@ impl Node {
         (self.say)(format!(
             "{id} listens on {address}. A line that you type is a command; Ctrl+C is a crash."
         ));
+
+        // Typed commands and messages from peers arrive as events on one channel.
         let (sender, events) = sync_channel(MAX_WAITING_EVENTS);
         let typed = sender.clone();
         let peers = server.referee.peers.clone();
@@ -78,6 +80,7 @@ impl Node {
         let mut reported = Vec::new();
         let mut has_led = false;
         loop {
+            // Handle the event. Each broken rule is reported only once.
             let Exchange { printed, answer, finding, .. } =
                 server.handle(clock.elapsed(), &event, &[]);
             let Some(answer) = answer else {
@@ -90,6 +93,7 @@ impl Node {
                 (self.say)(format!("{finding:#}"));
                 reported.push(finding.name);
             }
+
             self.carry_out(&answer)?;
             let leads = answer.state.role == Role::Leader;
             if matches!(event, Event::Command { .. }) && !leads {
@@ -98,6 +102,9 @@ impl Node {
             if std::mem::replace(&mut standing, describe(&server)) != standing {
                 (self.say)(standing.clone());
             }
+
+            // Restart the timer if leadership has changed, after an event that is no message or
+            // command, or if a server that does not lead asks for it.
             let is_timer = !matches!(event, Event::Message { .. } | Event::Command { .. });
             if std::mem::replace(&mut has_led, leads) != leads
                 || is_timer
@@ -106,6 +113,8 @@ impl Node {
                 let timeout = rng.random_range(election_timeout_min..=election_timeout_max);
                 due = clock.elapsed() + if leads { heartbeat } else { timeout } * SLOWDOWN;
             }
+
+            // Wait for the next event, or else for the timer.
             let next =
                 due.checked_sub(clock.elapsed()).and_then(|left| events.recv_timeout(left).ok());
             event = next.unwrap_or(if leads { Event::Heartbeat } else { Event::Timeout });

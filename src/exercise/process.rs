@@ -95,7 +95,7 @@ impl Process {
     }
 
     /// Writes `input`, and returns the standard output once that has a whole line. Standard error
-    /// is added to `printed`, and the time is taken from `timeout`.
+    /// is appended to `printed`, and the time spent is subtracted from `timeout`.
     pub(crate) fn ask(
         &mut self,
         mut input: &[u8],
@@ -105,11 +105,13 @@ impl Process {
         let mut answer = Vec::new();
         let mut silence = Trouble::Silent;
         let should_have_read = timeout.saturating_sub(ANSWER_TIMEOUT);
+
         while !timeout.is_zero() {
             let stopwatch = Stopwatch::start();
             input = &input[self.input.write(input).unwrap_or(0)..];
             self.wait_for_pipes(!input.is_empty())?;
             *timeout = timeout.saturating_sub(stopwatch.elapsed().min(STEP));
+
             let ended = self.child.try_wait()?;
             // What was printed before the answer is in its pipe by the time that the answer is
             // read.
@@ -121,6 +123,8 @@ impl Process {
             if let Some(status) = ended {
                 return Err(Trouble::Ended(status));
             }
+
+            // A program that has not even read its input is slow to start, rather than hanging.
             if *timeout < should_have_read && ioctl_fionread(&self.unread).is_ok_and(|it| it > 0) {
                 silence = Trouble::SlowToStart;
             }

@@ -133,6 +133,9 @@ impl StudentCore for Core {
         if shared.is_over {
             return Err("the simulated cluster has already stopped".to_owned());
         }
+
+        // Give the event to the student's server. The first finding wins: the referee's, then that
+        // of `observe`, then that of the run's watcher.
         let Some(event) = shared.event_of(now, input, server)? else {
             return Ok(shared.empty_step(&server.referee));
         };
@@ -148,6 +151,8 @@ impl StudentCore for Core {
             exchange.finding = exchange.finding.or(ended);
             run.finding.clone_from(&exchange.finding);
         }
+
+        // In a check, any finding ends the run. Otherwise only one that makes each step slow does.
         shared.is_over =
             exchange.finding.as_ref().is_some_and(|it| self.run.is_some() || it.is_costly());
         *printed = with_client_traffic(&event, &exchange);
@@ -155,6 +160,8 @@ impl StudentCore for Core {
         let Some(Answer { state, send, reset_timer, apply, .. }) = exchange.answer else {
             return Err(text.unwrap_or_default());
         };
+
+        // Translate the response into the laboratory's types.
         let sent = |Outgoing { to, message }| {
             (
                 to,

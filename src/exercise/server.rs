@@ -65,11 +65,13 @@ impl Server {
         Event::Start { id: *id, peers: peers.clone(), saved, service }
     }
 
-    /// `committed` has the entries that any server has committed, as far as they are known.
+    /// Gives the program an event, and judges its response. `committed` has the entries that any
+    /// server has committed, as far as they are known.
     pub(crate) fn handle(&mut self, now: Duration, event: &Event, committed: &[Entry]) -> Exchange {
         let mut exchange = Exchange { input: line_of(now, event), ..Exchange::default() };
         let before = self.referee.state.clone();
         let starts = matches!(event, Event::Start { .. });
+
         let judged = self.ask(starts, &mut exchange).and_then(|answer| {
             let after = self.referee.complete(&answer.state, starts, committed)?;
             if let Some(saved) = &answer.save {
@@ -79,6 +81,7 @@ impl Server {
         });
         let broken = judged.as_ref().err().map(|it| it.rule);
         let judged = judged.and_then(|()| self.check_disk(now, &before, committed, &mut exchange));
+
         let Err(Breach { mut rule, what, design }) = judged else {
             // A flood is safe, so the relaxed check only drops the excess, as a real network would.
             if self.referee.is_flooding() && matches!(event, Event::Message { .. }) {
@@ -88,9 +91,13 @@ impl Server {
             }
             return exchange;
         };
+
+        // A crash at the very first start means that the program is not set up correctly.
         if starts && now.is_zero() && self.saved.is_null() && rule.name == rules::CRASH.name {
             rule = rules::SETUP;
         }
+
+        // Describe the breach, with the states before and after the event.
         let role = if starts { String::new() } else { format!("the {} ", before.role) };
         let mut finding = Finding::new(rule, now, format!("{role}{} {what}", self.referee.id));
         finding.design = design;
@@ -103,6 +110,7 @@ impl Server {
         } else {
             self.process = None;
         }
+
         // Whatever fails in the check of the disk belongs to the blanks of persistence.
         let roles = (before.role, self.referee.state.role);
         let blanks =
@@ -112,8 +120,9 @@ impl Server {
         Exchange { finding: Some(finding), ..exchange }
     }
 
-    /// Starts another process from what the server has saved, if a message depends on that. A crash
-    /// would show a missing save only by luck, because the next save hides it.
+    /// Before a message is sent, checks that a second process can restore the server's state from
+    /// what it has saved. A crash would reveal a missing save only by luck, because the next save
+    /// hides it.
     fn check_disk(
         &mut self,
         now: Duration,
@@ -123,7 +132,7 @@ impl Server {
     ) -> Verdict {
         let Some(Answer { save, send, .. }) = &exchange.answer else { return Ok(()) };
         self.is_saved &= save.is_none() && before.persistent() == self.referee.state.persistent();
-        // The situations deal with a program that does not save at all.
+        // A program that never saves is caught by the stage's situations instead.
         if self.is_saved
             || send.is_empty()
             || self.saved.is_null()
@@ -131,6 +140,7 @@ impl Server {
         {
             return Ok(());
         }
+
         self.is_saved = true;
         let Referee { id, peers, mode, .. } = &self.referee;
         let mut double = Self::new(self.program.clone(), *id, peers, *mode);
@@ -138,6 +148,7 @@ impl Server {
         let mut trial = Exchange { input, ..Exchange::default() };
         let started = double.ask(true, &mut trial);
         exchange.took += trial.took;
+
         match started.and_then(|answer| self.referee.complete(&answer.state, true, committed)) {
             Ok(restored) => self.referee.check_restored(&restored),
             Err(Breach { rule, what, .. }) => {

@@ -56,6 +56,7 @@ pub(crate) fn message_of(message: &Message, event: &Event, state: &State) -> raf
     let pre_vote = false;
     let request =
         if let Event::Message { message, .. } = event { &message.message } else { message };
+
     match *message {
         Message::RequestVote { last_log_index, last_log_term, .. } => {
             let last_log = position(last_log_term, last_log_index);

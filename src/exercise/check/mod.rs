@@ -119,8 +119,9 @@ impl Check {
         }))
     }
 
-    /// Runs the situations of a stage and so many `seeds` on `jobs` threads. The failure is that of
-    /// the earliest run, however many threads there are. `found` is told of it before it is shrunk.
+    /// Runs the situations of a stage and the given number of `seeds` on `jobs` threads. Returns
+    /// the failure of the earliest run, however many threads there are. `found` receives that
+    /// failure before it is shrunk.
     pub fn run(
         program: &Arc<Program>,
         mode: Mode,
@@ -130,6 +131,7 @@ impl Check {
     ) -> io::Result<Option<Failure>> {
         let runs = mode.stage.situations().len() as u64 + seeds;
         let check = Self::new(program, mode, runs);
+
         let shared = check.clone();
         let mut failed = Vec::new();
         let attempt = move |number| shared.attempt(&mode.trial(number));
@@ -137,6 +139,8 @@ impl Check {
             failed.extend(finding.map(|it| (number, it)));
             failed.is_empty()
         })?;
+
+        // Shrink the earliest failure. Advise `--relaxed` only if that run would pass with it.
         let first = failed.into_iter().min_by_key(|(number, _)| *number);
         let failure = first
             .map(|(number, it)| {
@@ -148,6 +152,7 @@ impl Check {
                 Ok(failure)
             })
             .transpose();
+
         program.end_idle_processes();
         failure
     }

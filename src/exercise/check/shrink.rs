@@ -26,7 +26,8 @@ const REFUSABLE: [&str; 6] = ["crash ", "recover ", "pause ", "timeout ", "reque
 /// Runs a scenario, and returns its finding and the number of its steps.
 type Run<'a> = &'a dyn Fn(&Scenario) -> io::Result<(Option<Finding>, usize)>;
 
-/// `closing` is the number of last lines that heal the cluster, if no others expect anything.
+/// Shrinks a failure in place. `closing` is the number of final lines that heal the cluster, if no
+/// other line expects anything.
 pub(crate) fn shrink(
     failure: &mut Failure,
     closing: Option<usize>,
@@ -38,13 +39,16 @@ pub(crate) fn shrink(
     let mut steps = 0;
     let is_storm = failure.finding.is(rules::STORM);
     let max_steps = if is_storm { 5 * MAX_STEPS } else { MAX_STEPS };
+
+    // Runs a candidate, and adopts it if it breaks the same rule. Once the budget of steps is
+    // spent, every candidate is rejected.
     let mut fails_alike = |candidate: &Scenario| {
         let is_fair = lacks_progress || !may_be_refused(candidate);
         if !is_fair || steps > max_steps || candidate.servers < Some(*SERVERS.start()) {
             return Ok(None);
         }
         let (finding, taken) = run(candidate)?;
-        // To find a hang takes seconds, so there is time for only two such runs.
+        // Detecting a hang takes seconds, so the budget allows only two such runs.
         let is_slow = |it: &Finding| it.is(rules::HANG) || it.is(rules::MEMORY);
         steps += taken + if finding.as_ref().is_some_and(is_slow) { MAX_STEPS / 2 } else { 0 };
         Ok(finding.filter(|it| it.name == failure.finding.name).map(|finding| {
@@ -53,19 +57,24 @@ pub(crate) fn shrink(
             violation(&failure.finding)
         }))
     };
+
     if lacks_progress {
-        // Without the orders that heal it, any cluster would fail.
+        // Keep the closing lines: without the orders that heal it, any cluster would fail.
         let shrunk = closing
             .map(|fixed| shrink_scenario(&original, fixed, first, MAX_RUNS, &mut fails_alike));
         return shrunk.transpose().map(drop);
     }
+
+    // Most message storms need no fault, so try scenarios without faults first.
     for calm in CALM.iter().filter(|_| is_storm) {
         let calm = Scenario::parse(calm.as_bytes()).expect("invariant: these scenarios are valid");
         if fails_alike(&calm)?.is_some() {
             return Ok(());
         }
     }
-    // Waits change the timing, so a mistake that needs a split vote may need another seed.
+
+    // Replace expectations with waits, and let orders fail, so that any line can be removed. Waits
+    // change the timing, so a mistake that needs a split vote may need another seed.
     let own = ["wait 1s", "wait 500ms", "wait 5s"].map(|wait| (wait, original.seed));
     for (wait, seed) in own.into_iter().chain((2..32).map(|seed| ("wait 400ms", Some(seed)))) {
         let mut lenient = rewritten(&original, |line| match line {
@@ -76,6 +85,7 @@ pub(crate) fn shrink(
         lenient.seed = seed;
         if let Some(violation) = fails_alike(&lenient)? {
             let shrunk = shrink_scenario(&lenient, 0, violation, MAX_RUNS, &mut fails_alike)?;
+            // Drop the `try`s again if the scenario still fails without them.
             let plain =
                 rewritten(&shrunk.scenario, |line| line.trim_start_matches("try ").to_owned());
             return fails_alike(&plain).map(drop);

@@ -53,7 +53,9 @@ impl Referee {
         let term = step.before.current_term;
         let votes = self.votes.len() + 1;
         let servers = self.peers.len() + 1;
+
         match step.current() {
+            // A higher term changes the role, and is left to the rules about terms.
             Some((_, message)) if message.term() > term => {}
             Some((from, it)) if it.is_from_leader() && old == Role::Candidate => {
                 require!(
@@ -132,6 +134,9 @@ fn check_request(
     let grants = step.agrees();
     let term = step.after.current_term;
     let own = step.before.last();
+
+    // The server must grant its vote exactly if it has voted for no other candidate, and the
+    // candidate's log is at least as up to date as its own.
     if let Some(other) = given.filter(|given| *given != from) {
         require!(
             !grants,
@@ -153,6 +158,8 @@ fn check_request(
              equal"
         );
     }
+
+    // `voted_for` must agree with the reply.
     if grants {
         require!(
             step.after.voted_for == Some(from),

@@ -11,13 +11,15 @@ pub(super) fn check(step: &Step<'_>, request: &Append) -> Verdict {
     let term = request.prev_log_term;
     let old = before.commit_index;
     let new = after.commit_index;
+
+    // If the logs differ at `prev`, the follower must refuse, and take nothing from the request.
     if before.term_at(prev) != Some(term) {
         require!(
             !step.agrees(),
             CONSISTENCY,
             "replies with success, but has no entry {prev} of term {term}"
         );
-        // An entry at `prev` conflicts with the leader's, so it may go at once.
+        // An entry at `prev` conflicts with the leader's, so the follower may delete it at once.
         let is_cut = Some(after.log()) == before.log().get(..prev.saturating_sub(1));
         let is_unchanged = (after.log() == before.log() || is_cut) && new == old;
         require!(
@@ -27,6 +29,8 @@ pub(super) fn check(step: &Step<'_>, request: &Append) -> Verdict {
         );
         return Ok(());
     }
+
+    // Otherwise it must accept the request.
     require!(
         step.agrees() || prev >= before.base(),
         COMPACTED["a refusal that carries a hint"],
@@ -40,6 +44,8 @@ pub(super) fn check(step: &Step<'_>, request: &Append) -> Verdict {
     check_log(step, request)?;
     let last = request.last_index();
     check_match_index(step, last)?;
+
+    // The commit index follows the leader's, but only up to the request's last entry.
     let right = old.max(request.leader_commit.min(last));
     require!(new >= old, FOLLOWER_COMMIT, "lowers its commit_index from {old} to {new}");
     require!(

@@ -42,6 +42,8 @@ pub(super) struct Progress {
 impl Progress {
     pub(super) fn take_note(&mut self, peer: ServerId, step: &Step<'_>) {
         let before = (self.confirmed, self.lowest_prev);
+
+        // Record the follower's reply, if this step has delivered one.
         if let Some((from, reply)) = step.current()
             && let Some(Outcome { success, match_index, .. }) = reply.outcome()
             && from == peer
@@ -59,6 +61,8 @@ impl Progress {
                 self.counted = self.counted.max(match_index);
             }
         }
+
+        // Record what the leader sends, and count the requests that repeat confirmed entries.
         let sent = || step.sent().filter(|(to, _)| *to == peer).filter_map(|(_, it)| it.covered());
         if let Some((prev, _)) = sent().next()
             && std::mem::take(&mut self.has_confirmed_latest)
@@ -67,10 +71,12 @@ impl Progress {
         }
         self.lowest_prev = sent().map(|(prev, _)| prev).chain(self.lowest_prev).min();
         self.last_sent = sent().last().map_or(self.last_sent, |(_, last)| last);
-        // Entries of earlier terms may wait until the leader has one of its own to commit.
+
+        // Count the answered heartbeats during which a lagging follower makes no progress. Entries
+        // of earlier terms may wait until the leader has one of its own to commit.
         let (term, last) = step.after.last();
         let is_behind = self.confirmed < last && term == step.after.current_term;
-        // It is not to blame if the network drops the right entries.
+        // The leader is not to blame if the network drops the right entries.
         let sends_next = sent().any(|(prev, last)| (prev..last).contains(&self.confirmed));
         if before != (self.confirmed, self.lowest_prev) || !is_behind || sends_next {
             self.stuck = (0, step.now);
@@ -144,6 +150,8 @@ impl Referee {
         let new = after.commit_index;
         let term = after.current_term;
         let copies = |index| self.progress.values().filter(|it| it.confirmed >= index).count();
+
+        // The commit index may only advance, to an entry of the current term that a majority has.
         require!(new >= old, COMMIT, "takes its commit_index back from {old} to {new}");
         if new > old {
             let known = copies(new) + 1;
@@ -168,6 +176,8 @@ impl Referee {
                 "commits entry {new}, of term {own}, by counting its copies in term {term}"
             );
         }
+
+        // By its next heartbeat, the leader must have committed what a majority has confirmed.
         let counted = |index| self.progress.values().filter(|it| it.counted >= index).count();
         let is_due = |index: &usize| {
             after.term_at(*index) == Some(term) && self.is_majority(counted(*index))

@@ -99,6 +99,7 @@ pub(super) fn check_change(step: &Step<'_>) -> Verdict {
     let Step { before, after, .. } = step;
     let old = step.before.base();
     let new = step.after.base();
+
     require!(new >= old, LATE_SNAPSHOT, "replaces its snapshot up to {old} with one up to {new}");
     match (step.event, step.current()) {
         (&Event::Snapshot { index, .. }, _) => {
@@ -120,6 +121,7 @@ pub(super) fn check_change(step: &Step<'_>) -> Verdict {
             "changes its snapshot without a reason"
         ),
     }
+
     for (to, message) in step.sent() {
         if let Message::InstallSnapshot { snapshot, .. } = message {
             require!(
@@ -138,8 +140,12 @@ pub(super) fn check_install(step: &Step<'_>, snapshot: &Snapshot) -> Verdict {
     let index = snapshot.last_included_index;
     let old = before.commit_index;
     let new = after.commit_index;
+
     require!(step.agrees(), INSTALL, "refuses the snapshot of its leader");
     require!(new >= old, LATE_SNAPSHOT, "lowers its commit_index from {old} to {new}");
+
+    // A follower that has the snapshot's last entry keeps its log, and need not install the
+    // snapshot. Any other follower must install it, and discard its log.
     let is_installed = after.snapshot.as_deref() == Some(snapshot);
     if before.term_at(index) == Some(snapshot.last_included_term) {
         require!(
@@ -161,6 +167,7 @@ pub(super) fn check_install(step: &Step<'_>, snapshot: &Snapshot) -> Verdict {
             index + 1
         );
     }
+
     require!(
         new <= old.max(index),
         FOLLOWER_COMMIT,
