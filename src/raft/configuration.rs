@@ -126,10 +126,13 @@ impl Configuration {
         change: &Change,
         learned: impl Fn(ServerId) -> bool,
     ) -> Result<Self, ChangeRefusal> {
+        // Start from the target of the change in progress, if any, so that the new change amends
+        // it.
         let mut voters = self.future_voters().to_vec();
         let mut next = self.clone();
         // Learners stay, except those that are learners only in order to become voters.
         next.learners.retain(|it| !self.target.contains(it) || learned(*it));
+
         match change {
             Change::Add(server) => voters.push(*server),
             Change::AddLearner(server) => {
@@ -148,6 +151,7 @@ impl Configuration {
                 if !self.is_member(*server) {
                     return Err(ChangeRefusal::NotMember(*server));
                 }
+                // A priority does not affect who votes, so keep the target and all learners.
                 next = self.clone();
                 next.priorities.retain(|(it, _)| it != server);
                 if *priority != DEFAULT_PRIORITY {
@@ -157,10 +161,13 @@ impl Configuration {
                 return Ok(next);
             }
         }
+
         voters = sorted(voters);
         if voters.is_empty() {
             return Err(ChangeRefusal::NoVoters);
         }
+
+        // New voters catch up as learners first. If the voters stay the same, there is no target.
         let new = voters.iter().filter(|it| !self.voters.contains(it));
         next.learners = sorted(next.learners.iter().chain(new).copied());
         next.target = if voters == self.voters { Vec::new() } else { voters };

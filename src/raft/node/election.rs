@@ -82,6 +82,8 @@ impl Node {
         if is_on(Bug::PreVoteIsAVote) {
             binds = granted;
         }
+
+        // Only a real vote is recorded. A pre-vote does not bind this server to the candidate.
         if binds {
             self.vote_for(from, context);
             // A recovering server votes only to bootstrap the cluster, and then it has nothing to
@@ -91,8 +93,9 @@ impl Node {
         if granted && pre_vote {
             self.yield_to(from, context);
         }
+
         // A granted pre-vote carries the requested term: the candidate would ignore one that
-        // carries this server's own, which may be older (TRAPS 48).
+        // carries this server's own term, which may be older (TRAPS 48).
         let term = if granted && pre_vote { request.term } else { self.current_term };
         let early = early && granted && request.forced == Some(ForcedBy::Operator);
         context.send(from, RequestVoteReply { term, pre_vote, vote, early });
@@ -116,6 +119,8 @@ impl Node {
         if stickiness_refusal.is_some() {
             return stickiness_refusal;
         }
+
+        // The candidate's log must be at least as up-to-date as this server's (section 5.4.1).
         let mut is_behind = self.is_ahead_of(request.last_log);
         if is_on(Bug::VotesForAnyLog) {
             is_behind = false;
@@ -123,6 +128,8 @@ impl Node {
         if is_behind {
             return Some(VoteRefusal::LogBehind);
         }
+
+        // A pre-vote only has to be for a future term. A real vote goes to one candidate per term.
         if request.pre_vote {
             let past = request.term <= self.current_term;
             return past.then_some(VoteRefusal::StaleTerm);
@@ -170,6 +177,9 @@ impl Node {
         if self.may_bootstrap() && reply.vote == Err(VoteRefusal::Recovering) {
             return;
         }
+
+        // Count only replies of the kind that this server is waiting for, and only grants for the
+        // term that it requested.
         let term = self.current_term;
         let mut pre_vote = reply.pre_vote;
         if is_on(Bug::CountsPreVotes) && matches!(self.role, Role::Candidate(_)) {
@@ -186,6 +196,7 @@ impl Node {
         if reply.vote.is_ok() && reply.term != asked_for {
             return;
         }
+
         campaign.note_vote(from, reply.vote.is_ok());
         campaign.early |= reply.early;
         self.count_votes(context);

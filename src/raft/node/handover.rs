@@ -233,6 +233,8 @@ impl Node {
         let applied = self.applied;
         let committed = self.commit_index;
         let Role::Leader(leader) = &mut self.role else { return };
+
+        // Update both stall detectors in every round, even while a transfer is in progress.
         let disk_stalled = leader.disk.stalled_for(now, durable, last) > timeout;
         let applied_before = leader.machine.reached;
         let machine_stalled = leader.machine.stalled_for(now, applied, committed) > timeout;
@@ -243,14 +245,18 @@ impl Node {
         if leader.handover.is_some() {
             return;
         }
+
+        // `best` picks the eligible voter whose disk or state machine is furthest ahead of this
+        // one.
         let best = |works: fn(&Progress) -> Index, than: Index| {
             let Role::Leader(leader) = &self.role else { return None };
             let best = self.eligible_peers(leader, now).max_by_key(|peer| works(peer));
             best.filter(|peer| works(peer) > than).map(|peer| peer.id)
         };
-        // If the others commit without this disk, they can also elect and follow a new leader
-        // without it. If not, a new leader could probably not even serve reads, which wait for its
-        // first entry. It could do so only if it heard voters that this one does not hear.
+
+        // If the other voters commit without this server's disk, they can also elect and follow a
+        // new leader without it. Otherwise a new leader could probably not even serve reads, which
+        // wait for its first entry: it would have to reach voters that this leader cannot reach.
         let dispensable = committed > durable;
         if disk_stalled
             && dispensable

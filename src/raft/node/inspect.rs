@@ -200,6 +200,7 @@ pub impl Node {
                 leader.confirmed = (Round(0), now);
                 leader.disk = StallDetector::new(now);
                 leader.machine = StallDetector::new(now);
+
                 for peer in &mut leader.peers {
                     peer.heard_at = Some(now);
                     if let ProgressState::Replicate { in_flight } = &mut peer.state {
@@ -235,6 +236,7 @@ impl Node {
             },
             alive: peer.is_alive(now, timeout),
         };
+
         Status {
             id: self.id,
             role: self.role(),

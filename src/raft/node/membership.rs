@@ -63,6 +63,9 @@ impl Node {
         let Role::Leader(leader) = &self.role else {
             return Err(ChangeRefusal::NotLeader(Refusal::ElectionRunning));
         };
+
+        // A change must wait until this leader has committed an entry of its own term, and until
+        // the latest configuration is committed and no longer joint.
         let at = self.log.configured_at();
         let current = self.log.configuration();
         let mut too_early = self.commit_index < leader.no_op_index;
@@ -80,6 +83,8 @@ impl Node {
         if let Some(expected) = request.expected.filter(|expected| *expected != at) {
             return Err(ChangeRefusal::Changed { expected, found: at });
         }
+
+        // Compute the new configuration, and refuse it if the cluster could not work with it.
         let wanted = current.with_change(&request.change, |it| self.log.was_learner(it))?;
         if let Change::Add(server) | Change::AddLearner(server) = request.change
             && wanted == **current
@@ -93,10 +98,12 @@ impl Node {
             return Err(ChangeRefusal::NobodyLeads);
         }
         self.check_majority(leader, &wanted, now)?;
+
         if is_on(Bug::ChangesOneByOne) && wanted.is_changing() {
             return Ok(wanted.enter_joint().leave_joint());
         }
-        // Without new members, there is nothing to wait for.
+
+        // If the change adds no voter, no server has to catch up, so enter joint consensus at once.
         let known = wanted.target().iter().all(|voter| current.is_voter(*voter));
         Ok(if wanted.is_changing() && known { wanted.enter_joint() } else { wanted })
     }
@@ -116,6 +123,8 @@ impl Node {
             }
             _ => true,
         };
+
+        // Only a change of the voters can lose the majority.
         let voters = match wanted.target() {
             [] => return Ok(()),
             target => target.to_vec(),
@@ -128,6 +137,7 @@ impl Node {
         if alive.len() < needed {
             return Err(ChangeRefusal::LosesMajority { voters, alive, needed });
         }
+
         if alive.iter().all(|voter| wanted.priority(*voter) == 0) {
             Err(ChangeRefusal::NobodyLeads)
         } else {
@@ -204,11 +214,15 @@ impl Node {
         if at > self.commit_index || leader.has_sent_timeout_now() {
             return;
         }
-        // Drops removed peers that have applied the entry, and so know that it is committed, or
-        // that could not be told in time.
+
+        // Stop replicating to removed peers that have applied their removal, and so know that it is
+        // committed, or that could not be notified in time.
         leader.peers.retain(|peer| {
             peer.removal_notice_until.is_none_or(|until| context.now < until && peer.applied < at)
         });
+
+        // The latest configuration determines the next step. Once the change is complete, a leader
+        // that is no longer a voter resigns.
         let next = if configuration.is_joint() {
             configuration.leave_joint()
         } else if !configuration.target().is_empty() {
@@ -221,6 +235,7 @@ impl Node {
         } else {
             return;
         };
+
         self.append_configuration(next, context);
         if is_on(Bug::RemovedLeaderLeavesEarly) && !self.log.configuration().is_voter(self.id) {
             return self.follow_nobody(RoleChangeReason::Removed, context);

@@ -123,6 +123,7 @@ impl Node {
         let mut log = Log::new(persistent.base, &persistent.snapshot);
         log.append(&persistent.log);
         let durable_index = log.last().index;
+
         // The log may have entries of a term that the separate term record did not preserve.
         let logged = log.last().term;
         let (mut current_term, mut voted_for) = if logged > persistent.current_term {
@@ -137,17 +138,23 @@ impl Node {
         if is_on(Bug::ForgetsVoteAtRestart) {
             voted_for = None;
         }
+
+        // The commit index is not stored, so only the snapshot is known to be committed.
         let included = persistent.snapshot.last_included.index;
         let mut commit_index = included;
         if is_on(Bug::CommitsItsLogAtRestart) {
             commit_index = durable_index;
         }
+
+        // Before a restart, this server may have promised a leader to elect no other. It keeps that
+        // promise for the minimum election timeout (see `promise.rs`).
         let election_deadline = now + random_election_timeout(&options.timing, rng);
         let mut lived_before = current_term > Term(0);
         if is_on(Bug::RestartEndsPromises) {
             lived_before = false;
         }
         let bound = if lived_before { options.timing.election_timeout_min } else { Duration::ZERO };
+
         let recovery = persistent.recovering.then(|| Recovery::new(Ticket(rng.next_u64())));
         Self {
             id,
@@ -187,6 +194,7 @@ impl Node {
         if !matches!(input, Input::Persisted { .. } | Input::Applied(_)) {
             self.clamp_timers(context);
         }
+
         match input {
             Input::Message { from, message, entries } => {
                 self.on_message(from, message, entries, context);
@@ -231,6 +239,7 @@ impl Node {
         if term > self.current_term.latest_plausible() {
             return; // Treated as lost (TRAPS 21).
         }
+
         // Both values must be computed before a higher term makes this server forget its leader.
         let mut stickiness_refusal = None;
         let mut early = false;
@@ -238,6 +247,8 @@ impl Node {
             stickiness_refusal = self.stickiness_refusal(from, request, context.now);
             early = self.promise_broken_by(from, context.now).is_some();
         }
+
+        // Adopt a higher term as a follower, and reject a message from an earlier term.
         if term > self.current_term {
             match &message {
                 // A pre-vote and its grant name a term that no server has entered yet.
@@ -252,6 +263,7 @@ impl Node {
             self.reject_stale(from, &message, context);
             return;
         }
+
         match message {
             Message::RequestVote(request) => {
                 self.on_request_vote(from, request, stickiness_refusal, early, context);

@@ -300,18 +300,21 @@ impl Progress {
     ) {
         self.heard_at = Some(now);
         if let ProgressState::Replicate { in_flight } = &mut self.state {
-            // What was sent before this round has arrived, or is lost. A peer with a full disk has
-            // it in memory, and cannot acknowledge it.
+            // Messages sent before this round have arrived or are lost, so they are not in flight.
+            // A peer with a full disk holds their entries in memory, and cannot acknowledge them.
             in_flight.retain(|sent| sent.round >= reply.round);
         }
+
+        // Track the peer's recovery, which decides whether its replies count towards a quorum.
         let matched = match reply.outcome {
             AppendOutcome::Matched(index) => Some(index),
             AppendOutcome::Rejected { .. } => None,
         };
         match (reply.recovering, self.quorum_status) {
             (true, _) if self.counts_for_quorum() => self.quorum_status = QuorumStatus::Suspended,
-            // No earlier incarnation can have this entry. A recovering server waits for the commit
-            // by itself; one whose disk was rolled back does not know that it should.
+            // The peer has its recovery entry, which no earlier incarnation can have. A recovering
+            // server waits for the commit by itself, but one whose disk was rolled back does not
+            // know that it should, so the leader checks the commit too.
             (false, QuorumStatus::Recovering { life, entry })
                 if matched >= Some(entry.index) && committed >= entry.index =>
             {
@@ -327,6 +330,7 @@ impl Progress {
             // it does, its replies do not count: they may be from an earlier incarnation.
             _ => {}
         }
+
         self.applied = self.applied.max(reply.applied);
     }
 

@@ -80,6 +80,9 @@ impl Node {
         if !request.pre_vote && request.term == self.current_term && self.voted_for.is_some() {
             return None;
         }
+
+        // For a leadership transfer, find the round in which the leader sent `TimeoutNow`. All
+        // other requests are decided here.
         let round = match request.forced {
             None => return self.promise_broken_by(candidate, now),
             Some(ForcedBy::Operator) => return None,
@@ -93,13 +96,16 @@ impl Node {
             }
             Some(ForcedBy::Leader(round)) => round,
         };
+
         let (leader, latest) = match &self.role {
             Role::Leader(leader) => (self.id, leader.round),
             Role::Follower(Follower { leader: Some(leader), .. }) => (leader.id, leader.round),
             // This server may have heard a later round, but no longer knows.
             _ => return self.earlier_promise_broken_by(candidate, now),
         };
-        // The request comes too late if the leader has resumed since: it may have a lease again.
+
+        // The request comes too late if the leader has resumed since that round, because it may
+        // have a lease again.
         let has_resumed = self.options.check_quorum && latest > round;
         has_resumed.then_some(VoteRefusal::LeaderAlive(leader))
     }

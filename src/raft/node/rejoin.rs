@@ -114,6 +114,8 @@ impl Node {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(peer) = leader.peer_mut(from) else { return };
         peer.heard_at = Some(context.now);
+
+        // Assign one recovery entry to each incarnation of the peer, however often it asks.
         let entry = match peer.quorum_status {
             QuorumStatus::Recovering { life: given, entry } if given == life => entry,
             QuorumStatus::Recovered { life: given } if given == life => return,
@@ -121,6 +123,7 @@ impl Node {
             // log. The peer continues asking, and gets another one when this one is committed.
             QuorumStatus::Recovering { entry, .. } if entry.index > self.commit_index => return,
             _ => {
+                // A new incarnation has lost its log, so replication to it starts over.
                 let entry = Position::new(term, last.next());
                 peer.reset(last);
                 peer.quorum_status = QuorumStatus::Recovering { life, entry };
@@ -129,6 +132,7 @@ impl Node {
                 entry
             }
         };
+
         context.send(from, RejoinReply { term, life, entry });
     }
 

@@ -84,19 +84,24 @@ impl Node {
         if self.needs_snapshot(place) {
             return self.offer_snapshot_to(place, false, context);
         }
+
         let Role::Leader(Leader { peers, round, .. }) = &mut self.role else { return };
         let peer = &mut peers[place];
         peer.cancel_snapshot();
         let limits = &self.options.limits;
         let last = self.log.last().index;
         let before = peer.next_index.previous();
+
+        // Send one message per iteration, until the peer has been sent everything or a limit
+        // applies.
         while peer.next_index <= last {
             let prev = peer.next_index.previous();
             let end = self.log.batch_end(prev, limits.message_entries, limits.message_bytes);
             let payload_bytes = self.log.bytes_between(prev, end);
             let sent = InFlight { last: end, payload_bytes, round: *round };
-            // Committed entries may have to be read from disk, which the leader would wait for.
-            // Replication continues with the next reply or heartbeat.
+
+            // Committed entries may have to be read from disk, which blocks the leader, so only
+            // about one message of them is sent at a time. The next reply or heartbeat sends more.
             let is_old = prev < self.commit_index;
             if limits.window_messages == 0 {
                 if !peer.supersede_in_flight(sent) {
@@ -109,6 +114,7 @@ impl Node {
             } else {
                 peer.on_sent(sent);
             }
+
             let term = self.log.term_at(prev).expect("invariant: next_index is in the log");
             let append = AppendEntries {
                 term: self.current_term,
@@ -294,6 +300,9 @@ impl Node {
         let base = self.log.base().index;
         let last = self.log.last().index;
         let at = |place: usize| Index(prev.0 + 1 + place as u64);
+
+        // Count the leading entries that the log already has. Those up to the base are committed,
+        // so they cannot conflict.
         let has = |place: &usize| {
             let term = self.log.term_at(at(*place));
             if is_on(Bug::DeletesAfterPrevLog) {
@@ -312,6 +321,9 @@ impl Node {
         if has_all {
             return false;
         }
+
+        // Remove the conflicting entry and all that follow it. `truncated_in` makes `on_persisted`
+        // ignore late reports about the removed entries.
         let first = at(known);
         if first <= last {
             assert!(first > self.commit_index, "invariant: committed entries are never removed");
@@ -319,6 +331,7 @@ impl Node {
             self.durable_index = self.durable_index.min(first.previous());
             self.truncated_in = self.current_term;
         }
+
         self.log.append(&entries[known..]);
         context.effects.push(Effect::Append { first, entries: known..entries.len() });
         true
@@ -391,6 +404,8 @@ impl Node {
         if matches!(reply.outcome, AppendOutcome::Matched(index) if index > last) {
             return; // Nobody has entries of this term that its leader lacks: treated as lost.
         }
+
+        // Record what the reply says about the peer, whether or not its log matched.
         let timeout = self.late_reply_threshold();
         let Role::Leader(leader) = &mut self.role else { return };
         let latest_round = leader.round;
@@ -406,6 +421,8 @@ impl Node {
         // Whether the peer's entries begin to count towards a quorum with this reply.
         let joins = peer.counts_for_quorum() && !counted;
         let heard = peer.on_round_answered(answered);
+
+        // A match may advance the commit index. A rejection moves `next_index` back.
         match reply.outcome {
             AppendOutcome::Matched(mut index) => {
                 if is_on(Bug::MatchesWhatWasSent) {
@@ -432,12 +449,15 @@ impl Node {
                 peer.on_rejected(prev, if is_plain { prev.previous() } else { agreed });
             }
         }
+
         // Look the peer up again: committing a configuration may have removed it.
         if let Role::Leader(leader) = &self.role
             && let Some(place) = leader.peers.iter().position(|peer| peer.id == from)
         {
             self.replicate_to(place, context);
         }
+
+        // The reply may also confirm a round, or let a leadership transfer or a new voter proceed.
         if heard {
             self.confirm_round(context);
         }

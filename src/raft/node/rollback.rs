@@ -31,6 +31,9 @@ impl Node {
         if self.refusal().is_some() {
             return false; // The transfer's target must not fall behind; the peer will reject again.
         }
+
+        // The rejection is proof only if the peer lacks an entry that it has acknowledged, is not
+        // recovering anyway, and replies to a round that began after the acknowledgement.
         let last = self.log.last().index;
         let Role::Leader(leader) = &mut self.role else { return false };
         let Some(peer) = leader.peer_mut(from) else { return false };
@@ -41,12 +44,16 @@ impl Node {
         if !lacks || is_recovering || reply.round <= peer.matched_round {
             return false;
         }
+
+        // Treat the peer as if it had lost its disk: it does not count until it has a new no-op,
+        // and the other servers have committed that entry.
         peer.reset(last);
         peer.heard_at = Some(context.now);
         // A random ticket differs from that of any incarnation that asks for an entry itself.
         let life = Ticket(context.rng.next_u64());
         let entry = Position::new(self.current_term, last.next());
         peer.quorum_status = QuorumStatus::Recovering { life, entry };
+
         let first = hint.index.min(had.previous()).next();
         context.effects.push(Effect::RolledBack { peer: from, first, last: had });
         self.append_no_op(context);

@@ -112,8 +112,12 @@ impl Node {
             self.latest_time = now;
             return;
         }
+
+        // The clock went backwards. Shorten the promise and fast failover to their usual maximum.
         self.promise.until = self.promise.until.min(now + timing.election_timeout_min);
         self.fast_failover_until = self.fast_failover_until.min(now + timing.election_timeout_min);
+
+        // Leave the role's timers alone if the next deadline is still within the timings.
         let longest = match self.role {
             Role::Leader(_) => timing.heartbeat,
             _ => timing.election_timeout_max,
@@ -124,6 +128,8 @@ impl Node {
         if self.deadline() <= now + longest {
             return;
         }
+
+        // Restart the timers, and move timestamps that now lie in the future back to the present.
         self.set_election_deadline(self.new_election_deadline(context));
         match &mut self.role {
             Role::Follower(Follower { leader: Some(leader), .. }) => {
@@ -135,7 +141,8 @@ impl Node {
             Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => {}
             Role::Leader(leader) => {
                 leader.heartbeat_due = now;
-                // It is no longer known how long ago a round began (TRAPS 25).
+                // The leader no longer knows how long ago a round began, so the rounds so far give
+                // it no lease (TRAPS 25).
                 leader.last_round_without_lease = leader.round;
                 leader.elected_at = now.min(leader.elected_at);
                 leader.priority_backoff_until = now.min(leader.priority_backoff_until);
@@ -146,6 +153,7 @@ impl Node {
                 if let Some(handover) = &mut leader.handover {
                     handover.until = now;
                 }
+
                 for peer in &mut leader.peers {
                     peer.heard_at = peer.heard_at.map(|at| now.min(at));
                     peer.removal_notice_until = peer.removal_notice_until.map(|_| now);

@@ -31,11 +31,16 @@ impl Node {
         if is_on(Bug::NoTimerAfterSteppingDown) && matches!(self.role, Role::Leader(_)) {
             election_deadline = context.now + A_WEEK;
         }
+
+        // Leave the old role. The promise to the previous leader outlasts it, whereas pending reads
+        // and a recovery entry do not.
         self.refuse_reads(context);
         self.record_promise(context.now);
         if let Some(recovery) = &mut self.recovery {
             recovery.reset();
         }
+
+        // The server has not yet voted in a new term.
         if term > self.current_term {
             let mut voted_for = None;
             if is_on(Bug::KeepsVoteAcrossTerms) {
@@ -43,6 +48,7 @@ impl Node {
             }
             self.save_vote(term, voted_for, context);
         }
+
         let leader = leader.map(|id| KnownLeader {
             id,
             heard_at: context.now,
@@ -119,17 +125,20 @@ impl Node {
             panic!("invariant: only candidates win");
         };
         let no_commit_before = self.end_of_deposed_lease(campaign, context.now);
+
         // An election that was not forced means that a server has failed, perhaps the preferred
         // leader. Wait longer before transferring leadership by priority.
         let backoff = match campaign.forced {
             Some(_) => self.options.timing.election_timeout_max,
             None => self.options.timing.priority_backoff(),
         };
+
         assert_eq!(self.voted_for, Some(self.id), "invariant: a candidate voted for itself");
         if is_on(Bug::NewLeaderDropsUncommitted) {
             self.log.truncate(self.commit_index.next());
             self.durable_index = self.durable_index.min(self.commit_index);
         }
+
         let last = self.log.last().index;
         self.role = Role::Leader(Leader {
             peers: Vec::new(),
@@ -148,12 +157,15 @@ impl Node {
             disk: StallDetector::new(context.now),
             machine: StallDetector::new(context.now),
         });
+
+        // Assume that each peer's log matches, so that proposals need not wait for a first reply.
         self.refresh_peers(context.now);
         if let Role::Leader(leader) = &mut self.role {
             for progress in &mut leader.peers {
                 progress.become_replicate();
             }
         }
+
         self.report_role(RoleChangeReason::VotesWon, context);
         self.append_no_op(context);
         self.begin_round(context);
