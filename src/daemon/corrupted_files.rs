@@ -102,6 +102,7 @@ impl CorruptionMonitor {
 
     /// Keeps the metric and the saved list up to date. Runs until it is dropped.
     pub(crate) async fn run(&self, admin: &dyn Admin, server: ReplicaHandle) {
+        // The server forgets corruption when it restarts, so read the saved places again.
         let client = local_client(&server);
         let mut saved = self.load();
         self.count.set(saved.len() as i64);
@@ -129,6 +130,8 @@ impl CorruptionMonitor {
                     saved = places;
                 }
             }
+
+            // A search visits all files, so a longer search is followed by a longer pause.
             sleep((began.elapsed() * PAUSE_FACTOR).clamp(INTERVAL, MAX_INTERVAL)).await;
         }
     }

@@ -181,6 +181,9 @@ impl Services for FileServices {
     fn run<'a>(&'a self, admin: &'a dyn Admin, server: ReplicaHandle) -> LocalFuture<'a, ()> {
         Box::pin(async move {
             let client = server.client();
+
+            // The `select!` below ends with its first branch, so the two finite tasks stay pending
+            // when they are done.
             let create_buckets = async {
                 // Declared buckets would make the store look used, and their settings would
                 // conflict with the restored ones.
@@ -196,10 +199,13 @@ impl Services for FileServices {
                 self.missing_data.compare_with_predecessor(admin, &client).await;
                 std::future::pending::<()>().await;
             };
+
             let catch_up = async {
                 self.missing_data.catch_up_after_salvage(admin, &client).await;
                 std::future::pending::<()>().await;
             };
+
+            // Run all background tasks concurrently.
             tokio::select! {
                 biased;
                 () = catch_up => {}

@@ -43,7 +43,7 @@ struct Certificate {
 }
 
 impl Holdings {
-    /// Reads the folder of a cluster, or that of its authority.
+    /// Reads the directory of a cluster, or that of its certificate authority.
     pub fn open(dir: &Path) -> Result<Self, String> {
         let places = [dir.to_owned(), dir.join("authority"), dir.join("tls")];
         let home = places.into_iter().find(|it| it.join(CA_KEY).exists()).ok_or_else(|| {
@@ -54,6 +54,9 @@ impl Holdings {
             )
         })?;
         let authority = Authority::open(&home).map_err(|it| it.to_string())?;
+
+        // In the directory of a cluster, the servers and the client have their own directories
+        // beside `authority`.
         let mut folders = Vec::new();
         // The path may be `.`, or a link.
         let named = if home.ends_with("authority") {
@@ -67,8 +70,10 @@ impl Holdings {
                 .chain(["client".to_owned()]);
             folders.extend(names.map(|name| cluster.join(name)).filter(|it| it.join(CA).exists()));
         }
-        // The authority's own folder is written last, so that it shows that a step is complete.
+        // The CA's own directory is written last, so that it shows that a step is complete.
         folders.push(home.clone());
+
+        // Collect the certificates in all of these directories, with their roles and hosts.
         let mut certificates = Vec::new();
         for folder in &folders {
             for entry in fs::read_dir(folder).map_err(at(folder))? {
@@ -81,6 +86,7 @@ impl Holdings {
                 }
             }
         }
+
         if certificates.is_empty() {
             return Err(format!(
                 "{} has no certificates: copy each serverN.pem into it",

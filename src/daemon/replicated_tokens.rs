@@ -79,27 +79,34 @@ impl ReplicatedTokens {
         text.and_then(|it| decode(&it)).is_ok_and(|it| it.tokens.iter().any(|it| !it.is_revoked))
     }
 
-    /// Takes over every change. Runs until it is dropped.
+    /// Polls the replicated tokens, and applies and saves every change. Runs until it is dropped.
     pub(crate) async fn follow(&self, admin: &dyn Admin, server: ReplicaHandle) {
         let at_leader = server.client().with_retry_timeout(Duration::ZERO);
         let (mut latest, mut known) = self.at_start;
         let stale = at_leader.with(Consistency::Stale);
         let here = stale.waiting_at(server.id());
+
         for turn in 0_usize.. {
             let is_ready = admin.ready().is_ok();
             let was_current = self.tokens.is_current();
-            // A server that has once caught up knows the feature level. A low one has no revocations.
+            // A server that has caught up once knows the feature level. At a low level, tokens
+            // cannot be revoked, so the server stays current even when it is not ready.
             self.tokens.set_current(if admin.keeps_authors() {
                 is_ready && was_current
             } else {
                 is_ready || was_current
             });
+
+            // Choose whom to ask: this server if its tokens are current, and otherwise the leader.
             let client = match (self.tokens.is_current(), is_ready) {
                 (true, _) => admin.keeps_authors().then(|| here.clone()),
                 (false, true) => Some(at_leader.clone()),
-                // Without a leader, as outside the cluster, any other server may know more.
+                // Without a leader, for example after this server's removal, any other server may
+                // know more.
                 (false, false) => connected_server(admin, turn).map(|id| stale.at(id)),
             };
+
+            // Accept only newer tokens, because the server that responds may lag behind.
             if let Some(client) = client
                 && let Ok(ClientResponse { index, answer: Answer::Tokens { tokens, checksum } }) =
                     client.query(Query::Tokens { known: Some(known) }).await
@@ -119,6 +126,8 @@ impl ReplicatedTokens {
                 latest = latest.max(index.0);
                 self.tokens.set_current(is_ready);
             }
+
+            // Save the copy. A write that fails is retried in the next round.
             if lock(&self.unsaved).is_some() {
                 self.save().await;
                 self.is_unsaved.store(lock(&self.unsaved).is_some(), Relaxed);

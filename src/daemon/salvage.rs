@@ -84,7 +84,7 @@ fn copy(
         Ok(())
     })?;
 
-    // Without it, the new server would believe a clock that the old one has seen jump.
+    // Without this file, the new server would trust a clock that the old one has seen jump.
     if let Ok(clocks) = old.join(CLOCKS_FILE).read_to_string()
         && let Err(error) = data.join(CLOCKS_FILE).replace(&clocks)
     {
@@ -92,7 +92,8 @@ fn copy(
         log::warn!("cannot copy `{CLOCKS_FILE}`, so check the clock before a start: {error}");
     }
 
-    // The new server reports these doubts, and settles what its archive can settle.
+    // Record what the operator must check. The new server reports these incidents, and resolves
+    // those that its archive can resolve.
     let incidents = doubts(server, &former.members, &damage, machine);
     let complete = if damage.lost_entries > 0 { salvage.snapshot } else { salvage.last };
     let bootstrap_id = bootstrap_id_in(server, former.charter.as_deref());
@@ -156,8 +157,9 @@ pub fn earlier_corruption(data: &DataPath, inspection: &Inspection) -> Option<Da
     find_damage(&storage, &lost).ok().filter(|damage| !damage.files.is_empty())
 }
 
-/// Returns a line for everything that is missing or damaged, with the files last.
+/// Returns a line for everything that is missing or corrupted, with the files last.
 pub fn damage_report(damage: &Damage) -> Vec<String> {
+    // Losses without names are reported as counts, each with its remedy.
     let nameless = damage.missing_files.saturating_sub(damage.missing_names.len() as u64);
     let counts = [
         (
@@ -186,11 +188,14 @@ pub fn damage_report(damage: &Damage) -> Vec<String> {
              are marked `uncertain`, and any bucket settings that were changed recently",
         ),
     ];
+
     let counts = counts.into_iter().filter(|(_, count, _)| *count > 0);
     let mut lines = Vec::new();
     for (what, count, remedy) in counts {
         lines.extend([format!("{what}: {count}"), format!("  {remedy}")]);
     }
+
+    // The rest is listed by name.
     lines.extend(damage.missing_names.iter().map(|name| format!("lost: {name}")));
     lines.extend(damage.uncertain_files.iter().map(|name| format!("uncertain: {name}")));
     lines

@@ -31,12 +31,14 @@ pub fn http_path(data: &[u8]) {
             check(&problem);
         }
     }
+
     if let Ok(name) = decode_name(path) {
         assert_eq!(
             decode_name(&jangada_client::internal::api::encode(name.as_str())).ok(),
             Some(name)
         );
     }
+
     if let Err(problem) = attributes::parse::<Put>(query) {
         check(&problem);
     }
@@ -49,6 +51,8 @@ pub fn http_path(data: &[u8]) {
     read::<WatchParameters>(query);
     read::<Why>(query);
     read::<AdminParameters>(query);
+
+    // A list of versions must survive formatting and parsing, too.
     if let Some(Versions::These(versions)) = Versions::parse(query) {
         let again: Vec<_> = versions.iter().map(|version| etag(*version)).collect();
         assert_eq!(Versions::parse(&again.join(",")), Some(Versions::These(versions)));

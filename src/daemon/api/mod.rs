@@ -89,17 +89,22 @@ impl FileApi {
     async fn answer(self: Rc<Self>, request: HttpRequest, payload: Payload) -> HttpResponse {
         let request = &request;
         let query = request.query_string();
+        // A path that the file API does not know may be one of the cluster's own routes.
         let Some(found) =
             router::ROUTER.find(request.method().as_str(), request.uri().path(), query)
         else {
             return Box::pin(self.worker.answer_for_cluster(request, payload)).await;
         };
         let operation = found.as_ref().ok().map(|(route, _)| &route.operation);
+
+        // The worker calls this handler after it has checked the sender and the parameters.
         let handle = async |auth: &AuthContext| {
             let (route, subject) = found?;
             is_verbatim(query)?;
-            // The server may learn of a revocation while this request waits. Its doubt then ends,
-            // although it has accepted the token before.
+
+            // A server that may have missed a revocation has the leader confirm the token: before a
+            // change, and after a read. The server may catch up while this request waits, after it
+            // has accepted the token, so note now whether it was in doubt.
             let was_doubtful = self.is_doubtful_change(request) || self.is_doubtful_read(request);
             let is_read = request.method().is_safe();
             if auth.token.as_ref().is_some_and(|token| token.scope().is_some()) {
@@ -116,6 +121,8 @@ impl FileApi {
                 response => response,
             }
         };
+
+        // Load the leader's tokens first, so that a new token is not refused as unknown.
         if request.headers().contains_key(AUTHORIZATION) && self.may_lack_tokens() {
             // Otherwise the connection would count the body as headers of the next request.
             let _in_flight = self.shared.begin(request);

@@ -131,7 +131,8 @@ impl MissingData {
         registry.register("data_missing", help, self.gauge.clone());
     }
 
-    /// Looks for a reason to doubt the data directory, before the server opens its ports.
+    /// Checks whether the data directory may lack the cluster's data, and withholds the files if
+    /// so. This runs before the server opens its ports.
     pub(crate) async fn before_start(
         &self,
         archive: Archive,
@@ -145,6 +146,8 @@ impl MissingData {
             return Ok(());
         }
 
+        // Only an empty directory is suspect, or one that was empty at an earlier start and has not
+        // been cleared of doubt since.
         let was_in_doubt = self.has_started_in_doubt.load(Relaxed);
         if !is_log_empty && !was_in_doubt {
             return Ok(());
@@ -159,7 +162,8 @@ impl MissingData {
             return Ok(());
         }
 
-        // The file must be durable before the first entry is, which makes the directory look used.
+        // The marker file must be durable before the first log entry, because that entry makes the
+        // directory look used.
         if !was_in_doubt {
             let failed = |error| ServerError::System { what: "to store `started-empty`", error };
             self.directory.join(FILE).replace(FILE_TEXT).map_err(failed)?;
@@ -174,8 +178,9 @@ impl MissingData {
         self.may_serve.store(false, Relaxed);
     }
 
-    /// Repeats the revocations that the archive has beyond the salvaged data, if there is such data.
-    /// The cluster has just survived a disaster, so it serves meanwhile if the archive fails.
+    /// After a salvage, repeats the revocations that the archive has but the salvaged data lacks.
+    /// The cluster has just survived a disaster, so it serves files even while the archive cannot
+    /// be read.
     pub(crate) async fn catch_up_after_salvage(&self, admin: &dyn Admin, client: &Client) {
         let Some((salvage, (archive, _))) = self.salvage.as_ref().zip(self.archive.get()) else {
             return;
@@ -184,6 +189,9 @@ impl MissingData {
             sleep(INTERVAL).await;
         }
 
+        // Requests wait for the first comparison only. If that is inconclusive, record which
+        // buckets are public now, so that a later one does not remove access that is granted from
+        // here on.
         let tokens = self.tokens.as_deref();
         let mut salvage = salvage.clone();
         let first = timeout(LISTING_TIMEOUT, salvage.compare(archive, tokens, admin, client)).await;
@@ -256,7 +264,7 @@ impl MissingData {
         _ = timeout(REFRESH_TIMEOUT, noticed).await;
     }
 
-    /// Finds out whether the cluster's data is missing, and returns that.
+    /// Waits for a verdict, and returns whether the cluster's data is missing.
     pub(crate) async fn decide(&self, admin: &dyn Admin, client: &Client) -> bool {
         if !self.has_started_in_doubt.load(Relaxed) {
             return false;
@@ -278,6 +286,8 @@ impl MissingData {
                 sleep(RETRY_PAUSE).await;
             }
         };
+
+        // Stop examining the archive as soon as the cluster turns out to be in use.
         tokio::select! {
             biased;
             () = self.wait_for_use(admin, client) => {}

@@ -25,8 +25,8 @@ use crate::queries::{self, unless_refused};
 /// The author of these changes in the audit log.
 pub(super) const AUTHOR: &str = "archive";
 
-/// Takes over the revocations of these restore points, which begin with the newest. All servers may do
-/// this at once.
+/// Takes over the revocations of these restore points, which are ordered from newest to oldest. All
+/// servers may do this concurrently.
 pub(super) async fn inherit(
     points: &[Point],
     tokens: Option<&Tokens>,
@@ -53,7 +53,8 @@ pub(super) async fn inherit(
         repeat(&tables, &tokens.in_file(), tokens, client).await?;
     }
 
-    // The newest cluster may have granted again what an older one had revoked.
+    // Record the other revocations of the newest cluster only, because it may have granted again
+    // what an older one had revoked.
     let level = admin.level().await.map_err(|_| "the feature level is not known yet".to_owned())?;
     let has_records = FeatureLevel::new(level.level) >= FeatureLevel::RECOVERY;
     if let Some(newest) = saved.first().filter(|_| has_records) {
@@ -72,6 +73,7 @@ async fn remember(
 ) -> Result<(), ClientError> {
     let writer = client.clone().by(Author::new(Via::Http, AUTHOR, None));
 
+    // Record the revocations that this cluster lacks, including those of public access to buckets.
     let mut wanted = Vec::from_iter(saved.revocations.records());
     for (name, settings) in &saved.buckets {
         if settings.was_made_private() {
@@ -85,6 +87,7 @@ async fn remember(
         unless_refused(writer.propose(Command::RecordRevocation { revocation }).await)?;
     }
 
+    // Add the created tokens that were revoked, unless this cluster already knows their hashes.
     let Some(tokens) = tokens else { return Ok(()) };
     let found = client.query(Query::Tokens { known: None }).await?;
     let Answer::Tokens { tokens: present, .. } = found.answer else { return Ok(()) };

@@ -94,7 +94,8 @@ impl SalvageRecord {
         if let Some(tokens) = tokens {
             revoke_tokens(&later, tokens, client).await?;
         }
-        // What a corrupted point lacks need not have been revoked.
+        // A corrupted restore point may lack keys and settings that were never revoked, so only a
+        // complete one is compared.
         if later.is_complete {
             let writer = client.clone().by(Author::new(Via::Http, AUTHOR, None));
             let writer = if admin.keeps_authors() { &writer } else { client };
@@ -102,6 +103,7 @@ impl SalvageRecord {
             self.limit_public_access(&later, writer).await.map_err(|it| it.to_string())?;
         }
 
+        // Tell the operator that the archive is ahead of the salvaged data.
         if let Some(incidents) = admin.open_incidents() {
             let detail = point.summary.id;
             incidents.record(Incident { kind: IncidentKind::ArchiveIsNewer, server: 0, detail });

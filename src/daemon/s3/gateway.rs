@@ -213,6 +213,8 @@ impl Gateway {
             let name = name.expect("invariant: S3 gives each header one value");
             response.headers_mut().insert(name, value);
         }
+
+        // A streamed body keeps its request in flight until it is dropped.
         let sent = &self.port.metrics.sent;
         let outgoing = |size, pieces| {
             let requests = request.conn_data::<Rc<RequestTracker>>().cloned();

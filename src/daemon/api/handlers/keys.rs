@@ -27,15 +27,19 @@ impl FileApi {
         let body = self.worker.small_body(request, payload).await?;
         let wanted: KeyRequest = parse_json(&body)?;
         wanted.check().map_err(|why| Problem::new(Code::BadBody, why))?;
+
         let reader = self.store.reader(Consistency::Linearizable);
         let mut keys = reader.access_keys().await?;
         let port = self.port_for(&keys);
         let new_uuid = || self.shared.config.environment.new_uuid();
-        // A retry knows the key of an earlier attempt by the front of its id. The rest is drawn
-        // anew, so that no request can bring back a key that was revoked.
+
+        // A retry recognizes the key of an earlier attempt by the first part of its ID. The rest is
+        // random, so that no request can bring back a key that was revoked.
         let of_request = sender.request_id.map_or_else(new_uuid, |id| id.uuid_for_lock("", &body));
         let front = format!("JG{}", letters(of_request));
         let is_own = |key: &jangada_files::AccessKey| key.id.starts_with(&front);
+
+        // Create the key, unless an earlier attempt has done so.
         if !keys.iter().any(is_own) {
             let is_taken = keys
                 .iter()
@@ -61,10 +65,14 @@ impl FileApi {
                     refuse_or_replay(&self.store.writer()?, key, problem).await?
                 }
             };
+
+            // The key exists by now, so a failure to read it must not look like a refusal.
             let unknown =
                 |error: ClientError| Problem::new(Code::OutcomeUnknown, error.to_string());
             keys = reader.access_keys().await.map_err(unknown)?;
         }
+
+        // The secret is not replicated. This server derives it from its own settings.
         let key = keys.into_iter().find(is_own).ok_or_else(|| {
             let detail = "the access key that was created with this `Idempotency-Key` has been \
                           revoked since, or was created with other rights";
@@ -78,6 +86,7 @@ impl FileApi {
             );
             Problem::new(Code::OutcomeUnknown, detail)
         })?;
+
         let mut response = HttpResponse::Created();
         response.insert_header((CACHE_CONTROL, "no-store"));
         Ok(json(response, &AccessKey::new(&key, port.secret_of(&key))))

@@ -132,7 +132,8 @@ impl FileApi {
     }
 }
 
-/// The limit that a content would exceed, if any.
+/// Returns the limit that a content of this length would exceed, if any. Also returns `None` if the
+/// cluster does not respond.
 async fn excess(client: &Client, file: &str, growth: Growth, length: u64) -> Option<Problem> {
     let Usage { capacity, files, bytes, .. } = client.capacity().await.ok()?;
     let old = match client.query(Query::Stat { file: file.to_owned() }).await.map(|it| it.answer) {
@@ -140,10 +141,13 @@ async fn excess(client: &Client, file: &str, growth: Growth, length: u64) -> Opt
         Err(ClientError::Refused(Refusal::NoSuchFile { .. })) => None,
         _ => return None,
     };
+
     let (size, others) = match growth {
         Growth::Replace => (length, bytes.saturating_sub(old.unwrap_or(0))),
         Growth::Append => (length.saturating_add(old?), bytes),
     };
+
+    // Check the limits of the store first, and the quota of the bucket last.
     let (code, what) = if size > capacity.file_bytes {
         let limit = ByteSize(capacity.file_bytes);
         (

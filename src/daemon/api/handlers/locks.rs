@@ -127,8 +127,8 @@ impl FileApi {
         Ok(json(HttpResponse::Created(), &holder(name, &lock, &claim.value)))
     }
 
-    /// Responds with the holder. With `wait`, not before there is one; with `If-Lock`, too, not
-    /// while that lock has the name.
+    /// Responds with the holder of a lock. With `wait`, the response is delayed until the lock has
+    /// a holder. With both `wait` and `If-Lock`, it is delayed until that lock is lost.
     pub(crate) async fn holder(
         self: &Rc<Self>,
         request: &HttpRequest,
@@ -137,11 +137,15 @@ impl FileApi {
         let HolderParameters { wait } = query::from_request(request)?;
         let token = fence::token(request)?;
         let until = Instant::now() + wait;
+
+        // Subscribe before the first read, so that no change after it is missed.
         let mut waiting = if wait.is_zero() {
             None
         } else {
             Some((self.wait(request, Wait::Change)?, Subscription::new(self, name).await?))
         };
+
+        // Read the holder after every change, until there is news or the wait times out.
         loop {
             let (answer, is_news) = match (self.occupant(request, name).await?, token) {
                 (Occupant::Lock(lock, value), _) if token.is_none_or(|it| it == lock.token) => {
@@ -156,11 +160,12 @@ impl FileApi {
                     (Err(Problem::new(Code::NoSuchFile, detail)), false)
                 }
             };
+
             let Some((_, changes)) = waiting.as_mut().filter(|_| !is_news) else { return answer };
             match timeout_at(until, changes.changed()).await {
                 Ok(changed) => changed?,
-                // The time is up. The holder is read once more, because the last answer is old by
-                // now.
+                // The wait has timed out. Read the holder once more, because the last answer is
+                // stale by now.
                 Err(_) => waiting = None,
             }
         }

@@ -22,6 +22,7 @@ impl FileApi {
             parse_json(&body)?
         };
 
+        // Collect the facts that the plan depends on, beginning with the sender's rights.
         let now = self.shared.config.environment.now().as_secs();
         let mut facts = Facts::new(Timestamp::from_seconds(now.cast_signed()));
         facts.is_administrator = auth.has_role(Role::Admin);
@@ -29,6 +30,8 @@ impl FileApi {
             facts.scope = Scope::new(scope).prefixes().map(str::to_owned).collect();
         }
 
+        // The settings and the usage are read without the sender's scope, but the stored file is
+        // read within it.
         let store = with_wait(self.store.reader(Consistency::Linearizable), request);
         if self.has_level(FeatureLevel::BUCKET_SETTINGS).await? {
             facts.buckets = configured_buckets(&store).await?;

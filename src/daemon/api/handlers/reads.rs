@@ -115,6 +115,7 @@ impl FileApi {
         self.worker.check_redirect(request, redirect)?;
         let conditions = Preconditions::from_headers(request.headers())?;
         let with_body = request.method() != Method::HEAD;
+
         // Ranges are defined for `GET` alone (RFC 9110, section 14.2).
         let wanted = requested_range(request.headers()).filter(|_| with_body);
         let (offset, most) = match wanted {
@@ -126,6 +127,7 @@ impl FileApi {
             // Where a suffix begins depends on the size, which is not known yet.
             Some(ByteRangeSpec::Last(_)) => (0, 0),
         };
+
         // Fetch the first page together with the metadata, unless it may turn out not to be needed.
         let fetches = with_body && conditions.is_empty();
         let limit = if fetches { self.shared.first_page_bytes().min(most) } else { 0 };
@@ -137,6 +139,8 @@ impl FileApi {
             Some(index) => find_earlier(&first, file.clone(), index).await?,
             None => find(&first, file.clone(), offset, limit).await?,
         };
+
+        // Evaluate the preconditions against the version that was found.
         let File { uuid, revision, size, hash, .. } = stat.file;
         let version = (uuid, revision);
         let date = LastModified::of(stat.attributes.modified, self.shared.config.environment.now());
@@ -145,12 +149,14 @@ impl FileApi {
         if conditions.evaluate(version, date)? {
             return Ok(response.status(StatusCode::NOT_MODIFIED).finish());
         }
+
+        // Decide which bytes to send, now that the size is known.
         let wanted = wanted.filter(|_| if_range_matches(request.headers(), version, date));
         if is_on(Bug::EmptyFileHasNoSuffix) && size == 0 && wanted.is_some() {
             return Err(Problem::range_not_satisfiable(size));
         }
-        // The last bytes of an empty file are all of it (RFC 9110, section 14.1.2), which no
-        // `Content-Range` can say.
+        // A suffix of an empty file is the whole file (RFC 9110, section 14.1.2), which
+        // `Content-Range` cannot express.
         let wanted = wanted.filter(|it| size > 0 || !matches!(it, ByteRangeSpec::Last(1..)));
         let range = match &wanted {
             None => 0..size,
@@ -160,6 +166,9 @@ impl FileApi {
                 first..last + 1
             }
         };
+
+        // Send blocks with hashes if the client accepts them and has no hash of the whole content
+        // to verify the response with. Blocks state their range in `Content-Type`.
         let is_hashed = wanted.is_none() && hash.is_some();
         let blocks = (with_body && !is_hashed && accepts_blocks(request.headers()))
             .then(|| Blocks { range: range.clone(), size });
@@ -177,13 +186,17 @@ impl FileApi {
         if stat.parts > 0 || (hash.is_none() && at.is_none()) {
             response.insert_header((PARTS, stat.parts));
         }
+
         let length = range.end - range.start;
         if !with_body {
             return Ok(response.body(HeadBody(BodySize::Sized(length))));
         }
         self.shared.metrics.sent.inc_by(length);
+
+        // Get the first page of the body.
         let loaded = match at {
-            // The history may have the version without its content. Only the status can say so.
+            // The history may have the version without its content. Find that out now, while the
+            // status of the response can still report it.
             Some(index) if length > 0 => {
                 let offset = range.start;
                 let limit = length.min(self.shared.first_page_bytes());
@@ -198,6 +211,9 @@ impl FileApi {
         };
         let loaded =
             loaded.slice(..loaded.len().min(usize::try_from(length).unwrap_or(usize::MAX)));
+
+        // A longer body is streamed in pages. Reserve its memory and check for known corruption
+        // first, because an error cannot be reported once the body has begun.
         let memory = length.min(Download::MEMORY as u64) as usize;
         let is_paged = (loaded.len() as u64) < length;
         let memory =
@@ -207,6 +223,8 @@ impl FileApi {
             local.check_not_corrupted(uuid, range.clone()).await?;
         }
         let source = ContentSource { local, cluster: client, uuid: version.0 };
+
+        // Unless the stored hash covers the response, hashing takes an extra pass over the range.
         if wants_hash(request) && blocks.is_none() {
             let hash = match hash.filter(|_| length == size) {
                 Some(known) => known,
@@ -225,6 +243,7 @@ impl FileApi {
                 response.body(PagedBody { pages, length, _memory, _in_flight })
             }
         };
+
         Ok(match blocks {
             Some(blocks) => in_blocks(response, &blocks),
             None => response,
@@ -244,6 +263,7 @@ impl FileApi {
         if is_on(Bug::StatIgnoresConditions) {
             conditions = Preconditions::default();
         }
+
         let client = with_wait(self.reader(request, consistency), request);
         let file = file_reference(name, by);
         let Found { mut stat, index, .. } = match at {
@@ -254,12 +274,15 @@ impl FileApi {
             let range = offset..offset.saturating_add(VERIFIED_BYTES);
             client.verify(&file, range, VERIFIED_BYTES).await?;
         }
+
+        // Add the details that take further queries.
         let layout = match at {
             Some(index) => earlier_layout(&client, file, index).await?,
             None if wants_layout && stat.parts > 0 => current_layout(&client, &stat).await?,
             None => Vec::new(),
         };
         stat.parts = stat.parts.max(layout.len() as u32);
+
         if author && self.shared.admin.keeps_authors() {
             let found = client
                 .query(Query::Author { uuid: stat.file.uuid, index: stat.file.index })
@@ -267,6 +290,7 @@ impl FileApi {
             let Answer::Author(author) = found.answer else { return Err(unexpected()) };
             stat.author = author.map(|it| Box::new((*it).into()));
         }
+
         let version = (stat.file.uuid, stat.file.revision);
         let mut response = HttpResponse::Ok();
         insert_version_headers(&mut response, version, index);
@@ -276,11 +300,13 @@ impl FileApi {
         )? {
             return Ok(response.status(StatusCode::NOT_MODIFIED).finish());
         }
+
         // A client that meant the file `NAME/stat`, behind a proxy that decodes `%2F`, notices by
         // this that it has not got a content.
         if let Some(hash) = &stat.file.hash {
             response.insert_header((HASH, hash.as_str()));
         }
+
         if !wants_layout {
             return Ok(json(response, &stat));
         }
@@ -302,6 +328,9 @@ impl FileApi {
         selection.limit = page_size(limit)?;
         selection.delimiter = delimiter.filter(|delimiter| !delimiter.is_empty());
         let is_plain = prefix.is_empty() && selection.delimiter.is_none();
+
+        // Read a page. An older leader refuses `Browse` as malformed, and its `List` can stand in
+        // only if there is no prefix and no delimiter.
         let client = with_wait(self.reader(request, consistency), request);
         let limit = selection.limit;
         let mut page = match client.query(Query::Browse(selection)).await {
@@ -320,6 +349,7 @@ impl FileApi {
             }
             other => return Err(other.map_or_else(Problem::from, |_| unexpected())),
         };
+
         mark_corrupted(&client, &mut page.files).await?;
         let mut response = self.large_json(token, &page)?;
         response.headers_mut().insert(INDEX, page.index.into());

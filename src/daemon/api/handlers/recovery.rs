@@ -42,7 +42,8 @@ impl FileApi {
         let names = present.into_iter().map(|procedure| procedure.name);
 
         if !auth.has_role(Role::Admin) {
-            // Such a token can neither fill the table nor finish the restore of another.
+            // Tag the record with its owner, so that a token without the role `admin` can neither
+            // fill the table nor finish the restore of another token.
             let suffix = format!("{OWNER}{}", auth.owner());
             update.procedure.name += &suffix;
             let others = names.filter(|it| it.ends_with(&suffix) && *it != update.procedure.name);

@@ -72,6 +72,9 @@ impl FileApi {
         let (attributes, Begin { size, mark, fenced }) = attributes::from_request(request)?;
         let sender = Sender::of(request, auth, fence::of_change(request, fenced)?)?;
         let file = file_reference(name, By::Name);
+
+        // A failed check goes through the idempotency key, too, so that a retry gets the answer of
+        // the first attempt.
         let checked = async {
             self.require_attributes().await?;
             self.check_limits(request, &file, Growth::Replace, size.unwrap_or(0)).await
@@ -86,6 +89,7 @@ impl FileApi {
             }
             Err(problem) => self.refuse_as_requested(request, sender, problem, &[]).await?,
         };
+
         let Answer::Begun(Multipart { name, id, .. }) = done.answer else {
             return Err(unexpected());
         };
@@ -106,11 +110,13 @@ impl FileApi {
             let detail = format!("`part` is {number}, but must be from 1 to {MAX_PARTS}");
             return Err(Problem::new(Code::BadParameter, detail));
         }
+
         let sender = Sender::of(request, auth, fence::of_change(request, fenced)?)?;
         let body = Body::content(request, payload, &self.shared.config.limits)?;
         let length = body.length();
         let owner = Token::owner_of_request(auth.token.as_deref());
         let client = self.writer(request)?.with_chunk_memory(self.store.chunk_memory(owner));
+
         // These checks come first, so that the client does not send a body in vain.
         let admitted = async {
             body.check_length()?;
@@ -121,11 +127,13 @@ impl FileApi {
             self.reserve_for_content(owner, &body).await
         };
         let admitted = admitted.await;
+
         // By default, the offset assumes that all earlier parts are as long as this one.
         let at = at.unwrap_or(length.unwrap_or(0).saturating_mul(u64::from(number - 1)));
         let request = request.clone();
         let upload = upload.clone();
         let mut content = Upload::new(body, true, &self.store);
+
         // The upload gets a task of its own, so that the staged data is discarded if the client
         // disconnects.
         let task = actix_web::rt::spawn(async move {
@@ -143,6 +151,9 @@ impl FileApi {
                     return refuse_content_or_replay(&client, key_for, content, problem).await;
                 }
             };
+
+            // Commit the part. Its idempotency key covers the hash of the content, which is known
+            // only now.
             let hash = content.hash().await?.ok_or_else(unexpected)?;
             let client = key_for(hash).map_or(client.clone(), |key| client.with_key(key));
             let mut label = PartLabel::new(number, hash.to_string());
@@ -151,6 +162,7 @@ impl FileApi {
                 |size, staged| sender.guard(Command::PutPart { upload, label, at, size, staged });
             or_earlier_refusal(&client, key_for, length, client.commit(staged, put).await).await
         });
+
         let done = task.await.unwrap_or_else(|_| Err(unexpected()));
         let Answer::Part(part) = done?.answer else { return Err(unexpected()) };
         Ok(json(HttpResponse::Ok(), &Part::from(part)))

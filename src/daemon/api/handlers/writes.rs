@@ -286,6 +286,7 @@ impl FileApi {
             attributes::from_request(request)?;
         let ChangeHeaders { conditions, sender } =
             self.change_headers(request, auth, fenced).await?;
+
         let is_given = attributes == AttributeSource::Given || given != Attributes::default();
         let source = file_reference(&checked_name(&from)?, By::Name);
         let mut copy = Command::Copy {
@@ -295,6 +296,7 @@ impl FileApi {
             replace: replace.unwrap_or(true),
             attributes: is_given.then(|| Box::new(given)),
         };
+
         if let Some(text) = from_version {
             // The command would be nested more deeply than the log allows.
             if conditions.if_unmodified_since.is_some() && conditions.if_none_match.is_some() {
@@ -306,6 +308,7 @@ impl FileApi {
             let invalid = || Problem::new(Code::BadParameter, detail);
             copy = copy.if_version(&source, vec![parse_version(&text).ok_or_else(invalid)?], true);
         }
+
         let target = file_reference(name, By::Name);
         let has_date = conditions.if_unmodified_since.is_some();
         let mut command = conditions.guard(&target, copy);
@@ -313,6 +316,7 @@ impl FileApi {
             // A missing target fails the condition, as for a put. Only the source is "not found".
             command = command.if_version(target, Vec::new(), true);
         }
+
         written(self.change_as_requested(request, sender, command, &[]).await?, None)
     }
 
@@ -356,9 +360,11 @@ impl FileApi {
         Ok(json(response, &Appended { uuid, name, size, revision, added, index }))
     }
 
-    /// Uploads a body and applies the change, unless it has failed what was `checked` before. A
-    /// body of at most one chunk travels with the command. What only a large or a refused body
-    /// needs is boxed, because it would enlarge the future of every small write.
+    /// Uploads a body and applies the change, unless `checked`, the result of the caller's checks,
+    /// is an error. A body of at most one chunk travels with the command.
+    ///
+    /// The futures that only a large or a refused body needs are boxed, because they would enlarge
+    /// the future of every small write.
     async fn store_body(
         &self,
         request: &HttpRequest,
@@ -370,6 +376,9 @@ impl FileApi {
         let mut body = Body::content(request, payload, &self.shared.config.limits)?;
         let length = body.length();
         let owner = Token::owner_of_request(token);
+
+        // Admit the request and read the first chunk. If a request with an idempotency key is
+        // refused here, an earlier attempt may still have an answer for it.
         let admitted = async {
             checked?;
             body.check_length()?;
@@ -391,6 +400,7 @@ impl FileApi {
             }
             Err(problem) => return Err(problem),
         };
+
         // The writer is taken only after the first chunk has arrived. Otherwise slow senders could
         // hold all writers.
         let client = self.writer(request)?;
@@ -400,6 +410,7 @@ impl FileApi {
         if is_small {
             return change.stage_and_commit(client, content, None).await;
         }
+
         let mut may_be_gone = change.is_keyed();
         if is_on(Bug::LargeAppendNeedsFile) {
             may_be_gone = false;
@@ -408,6 +419,7 @@ impl FileApi {
             Some(_) => None,
             None => Box::pin(client.append_target(&change.file, may_be_gone)).await?,
         };
+
         // A large upload runs in a task of its own, which outlives a client that disconnects, and
         // then discards the staged chunks.
         let client = client.with_chunk_memory(self.store.chunk_memory(owner));
@@ -497,16 +509,23 @@ impl FileApi {
         let new_name: NewName = parse_json(&self.worker.small_body(request, payload).await?)?;
         let (to, replaced) = new_name.parse()?;
         let file = file_reference(name, by);
+
         if new_name.folder {
             let rename = Command::RenameFolder { folder: name.to_string(), name: to.to_string() };
             let done = self.change(request, sender, conditions.guard(&file, rename)).await?;
             return Ok(HttpResponse::NoContent().insert_header((INDEX, done.index.0)).finish());
         }
+
+        // Use the older command `Rename` unless the new name is valid only as the name of an object
+        // in a bucket.
         let rename = match FileName::new(to.as_str()) {
             Ok(_) => Command::Rename { file: file.clone(), name: to.to_string() },
             Err(_) => Command::Move { file: file.clone(), name: to.to_string(), replace: false },
         };
         let rename = conditions.guard(&file, rename);
+
+        // A batch deletes the file to be replaced, at the given version, atomically with the
+        // rename.
         let command = match replaced {
             // No file can replace itself.
             Some(version) if to != *name => {
@@ -517,6 +536,7 @@ impl FileApi {
             }
             _ => rename,
         };
+
         let done = self.change(request, sender, command).await?;
         let index = done.index.0;
         let renamed = match done.answer {
@@ -526,6 +546,7 @@ impl FileApi {
         let Some(Answer::Renamed { uuid, from, name, revision }) = renamed else {
             return Err(unexpected());
         };
+
         let mut response = HttpResponse::Ok();
         response.insert_header((LOCATION, file_location(name.as_str())));
         insert_version_headers(&mut response, (uuid, revision), index);
@@ -581,8 +602,11 @@ impl FileApi {
     }
 }
 
-/// The command that deletes many files. Versions without ETags are compared by a batch, which has
-/// fewer files, and deletes all or none. Those with ETags count if the cluster `tests_versions`.
+/// Returns the command that deletes many files.
+///
+/// A request with versions but no ETags becomes a batch, which has a lower limit on files and
+/// deletes all or none. If the request has ETags, its versions are checked only if `tests_versions`
+/// says that the cluster supports that.
 fn deletion_of(
     Names { names, s3_etags, versions }: Names,
     tests_versions: bool,
@@ -594,6 +618,7 @@ fn deletion_of(
         let detail = format!("the request has {count} names, but the limit is {limit}");
         return Err(Problem::new(Code::TooLarge, detail));
     }
+
     names.iter().try_for_each(|name| checked_name(name).map(drop))?;
     let parse = |texts: Vec<String>| {
         let versions: Option<Vec<_>> = texts.iter().map(|text| parse_version(text)).collect();
@@ -601,6 +626,8 @@ fn deletion_of(
         versions.filter(|all| all.len() == count).ok_or_else(|| Problem::new(Code::BadBody, detail))
     };
     let versions = versions.map(parse).transpose()?.unwrap_or_default();
+
+    // A batch deletes all of the files or none.
     if is_batch {
         let delete = |(name, version)| {
             let file = format!("/{name}");
@@ -609,6 +636,8 @@ fn deletion_of(
         };
         return Ok(Command::batch(names.iter().zip(versions).map(delete)).0);
     }
+
+    // Otherwise, each file is deleted if it passes its own tests.
     if s3_etags.as_ref().is_some_and(|etags| etags.len() != count) {
         return Err(Problem::new(Code::BadBody, "`s3_etags` must have one ETag for each name"));
     }

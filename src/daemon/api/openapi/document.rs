@@ -83,10 +83,13 @@ pub(super) fn document() -> String {
         }];
         paths.add_path_operation(operation.path, method, to_openapi(operation));
     }
+
     let token = HttpBuilder::new()
         .scheme(HttpAuthScheme::Bearer)
         .description(Some("A token with the role that the operation requires."))
         .build();
+
+    // Register the schemas that the operations refer to by name.
     let mut schemas = Vec::new();
     schemas.push((File::name().into_owned(), file_with_attributes()));
     add::<Names>(&mut schemas);
@@ -137,6 +140,8 @@ pub(super) fn document() -> String {
     add::<Health>(&mut schemas);
     add::<Version>(&mut schemas);
     add::<Details>(&mut schemas);
+
+    // The components are the schemas, the security scheme and the response headers.
     let mut components = ComponentsBuilder::new()
         .schemas_from_iter(schemas)
         .security_scheme("token", SecurityScheme::Http(token));
@@ -146,6 +151,7 @@ pub(super) fn document() -> String {
             .description(Some(header.description));
         components = components.header(header.name, built.build());
     }
+
     let license = "MIT OR Apache-2.0";
     let license = LicenseBuilder::new().name(license).identifier(Some(license)).build();
     let info = InfoBuilder::new()
@@ -154,6 +160,7 @@ pub(super) fn document() -> String {
         .description(Some("A replicated file store; docs/http.md has the details."))
         .license(Some(license))
         .build();
+
     let document: OpenApi =
         OpenApiBuilder::new().info(info).paths(paths).components(Some(components.build())).build();
     let mut text = document.to_pretty_json().expect("invariant: the document serializes");
@@ -214,12 +221,14 @@ fn to_openapi(operation: &Operation) -> OperationBuilder {
     let is_head = operation.method == "HEAD";
     let id = if is_head { "head" } else { operation.name };
     let mut built = OperationBuilder::new().summary(Some(operation.summary)).operation_id(Some(id));
+
     if let Some(role) = operation.role {
         let scope = if operation.allows_scope { "" } else { ", and a token without a scope" };
         built = built
             .description(Some(format!("Requires the role `{role}`{scope}.")))
             .security(SecurityRequirement::new::<_, [&str; 0], _>("token", []));
     }
+
     for parameter in operation.parameters.iter().filter(|parameter| parameter.is_listed) {
         let location = match parameter.location {
             Location::Path => ParameterIn::Path,
@@ -235,6 +244,7 @@ fn to_openapi(operation: &Operation) -> OperationBuilder {
             .schema(Some(value_schema(parameter.kind)));
         built = built.parameter(parameter);
     }
+
     if let Some(media) = operation.body {
         let content = ContentBuilder::new().schema(Some(body_schema(media))).build();
         let required = if operation.is_body_optional { Required::False } else { Required::True };
@@ -244,6 +254,8 @@ fn to_openapi(operation: &Operation) -> OperationBuilder {
             .build();
         built = built.request_body(Some(body));
     }
+
+    // Add the responses that the route table lists, and the 304 that a plain read can also get.
     for (status, description, media) in operation.answers {
         let mut answer = ResponseBuilder::new().description(*description);
         if let Some(media) = *media {
@@ -259,6 +271,8 @@ fn to_openapi(operation: &Operation) -> OperationBuilder {
         let answer = ResponseBuilder::new().description("Only with `If-None-Match: *`");
         built = built.response("304", answer);
     }
+
+    // Add one response for each error status, with its codes as the description.
     for (status, codes) in problems(operation) {
         let mut answer = ResponseBuilder::new().description(codes.join(", "));
         if !is_head {
@@ -315,6 +329,8 @@ fn problems(operation: &Operation) -> BTreeMap<u16, Vec<String>> {
     let changes = !only_reads(operation);
     let none: &[Code] = &[];
     let named = operation.path.starts_with(FILE);
+
+    // Each property of the operation contributes a group of error codes.
     let all = [
         operation.codes,
         if of_file { UNREACHABLE } else { none },
@@ -332,6 +348,7 @@ fn problems(operation: &Operation) -> BTreeMap<u16, Vec<String>> {
         // This document is returned whatever the parameters are.
         if operation.path == "/openapi.json" { none } else { &[Code::BadParameter] },
     ];
+
     let mut problems: BTreeMap<u16, Vec<String>> = BTreeMap::new();
     for code in all.into_iter().flatten() {
         let names = problems.entry(code.status().as_u16()).or_default();
@@ -340,6 +357,7 @@ fn problems(operation: &Operation) -> BTreeMap<u16, Vec<String>> {
             names.push(name);
         }
     }
+
     if operation.takes(&REDIRECT) {
         let status = StatusCode::TEMPORARY_REDIRECT.as_u16();
         problems.insert(status, vec![format!("`{}`", Code::NotLeader)]);

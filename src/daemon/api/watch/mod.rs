@@ -114,15 +114,19 @@ impl FileApi {
         }
         let permits = self.shared.acquire_watch(auth.token.as_deref())?;
         let start = Start::of(request, from, founding)?;
+
+        // Confirm that this server keeps up with the leader, and validate the start against its
+        // log.
         let mut last = freshness::confirm(self).await?;
-        // A server that is current knows its founding.
+        // A server that is current knows its bootstrap ID.
         let founding = self.shared.admin.founding();
         let start = start.index_in(founding)?;
         let mut beyond_log = start.filter(|start| *start > last);
         if is_on(Bug::WatchWaitsBeyondLog) {
             beyond_log = None;
         }
-        // The client would miss all changes up to there.
+        // Refuse a start beyond the log, because the client would miss all changes up to that
+        // index.
         if let Some(start) = beyond_log {
             let detail = format!(
                 "cannot watch from index {start}, because the log ends at index {last}: check \
@@ -130,6 +134,7 @@ impl FileApi {
             );
             return Err(Problem::new(Code::NotYet, detail));
         }
+
         // If these changes are gone, fail now, while the status of the response can still say so.
         let query = Query::Changes { after: start.unwrap_or(last), limit: 0 };
         let reader = self.store.reader(Consistency::Stale);
@@ -147,6 +152,7 @@ impl FileApi {
         response.insert_header((CACHE_CONTROL, "no-store"));
         // Otherwise nginx buffers events until it has a page of them.
         response.insert_header(("x-accel-buffering", "no"));
+
         if request.method() == Method::HEAD {
             if is_on(Bug::HeadOfWatchStays) {
                 let feed = Feed::of(self, applied);
@@ -155,6 +161,7 @@ impl FileApi {
             // actix-http would read the body to its end without sending it, and a watch has none.
             return Ok(response.body(body::None::new()));
         }
+
         let mut watch =
             Watch::new(self, Feed::of(self, applied), prefix, start.unwrap_or(last), permits);
         watch.began = last;
@@ -172,6 +179,7 @@ impl FileApi {
                 watch.heartbeat += self.shared.config.limits.heartbeat;
             }
         }
+
         if let Some(requests) = request.conn_data::<Rc<RequestTracker>>() {
             requests.watch();
         }
@@ -225,9 +233,12 @@ impl Watch {
         let token = self.token.clone();
         Box::pin(async move {
             if heartbeat <= Instant::now() {
-                // Checked first: a steady stream of changes that do not match must not delay it.
+                // The heartbeat is checked first, so that a steady stream of changes that do not
+                // match cannot delay it.
                 return Step::Nothing;
             }
+
+            // Wait until the feed moves past this watch, or ends.
             let news = async {
                 // Cannot fail: the feed keeps the sender.
                 let _ = head.wait_for(|head| head.index > position || head.end.is_some()).await;
@@ -235,8 +246,11 @@ impl Watch {
             if tokio::time::timeout_at(heartbeat, news).await.is_err() {
                 return Step::Nothing;
             }
+
+            // Take the page from the shared feed if possible.
             let scope = token.as_deref().and_then(Token::scope);
-            // Only the store knows how a scope sees a rename across its border.
+            // A rename across the border of the scope rules that out, because only the store knows
+            // how the scope sees it.
             let crosses = |it: &Change| {
                 it.index > position && scope.is_some_and(|own| Scope::new(own).is_crossed_by(it))
             };
@@ -245,6 +259,9 @@ impl Watch {
             {
                 return Step::Page(page);
             }
+
+            // Otherwise query the server. A feed that has ended ends the watch only after its last
+            // change.
             let mut reader = api.store.reader(Consistency::Stale);
             if let Some(scope) = scope {
                 reader = reader.within(scope);
@@ -254,6 +271,7 @@ impl Watch {
             if let Some(reason) = end.clone().filter(|_| index <= position) {
                 return Step::End(reason);
             }
+
             let query = Query::AttributedChanges { after: position, limit: PIECE_CHANGES as u64 };
             match reader.query(query).await {
                 Ok(done) => match done.answer {
@@ -292,6 +310,8 @@ impl Watch {
                 let news = news.filter(|it| scope.is_none_or(|own| own.covers(it.name.as_str())));
                 let news: Vec<_> =
                     news.filter(|change| matches_prefix(change, &self.prefix)).collect();
+
+                // Send at most `PIECE_CHANGES` changes at a time.
                 let end = self.part + PIECE_CHANGES;
                 for (i, change) in news.iter().enumerate().take(end).skip(self.part) {
                     // All changes of one entry have the same index. It is sent with the last of
@@ -305,6 +325,9 @@ impl Watch {
                     let json = json.expect("invariant: changes serialize");
                     let _ = write!(text, "data: {json}\n\n");
                 }
+
+                // If changes are left, stop before the entry of the next one, and remember how many
+                // changes of that entry have been sent.
                 (self.position, self.part) = match news.get(end) {
                     None => (page.next, 0),
                     Some(next) => {
@@ -323,6 +346,7 @@ impl Watch {
                 self.ended = true;
             }
         }
+
         // A client that asked for past changes needs to know when it has all of them.
         let caught_up = self.last_sent < self.began && self.position >= self.began;
         if matches!(step, Step::Nothing | Step::End(_))
@@ -334,7 +358,9 @@ impl Watch {
             let _ = write!(text, "event: progress\nid: {}\ndata:\n\n", self.position);
             self.last_sent = self.position;
         }
-        // An event without an id inherits the last one, which a page must see as a number.
+
+        // An event without an id inherits the previous id. That may be a bookmark's, so reset it to
+        // the plain index that a web page expects.
         if self.founding.is_some() && (text.starts_with("data:") || matches!(step, Step::Gone(_))) {
             text.insert_str(0, &format!("event: bookmark\nid: {before}\n\n"));
         }
@@ -367,6 +393,7 @@ impl MessageBody for Watch {
         if let Some(opening) = this.opening.take() {
             return Poll::Ready(Some(Ok(opening.into())));
         }
+
         loop {
             if this.ended {
                 return Poll::Ready(None);
@@ -376,12 +403,15 @@ impl MessageBody for Watch {
                 this.next = Some(next);
                 return Poll::Pending;
             };
+
+            // The token may have been revoked while the step was pending.
             let is_withdrawn = this.token.as_deref().is_some_and(Token::is_withdrawn);
             let step = if is_withdrawn {
                 Step::End("the token has been revoked or changed".to_owned())
             } else {
                 step
             };
+
             let text = this.render(&step);
             if !text.is_empty() {
                 this.heartbeat = Instant::now() + this.api.shared.config.limits.heartbeat;
