@@ -34,7 +34,7 @@ impl Stream for Pieces {
     }
 }
 
-/// Takes `data` for a request: `METHOD TARGET`, a line for each header, an empty line, the body.
+/// Parses `data` as a request: `METHOD TARGET`, a line for each header, an empty line, the body.
 ///
 /// # Panics
 /// If the request counts as signed, is taken for a plain write although it asks for more, or has a
@@ -44,12 +44,15 @@ pub fn gate(data: &[u8]) {
     let head = &data[..end];
     let body = data.get(end + 2..).unwrap_or_default();
     parse_documents(body);
+
     let domains = Domains(vec!["s3.test".to_owned()]);
     let Some(Ok(head)) = parts_of(head).map(|parts| Head::parse(parts, &domains)) else { return };
     let operation = Operation::of(&head);
     for subresource in head.query.keys() {
         drop(documents::parse(subresource, &head, body));
     }
+
+    // A request that is admitted as a plain write must not ask for anything else.
     if operation == Operation::PutObject && operation.admit(&head).is_ok() {
         for name in ["uploadId", "partNumber", "renameObject", "acl", "tagging", "append"] {
             assert_eq!(head.parameter(name), None);
@@ -58,11 +61,15 @@ pub fn gate(data: &[u8]) {
             assert_eq!(head.header(name), None);
         }
     }
+
+    // No input knows the secret, so no signature may be valid.
     if let Ok(claim) = Claim::of(&head, 1_800_000_000) {
         let secret = || "known to no input".to_owned();
         assert!(signature::Verifier::default().verify(&head, &claim, secret).is_err());
     }
-    // The rest is what somebody with a key can get to.
+
+    // Only a client with a valid key gets as far as the body. The content must not depend on how
+    // the body is split into pieces.
     let [whole, bytewise] = [usize::MAX, 1].map(|size| {
         let wire = Wire::new(&head, None, Box::pin(Pieces::of(body, size))).ok()?;
         let mut payload = Payload::new(&head, operation, wire, None).ok()?;

@@ -67,16 +67,17 @@ impl Service {
         Self { chosen: keys.map(|it| (it.key.id.clone(), it)).collect(), ..self }
     }
 
-    /// Answers a request, whose target must be as it was sent. One that has come over TLS has
-    /// [`Scheme::HTTPS`](http02::uri::Scheme::HTTPS) among its extensions, where the client's
-    /// `IpAddr` may be, too. The body is read only after
-    /// the signature was verified, and not always to its end.
+    /// Responds to a request, whose target must be exactly as it was sent. A request that arrived
+    /// over TLS has [`Scheme::HTTPS`](http02::uri::Scheme::HTTPS) among its extensions, which may
+    /// also hold the client's `IpAddr`. The body is read only after the signature was verified, and
+    /// not always to its end.
     pub async fn answer(self: &Rc<Self>, request: http02::Request<RequestBody>) -> Answer {
         let (parts, body) = request.into_parts();
         let is_head = parts.method == Method::HEAD;
         self.request_id.set(self.request_id.get().wrapping_add(1));
         let mut request_id = hex(&self.request_id.get().to_be_bytes());
         request_id.make_ascii_uppercase();
+
         let mut operation = Operation::Unknown;
         let mut signer = None;
         let (head, result) = match Head::parse(parts, &self.domains) {
@@ -87,6 +88,8 @@ impl Service {
             }
             Err(error) => (None, Err(error)),
         };
+
+        // An error becomes a response for the client, and possibly a refusal for the caller to log.
         let is_admitted = signer.is_some();
         let signer = signer.filter(|key| key != AccessKey::ANONYMOUS);
         let (mut response, refusal) = match result {
@@ -96,6 +99,7 @@ impl Service {
                 Refusal::of(&error, head.as_ref(), signer),
             ),
         };
+
         const REQUEST_ID: HeaderName = HeaderName::from_static("x-amz-request-id");
         response
             .headers_mut()
@@ -107,10 +111,12 @@ impl Service {
         {
             Box::pin(cors::share(&*self.host, head, origin, is_admitted, &mut response)).await;
         }
+
         // SDKs ask for the region without a signature, and read it from the refusal.
         if head.is_some_and(|head| !head.bucket.is_empty() && head.key.is_empty()) {
             response.set("x-amz-bucket-region", REGION);
         }
+
         response::restrict_browsers(&mut response);
         if is_head && let Body::Full(bytes) = response.body() {
             *response.body_mut() = Body::Omitted(bytes.len() as u64);
@@ -118,8 +124,8 @@ impl Service {
         Answer { operation: operation.name(), response, refusal }
     }
 
-    /// Sets `signer` to the access key, as soon as its signature is known to be valid, or a request
-    /// without one is admitted.
+    /// Authenticates a request and runs its operation. Sets `signer` to the access key as soon as
+    /// the signature is known to be valid, or an unsigned request is admitted.
     async fn respond(
         self: &Rc<Self>,
         head: &mut Head,
@@ -135,11 +141,14 @@ impl Service {
         if operation == Operation::Preflight || Claim::is_missing(head) {
             return Box::pin(self.respond_to_anybody(head, operation, body, signer, now)).await;
         }
+
         let (access_key, chain) = self.authenticate(head, now.as_secs()).await?;
         let access_key = signer.insert(access_key);
         operation.admit(head)?;
         let wire = Wire::new(head, chain, body)?;
 
+        // These operations verify stored bytes first, which can take so long that the response must
+        // begin before they finish.
         if operation.reuses_stored_bytes() {
             // The operation may outlast this call.
             let service = Rc::clone(self);
@@ -151,7 +160,7 @@ impl Service {
         }
 
         match self.call(head, access_key, now).run(operation, wire).await {
-            // What everybody may read, a key without rights in that bucket may read, too.
+            // A key without rights in the bucket may still read whatever is public.
             Err(denied)
                 if denied.code == S3ErrorCode::AccessDenied && operation.can_be_public() =>
             {

@@ -55,6 +55,7 @@ pub(crate) fn parse(head: &Head, body: &[u8]) -> S3Result<bool> {
             "give the ACL in a header or in the body, not in both"
         ));
     }
+
     let other =
         || s3_error!(NotImplemented, "only the ACLs `private` and `public-read` are supported");
     let mut root = Node::parse(
@@ -65,6 +66,8 @@ pub(crate) fn parse(head: &Head, body: &[u8]) -> S3Result<bool> {
     if !root.optional("Owner").is_none_or(|owner| is_owner(&owner)) {
         return Err(other());
     }
+
+    // The only grants that are supported are `READ` for everybody and `FULL_CONTROL` for the owner.
     let mut list = root.optional("AccessControlList").unwrap_or_default();
     let mut is_public = false;
     for mut grant in list.all("Grant") {

@@ -51,6 +51,7 @@ fn parse_rule(mut node: Node) -> S3Result<ExpiryRule> {
             "transitions are not supported: there is one storage class"
         ));
     }
+
     let mut rule = ExpiryRule::default();
     rule.id = node.text_of("ID");
     rule.disabled = match node.text_of("Status").trim() {
@@ -62,16 +63,21 @@ fn parse_rule(mut node: Node) -> S3Result<ExpiryRule> {
         Some(filter) => parse_filter(filter, &mut rule)?,
         None => rule.prefix = node.text_of("Prefix"),
     }
+
+    // A rule needs at least one action, and may have no unknown elements.
     let mut actions =
         ["Expiration", ABORT, NONCURRENT].map(|name| node.optional(name).unwrap_or_default());
     node.finish()?;
     if actions.iter().all(|action| action.children.is_empty()) {
         return Err(s3_error!(InvalidRequest, "a rule needs an action, such as `Expiration`"));
     }
+
     let [expiration, abort, noncurrent] = &mut actions;
     rule.days = expiration.value("Days", number)?;
     rule.date = expiration.value("Date", parse_date)?.map(u64::cast_signed);
     rule.upload_days = abort.value("DaysAfterInitiation", number)?;
+
+    // There are no earlier versions and no delete markers, so these values are only validated.
     expiration.value("ExpiredObjectDeleteMarker", |word| {
         word.to_ascii_lowercase().parse::<bool>().ok()
     })?;

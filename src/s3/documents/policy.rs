@@ -51,6 +51,7 @@ pub(super) fn parse(bucket: &str, body: &[u8]) -> S3Result<BucketChange> {
 
 impl Grants {
     fn add(&mut self, bucket: &str, statement: &Value) -> S3Result {
+        // Only a statement that allows something to everybody is supported.
         let negations = ["NotPrincipal", "NotAction", "NotResource"];
         if statement["Effect"] == "Deny"
             || negations.iter().any(|name| statement.get(name).is_some())
@@ -69,6 +70,8 @@ impl Grants {
         if one_or_more(principal.get("AWS").unwrap_or(principal)) != ["*"] {
             return Err(unsupported("a principal other than `*`"));
         }
+
+        // A resource is either the bucket itself or a pattern of its objects.
         let mut patterns = Vec::new();
         let mut names_bucket = false;
         for resource in texts(statement, "Resource")? {
@@ -80,6 +83,8 @@ impl Grants {
                 }
             }
         }
+
+        // Reading applies to the patterns, and listing to the bucket.
         for action in texts(statement, "Action")? {
             match action.to_ascii_lowercase().as_str() {
                 "s3:getobject" if !is_empty(condition) => {
@@ -97,7 +102,7 @@ impl Grants {
                         "{action} applies to no resource of its statement"
                     ));
                 }
-                // The usual policies have these, too, and they reveal nothing more.
+                // Common policies include these actions, which reveal nothing more.
                 "s3:getobjectversion" | "s3:getbucketlocation" => {}
                 _ => return Err(unsupported(&format!("the action {action:?}"))),
             }

@@ -81,11 +81,13 @@ impl Form {
         Ok(())
     }
 
-    /// Returns the access key that claims to have signed the policy, and whether it has.
+    /// Returns the access key that the form names as the signer of its policy, and the result of
+    /// verifying that signature.
     pub(crate) async fn verify(
         &self,
         secret_of: impl AsyncFn(&str) -> S3Result<String>,
     ) -> S3Result<(&str, S3Result)> {
+        // The fields show whether the signature is of version 2 or 4. Only version 4 has a scope.
         let has = |name: &&str| self.0.contains_key(*name);
         let (access_key, scope, signature) = if ["awsaccesskeyid", "signature"].iter().any(has) {
             (self.field("awsaccesskeyid")?, None, self.field("signature")?)
@@ -107,6 +109,7 @@ impl Form {
                 "a form needs a policy that an access key has signed"
             ));
         };
+
         Ok((
             access_key,
             verify_policy(self.field("policy")?, scope, signature, &secret_of(access_key).await?),
@@ -148,7 +151,7 @@ impl Form {
         Ok(head.as_put(headers))
     }
 
-    /// Turns the response of that `PutObject` into the one that the form asks for.
+    /// Turns the response to the form's `PutObject` into the response that the form asks for.
     pub(crate) fn respond(&self, head: &Head, put: &Response) -> Response {
         let etag = put.headers().get("etag").and_then(|it| it.to_str().ok()).unwrap_or_default();
         let redirect =
@@ -157,6 +160,8 @@ impl Form {
             ["http://", "https://"].iter().any(|it| url.starts_with(it))
                 && !url.contains(char::is_control)
         };
+
+        // A valid redirect takes precedence over `success_action_status`.
         let mut location = head.url();
         let mut response = match (redirect.filter(is_url), self.field("success_action_status")) {
             (Some(url), _) => {
@@ -179,6 +184,7 @@ impl Form {
             }
             (None, _) => empty(StatusCode::NO_CONTENT),
         };
+
         response.headers_mut().extend(put.headers().clone());
         response.with("location", &location)
     }

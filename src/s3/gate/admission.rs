@@ -108,12 +108,15 @@ impl Operation {
     }
 
     fn understands_header(self, name: &str, value: &str) -> bool {
+        // Only Amazon's own headers, conditions and ranges can change the meaning of a write.
         let has_meaning = name.starts_with("x-amz-")
             || name.starts_with("if-")
             || matches!(name, "range" | "content-range");
         if !has_meaning {
             return true;
         }
+
+        // These are the headers that the operation accepts in addition to the common ones.
         let own: &[Names] = match self {
             Self::PutObject => &[METADATA, CHECKSUMS, CONDITIONS, "x-amz-write-offset-bytes"],
             Self::CopyObject => &[METADATA, CONDITIONS, COPY_SOURCE],
@@ -133,6 +136,8 @@ impl Operation {
             Self::AbortMultipartUpload => &[METADATA, CHECKSUMS, "x-amz-if-match-initiated-time"],
             _ => &[METADATA, CHECKSUMS],
         };
+
+        // An unsupported header is harmless if its value asks for the default.
         let is_default = |(names, values): &(Names, &[&str])| {
             contains(names, name)
                 && (value.is_empty() || values.iter().any(|it| it.eq_ignore_ascii_case(value)))

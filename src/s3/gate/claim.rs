@@ -93,6 +93,8 @@ impl<'a> Claim<'a> {
                  form ID/DAY/REGION/s3/aws4_request with the day of the request"
             )
         };
+
+        // Fields are separated by commas or spaces. If one is repeated, its first value counts.
         let mut credential = None;
         let mut headers = None;
         let mut signature = None;
@@ -108,12 +110,15 @@ impl<'a> Claim<'a> {
         else {
             return Err(malformed());
         };
+
+        // The signature must be recent, and must cover all headers that matter.
         let time = basic_date(recent_date(head, now)?);
         let (access_key, scope) = split_credential(credential, &time).ok_or_else(malformed)?;
         check_coverage(head, headers)?;
         if head.header("x-amz-content-sha256").is_none() {
             return Err(s3_error!(InvalidRequest, "the header `x-amz-content-sha256` is missing"));
         }
+
         let scheme = Scheme::V4(V4 { time, scope, headers, is_presigned: false });
         Ok(Self { access_key, signature, scheme })
     }

@@ -21,7 +21,7 @@ pub(crate) fn is_stored(name: &str) -> bool {
     name == "content-type" || STORED.contains(&name)
 }
 
-/// The attributes that a request gives to an object.
+/// Returns the attributes that a request gives to an object.
 pub(super) fn of_request(head: &Head) -> S3Result<Attributes> {
     let mut attributes = Attributes::default();
     for (name, value) in head.all_headers() {
@@ -29,6 +29,9 @@ pub(super) fn of_request(head: &Head) -> S3Result<Attributes> {
             attributes.metadata.insert(name.to_owned(), value.to_owned());
             continue;
         }
+
+        // The ACL and the tags have their own setters. Of the other headers, only the standard ones
+        // that S3 stores are kept.
         let value = match name {
             "x-amz-acl" => {
                 attributes.set_public_acl(acl::is_public(head));
@@ -51,6 +54,7 @@ pub(super) fn of_request(head: &Head) -> S3Result<Attributes> {
             _ => drop(attributes.headers.insert(name.to_owned(), value)),
         }
     }
+
     attributes.check().map_err(ClientError::Refused).or_s3()?;
     Ok(attributes)
 }

@@ -20,7 +20,7 @@ use crate::xml::Node;
 const MAX_BUCKETS: u64 = 10_000;
 
 impl Call<'_> {
-    /// Lists the top folders that the key may read, and that S3 can address.
+    /// Lists the top-level folders that the access key may read and that S3 can address.
     pub(super) async fn list_buckets(&self) -> S3Result<Response> {
         let head = self.head;
         let limit = head.number_parameter("max-buckets")?.unwrap_or(MAX_BUCKETS);
@@ -30,12 +30,15 @@ impl Call<'_> {
                 "`max-buckets` must be from 1 to {MAX_BUCKETS}"
             ));
         }
+
         let reader = self.host.reader();
         let key = match self.chosen {
             Some(key) => key.clone(),
             None => reader.access_key(self.access_key).await.or_s3()?.ok_or_else(unknown_key)?,
         };
         let folders = reader.buckets().await.or_s3()?;
+
+        // Select one page. The continuation token is the last name of the previous page.
         let prefix = head.parameter("prefix");
         let after = head.parameter("continuation-token");
         let is_listed = |name: &str| {
@@ -49,10 +52,11 @@ impl Call<'_> {
             .map(|folder| (folder.prefix.trim_end_matches('/'), seconds(folder.modified)))
             .filter(|(name, _)| is_listed(name))
             .collect();
-        // `a-b/` is before `a/`, but `a` before `a-b`.
+        // Folders and buckets sort differently: `a-b/` is before `a/`, but `a` is before `a-b`.
         buckets.sort_unstable();
         let has_more = buckets.len() as u64 > limit;
         buckets.truncate(limit as usize);
+
         Ok(document("ListAllMyBucketsResult", |xml| {
             write_owner(xml, "Owner");
             xml.element("Buckets", |xml| {
@@ -69,8 +73,8 @@ impl Call<'_> {
         }))
     }
 
-    /// As in `us-east-1`, creating a bucket again changes nothing. It succeeds unless the request has
-    /// another ACL than the bucket.
+    /// Creates a bucket. As in `us-east-1`, creating a bucket again changes nothing, and succeeds
+    /// unless the request's ACL differs from the bucket's.
     pub(super) async fn create_bucket(&self, body: &[u8]) -> S3Result<Response> {
         let tags = if body.is_empty() { Tags::new() } else { parse_configuration(body)? };
         let bucket = &self.head.bucket;
@@ -86,15 +90,19 @@ impl Call<'_> {
         if has_settings {
             self.require_settings().await?;
         }
+
+        // Create the bucket, and apply the settings only if it is new.
         let created = self.once(self.administrator()?, &[]).create_bucket(bucket).await.or_s3();
-        // A top folder that another API has filled is not new, although its record is.
+        // A top-level folder that another API has filled is not new, although its record is.
         if has_settings
             && matches!(created, Ok(true))
             && self.reader(Access::Admin).bucket_details(bucket).await.or_s3()?.files == 0
         {
             self.configure(change, b"acl").await?;
         }
-        // rclone creates the bucket before every upload. If it exists, that asks for nothing.
+
+        // rclone creates the bucket before every upload. So a key that may not create buckets still
+        // succeeds if the bucket exists and the key may write to it.
         if let Err(refused) = created {
             if refused.code != S3ErrorCode::AccessDenied {
                 return Err(refused);
@@ -106,6 +114,7 @@ impl Call<'_> {
             })?;
         }
 
+        // The bucket may have existed before, with a different ACL.
         if let Some(is_public) = acl::requested(self.head)
             && self.has_settings().await?
         {

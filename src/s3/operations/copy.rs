@@ -46,6 +46,9 @@ impl Call<'_> {
             }
         };
         let algorithm = Algorithm::requested(head)?;
+
+        // A failure to prepare the copy goes through `change`, too, so that a retry gets the answer
+        // of the first attempt.
         let prepared = self.prepare_copy(&original, &name, attributes, algorithm).await;
         let computed = prepared.as_ref().ok().and_then(|(_, computed)| computed.clone());
         let prepared = prepared.map(|(change, _)| change);
@@ -58,12 +61,14 @@ impl Call<'_> {
         let Answer::Written(written) = self.change(content, prepared).await? else {
             return Err(unexpected());
         };
+
         let checksum = match computed {
             Some((md5, checksum)) if md5 == written.etag => Some(checksum),
             // An earlier attempt has copied another version.
             _ if algorithm.is_some() => self.checksum_as(&written).await,
             _ => None,
         };
+
         let mut response = document("CopyObjectResult", |xml| {
             xml.text("LastModified", xml_date(seconds(written.modified)));
             xml.text("ETag", quoted(&written.etag));
@@ -73,7 +78,8 @@ impl Call<'_> {
         Ok(response)
     }
 
-    /// With an `algorithm`, the original is hashed, and its MD5 and its checksum are returned, too.
+    /// Builds the command for a copy. With an `algorithm`, it also hashes the original, and returns
+    /// its MD5 and its checksum.
     async fn prepare_copy(
         &self,
         original: &Original,
@@ -87,6 +93,8 @@ impl Call<'_> {
         let tags = tags.transpose()?;
         let is_public = acl::is_public(self.head);
         self.check_tags_and_acl(&tagging::of_request(self.head)?, is_public).await?;
+
+        // A copy onto itself must change something. A missing object or right is reported first.
         let changes = attributes.is_some()
             || tags.is_some()
             || algorithm.is_some()
@@ -95,9 +103,12 @@ impl Call<'_> {
             self.reader(Access::Write).details(name).await.or_s3()?;
             return Err(s3_error!(InvalidRequest, "a copy onto itself must replace the metadata"));
         }
+
         let tests = Conditions::of(self.head, "")?.tests();
         let mut hashed = None;
         let mut computed = None;
+
+        // A requested checksum is stored with the copy, together with the MD5 as its ETag.
         if algorithm.is_some() {
             let file = hashed.insert(self.details_of(original).await?);
             let (md5, checksum) = self.digests_of(file, 0..file.info.size, algorithm).await?;
@@ -107,6 +118,8 @@ impl Call<'_> {
             attributes.checksum = checksum.as_ref().map(Checksum::to_stored);
             computed = checksum.map(|checksum| (md5, checksum));
         }
+
+        // At a feature level without bucket settings, fall back to the older command `Copy`.
         let file = format!("/{}", original.name);
         let uuid = self.host.local().new_uuid();
         let attributes = attributes.map(Box::new);

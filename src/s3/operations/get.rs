@@ -29,11 +29,13 @@ enum Wanted {
 }
 
 impl Call<'_> {
-    /// `GetObject` and `HeadObject`. A small object takes one query.
+    /// Handles `GetObject` and `HeadObject`. A small object takes one query.
     pub(super) async fn get_object(&self) -> S3Result<Response> {
         let head = self.head;
         let mut wanted = Wanted::of(head)?;
         let mut excerpt = self.excerpt(wanted).await?;
+        // If the object does not match `If-Range`, the range is ignored and the object is read
+        // again.
         if matches!(wanted, Wanted::Range(_)) && !if_range_holds(head, &excerpt.file) {
             drop(self.bookmark(&excerpt));
             wanted = Wanted::Whole;
@@ -41,6 +43,7 @@ impl Call<'_> {
         }
         let bookmark = self.bookmark(&excerpt);
         let Excerpt { file, span, bytes, .. } = excerpt;
+
         let etag = file.etag();
         let modified = seconds(file.attributes.modified);
         if !Conditions::of(head, "")?.wants(&etag, modified)? {
@@ -49,6 +52,8 @@ impl Call<'_> {
         let mut response = empty(StatusCode::OK)
             .with("etag", &quoted(&etag))
             .with("last-modified", &http_date(modified));
+
+        // The response is partial if a range or a part was requested, unless that is empty.
         let size = file.info.size;
         let range = match wanted {
             Wanted::Range(range) => range.within(size),
@@ -63,6 +68,7 @@ impl Call<'_> {
         if matches!(wanted, Wanted::Part(_)) && file.parts > 0 {
             response.set("x-amz-mp-parts-count", &file.parts.to_string());
         }
+
         response.set("accept-ranges", "bytes");
         attributes::set_headers(&mut response, &file.attributes);
         set_overrides(&mut response, head)?;
@@ -76,6 +82,9 @@ impl Call<'_> {
         if head.header("x-amz-checksum-mode").is_some_and(|it| it.eq_ignore_ascii_case("ENABLED")) {
             self.set_checksum(&mut response, &file, wanted).await?;
         }
+
+        // Send the excerpt if it has all of the bytes, and stream them otherwise. Check for known
+        // corruption first, because an error cannot be reported once the body has begun.
         let length = range.end - range.start;
         *response.body_mut() = if head.method == Method::HEAD {
             Body::Omitted(length)
@@ -161,12 +170,14 @@ impl Call<'_> {
         let after = head.number_header("x-amz-part-number-marker")?.unwrap_or(0);
         let limit = head.number_header("x-amz-max-parts")?.unwrap_or(u64::MAX);
         let page = after..after.saturating_add(limit.min(MAX_LISTING as u64));
+
         let file = self.reader(Access::Read).details(&self.lookup_name()?).await.or_s3()?;
         let etag = file.etag();
         let modified = seconds(file.attributes.modified);
         if !Conditions::of(head, "")?.wants(&etag, modified)? {
             return Ok(not_modified(head, &file));
         }
+
         let has_parts = asked.contains(&"ObjectParts") && file.parts > 0;
         let parts = if has_parts { Some(self.layout(&file).await?) } else { None };
         let checksum = checksum_of(&file);

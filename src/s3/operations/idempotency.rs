@@ -87,12 +87,13 @@ impl Call<'_> {
         }
     }
 
-    /// Reads the content of a request and has it uploaded, if it passes what was `checked`. `part`
-    /// is the number of a part in text, and empty for an object.
+    /// Reads the content of a request and uploads it, unless `checked`, the result of the caller's
+    /// checks, is an error. `part` is the number of a part as text, and empty for an object.
     ///
-    /// The key of a content covers its MD5, so it cannot be looked up before all is read. But a
-    /// large content is to be refused before it is sent. So the store also remembers whether the
-    /// first attempt was admitted, under a key for the head. Only then is a refused content read.
+    /// The idempotency key of a content covers its MD5, so it cannot be looked up until the whole
+    /// content has been read. But a large content should be refused before it is sent. So the store
+    /// also records whether the first attempt was admitted, under a key for the request's head. A
+    /// refused content is read only if that attempt was admitted.
     pub(super) async fn receive(
         &self,
         payload: &mut Payload,
@@ -110,12 +111,15 @@ impl Call<'_> {
         if let Err(error) = checked {
             return Box::pin(self.refuse_content(payload, part, head_key, error.into())).await;
         }
+
         let direction = if is_large { Direction::ChunkedRequest } else { Direction::Request };
         let memory = self.reserve(direction, payload.memory()).await?;
         let mut writer = self.writer()?;
         if is_large {
             writer = writer.with_chunk_memory(self.host.chunk_memory(self.access_key));
         }
+
+        // Record the admission concurrently with the upload, so that it does not delay the content.
         let (is_first, staged) = match head_key {
             Some(key) => {
                 let both =
@@ -124,12 +128,14 @@ impl Call<'_> {
             }
             None => (Ok(false), upload(&writer, payload).await),
         };
+
         match (is_first, staged) {
             (Ok(_), Ok(staged)) => {
                 let key = self.key_of_content(payload, part).await?;
                 let writer = key.map(|key| writer.with_key(key)).unwrap_or(writer);
                 Ok(Received::Staged(writer, staged, memory))
             }
+            // The admission has failed, for example because an earlier attempt was refused.
             (Err(refused), staged) => {
                 if let Ok(staged) = staged {
                     Box::pin(staged.discard()).await;
@@ -137,6 +143,8 @@ impl Call<'_> {
                 Err(refused)
             }
             (Ok(_), Err(error)) if self.is_overtaken(&error) => Err(changed_meanwhile()),
+            // The upload has failed, but an earlier attempt may have an answer that takes
+            // precedence.
             (Ok(is_first), Err(error)) => {
                 let is_not_done = matches!(error, ClientError::NotDone(_));
                 let mut failure = Failure::from(error);

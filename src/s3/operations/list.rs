@@ -46,6 +46,8 @@ impl Call<'_> {
         if head.parameter("list-type") != Some("2") {
             return Err(s3_error!(InvalidArgument, "`list-type` must be 2"));
         }
+
+        // The continuation token is a key in base64, and takes precedence over `start-after`.
         let page = Page::of(head, "max-keys")?;
         let token = head.parameter("continuation-token");
         let start = head.parameter("start-after");
@@ -54,6 +56,7 @@ impl Call<'_> {
             Some(token) => (BASE64.decode(token).ok().and_then(|key| String::from_utf8(key).ok()))
                 .ok_or_else(|| s3_error!(InvalidArgument, "the continuation token is not valid"))?,
         };
+
         let listing = self.browse(&page, &after).await?;
         let has_owner =
             head.parameter("fetch-owner").is_some_and(|it| it.eq_ignore_ascii_case("true"));
@@ -103,14 +106,19 @@ impl Call<'_> {
         let page = Page::of(self.head, "max-uploads")?;
         let marker = self.head.parameter("key-marker").unwrap_or_default();
         let id_marker = self.head.parameter("upload-id-marker").unwrap_or_default();
+        // As in S3, `upload-id-marker` is ignored without a `key-marker`.
         let after_id = (!id_marker.is_empty() && !marker.is_empty()).then(|| {
             parse_id(id_marker)
                 .ok_or_else(|| s3_error!(InvalidArgument, "the upload ID is not valid"))
         });
+
         let reader = self.reader(Access::Read);
         let listing = reader.multiparts(page.after(marker), after_id.transpose()?).await.or_s3()?;
+        // The next page begins after the last upload or the last common prefix, whichever sorts
+        // later.
         let last_upload = listing.uploads.last().map(|it| (&it.upload.name, Some(it.upload.id)));
         let last = last_upload.max(listing.folders.last().map(|folder| (folder, None)));
+
         Ok(document("ListMultipartUploadsResult", |xml| {
             xml.text("Bucket", page.bucket);
             xml.text("Prefix", page.encode(page.prefix));

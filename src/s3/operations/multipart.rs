@@ -43,6 +43,8 @@ pub(super) struct Chosen {
 impl Call<'_> {
     pub(super) async fn create_multipart_upload(&self) -> S3Result<Response> {
         let head = self.head;
+        // The checksum algorithm and type are stored with the upload, for its parts and its
+        // completion.
         let plan = match (Algorithm::requested(head)?, Kind::requested(head)?) {
             (Some(algorithm), kind) => Some(Plan { algorithm, kind: algorithm.kind(kind)? }),
             (None, None) => None,
@@ -55,6 +57,9 @@ impl Call<'_> {
         };
         let mut attributes = attributes::of_request(head)?;
         attributes.checksum = plan.map(Plan::to_stored);
+
+        // A refusal of the tags or the ACL goes through `change`, too, so that a retry gets the
+        // answer of the first attempt.
         let name = self.name()?;
         let writer = self.writer()?;
         let allowed =
@@ -66,6 +71,7 @@ impl Call<'_> {
         let Answer::Begun(upload) = self.change(&[], prepared).await? else {
             return Err(unexpected());
         };
+
         let mut response = document("InitiateMultipartUploadResult", |xml| {
             xml.text("Bucket", &head.bucket);
             xml.text("Key", &head.key);
@@ -81,9 +87,13 @@ impl Call<'_> {
     pub(super) async fn upload_part(&self, mut payload: Payload) -> S3Result<Response> {
         let upload = self.upload()?;
         let number = part_number(self.head)?;
+
+        // Compute the checksum that the upload was created with, even if this request does not send
+        // it.
         let info = self.upload_info().await;
         let planned = info.as_ref().ok().and_then(Plan::of).map(|plan| plan.algorithm);
         planned.inspect(|&algorithm| payload.also_compute(algorithm));
+
         // This guess of the part's offset is right for all parts but the last, if they have one
         // size.
         let at = payload.length().unwrap_or(0).saturating_mul(u64::from(number - 1));
@@ -92,6 +102,8 @@ impl Call<'_> {
         };
         let received =
             self.receive(&mut payload, &number.to_string(), info.map(drop), send).await?;
+
+        // Commit the part, unless an earlier attempt already has an answer.
         let sent = payload.checksum();
         let answer = match received {
             Received::Staged(writer, content, _memory) => {
@@ -104,6 +116,7 @@ impl Call<'_> {
             }
             Received::Answered(answer) => *answer,
         };
+
         let Answer::Part(part) = answer else { return Err(unexpected()) };
         let kept = Checksum::from_stored(part.label.checksum.as_deref());
         let mut response = empty(StatusCode::OK).with("etag", &quoted(&part.label.etag));
@@ -315,7 +328,8 @@ fn joined_etag(chosen: &[Chosen]) -> String {
     format!("{}-{}", hex(&md5(&all)), chosen.len())
 }
 
-/// Checks all that the request says about the parts and the object, and returns its checksum.
+/// Verifies everything that the request says about the parts and the object, and returns the
+/// object's checksum.
 fn check_parts(
     head: &Head,
     listing: &PartListing,
@@ -327,6 +341,8 @@ fn check_parts(
     if repeated.metadata.iter().any(|(name, value)| kept.get(name) != Some(value)) {
         return Err(s3_error!(InvalidArgument, "metadata can only be given when an upload begins"));
     }
+
+    // Each chosen part must match a stored one, and their sizes must add up to the announced size.
     let mut parts = Vec::with_capacity(chosen.len());
     for Chosen { number, etag, checksum } in chosen {
         let invalid =
@@ -343,6 +359,9 @@ fn check_parts(
     if head.number_header("x-amz-mp-object-size")?.is_some_and(|given| given != size) {
         return Err(s3_error!(InvalidRequest, "the parts have {size} bytes, not as many as given"));
     }
+
+    // Use the checksum algorithm that the upload was created with, or else that of the checksum in
+    // this request.
     let given = Checksum::given(head)?;
     let kind = Kind::requested(head)?;
     let plan = match (Plan::of(&listing.upload), &given) {
@@ -356,6 +375,8 @@ fn check_parts(
     if kind.is_some_and(|kind| kind != plan.kind) {
         return Err(s3_error!(BadDigest, "the upload began with another type of checksum"));
     }
+
+    // Derive the object's checksum from those of the parts, and compare it with the client's.
     let of_plan = |(kept, size): (Option<Checksum>, u64)| {
         Some((kept.filter(|kept| kept.algorithm == plan.algorithm)?, size))
     };

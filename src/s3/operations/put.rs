@@ -29,7 +29,8 @@ enum Mode {
 }
 
 impl Call<'_> {
-    /// A small object takes one command. A large one is sent in chunks before, without any lock.
+    /// Handles `PutObject`. A small object takes one command. A large one is first uploaded in
+    /// chunks, without any lock.
     pub(super) async fn put_object(&self, mut payload: Payload) -> S3Result<Response> {
         let head = self.head;
         let name = self.name()?;
@@ -41,6 +42,9 @@ impl Call<'_> {
                 "only a multipart upload can have a composite checksum"
             ));
         }
+
+        // Receive the content. A failed check is passed to `receive`, so that a retry gets the
+        // answer of the first attempt.
         let tags = attributes.tags();
         let (mode, checked) = match self.mode(&name, &attributes).await {
             Ok(mode) => (mode, self.check_tags_and_acl(&tags, attributes.has_public_acl()).await),
@@ -51,6 +55,8 @@ impl Call<'_> {
             _ => writer.upload(payload.length(), payload).await,
         };
         let received = self.receive(&mut payload, "", checked, upload).await?;
+
+        // Commit the content, unless an earlier attempt already has an answer.
         let checksum = payload.checksum();
         let answer = match received {
             Received::Staged(writer, content, _memory) => {
@@ -61,6 +67,7 @@ impl Call<'_> {
             }
             Received::Answered(answer) => *answer,
         };
+
         let mut response = empty(StatusCode::OK);
         // A retry gets the answer of the first attempt, which may have chosen another mode.
         let (etag, size, is_whole) = match answer {
@@ -73,6 +80,7 @@ impl Call<'_> {
             }
             _ => return Err(unexpected()),
         };
+
         response.set("etag", &quoted(&etag));
         if !matches!(mode, Mode::Replace) {
             response.set("x-amz-object-size", &size.to_string());

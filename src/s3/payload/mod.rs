@@ -46,13 +46,16 @@ enum Given {
 }
 
 impl Payload {
-    /// A large content is hashed on the `threads`, if there are any.
+    /// Prepares to read and verify the content of a request. A large content is hashed on
+    /// `threads`, if there are any.
     pub(crate) fn new(
         head: &Head,
         operation: Operation,
         wire: Wire,
         threads: Option<RunBlocking>,
     ) -> S3Result<Self> {
+        // The encoding of the body determines which header has the length of the content, if any
+        // does.
         let trailer = head.header("x-amz-trailer");
         let decoded_length = head.number_header("x-amz-decoded-content-length")?;
         let length = if matches!(wire.encoding, Encoding::Chunked(_)) {
@@ -70,15 +73,18 @@ impl Payload {
         } else {
             head.number_header("content-length")?.or(Some(0))
         };
+
         let md5 = head.header("content-md5").map(|md5| {
             let md5 = BASE64.decode(md5).ok().and_then(|md5| md5.try_into().ok());
             md5.ok_or_else(|| s3_error!(InvalidDigest, "`Content-MD5` is not 16 bytes in base64"))
         });
-        // In `CompleteMultipartUpload`, a checksum header describes the whole object, not the body
-        // of the request.
+
+        // Find the client's checksum, which is in a header or in the trailer. In
+        // `CompleteMultipartUpload`, a checksum header describes the whole object, not the body of
+        // the request.
         let is_of_body = operation != Operation::CompleteMultipartUpload;
-        // The SDK for JavaScript has no body when it presigns a URL, and puts the checksum of none
-        // into it.
+        // The SDK for JavaScript has no body when it presigns a URL, so it puts the checksum of an
+        // empty content into the URL.
         let is_placeholder = |given: &Checksum| {
             head.came_as_parameter(given.algorithm.header()) && given.is_of_nothing()
         };
@@ -98,6 +104,7 @@ impl Payload {
                 "the checksum does not use the algorithm that the request specifies"
             ));
         }
+
         let is_hashed = matches!(wire.encoding, Encoding::Hashed(_));
         let hasher =
             Hasher::with(algorithm.into_iter().chain(is_hashed.then_some(Algorithm::Sha256)));
