@@ -106,12 +106,16 @@ impl Client {
             let detail = "the requested byte range is empty: there is nothing to read";
             return Err(Refusal::predicted(416, "range_not_satisfiable", detail));
         }
+
         let range = options.range.as_ref();
         let wanted = options.version.map(etag);
         let is_part = range.is_some() || options.at.is_some();
         let request = request(name, &options, range, wanted.as_deref())?;
         let answer = self.call(if is_part { request.with_hash() } else { request }).await?;
         let (tag, left) = check(&answer, range, wanted.as_deref())?;
+
+        // Make sure that no proxy has removed the headers that are needed to resume and to verify
+        // the download.
         let missing = |header| {
             answer.invalid(format!(
                 "the response has no {header} header; check whether a proxy removes it"
@@ -122,6 +126,8 @@ impl Client {
         if is_unhashed && !self.has_no_hash(name, &answer, options.consistency).await? {
             return Err(missing("X-Jangada-Hash"));
         }
+
+        // Choose how to verify the bytes: by a hash of the whole download, or response by response.
         let expected = answer.header(if is_part { BODY_HASH } else { HASH });
         let proof = Proof::of(&answer, expected.is_some());
         if expected.is_none() && !is_unhashed && matches!(proof, Proof::Nothing) {
@@ -131,6 +137,7 @@ impl Client {
                 answer.endpoint
             );
         }
+
         Ok(Download {
             client: self.clone(),
             lifetime: PhantomData,
@@ -206,8 +213,8 @@ impl Download<'_> {
         self.hasher.finalize()
     }
 
-    /// Returns the next bytes; `None` when everything was received and the hash is right. If the
-    /// future is dropped, no bytes are lost.
+    /// Returns the next bytes, or `None` when everything has been received and the hash matches. If
+    /// the future is dropped, no bytes are lost.
     ///
     /// # Errors
     /// If the file has changed and the rest of its old content is gone, no server answers, or the
@@ -231,12 +238,14 @@ impl Download<'_> {
                 }
                 Err(Fault::Length(reason)) => reason.to_owned(),
                 Err(Fault::Broken(reason)) => {
-                    // The server may hang. A caller that waits only briefly each time would never
-                    // get past it.
+                    // The server may hang, so move to the next one now. Otherwise a caller that
+                    // waits only briefly each time would never get past it.
                     self.client.skip_server();
                     reason
                 }
             };
+
+            // Resume after the last byte received, unless too many attempts in a row have failed.
             self.broken += 1;
             if self.broken > MAX_BROKEN {
                 return Err(Box::pin(self.explain_break(&reason)).await);
@@ -245,6 +254,8 @@ impl Download<'_> {
             self.answer = self.resume().await?;
             self.proof = Proof::of(&self.answer, self.expected.is_some());
         }
+
+        // All bytes have arrived. Verify the hash of the whole download, if it has one.
         match &self.expected {
             Some(expected) if *expected != self.hash().to_string() => {
                 let reason = format!(
@@ -268,7 +279,7 @@ impl Download<'_> {
         }
     }
 
-    /// Returns the next bytes of the current response, which may be none yet.
+    /// Returns the next bytes of the current response. The result may be empty.
     async fn receive(&mut self) -> Result<Bytes, Fault> {
         let left = self.left.end - self.left.start;
         let silence = self.client.silence();
@@ -276,6 +287,8 @@ impl Download<'_> {
             Ok(bytes) => bytes.ok_or(Fault::Length("it ended early")),
             Err(reason) => Err(Fault::Broken(reason)),
         };
+
+        // A block is returned only after its hash has arrived and matches.
         if let Proof::Blocks(arrived, hasher) = &mut self.proof {
             let length = left.min(BLOCK_BYTES) as usize;
             while arrived.len() < length + HASH_BYTES {
@@ -289,10 +302,13 @@ impl Download<'_> {
             arrived.advance(HASH_BYTES);
             return Ok(block);
         }
+
         let bytes = read(left.min(PIECE_BYTES) as usize).await?;
         if bytes.len() as u64 > left {
             return Err(Fault::Length("the response has more data than it announced"));
         }
+
+        // A hash of the whole response can be verified only with its last bytes.
         if let Proof::Hash(expected, hasher) = &mut self.proof {
             hasher.update(&bytes);
             if bytes.len() as u64 == left && hasher.finalize().to_string() != *expected {
@@ -359,24 +375,27 @@ fn blocks_of(answer: &Answer) -> Option<Blocks> {
     Blocks::parse(answer.header("content-type")?)
 }
 
-/// Checks that an answer has this range of a file, or all of it, in the version `tag`. Returns its
-/// ETag and the range that it has.
+/// Checks that a response has this range of a file, or all of it, in the version `tag`. Returns the
+/// response's ETag and the range that it has.
 fn check(
     answer: &Answer,
     range: Option<&Range<u64>>,
     tag: Option<&str>,
 ) -> Result<(String, Range<u64>), Error> {
     let found = answer.header("etag").ok_or_else(|| answer.invalid("the response has no ETag"))?;
-    // Proxies that may compress make tags weak.
+    // A proxy that may compress responses makes their ETags weak.
     let found = found.trim_start_matches("W/");
     if let Some(tag) = tag.filter(|tag| *tag != found) {
         return Err(answer.invalid(format!("it sends the version {found}, not {tag}")));
     }
+
     let length = answer.number("content-length");
     let length = length.ok_or_else(|| answer.invalid("the response does not state its length"))?;
     if i64::try_from(length).is_err() {
         return Err(answer.invalid("the response is longer than a file can be"));
     }
+
+    // The response must have exactly the requested range, cut off at the end of the file.
     let first = range.map_or(0, |range| range.start);
     let mut sent = first..first.saturating_add(length);
     let is_in_blocks =
@@ -397,6 +416,7 @@ fn check(
         }
         _ => false,
     };
+
     if fits {
         Ok((found.to_owned(), sent))
     } else {

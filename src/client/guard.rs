@@ -157,10 +157,12 @@ impl Keeper {
     }
 
     async fn run(self: Arc<Self>, tenure: Tenure, mut abandoned: oneshot::Receiver<()>) {
-        // Several servers can be tried before the deadline.
+        // Keep this timeout short, so that several servers can be tried before the deadline.
         let silence_timeout =
             probe::PROMPT.min(tenure.deadline().duration_since(tenure.renew_at()) / 6);
         let confirmed = |new: Tenure| self.state.send_modify(|it| it.extend(new.deadline()));
+
+        // Renew the lock until it is lost, and then tell the guard.
         let keep = async {
             let loss = tokio::select! {
                 biased;
@@ -169,11 +171,15 @@ impl Keeper {
                 loss = self.lost() => loss,
             };
             self.state.send_modify(|it| it.loss = Some(loss));
-            // It may still exist, but must not pass on before the program has stopped its work.
+            // The lock may still exist, but must not be released before the program has stopped its
+            // work.
             if loss != Loss::Gone {
                 pending::<()>().await;
             }
         };
+
+        // Release the lock when the guard is dropped, which closes the channel. An abandoned lock
+        // is left to expire.
         let is_dropped = tokio::select! {
             biased;
             told = &mut abandoned => told.is_err(),

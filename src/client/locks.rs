@@ -127,6 +127,9 @@ impl Client {
         let ttl_parameter = ("ttl", Some(format!("{}ns", ttl.as_nanos())));
         let replace = ("replace", replace.then(|| "true".to_owned()));
         let target = with_query(&target(name)?, &[ttl_parameter, replace]);
+
+        // A long wait takes several requests, because proxies time out. The lock is also requested
+        // again if it has expired before the client could confirm it.
         let client = self.for_locks();
         let began = Instant::now();
         let mut begun = false;

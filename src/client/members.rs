@@ -39,7 +39,8 @@ impl Client {
             answers.push((answer.endpoint.clone(), answer.json()?));
         }
 
-        // An empty server that has heard from no leader knows only the initial members.
+        // Sort the most reliable status first. An empty server that has not heard from a leader
+        // knows only the initial members.
         answers.sort_by_key(|(_, it)| {
             let is_led = it.leader.is_some();
             let is_informed = is_led || !it.recovering;
@@ -49,6 +50,8 @@ impl Client {
         let (source, status) = &answers[0];
         let status = &with_presumed_members(status, &answers);
 
+        // Reach each member at the endpoint at which it has responded, or else at the address that
+        // it advertises.
         let way_to = |member: &Member| match answers
             .iter()
             .find(|(_, it)| it.id == member.id && it.cluster == status.cluster)
@@ -146,13 +149,15 @@ pub impl Client {
     /// Takes the next step towards making `new` a voter, in place of `old` if that is given.
     /// Returns what to wait for before the next call, or `None` if the change is complete.
     ///
-    /// The members stay as they are until the new server runs and is reached: otherwise a wrong
-    /// address would hold up all further changes.
+    /// The membership does not change until the new server is running and reachable. Otherwise a
+    /// wrong address would block all further changes.
     async fn admit(&self, new: u64, old: Option<u64>) -> Result<Option<String>, Error> {
         let status = self.status().await?;
         if status.leader != Some(status.id) {
             return Ok(Some("no leader is responding".to_owned()));
         }
+
+        // If the change has already been made, only wait for it to complete.
         let planned = status
             .members
             .iter()
@@ -162,6 +167,8 @@ pub impl Client {
             let is_complete = !status.changing && status.commit_index >= status.configuration_index;
             return Ok((!is_complete).then(|| format!("S{new} is catching up")));
         }
+
+        // Wait until the new server is connected.
         Self::check_replacement(&status, old)?;
         let checkup = self.checkup().await?;
         if !checkup.connected.contains(&new) {
@@ -170,6 +177,9 @@ pub impl Client {
                 "S{new} has not connected yet, or cannot be reached at its address"
             )));
         }
+
+        // Request the change, provided that the configuration is still the one that was read. The
+        // next call finds out whether it has succeeded.
         voters.retain(|id| Some(*id) != old && *id != new);
         voters.push(new);
         let change = ChangeMembers {

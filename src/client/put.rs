@@ -118,6 +118,8 @@ impl Client {
     ) -> Result<FileInfo, Error> {
         let whole = with_attributes(&target(name, "")?, &options.attributes)?;
         let mut whole = self.create_request(Method::PUT, &whole, options.precondition)?;
+
+        // Use a multipart upload if the file has a layout, or is larger than one part.
         if !options.layout.is_empty() {
             return self.put_in_parts(name, content, options, meter).await;
         }
@@ -129,6 +131,7 @@ impl Client {
                 stored => return stored,
             }
         }
+
         if let Some(kind) = &options.guessed_type {
             whole = whole.header(CONTENT_TYPE, kind);
         }
@@ -139,6 +142,8 @@ impl Client {
             self.call_recent_route(whole).await
         };
         let answer = answer.map_err(Content::explain)?;
+
+        // Verify that the server has stored these bytes under this name.
         let stored: FileInfo = answer.json()?;
         check_name(&answer, &stored.name, name)?;
         if stored.hash != Some(answer.sent.to_string()) {
@@ -157,6 +162,8 @@ impl Client {
         let mut attributes = options.attributes.clone();
         attributes.content_type = attributes.content_type.or_else(|| options.guessed_type.clone());
         let pieces = content.split(&options.part_sizes(content.size()));
+
+        // The mark identifies the upload to a later attempt, even before it has a part.
         let mark = match options.mark {
             Some(mark) => mark,
             None => {
@@ -165,21 +172,26 @@ impl Client {
                 Mark::of(&["put", name, &size, &first.to_hex()])
             }
         };
+
+        // Sends the parts that the upload lacks, and completes it.
         let complete = async |upload: &Upload, sent: &[Part], precondition| {
-            // The first pass covers all pieces before the second begins.
+            // Hash all pieces before sending any, so that the parts are of one version of the file.
             let mut pinned = Vec::new();
             for piece in &pieces {
                 pinned.push(piece.pinned().await?);
             }
             let parts = self.send_parts(upload, &pinned, &options.layout, sent, meter).await?;
             if content.is_touched() {
-                // After a long upload, nobody wants a version that has been overwritten since.
+                // The file may have been overwritten during a long upload. Hashing the pinned
+                // pieces again fails if so.
                 for piece in &pinned {
                     piece.hash().await?;
                 }
             }
             self.complete_upload(upload, parts, precondition).await
         };
+
+        // Does the same, and aborts the upload after a refusal that rules out resuming it.
         let finish = async |upload: Upload, sent: Vec<Part>, precondition| {
             let completed = complete(&upload, &sent, precondition).await;
             if completed.as_ref().is_err_and(|error| ENDS_UPLOAD.contains(&error.code())) {
@@ -188,12 +200,15 @@ impl Client {
             }
             completed
         };
+
+        // Uploads the whole content again, in a new upload.
         let size = content.size();
         let start_over = async |precondition| {
             let upload = self.begin_marked(name, size, &attributes, mark).await?;
             finish(upload, Vec::new(), precondition).await
         };
 
+        // Resume an interrupted upload if there is one.
         let interrupted = self.interrupted_upload(name, &attributes, &pieces[0], mark).await?;
         let (upload, sent) = match interrupted {
             Some(found) => found,
@@ -201,11 +216,12 @@ impl Client {
         };
         let has_old_parts = !sent.is_empty();
         match finish(upload, sent, options.precondition).await {
-            // Another put of the same name has taken the upload for its own, or a part is corrupted.
+            // Another put of the same name has taken over the upload, or a part is corrupted.
             Err(error) if matches!(error.code(), "no_such_upload" | "no_such_part") => {
                 start_over(options.precondition).await
             }
-            // The hash of an old part says only what was sent. A token may not be allowed to read.
+            // The hash of an old part shows only what was sent, not that it is still intact. The
+            // check itself may fail, because the token may not be allowed to read.
             Ok(file) if has_old_parts && self.finds_corruption(&file).await.unwrap_or(false) => {
                 start_over(Precondition::Version(file.uuid, file.revision)).await
             }
@@ -213,8 +229,8 @@ impl Client {
         }
     }
 
-    /// Finds an upload of this name, with these attributes, that begins with `first`, or has the
-    /// `mark` and no part yet.
+    /// Finds an upload with this name and these attributes whose first part is `first`, or that has
+    /// the `mark` and no part yet.
     async fn interrupted_upload(
         &self,
         name: &str,
@@ -228,7 +244,8 @@ impl Client {
             uploads => uploads?,
         };
         uploads.retain(|upload| upload.name == name && upload.attributes == *attributes);
-        // The one with the most bytes is tried first.
+
+        // Try the upload with the most bytes first.
         uploads.sort_by_key(|upload| upload.bytes);
         while let Some(upload) = uploads.pop() {
             let parts = match self.parts(&upload).await {

@@ -50,8 +50,9 @@ impl Client {
         self.on_all_servers(self.call_recent_route(request), Some(name)).await?.without_content()
     }
 
-    /// Makes a change, and has all members confirm it: a server that lists the tokens first takes
-    /// them from the leader. After the change, none should have a token with the `revoked` name.
+    /// Makes a change to the tokens, and has all members confirm it. Asking a server to list the
+    /// tokens makes it load them from the leader. After the change, no server should have a token
+    /// with the `revoked` name.
     pub(super) async fn on_all_servers<T>(
         &self,
         change: impl Future<Output = Result<T, Error>>,
@@ -77,7 +78,11 @@ impl Client {
             Err(error) if error.code() == "forbidden" => self.clone(),
             Err(error) => return Err(error),
         };
+
         let done = change.await?;
+
+        // Have each member load the change. `unauthorized` is expected if this client has revoked
+        // its own token.
         let list = |endpoint| async move {
             self.call_once(&endpoint, Request::get(TOKENS)).await?.json::<TokenList>()
         };

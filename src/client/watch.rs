@@ -155,6 +155,9 @@ impl Watch<'_> {
                     return Ok(news);
                 }
             }
+
+            // Without a connection, continue after the last complete entry. The changes of the next
+            // entry that were already returned will be skipped.
             let answer = match &mut self.answer {
                 Some(answer) => answer,
                 none => {
@@ -169,6 +172,7 @@ impl Watch<'_> {
                     none.insert(answer)
                 }
             };
+
             match answer.chunk(SILENCE).await {
                 Ok(Some(bytes)) if self.events.buffer.len() < MAX_EVENT => {
                     self.events.buffer.extend_from_slice(&bytes);
@@ -185,8 +189,8 @@ impl Watch<'_> {
                         answer.endpoint,
                         self.last_index
                     );
-                    // The server may hang. A caller that waits only briefly each time would never
-                    // get past it.
+                    // The server may hang, so move to the next one now. Otherwise a caller that
+                    // waits only briefly each time would never get past it.
                     self.answer = None;
                     self.client.skip_server();
                     sleep(PAUSE).await;
@@ -200,20 +204,26 @@ impl Watch<'_> {
             Some(answer) => answer.invalid(reason),
             None => Error::Damaged(reason),
         };
+
         if event.kind == "gone" {
             let gone: Gone = serde_json::from_str(&event.data)
                 .map_err(|error| confused(error.to_string(), &self.answer))?;
             return Err(Error::Gone { first: gone.first });
         }
-        // Changes have no name. Of kinds that later servers may add, only the position counts.
+
+        // A change is an event without a name. Any other event, including kinds that later servers
+        // may add, only advances the position.
         if event.data.is_empty() || !matches!(event.kind.as_str(), "" | "message") {
             let Some(id) = event.id else { return Ok(None) };
             self.last_index = self.last_index.max(id);
             return Ok(Some(WatchEvent::Progress));
         }
+
         let AttributedChange { change, author } = serde_json::from_str(&event.data)
             .map_err(|error| confused(error.to_string(), &self.answer))?;
-        // All changes of an entry have the same index. Only the last of them has an id.
+
+        // Skip the changes that were returned before the connection broke. All changes of an entry
+        // have the same index, and only the last of them has an id.
         if self.skip.0 == change.index && self.skip.1 > 0 {
             self.skip.1 -= 1;
             return Ok(None);

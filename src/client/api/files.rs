@@ -255,6 +255,7 @@ impl From<&Change> for ChangeEvent {
             from: None,
             replaced: None,
         };
+
         event.kind = match kind {
             ChangeKind::Created { size, replaced } => {
                 event.size = Some(*size);

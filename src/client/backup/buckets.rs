@@ -162,11 +162,16 @@ impl Client {
         if let Some((now, Expired::Keep)) = expiry {
             manifest.disable_due_rules_in(&mut saved, now);
         }
+
+        // Stop here if the settings that the cluster has cannot matter.
         let with_files: BTreeSet<_> =
             manifest.sound_files().filter_map(|file| Some(file.name.split_once('/')?.0)).collect();
         if saved.is_empty() && (with_files.is_empty() || !replace && expiry.is_none()) {
             return Ok(plan);
         }
+
+        // Find the buckets whose public access was limited in the backup, but that the setting
+        // `buckets` has made public in this cluster.
         let configured = self.configured_buckets(Consistency::Linearizable).await?;
         plan.present = configured.into_iter().map(|it| (it.name, it.settings)).collect();
         plan.replace = replace;
@@ -180,6 +185,7 @@ impl Client {
             }
         }
 
+        // Find the buckets that were made private. Only `replace` may publish them again.
         let mut made_private: BTreeSet<_> = (plan.present.iter_mut())
             .filter_map(|(name, it)| it.take_private_mark().then(|| name.clone()))
             .collect();
@@ -187,17 +193,20 @@ impl Client {
             made_private.extend(self.revocations().await?.buckets);
         }
 
-        // The mark is restored only into a bucket without settings, so it never causes a conflict.
+        // The private mark is restored only into a bucket without settings, so it never causes a
+        // conflict.
         saved.retain(|name, it| {
             let loses_mark = plan.present.contains_key(name) && it.take_private_mark();
             !loses_mark || replace || *it != BucketSettings::default()
         });
         if replace && manifest.has_all_settings() {
-            // A bucket that had files and no settings is to have none again.
+            // A bucket that had files and no settings in the backup must lose its present settings.
             for name in plan.present.keys().filter(|it| with_files.contains(it.as_str())) {
                 saved.entry(name.clone()).or_default();
             }
         }
+
+        // Plan the saved settings of each bucket, or report what prevents them.
         for (name, settings) in saved {
             if replace && settings.is_public() && made_private.contains(&name) {
                 plan.republished.push(name.clone());
@@ -247,8 +256,9 @@ impl Client {
         }
     }
 
-    /// Adds to the `effects` of the present rules what the saved ones are going to do: to the files
-    /// that are to be `stored`, and to all other files in buckets that get new settings.
+    /// Adds the effects of the saved rules to `effects`, which has those of the present rules. They
+    /// cover the files that are to be `stored`, and all other files in buckets that get new
+    /// settings.
     ///
     /// # Errors
     /// [`Error::InvalidRequest`] if the rules would delete files at once, unless that is allowed.
@@ -262,6 +272,8 @@ impl Client {
     ) -> Result<(), Error> {
         let changed = Vec::from_iter(plan.changed().map(str::to_owned));
         let stored = BTreeMap::from_iter(stored.iter().map(|it| (it.name.as_str(), *it)));
+
+        // New rules also apply to the files that a bucket already has.
         for bucket in &changed {
             let wanted = &plan.wanted[bucket];
             if !wanted.is_public() && wanted.expiry.is_empty() {
@@ -280,6 +292,7 @@ impl Client {
             plan.examine(&manifest.planned(entry), expiry, effects);
         }
 
+        // Refuse the restore if any file would expire at once, unless the user allows that.
         let deleting = effects.0.iter().find(|(_, it)| it.expired.count > 0);
         let Some((bucket, it)) = deleting.filter(|_| expiry.1 != Expired::Delete) else {
             return Ok(());

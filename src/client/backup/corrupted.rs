@@ -78,6 +78,8 @@ impl Client {
         for_each_index(present.len(), &verify).await?;
         let corrupted = std::mem::take(&mut *locked(&corrupted));
 
+        // A corrupted file is overwritten only if nobody has changed its attributes since the
+        // backup.
         let mut steps = Vec::new();
         for (PresentFile { entry, listed, lacks }, is_corrupted) in
             present.into_iter().zip(corrupted)

@@ -247,6 +247,8 @@ impl Client {
                           reads, and by a version of jangada that saves them";
             return Err(Error::Conflict(reason.to_owned()));
         };
+
+        // Read what the cluster has now, and describe each limit that is going to change.
         let before: Credentials =
             self.call_recent_route(Request::get(CREDENTIALS)).await?.json()?;
         let mut of_limits = Vec::new();
@@ -265,7 +267,9 @@ impl Client {
                 );
             }
         }
-        // A restored key or token gets a new time of creation, unless it is revoked.
+
+        // A restored key or token gets a new creation time, unless it is revoked. So an exact match
+        // shows that this is the cluster that was saved.
         let mut valid = saved.tokens.iter().filter(|token| !token.is_revoked);
         let is_origin =
             saved.keys.iter().any(|it| it.created.is_some() && before.keys.contains(it))

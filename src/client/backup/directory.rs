@@ -188,15 +188,19 @@ pub(super) fn open_manifest(folder: &Path) -> Result<fs::File, Error> {
             "{shown} is neither empty nor an unfinished backup: choose a new or empty directory"
         ))
     };
+
     create_private(folder).map_err(local)?;
     let is_of_volume = |entry: fs::DirEntry| OF_A_VOLUME.iter().any(|it| entry.file_name() == *it);
     let is_new = fs::read_dir(folder).map_err(local)?.all(|entry| entry.is_ok_and(is_of_volume));
-    // Another user may have prepared the folder. What the links lead to would be overwritten, or
-    // deleted as damaged contents.
+
+    // Refuse symbolic links, because another user may have prepared the directory. Their targets
+    // would be overwritten, or deleted as corrupted contents.
     let is_link = |name: &str| folder.join(name).is_symlink();
     if is_link(UNFINISHED_MANIFEST) || is_link(CONTENTS) {
         return Err(not_empty());
     }
+
+    // Only an empty directory gets a new manifest. Any other must already have an unfinished one.
     let mut options = fs::OpenOptions::new();
     options.write(true).create(is_new).truncate(false).mode(0o600);
     let manifest = match options.open(folder.join(UNFINISHED_MANIFEST)) {
@@ -205,8 +209,8 @@ pub(super) fn open_manifest(folder: &Path) -> Result<fs::File, Error> {
     };
     match manifest.try_lock() {
         Ok(()) => {}
-        // Some network file systems have no locks. On those, an unfinished backup may still be
-        // written to.
+        // Some network file systems have no locks. There, only a new backup may proceed, because
+        // another process may still be writing an unfinished one.
         Err(fs::TryLockError::Error(_)) if is_new => {}
         Err(_) => {
             return Err(Error::Conflict(format!(
@@ -215,6 +219,7 @@ pub(super) fn open_manifest(folder: &Path) -> Result<fs::File, Error> {
             )));
         }
     }
+
     // Another process may have finished the backup since the manifest was opened.
     if folder.join(MANIFEST).exists() { Err(not_empty()) } else { Ok(manifest) }
 }

@@ -150,6 +150,9 @@ impl Manifest {
         })?;
         let mut manifest = Self::parse(&text).map_err(wrong)?;
         drop(text);
+
+        // Hash each content once. One that is unreadable or corrupted affects only the files that
+        // have it, but a missing permission fails the whole backup.
         let path_of = |hash: &str| folder.path().join(CONTENTS).join(hash);
         let hashes: BTreeSet<_> = manifest.sound_files().map(|entry| entry.hash.clone()).collect();
         let mut sizes = BTreeMap::new();

@@ -66,16 +66,17 @@ const PAUSE: Duration = Duration::from_secs(1);
 const CHANGED: [&str; 3] = ["precondition_failed", "no_such_file", "changed"];
 
 impl Client {
-    /// Brings the contents of all files at one index to `target`, and returns the manifest.
+    /// Saves the contents of all files, as of one log index, in `target`, and returns the manifest.
     pub(super) async fn gather(
         &self,
         target: &impl Target,
         consistency: Consistency,
         progress: impl Fn(usize, usize),
     ) -> Result<Manifest, Error> {
-        // If the cluster is founded again meanwhile, the same log indexes mean other states.
+        // Stay with one cluster. If it is bootstrapped again meanwhile, the same log indexes mean
+        // different states.
         let all = self.in_one_cluster();
-        // Stale reads of different servers need not be of the same state.
+        // Stale reads use a single server, because different servers may have different states.
         let one = match consistency {
             Consistency::Stale => Some(all.pinned_to_one().await?),
             _ => None,
@@ -85,6 +86,9 @@ impl Client {
             Some(one) => one.unready_reason().await?,
             None => None,
         };
+
+        // List and save the files while following their changes. If the servers' history runs out,
+        // list them again, and keep what has been saved.
         let progress = Mutex::new(progress);
         let failures = AtomicU32::new(0);
         let mut files = Files::new();
@@ -119,6 +123,8 @@ impl Client {
             }
             files.append(&mut found);
         };
+
+        // Separate the saved files from those that the backup lacks.
         let mut saved = Vec::new();
         let mut locks = Vec::new();
         let mut corrupted = Vec::new();
@@ -132,6 +138,8 @@ impl Client {
         }
         let reasons = Vec::from_iter(incomplete.into_iter().chain(describe_corrupted(&corrupted)));
         let incomplete = (!reasons.is_empty()).then(|| reasons.join("; "));
+
+        // Read the rest of the store's state.
         let left_out = client.left_out(locks, consistency).await;
         let buckets = client.configured_buckets(consistency).await?.into_iter();
         let buckets = buckets.map(|bucket| (bucket.name, bucket.settings)).collect();
@@ -140,6 +148,7 @@ impl Client {
         let scope = if credentials.is_some() { Vec::new() } else { client.scope().await? };
         let revocations =
             if credentials.is_some() { client.revocations().await? } else { Default::default() };
+
         let manifest = Manifest::new(index, saved, buckets, credentials, left_out, incomplete);
         let manifest = manifest.with_scope(scope).with_founding(client.founding());
         Ok(manifest.with_revocations(revocations))
@@ -255,7 +264,7 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
     }
 
     /// Saves the files that the mirror has now, except those that are saved already. Returns
-    /// whether no version was gone. One that is gone does not keep the others from being saved.
+    /// `false` if the servers no longer had some version. The other files are saved even then.
     async fn pass(&self) -> Result<bool, Error> {
         let (done, count) = locked(&self.mirror).begin_pass();
         let done = AtomicUsize::new(done);
@@ -277,9 +286,10 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
             }
             Ok(())
         };
-        // Large contents may keep all other workers busy for longer than the history lasts.
-        // Boxed, because all workers together would overflow the stack of a thread in a debug
-        // build.
+
+        // A second set of workers takes only files that have changed, because large contents may
+        // keep the first set busy for longer than the history lasts. The futures are boxed, because
+        // together they would overflow the stack of a thread in a debug build.
         let (all, urgent) = tokio::join!(
             for_each_index(WORKERS, |_| Box::pin(work(false))),
             for_each_index(WORKERS, |_| Box::pin(work(true)))
@@ -304,7 +314,7 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
         }
     }
 
-    /// Saves a version, unless it has a time to live.
+    /// Saves a version of a file, unless it has a time to live, which makes it a lock.
     async fn save(&self, name: &str, version: &Version) -> Result<Known, Error> {
         let known = locked(&version.known).clone();
         let FileDetails { file, ttl_ms, attributes, parts, .. } = match known {
@@ -314,12 +324,15 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
         if ttl_ms.is_some() {
             return Ok(Known::Lock);
         }
+
         let layout = match parts {
             0 => Vec::new(),
             _ => self.describe(name, version, true).await?.layout,
         };
+
+        // Download the content, unless the target already has it.
         let (size, hash) = match file {
-            // A server sent it, so it may be a path instead of a hash.
+            // The hash comes from a server, so validate it before it is used as a file name.
             FileInfo { size, hash: Some(hash), .. }
                 if blake3::Hash::from_hex(&hash).is_ok() && self.target.has(&hash) =>
             {

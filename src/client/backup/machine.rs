@@ -57,6 +57,8 @@ impl Client {
     ) -> Result<MachineBackup, Error> {
         let target = with_query(MACHINE_BACKUP, &[consistency_parameter(consistency)]);
         let mut answer = self.call_node(|| Request::read(Media::Content, &target)).await?;
+
+        // A separate thread verifies and writes the pieces, because a write may block.
         let (pieces, mut queue) = mpsc::channel(4);
         let (done, written) = oneshot::channel();
         let name = what.to_owned();
@@ -67,6 +69,8 @@ impl Client {
                 done.send(MachineBackup::copy(iter::from_fn(|| queue.blocking_recv()), to, &name));
         };
         thread::Builder::new().name("jangada-backup".to_owned()).spawn(write).map_err(failed)?;
+
+        // Pass the download to that thread. If the thread stops early, its result has the reason.
         let endpoint = answer.endpoint.clone();
         let mut bytes = 0;
         let broken = |why| {
@@ -81,6 +85,8 @@ impl Client {
                 break;
             }
         }
+
+        // Closing the channel tells the thread that the download has ended.
         drop(pieces);
         written.await.unwrap_or_else(|panicked| Err(failed(io::Error::other(panicked))))
     }

@@ -89,17 +89,20 @@ impl FrameReader {
         self.unread.put_slice(piece);
     }
 
-    /// Returns the description, then the parts of the state; `None` if it needs more bytes or has
-    /// ended.
+    /// Returns the next frame: first the description, and then the parts of the state. Returns
+    /// `None` if more bytes are needed, or if the backup has ended.
     pub fn next_frame(&mut self) -> Result<Option<Bytes>, String> {
         if self.has_ended && !self.unread.is_empty() {
             return Err("the backup is corrupted: there is extra data after its end".to_owned());
         }
+
         if self.hasher.count() == 0 {
             let Some(line) = self.unread.get(..FIRST_LINE.len()) else { return Ok(None) };
             check_first_line(line)?;
             self.hasher.update(&self.unread.split_to(FIRST_LINE.len()));
         }
+
+        // Wait until a whole frame and its check have arrived.
         let at = self.hasher.count();
         let damaged = || format!("the backup is corrupted in the part that begins at byte {at}");
         let Some((length, rest)) = self.unread.split_first_chunk() else { return Ok(None) };
@@ -110,6 +113,8 @@ impl FrameReader {
         if rest.len() < length + blake3::OUT_LEN {
             return Ok(None);
         }
+
+        // The check covers everything before it, including the earlier checks.
         let mut frame = self.unread.split_to(LENGTH_BYTES + length).freeze();
         let check = self.unread.split_to(blake3::OUT_LEN);
         if self.hasher.update(&frame).finalize() != check[..] {
@@ -117,6 +122,9 @@ impl FrameReader {
         }
         self.hasher.update(&check);
         frame.advance(LENGTH_BYTES);
+
+        // The first frame is the description. An empty frame is the last, and nothing may follow
+        // it.
         if self.backup.is_none() {
             let parsed = serde_json::from_slice(&frame);
             self.backup = Some(

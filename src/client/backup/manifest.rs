@@ -313,12 +313,16 @@ impl Manifest {
             let known = FORMATS.join(" and ");
             return Err(format!("the manifest has format `{found}`; this version reads {known}"));
         }
+
+        // A wrong checksum casts doubt on the manifest, but does not make it unusable.
         let mut manifest = Self::from_parts(backup, additions);
         for entry in &mut manifest.backup.files {
             entry.hash.make_ascii_lowercase();
         }
         manifest.doubt = manifest.check_checksum().err();
         manifest.warn_of_scope();
+
+        // Record the fault of each invalid entry by its position in the list.
         let mut names = BTreeSet::new();
         let mut faults = BTreeMap::new();
         for (place, entry) in manifest.backup.files.iter().enumerate() {

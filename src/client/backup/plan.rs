@@ -306,15 +306,16 @@ impl Client {
         Ok(())
     }
 
-    /// Compares the sound files of a backup with those of the cluster. Adds those that the cluster has
-    /// to the report.
+    /// Compares the intact files of a backup with those of the cluster, and returns the steps that
+    /// restore the missing ones. Adds the files that the cluster already has to the report.
     async fn missing_files<'a>(
         &self,
         BackupSource { manifest, place }: &'a BackupSource,
         replace: bool,
         report: &mut RestoreReport,
     ) -> Result<MissingFiles<'a>, Error> {
-        // The cluster's list is read page by page: it may be far longer than that of the backup.
+        // Assume that all files are missing, and then read the cluster's listing page by page,
+        // because it may be far longer than the backup's.
         let mut missing = BTreeMap::new();
         for entry in manifest.sound_files() {
             missing.insert(entry.name.as_str(), (entry, Precondition::Absent));
@@ -322,13 +323,17 @@ impl Client {
         // An archive may have lost the content of a version that the cluster still has.
         let lost = manifest.damaged_files().filter(|_| matches!(place, Place::Remote(_)));
         let lost = BTreeMap::from_iter(lost.map(|it| (it.name.as_str(), (it.uuid, it.revision))));
+
+        // List only the deepest folder that contains all of the names.
         let names = missing.keys().chain(lost.keys()).copied();
         let [first, last] = [names.clone().min(), names.max()].map(Option::unwrap_or_default);
         let mut folders = first.rmatch_indices('/').map(|(slash, _)| &first[..=slash]);
         let folder = folders.find(|it| last.starts_with(it)).unwrap_or_default();
         let mut list = self.list(folder, Consistency::Linearizable);
         let mut steps = Vec::new();
-        // An undo meets a store that has gone on, and brings back what it can.
+
+        // An undo, which is a restore from the archive without `replace`, expects that the store
+        // has changed since. It reports the changed files and restores the rest.
         let is_undo = !replace && matches!(place, Place::Remote(_));
         let keeps_all = is_undo && self.level().await?.level >= FeatureLevel::BUCKET_SETTINGS.get();
         let mut has_originals = false;
@@ -346,12 +351,16 @@ impl Client {
                 let Some((entry, _)) = missing.remove(file.name.as_str()) else { continue };
                 has_originals |= file.uuid == entry.uuid;
                 present_sizes.insert(entry.name.as_str(), file.size);
+
+                // A lock is never overwritten.
                 if ttl_ms.is_some() {
                     let reason = "a lock has this name; restore again when it is released";
                     let error = Error::Conflict(reason.to_owned());
                     report.failed.push(FailedFile { name: file.name, error });
                     continue;
                 }
+
+                // An interrupted restore may have left the file unfinished.
                 if one_piece::is_unfinished(&file, parts, entry, manifest.layout(&entry.name)) {
                     let step = if self.is_corrupted(&listed).await? {
                         Step::Store(Precondition::Version(file.uuid, file.revision))
@@ -361,7 +370,9 @@ impl Client {
                     steps.push((entry, step));
                     continue;
                 }
-                // An older backup knows no layouts, and may know no attributes.
+
+                // Compare the attributes and the content. An older backup has no layouts, and may
+                // have no attributes.
                 let saved = manifest.attributes(&entry.name);
                 let mut lacks = saved.map_or(Vec::new(), |saved| differences(saved, &attributes));
                 if manifest.has_layouts() && parts as usize != manifest.layout(&entry.name).len() {
@@ -394,6 +405,8 @@ impl Client {
             }
             steps.extend(self.plan_repairs(present, report).await?);
         }
+
+        // A file that the archive has lost is no failure if the cluster still has that version.
         report.failed.retain(|it| !survivors.contains(&it.name));
         report.present += survivors.len();
         report.doubts.extend(survivors.first().map(|name| {
@@ -402,6 +415,7 @@ impl Client {
                  file: run `jangada archive verify`"
             )
         }));
+
         let mut others = missing.values().filter(|(_, replaced)| *replaced != Precondition::Absent);
         if let Some((first, _)) = others.next().filter(|_| !replace) {
             let first = &first.name;
@@ -411,6 +425,7 @@ impl Client {
                  restored. Use --replace to overwrite them"
             )));
         }
+
         steps.extend(missing.into_values().map(|(entry, over)| (entry, Step::Store(over))));
         // The sort is stable, so an unfinished file comes before its copies, and is their original.
         steps.sort_by_key(|(entry, _)| (Reverse(entry.size), &entry.hash));

@@ -34,9 +34,9 @@ pub struct StoreSettings {
     pub is_complete: bool,
 }
 
-/// Returns the backup of these files, which are sorted by name, and have known hashes. A restore
-/// reports the `lost` files as failed, unless the cluster still has them. Each is given by its
-/// version, its name and the reason.
+/// Returns a backup of these files, which must be sorted by name and have known hashes. A restore
+/// reports the `lost` files as failed, unless the cluster still has them. Each lost file is given
+/// by its version, its name and the reason.
 pub fn remote_backup(
     index: u64,
     files: &[ArchivedFile],
@@ -64,6 +64,8 @@ pub fn remote_backup(
         }
         BackupSource { manifest, place: Place::Remote(contents) }
     };
+
+    // Without `settings`, the backup consists of files only.
     let Some(StoreSettings {
         buckets,
         credentials,
@@ -78,6 +80,7 @@ pub fn remote_backup(
         let nothing = LeftOut { locks, uploads, keys, limits: Some(Default::default()) };
         return source(BTreeMap::new(), None, nothing).without_settings();
     };
+
     let keys = Some(credentials.keys.iter().map(|key| key.label.clone()).collect());
     let limits = Some(changed_limits(capacity.file_bytes, capacity.store_bytes, capacity.files));
     let left_out = LeftOut { locks: Some(locks), uploads: Some(uploads), keys, limits };

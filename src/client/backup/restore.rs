@@ -169,6 +169,8 @@ impl Client {
         mut report: RestoreReport,
         progress: impl Fn(usize, usize),
     ) -> (RestoreReport, bool) {
+        // Equal contents are adjacent in `missing`. Each repeated one is uploaded once if possible,
+        // and then copied.
         let repeated = missing.windows(2).filter(|pair| pair[0].0.hash == pair[1].0.hash);
         let originals = repeated.map(|pair| (&*pair[0].0.hash, AsyncMutex::default())).collect();
         let restoring = Restoring {
@@ -185,6 +187,9 @@ impl Client {
         // With the mutex, a closure that is `Send` need not be `Sync`.
         let progress = Mutex::new(progress);
         let shared = Mutex::new(report);
+
+        // Restore the files concurrently, and give up after too many consecutive failures that are
+        // not specific to a file.
         let all = for_each_index(missing.len(), async |number| {
             let (entry, step) = &missing[number];
             let left = locked(&shared).not_tried;
@@ -197,7 +202,7 @@ impl Client {
                 in_a_row.store(0, Relaxed);
             }
 
-            // What has been downloaded of a file stays until the cluster has the file.
+            // Keep the downloaded data of a file until the cluster has the file.
             match source.remote() {
                 Some(contents) if outcome.is_ok() => contents.release(&entry.name),
                 Some(contents) if !is_general_failure => contents.set_aside(&entry.name),
@@ -207,6 +212,7 @@ impl Client {
             locked(&shared).record(&entry.name, outcome);
             if in_a_row.load(Relaxed) < MAX_FAILURES_IN_A_ROW { Ok(()) } else { Err(()) }
         });
+
         let has_given_up = all.await.is_err();
         let mut report = std::mem::take(&mut *locked(&shared));
         report.failed.sort_by(|one, other| one.name.cmp(&other.name));
@@ -298,8 +304,8 @@ impl<'a> Restoring<'a> {
         Ok(())
     }
 
-    /// Stores an entry as a copy of a restored file. Returns `None` if that cannot give the entry
-    /// all that was saved of it, or if the cluster refuses.
+    /// Stores an entry as a copy of a restored file. Returns `None` if a copy would lack something
+    /// that was saved of the entry, or if the cluster refuses it.
     async fn copy(
         &self,
         original: &BackupEntry,
@@ -310,6 +316,7 @@ impl<'a> Restoring<'a> {
         if from.inherited() != to.inherited() || self.keeps_only_contents.load(Relaxed) {
             return Ok(None);
         }
+
         // Somebody may have changed the original since it was restored. Its new content must not
         // get another name even for a moment, because the restore may be interrupted then.
         let found = match self.client.details(&original.name, None, Consistency::Linearizable).await
@@ -322,6 +329,9 @@ impl<'a> Restoring<'a> {
         {
             return Ok(None);
         }
+
+        // Copy exactly the version that was checked, if the cluster supports that. The copy
+        // inherits its ETag and its checksum.
         let mut attributes = to.attributes;
         let from = &original.name;
         let to = &entry.name;
@@ -333,28 +343,33 @@ impl<'a> Restoring<'a> {
             Err(error) if error.code() == "needs_upgrade" => copy(None).await,
             copied => copied,
         };
+
         match copied {
             Err(Error::Refused(_)) => Ok(None),
             copied => copied.map(Some),
         }
     }
 
-    /// Stores a file with as much as the cluster keeps. Returns what it lacks, or `None` for the
-    /// marker of a folder that the cluster cannot have.
+    /// Stores a file with as many of its attributes as the cluster supports. Returns the names of
+    /// those that the file lacks, or `None` for a folder marker that the cluster cannot store.
     async fn send(
         &self,
         entry: &BackupEntry,
         precondition: Precondition,
     ) -> Result<Option<Vec<&'static str>>, Error> {
+        // Only one large content at a time is fetched into a temporary file.
         let is_large = self.source.remote().is_some() && entry.size > LARGE_BYTES;
         let _turn = if is_large { Some(self.large_turn.lock().await) } else { None };
         let saved = Shape::of(&self.source.manifest, entry);
         let content = self.content(entry).await?;
         let store = |shape| self.store(entry, &content, shape, precondition);
         let bare = Shape::default();
+
         if is_on(Bug::RestoreNeedsAttributes) {
             return store(&saved).await.map(|()| Some(Vec::new()));
         }
+
+        // Try with everything that was saved, and then with what an older server accepts.
         let has_old_name = FileName::new(&entry.name).is_ok();
         let mut shapes = vec![saved.clone(), saved.for_older_server()];
         shapes.dedup();
@@ -366,12 +381,16 @@ impl<'a> Restoring<'a> {
                     stored => return stored.map(|()| Some(saved.lacking_in(shape))),
                 }
             }
-            // One server of a cluster that has just been founded or raised may not know its level.
+            // A server may not know the feature level yet, if the cluster has just been
+            // bootstrapped or its level has just been raised.
             if self.client.level().await?.level >= FeatureLevel::ATTRIBUTES.get() {
                 return store(&saved).await.map(|()| Some(Vec::new()));
             }
             self.keeps_only_contents.store(true, Relaxed);
         }
+
+        // The cluster is below feature level 3, so it stores only contents, and only under names
+        // that were valid then.
         if has_old_name {
             store(&bare).await?;
             return Ok(Some(saved.lacking_in(&bare)));

@@ -271,9 +271,9 @@ struct Found {
 }
 
 impl Found {
-    /// Reads entries up to a block that is no header. `start` is the offset of the first. Contents
-    /// are known by their hashes, whatever their paths are. Nothing is ever created under a path of
-    /// the archive.
+    /// Reads entries until a block is not a header. `start` is the offset of the first entry.
+    /// Contents are identified by their hashes, whatever their paths are. No file is ever created
+    /// under a path from the tar file.
     ///
     /// # Errors
     /// Fails with the kind `Other` if the block after the last entry is not made of zeros.
@@ -287,6 +287,8 @@ impl Found {
             if self.entries > most_entries {
                 return Err(invalid(format!("the tar file has more than {most_entries} entries")));
             }
+
+            // Every regular file other than the manifest and the format entry counts as a content.
             let path = entry.header().path()?.into_owned();
             let is = |name: &str| path.file_name().map(Path::new) == Some(Path::new(name));
             if !entry.header().entry_type().is_file() {

@@ -187,6 +187,7 @@ impl Client {
             let reason = "no server addresses are configured: use --endpoints or JANGADA_ENDPOINTS";
             return Err(Error::InvalidRequest(reason.to_owned()));
         }
+
         let endpoints = Arc::<[Endpoint]>::from(endpoints);
         let connector = Connector::new(
             environment.clone(),
@@ -203,6 +204,7 @@ impl Client {
             rng: Mutex::new(ChaCha8Rng::seed_from_u64(environment.new_uuid().as_u64_pair().1)),
             environment,
         });
+
         let next_server = Arc::default();
         let activity = Arc::default();
         let page_size = PAGE;
@@ -336,7 +338,7 @@ impl Client {
         outcome
     }
 
-    /// Tries one server after the other, until one succeeds or another attempt is useless.
+    /// Tries the servers in turn, until one succeeds or another attempt would be useless.
     async fn call_with_retries(&self, pending: &PendingRequest) -> Result<Answer, Error> {
         // Each call keeps its own position, because concurrent requests advance `self.next_server`,
         // too.
@@ -344,6 +346,7 @@ impl Client {
             self.choose_server(&pending.request, self.next_server.load(Relaxed)).await;
         let mut tries = RetryState::new(&pending.request, self.endpoints.len(), self.timeout);
         tries.waits_for_servers = self.waits_for_servers;
+
         loop {
             let endpoint = &self.endpoint(next_server);
             let state = pending.begin_attempt(endpoint);
@@ -353,6 +356,9 @@ impl Client {
                 Err(failure) if pending.request.adapt_to(&failure.error) => continue,
                 Err(failure) => failure,
             };
+
+            // An unreachable server that has left the cluster is replaced by a member, and the
+            // attempt does not count.
             if failure.kind != FailureKind::Permanent
                 && self.note_failure(next_server)
                 && failure.kind == FailureKind::Unreachable
@@ -365,6 +371,8 @@ impl Client {
             }
             pending.maybe_applied.store(tries.in_doubt, Relaxed);
             *locked(&pending.state) = None;
+
+            // Move on to the next server, with a pause after each round over all servers.
             next_server = self.server_after(next_server);
             next_server = self.choose_server(&pending.request, next_server).await;
             let pause =
@@ -439,15 +447,21 @@ impl Client {
         deadline: Instant,
     ) -> Result<Answer, AttemptError> {
         let response = self.response(endpoint, request, state, deadline).await;
+        // A failure to read the local content is permanent, whatever the server has responded.
         if let (Some(error), Body::Content(content, _)) = (state.failure(), &request.body) {
             let what = content.what().to_owned();
             return Err(AttemptError::new(FailureKind::Permanent, Error::Local { what, error }));
         }
+
+        // Even an error response identifies the cluster, and may list its members.
         let mut answer = Answer::new(endpoint.clone(), response?, state.hash(), self.silence());
         self.check_founding(&answer).map_err(|it| AttemptError::new(FailureKind::Permanent, it))?;
         if let Some(members) = answer.header(SERVERS) {
             locked(&self.directory).learn(endpoint, members);
         }
+
+        // If the body of an error cannot be read, its status decides whether the change may have
+        // been applied.
         if !answer.status.is_success() {
             let status = answer.status.as_u16();
             let refusal = answer.refusal().await.map_err(|reason| {
@@ -460,10 +474,15 @@ impl Client {
             })?;
             return Err(AttemptError::new(refusal.kind(), Error::Refused(refusal)));
         }
+
+        // A response of the wrong type may not be from a jangada server. Try another server, unless
+        // the request is not safe to repeat.
         answer.check_media(request.wanted).map_err(|error| match request.idempotency {
             Idempotency::Unkeyed => AttemptError::new(FailureKind::Permanent, error),
             _ => AttemptError::new(FailureKind::Unauthorized, error),
         })?;
+
+        // Read JSON and text within the attempt, so that a broken body can be retried.
         if matches!(request.wanted, Media::Json | Media::Text) {
             answer.receive().await.map_err(|reason| {
                 if is_on(Bug::BrokenAnswerIsFailure) {
@@ -489,20 +508,24 @@ impl Client {
         // Large contents are offered to every server, even late, so there must be time to connect.
         let deadline =
             if request.is_large() { deadline.max(began + self.silence()) } else { deadline };
-        // A request that gets a connection at the last moment would be cut off, with an unknown
-        // outcome.
+        // Wait for a connection for only half of the time. A request that got one at the last
+        // moment would be cut off, with an unknown outcome.
         let connect_timeout = deadline.saturating_duration_since(began).min(self.silence()) / 2;
         let lease =
             timeout_at(began + connect_timeout, self.pool.lease(endpoint)).await.map_err(|_| {
                 let reason = "all connections of this client are in use".to_owned();
                 AttemptError::new(FailureKind::NotApplied, Error::Unavailable(reason))
             })?;
+
         let message = self.message(endpoint, request, state, deadline).map_err(|error| {
             let error = Error::InvalidRequest(format!("the request cannot be sent: {error}"));
             AttemptError::new(FailureKind::Permanent, error)
         })?;
+
         // The futures of all calls would otherwise contain this one, which is large and deep.
         let sending: Pin<Box<dyn Future<Output = _> + Send>> = Box::pin(lease.send(message));
+
+        // Wait for the response, unless the server hangs or stays silent for too long.
         let (kind, reason) = tokio::select! {
             biased;
             response = sending => match response {
@@ -528,7 +551,8 @@ impl Client {
                 (FailureKind::MaybeApplied, "it stopped reading the request".to_owned())
             }
         };
-        // A server does not apply a change with an incomplete content.
+
+        // A server does not apply a change with an incomplete content, so the outcome is known.
         if kind == FailureKind::MaybeApplied && request.is_cut_short(state) {
             let sent = state.sent();
             let size = request.size();
@@ -571,6 +595,7 @@ impl Client {
             let seconds = request.reused_bytes.load(Relaxed) / SLOWEST_DISK;
             state.last_activity() + Duration::from_secs(seconds)
         };
+
         loop {
             let until = heard + silence;
             let deadline = deadline.max(verified_by());
@@ -580,6 +605,9 @@ impl Client {
                 heard = activity;
                 continue;
             }
+
+            // The server may be silent because it is replicating or verifying data. Keep waiting if
+            // that is plausible and it responds to a probe.
             let is_busy = activity.elapsed().as_secs() < state.sent() / SLOWEST_CLUSTER
                 || Instant::now() < verified_by()
                 || (request.is_slow && state.sent() > 0)
@@ -607,6 +635,7 @@ impl Client {
             .header(HOST, endpoint.host_header())
             .header(ACCEPT_ENCODING, "identity")
             .header(USER_AGENT, concat!("jangada/", env!("CARGO_PKG_VERSION")));
+
         if let Some(token) = &self.shared.authorization {
             head = head.header(AUTHORIZATION, token);
         }
@@ -619,6 +648,8 @@ impl Client {
         for (name, value) in &request.headers {
             head = head.header(name, value);
         }
+
+        // Tell the server how to respond, and how much time it has.
         let left = deadline.saturating_duration_since(Instant::now());
         if request.wants_hash {
             head = head.header("prefer", "hash");
@@ -630,6 +661,7 @@ impl Client {
             let wait = left.saturating_sub(REFUSAL_TIME).as_secs();
             head = head.header("prefer", format!("wait={wait}"));
         }
+
         let mut message = head.body(())?;
         let body = match &request.body {
             Body::Nothing => RequestBody::Small(Bytes::new()),
@@ -642,6 +674,7 @@ impl Client {
                 RequestBody::Upload(upload)
             }
         };
+
         // hyper leaves out a length of 0, without which some proxies refuse a change.
         if request.method != Method::GET {
             message.headers_mut().insert(CONTENT_LENGTH, body.left().into());

@@ -162,6 +162,8 @@ impl<'a> RetryState<'a> {
             error => Error::Unavailable(format!("{endpoint}: {error}")),
         };
         let error = error.or_unknown(self.in_doubt && failure.kind == FailureKind::MaybeApplied);
+
+        // Retry unless no server can be reached, repeating is unsafe, or the time is up.
         let all_tried = self.unreachable >= self.servers && self.rounds() >= ROUNDS;
         let none_reachable = all_tried && !self.begun;
         let unsafe_to_repeat = self.request.idempotency == Idempotency::Unkeyed && self.in_doubt;
@@ -173,8 +175,9 @@ impl<'a> RetryState<'a> {
             }
             return Ok(());
         }
-        // If the last server was unreachable or rejected the client, an earlier error explains
-        // more.
+
+        // Give up. If the last server was unreachable or rejected the client, an earlier error
+        // explains more.
         let earlier = self.last_error.take().filter(|_| self.unreachable > 0 && !none_reachable);
         let error = earlier.unwrap_or(error);
         let is_mistake = !error.is_outage();

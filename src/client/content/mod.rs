@@ -95,6 +95,7 @@ impl Content {
     /// Reads a stream like [`from_reader`](Self::from_reader), but at most `most` bytes, because an
     /// endless stream would fill the disk.
     fn read_limited(most: u64, mut reader: impl Read, what: String) -> Result<Self, Error> {
+        // A small stream stays in memory.
         let mut bytes = Vec::new();
         if let Err(error) = reader.by_ref().take(SMALL + 1).read_to_end(&mut bytes) {
             return Err(Error::Local { what, error });
@@ -102,6 +103,8 @@ impl Content {
         if bytes.len() as u64 <= SMALL {
             return Ok(Self { what, ..Self::from_bytes(bytes) });
         }
+
+        // A larger one is spooled to a temporary file, within the free space there.
         let spool = || {
             let mut file = tempfile::tempfile()?;
             let most = most.min(spare_bytes(&file)).max(SMALL);
@@ -120,6 +123,7 @@ impl Content {
             }
             Ok((file, size))
         };
+
         match spool() {
             Ok((file, size)) => Ok(Self::from_part(Arc::new(file), 0, size, what)),
             Err(error) => {

@@ -1,5 +1,5 @@
-//! Dismisses a finding by its name. The cluster has the record of a procedure once, whereas any
-//! member may have an incident.
+//! Dismisses a finding by its name. The record of a procedure is replicated, so it is removed once,
+//! whereas an incident is local and must be dismissed at every member.
 
 use easy_ext::ext;
 use jangada_files::Procedure as Record;
@@ -26,7 +26,8 @@ pub impl Client {
             return Err(Refusal::predicted(404, "no_such_file", detail));
         };
 
-        // The servers check the role here, before any record is removed.
+        // Dismiss the finding at every member first, because the servers check the role here,
+        // before any record is removed. Members that are down or too old are skipped.
         let dismissal = &Dismissal { name: name.to_owned() };
         let dismiss_at = |endpoint| async move {
             let request = Request::idempotent(DISMISS).json(dismissal);
@@ -42,6 +43,7 @@ pub impl Client {
             }
         }
 
+        // The finding may also have a replicated record.
         let may_have_record =
             finding.code == "unfinished" || Incident::of_record(&Record::new(name)).is_some();
         if may_have_record && self.has_procedure(name).await? {

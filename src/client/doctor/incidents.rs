@@ -1,4 +1,4 @@
-//! Words the findings that stay until an administrator dismisses them: the servers' incidents, and
+//! Builds the findings that stay until an administrator dismisses them: the servers' incidents, and
 //! the unfinished procedures.
 
 use jangada_files::Procedure;
@@ -43,7 +43,7 @@ fn still_open(status: &Status, mut incidents: Vec<Incident>) -> Vec<Finding> {
     incidents.iter().map(|incident| finding_of(incident, status.members.len())).collect()
 }
 
-/// Returns the finding for an incident in a cluster with so many members.
+/// Returns the finding for an incident. `members` is the number of members in the cluster.
 pub fn finding_of(incident: &Incident, members: usize) -> Finding {
     let Incident { kind, server: id, detail } = incident;
     let replace = format!("`jangada cluster replace {id} HOST --dir DIR`");

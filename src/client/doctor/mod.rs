@@ -78,6 +78,8 @@ impl Client {
     /// # Errors
     /// If no server answers.
     pub async fn diagnose(&self) -> Result<Vec<Finding>, Error> {
+        // Ask every member for its checkup. The times of the request and of the response bound what
+        // the member's clock showed at `began`.
         let roster = self.roster().await?;
         let began = Instant::now();
         let examine = |endpoint| async move {
@@ -97,6 +99,8 @@ impl Client {
             .zip(answers)
             .map(|((id, _), (_, answer))| (*id, answer))
             .collect();
+
+        // A member that has sent no checkup is a finding in itself.
         let is_forbidden =
             answers.iter().all(|(_, it)| it.as_ref().is_err_and(|it| it.code() == "forbidden"));
         let mut findings = Vec::new();
@@ -115,6 +119,8 @@ impl Client {
                 )),
             }
         }
+
+        // Apply the rules to the checkups. Missing data is reported before everything else.
         let missing_data = missing_data::take_finding(&mut reports);
         let has_data = missing_data.is_none();
         findings.splice(..0, missing_data);
@@ -123,6 +129,8 @@ impl Client {
         findings.extend(rules::of_cluster(&roster.status, &reports));
         findings.extend(rules::of_outsiders(&roster, &reports));
         findings.extend(incidents::of_servers(&roster.status, &reports));
+
+        // Only the leader is asked about usage and unfinished procedures.
         let leader = roster.endpoints.iter().find(|(id, _)| Some(*id) == roster.status.leader);
         let leader = leader.filter(|_| has_data);
         // A leader that has not answered has its finding already.
@@ -135,7 +143,8 @@ impl Client {
             }
         }
 
-        // Several servers may report one incident, and a procedure may stand for it, too.
+        // Remove duplicates: several servers may report one incident, and a procedure may stand for
+        // it, too.
         let mut names = BTreeSet::new();
         findings.retain(|it| it.name.clone().is_none_or(|name| names.insert(name)));
         Ok(findings)

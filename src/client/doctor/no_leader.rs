@@ -24,6 +24,7 @@ fn remedy(roster: &Roster, reports: &[Report]) -> String {
     let recovering = Vec::from_iter(running.clone().filter(|it| it.recovering).map(|it| it.id));
     let empty = format!("{} started with an empty data directory", named(&recovering));
 
+    // If half of the voters have lost their data, the others can never form a quorum.
     if !recovering.is_empty() && 2 * recovering.len() >= voters.len() {
         return empty + &after_quorum_loss(roster, reports);
     }
@@ -89,7 +90,8 @@ fn silent_servers(roster: &Roster, reports: &[Report]) -> Option<String> {
     (!names.is_empty()).then(|| names.join(" and "))
 }
 
-/// Chooses between the survivor and the archive.
+/// Recommends what to recover from: the `survivor`, which is the responding server with the latest
+/// data, or the archive.
 fn best_source(survivor: Option<&Status>, reports: &[Report]) -> String {
     let Some(Status { id, last_log_index, .. }) = survivor else {
         let mut points = reports.iter().filter_map(|it| it.checkup.last_point.as_ref());

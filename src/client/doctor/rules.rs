@@ -93,7 +93,8 @@ pub(super) fn of_outsiders(roster: &Roster, reports: &[Report]) -> impl Iterator
     })
 }
 
-/// Reports the files that some servers cannot read. Servers that lack the same ones share a finding.
+/// Reports the files that some servers cannot read. Servers that lack the same files share a
+/// finding.
 fn of_corrupted_files(checkups: &[&Checkup]) -> Vec<Finding> {
     let mut servers: BTreeMap<_, Vec<u64>> = BTreeMap::new();
     for Checkup { status, corrupted_files: CorruptedFiles { count, names }, .. } in checkups {
@@ -102,7 +103,8 @@ fn of_corrupted_files(checkups: &[&Checkup]) -> Vec<Finding> {
         }
     }
 
-    // Only a leader reports the archive's status, and there may be none.
+    // Use the settings to tell whether there is an archive. Only a leader reports the archive's
+    // status, and there may be no leader.
     let mut archives = checkups.iter().filter_map(|it| it.shared_settings.get("archive"));
     let remedy = if archives.any(|it| it != "off") {
         "if the archive cannot be reached, wait: the servers keep trying to repair them from it. \
@@ -126,8 +128,9 @@ fn of_corrupted_files(checkups: &[&Checkup]) -> Vec<Finding> {
     servers.into_iter().map(finding).collect()
 }
 
-/// Returns the problems that show in the most recent status and in the reports.
+/// Returns the findings that follow from the most recent status and from the reports.
 pub(super) fn of_cluster(status: &Status, reports: &[Report]) -> Vec<Finding> {
+    // Examine the membership as it will be after any change in progress.
     let voters = status
         .members
         .iter()
@@ -139,6 +142,7 @@ pub(super) fn of_cluster(status: &Status, reports: &[Report]) -> Vec<Finding> {
             "wait for the new server to catch up, or revert the change with `jangada member set`";
         findings.push(Finding::new("changing", &[], "a membership change is not complete", remedy));
     }
+
     let checkups: Vec<_> = reports.iter().map(|report| &report.checkup).collect();
     for checkup in &checkups {
         findings.extend(of_server(checkup, status.leader.is_some()));
@@ -151,7 +155,9 @@ pub(super) fn of_cluster(status: &Status, reports: &[Report]) -> Vec<Finding> {
     findings.extend(of_links(&checkups));
     findings.extend(of_clocks(reports));
     findings.extend(differences(&checkups));
-    // Only a leader can raise the level, and the first leader of a new cluster does so by itself.
+
+    // Only a leader can raise the feature level, and the first leader of a new cluster does so by
+    // itself.
     if status.leader.is_some()
         && checkups.len() == status.members.len()
         && let Some(level) = checkups.iter().filter_map(|it| it.level).max()
@@ -171,8 +177,8 @@ pub(super) fn of_cluster(status: &Status, reports: &[Report]) -> Vec<Finding> {
     findings
 }
 
-/// Returns what is unwise about voters on these hosts. A cluster on the loopback addresses of one
-/// machine is taken to be meant so.
+/// Returns warnings about the number of voters and their placement on these hosts. A cluster on the
+/// loopback addresses of one host is assumed to be intentional.
 pub fn layout_warnings(voters: &[(u64, &str)]) -> Vec<Finding> {
     let mut findings = Vec::new();
     if let [(one, _), (other, _)] = *voters {
@@ -184,6 +190,7 @@ pub fn layout_warnings(voters: &[(u64, &str)]) -> Vec<Finding> {
             "add a third server with `jangada cluster add HOST --dir DIR`",
         ));
     }
+
     let is_local = |host: &str| {
         host.is_empty()
             || host == "localhost"
@@ -199,6 +206,7 @@ pub fn layout_warnings(voters: &[(u64, &str)]) -> Vec<Finding> {
             "add two servers with `jangada cluster add HOST --dir DIR`",
         ));
     }
+
     for (host, servers) in grouped(voters.iter().copied().filter(|(_, host)| !is_local(host))) {
         if let [_, .., last] = servers[..] {
             let problem =
@@ -226,6 +234,7 @@ fn of_server(checkup: &Checkup, is_led: bool) -> Vec<Finding> {
             "if this persists, read the server's log",
         ));
     }
+
     let days = checkup
         .certificate_valid_until
         .map(|until| (until - checkup.clock_ms / 1000).div_euclid(24 * 3600));
@@ -247,13 +256,15 @@ fn of_server(checkup: &Checkup, is_led: bool) -> Vec<Finding> {
             remedy,
         ));
     }
+
     findings.extend(of_postponed_expiry(checkup));
     if let Some(error) = &checkup.snapshot_error {
         let problem = format!("S{id} cannot take a snapshot: {error}");
         let remedy = "fix the cause, and run `jangada snapshot`";
         findings.push(Finding::new("snapshot_fails", &[id], problem, remedy));
     }
-    // The finding above stands for the server's own warnings of an expiry.
+
+    // Skip the server's own warnings about certificates, which `certificate_ends` already covers.
     for warning in checkup.warnings.iter().filter(|it| !it.ends_with(": renew it")) {
         let remedy = "fix this on the server's host; `jangada serve --check` tests the settings";
         findings.push(Finding::new("setup", &[id], format!("S{id} warns: {warning}"), remedy));
@@ -375,7 +386,7 @@ fn of_incidents(checkups: &[&Checkup]) -> Vec<Finding> {
     findings
 }
 
-/// Examines each pair of servers that have both answered.
+/// Examines the link between each pair of servers that have both responded.
 fn of_links(checkups: &[&Checkup]) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut longest = None;
@@ -398,6 +409,7 @@ fn of_links(checkups: &[&Checkup]) -> Vec<Finding> {
                     "check their settings `advertise` and `peers`, and firewalls",
                 ));
             }
+
             // One slow ping may be chance, so the faster direction counts.
             let round_trip =
                 there.round_trip_micros.min(back.round_trip_micros).unwrap_or(0) / 1000;
@@ -406,6 +418,8 @@ fn of_links(checkups: &[&Checkup]) -> Vec<Finding> {
             }
         }
     }
+
+    // Only the slowest link is reported, because a timeout that suits it suits all others.
     findings.extend(longest.map(|(round_trip, ids)| {
         let problem = format!(
             "a round trip between {} takes {round_trip} ms, which is over half the \
@@ -450,6 +464,7 @@ fn of_clocks(reports: &[Report]) -> impl Iterator<Item = Finding> {
 
 /// Finds the versions and the shared settings that are not the same everywhere.
 fn differences(checkups: &[&Checkup]) -> Vec<Finding> {
+    // A finding lists every value with its servers, and is attributed to the smallest group.
     let compare = |code, what: &str, remedy: &str, value: &dyn Fn(&Checkup) -> Option<String>| {
         let values = grouped(checkups.iter().filter_map(|it| Some((it.status.id, value(it)?))));
         let listed: Vec<_> = values
@@ -460,6 +475,7 @@ fn differences(checkups: &[&Checkup]) -> Vec<Finding> {
             values.values().min_by_key(|servers| servers.len()).filter(|_| values.len() > 1)?;
         Some(Finding::new(code, fewest, format!("{what} differs: {}", listed.join("; ")), remedy))
     };
+
     let version = |it: &Checkup| Some(format!("{} (level {})", it.status.version, it.understands));
     let versions = compare(
         "versions_differ",
@@ -467,6 +483,7 @@ fn differences(checkups: &[&Checkup]) -> Vec<Finding> {
         "upgrade the older servers, one at a time",
         &version,
     );
+
     let names: BTreeSet<_> = checkups.iter().flat_map(|it| it.shared_settings.keys()).collect();
     let settings = names.into_iter().filter_map(|name| {
         let remedy = match name.as_str() {
@@ -478,6 +495,8 @@ fn differences(checkups: &[&Checkup]) -> Vec<Finding> {
             it.shared_settings.get(name).cloned()
         })
     });
+
+    // An unfinished CA rotation is reported only if all servers agree on the CAs.
     let authorities = compare(
         "authorities_differ",
         "the set of trusted CAs",

@@ -6,13 +6,16 @@ use http::header::{HeaderMap, LOCATION, SERVER};
 /// The most characters that an error quotes from a response of unknown origin.
 const MAX_QUOTE: usize = 200;
 
-/// Says who sent a response that has no problem details, what it says, and what may be the cause.
+/// Explains a response that has no problem details: who sent it, what it says, and its likely
+/// cause.
 pub(crate) fn explain(status: u16, headers: &HeaderMap, body: &[u8]) -> String {
     if headers.contains_key("x-amz-request-id") {
         return format!(
             "an S3 API responded with {status}: use the server's HTTP port (3000 + ID by default)"
         );
     }
+
+    // Quote the body only if it says more than the status line.
     let header = |name| headers.get(name).map(|it| quote(&String::from_utf8_lossy(it.as_bytes())));
     let reason = StatusCode::from_u16(status).ok().and_then(|it| it.canonical_reason());
     let line = format!("{status} {}", reason.unwrap_or_default());
@@ -23,6 +26,7 @@ pub(crate) fn explain(status: u16, headers: &HeaderMap, body: &[u8]) -> String {
     if !said.is_empty() && !line.contains(&said) {
         text += &format!(" ({said})");
     }
+
     let advice = match (status, header(LOCATION)) {
         (300..=399, Some(location)) => &format!(
             "it redirects to {location}, but the client does not send its token to another \

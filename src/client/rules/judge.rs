@@ -41,10 +41,12 @@ impl Facts {
         }
     }
 
-    /// Judges a request. The plan tells nothing about names outside the token's scope.
+    /// Predicts the outcome of the writes in a request. The plan reveals nothing about names
+    /// outside the token's scope.
     pub fn judge(&self, request: &PlanRequest) -> Plan {
         let mut plan = Plan { now: self.now.seconds(), ..Plan::default() };
 
+        // Collect the rules of each bucket that the request touches.
         let names = request.files.iter().map(|file| &file.name).chain(&request.stored);
         for bucket in names.filter_map(|name| bucket_of(name)) {
             if !plan.rules.contains_key(bucket)
@@ -54,6 +56,7 @@ impl Facts {
             }
         }
 
+        // Judge each file by the rules of its bucket, and check whether it would be refused.
         let verdict_on = |file: &PlannedFile| {
             let rules = bucket_of(&file.name).and_then(|bucket| plan.rules.get(bucket));
             let rules = rules.filter(|_| self.covers(&file.name));

@@ -104,7 +104,7 @@ fn too_late() -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, "the connection attempt timed out")
 }
 
-/// Says in words why there is no connection.
+/// Explains a failure to connect, with advice for common TLS errors.
 pub(super) fn explain(error: &io::Error) -> String {
     match error.get_ref().and_then(|it| it.downcast_ref()) {
         // A plain HTTP server answers a TLS handshake like this.

@@ -51,11 +51,15 @@ impl OtherServer {
     ) -> Result<Response<Bytes>, (FailureKind, String)> {
         let broken = |why| (FailureKind::MaybeApplied, why);
         let silent = || broken(format!("the server has not responded for {:?}", self.silence));
+
+        // Address the request to this server, whatever its URL says.
         let (mut head, body) = request.into_parts();
         let host = HeaderValue::try_from(self.endpoint.host_header())
             .map_err(|it| (FailureKind::Unreachable, it.to_string()))?;
         head.headers.entry(HOST).or_insert(host);
         head.uri = head.uri.path_and_query().cloned().map(Into::into).unwrap_or_default();
+
+        // Send it. The timeout restarts whenever the upload makes progress.
         let lease = self.pool.lease(&self.endpoint).await;
         let state = AttemptState::new(self.endpoint.clone());
         let body = UploadBody::new(Content::from_bytes(body), state.clone(), Meter::default());
@@ -67,6 +71,8 @@ impl OtherServer {
                 Err(_) => {}
             }
         };
+
+        // Read the body, up to a size limit.
         let length = head.headers.get(CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
         let mut all = Vec::with_capacity(length.unwrap_or(0).min(MAX_RESPONSE_BYTES));
         while let Some(bytes) =
