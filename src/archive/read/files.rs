@@ -69,8 +69,8 @@ impl ChunkStore for Elsewhere {
 }
 
 impl Point {
-    /// Reads the names and attributes of the file or the folder with this name, or with `""` of all
-    /// files. `progress` is called with the bytes that have been passed.
+    /// Reads the names and attributes of the file or folder with this name, or of all files if the
+    /// name is `""`. `progress` is called with the number of bytes that have been processed.
     pub async fn files(&self, name: &str, progress: &dyn Fn(u64)) -> Result<Files> {
         if let Some(machine) = self.machine() {
             let why = format!(
@@ -79,12 +79,15 @@ impl Point {
             );
             return Err(Error::InvalidRequest(why));
         }
+
+        // Try to read only the blocks that can contain this name.
         let (mut chunks, leaves) = self.chunks().await?;
         let part = match chunks.only_for(name, &leaves).filter(|_| !name.is_empty()) {
             Some(needed) => Some(self.store(&mut chunks, &needed, true, progress).await?),
             None => None,
         };
-        // Only the whole state tells how many files are lost.
+        // If anything is lost, read the whole state, because only that tells how many files are
+        // affected.
         let restored = match part {
             Some(part) if part.losses.is_none() => part,
             _ => self.store(&mut chunks, &leaves, false, progress).await?,
@@ -92,7 +95,9 @@ impl Point {
         let loss = self.describe_loss(&restored, name);
         let has_all_settings = restored.has_settings();
         let Restored { store, mut lost, .. } = restored;
-        // If a file and a folder have one name, only a `/` at its end selects the folder.
+
+        // Select the requested files. If a file and a folder have the same name, only a trailing
+        // `/` selects the folder.
         let is_file = !name.ends_with('/')
             && store
                 .archived_files(name)
@@ -103,6 +108,8 @@ impl Point {
             .take(if is_file { 1 } else { usize::MAX })
             .filter(|it| is_in(it.details.info.name.as_str(), name))
             .partition(|it| it.details.lock.is_some());
+
+        // Move the lost files out of the selection. A lost lock does not matter.
         lost.retain(|it, _| if is_file { it == name } else { is_in(it, name) });
         for lock in &locks {
             drop(lost.remove(lock.details.info.name.as_str()));
@@ -112,9 +119,12 @@ impl Point {
             .map(|it| it.details.info)
             .map(|it| (it.name.to_string(), (it.uuid, it.revision)))
             .collect();
-        // The loss of other files does not concern the reader of this one.
+        // A loss of other files does not concern the reader of a single file.
         let loss = loss.filter(|_| !is_file);
         let is_lock = is_file && !locks.is_empty();
+
+        // Settings are returned only with all files. For a single bucket, report that its settings
+        // are left out.
         let settings =
             Some(StoreSettings { is_complete: has_all_settings, ..settings_of(&store, &locks) });
         let bucket = name.strip_suffix('/').unwrap_or(name);
@@ -197,8 +207,8 @@ impl Point {
         (!costs.is_empty()).then(|| format!("{costs}, because {fault}"))
     }
 
-    /// Restores a store from the `leaves` of its snapshot, which lack some blocks of files if it
-    /// `is_partial`.
+    /// Restores a store, without its contents, from the `leaves` of its snapshot. If `is_partial`
+    /// is set, the leaves lack some blocks of files.
     async fn store(
         &self,
         chunks: &mut Chunks,
@@ -219,19 +229,25 @@ impl Point {
                 self.summary.id
             ))
         };
+
         let mut guess = Guess::new(chunks.contents_among(leaves));
         for (place, &id) in leaves.iter().enumerate() {
             // The blocks of files begin after the header.
             if is_partial && place == 1 {
                 restore.skip_lost();
             }
+
+            // The restore skips the chunks that hold contents, so those need not be fetched.
             let length = chunks.length(&id).unwrap_or(0);
             let is_needed = is_list(&id) || !restore.skip(ContentHash(id.0)).map_err(invalid)?;
             guess.learn(&id, length, is_needed);
             passed += length as u64;
+
+            // Fetch a needed chunk together with the following ones that are likely to be needed,
+            // too.
             if is_needed && !fetched.contains_key(&id) {
-                // All blocks of files are needed. One that a guess left out would be read twice: first
-                // as a gap between its neighbors.
+                // All blocks of files are needed. A block that the guess left out would be read
+                // twice, the first time as a gap between its neighbors.
                 let is_block = |id: &ChunkId| chunks.hint_of(id).is_some();
                 let likely = |next: &ChunkId| {
                     let is_certain = is_block(&id) && is_block(next);
@@ -246,6 +262,9 @@ impl Point {
                 fetched.extend(wanted.into_iter().map(|id| (id, found.get(&id).cloned())));
                 progress(passed);
             }
+
+            // Feed the chunk to the restore. For a corrupted block, fall back to its metadata copy,
+            // which lacks only the contents of small files.
             match fetched.remove(&id).flatten() {
                 _ if !is_needed => {}
                 Some(bytes) => {
@@ -267,6 +286,8 @@ impl Point {
                 },
             }
         }
+
+        // Find out what the missing chunks have cost.
         let is_whole = !is_partial && fault.is_none() && lost.is_empty();
         let losses = fault.zip((!is_whole).then(|| restore.accept_any_losses()));
         if let Some((fault, Losses { names, files, .. })) = &losses {
@@ -306,6 +327,8 @@ fn settings_of(store: &FileStore, locks: &[ArchivedFile]) -> StoreSettings {
         uploads: Vec::new(),
         is_complete: true,
     };
+
+    // Query the store for each kind of setting. Buckets may take several pages.
     let mut queries = vec![
         Query::AccessKeys { id: None },
         Query::Tokens { known: None },

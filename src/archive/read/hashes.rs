@@ -56,8 +56,8 @@ impl Hashes {
         hashes
     }
 
-    /// Returns the hash of the file with this `number`, and reads what is not hashed yet. `progress`
-    /// is called with each number of bytes that has been dealt with.
+    /// Returns the hash of the file with this `number`, and reads only the segments that are not
+    /// hashed yet. `progress` is called with the size of each piece that has been processed.
     pub(crate) async fn of_file(
         &mut self,
         number: u32,
@@ -76,7 +76,7 @@ impl Hashes {
         let mut offset = size.min(segments.len() as u64 * self.segment_bytes);
         progress(offset);
 
-        // Hash the others.
+        // Hash the remaining segments, and record each as soon as it is complete.
         let rest = extents_from(extents, offset);
         let mut stream = chunks.stream(&rest);
         let mut hasher = Hasher::new();
@@ -106,6 +106,7 @@ impl Hashes {
             }
         }
 
+        // Merge the subtrees. The hash of a file's only segment is already the root.
         let root = match halves(&segments) {
             Some((left, right)) => merge_subtrees_root(&join(left), &join(right), Mode::Hash),
             None => segments[0].into(),

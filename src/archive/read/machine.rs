@@ -26,8 +26,9 @@ impl Point {
         write_frames(&chunks, &leaves, FrameWriter::default(), write).await
     }
 
-    /// Downloads that file into a [spool](super::spool) in a directory, or completes the spool of an
-    /// earlier attempt. `progress` is called with each number of bytes that has been dealt with.
+    /// Downloads the backup file into a [spool](super::spool) in a directory, or completes the
+    /// spool of an earlier attempt. `progress` is called with the size of each piece that has been
+    /// processed.
     ///
     /// The file stays until the caller deletes or renames it.
     pub async fn download_backup(
@@ -42,13 +43,13 @@ impl Point {
         let spool = spool.map_err(failed)?;
         let file = spool.as_file();
 
-        // Keep the frames that are there.
+        // Keep the intact frames of an earlier attempt.
         let mut frames = FrameWriter::default();
         let mut end = 0;
         let mut kept = 0;
         for id in &leaves {
             let Some(content) = content_at(file, end, &chunks, id) else { break };
-            // Only the content has been verified, and not what surrounds it.
+            // Only the content has been verified, so write the frame's length and hash again.
             let frame = frames.frame(&content);
             file.write_all_at(&frame, end).map_err(failed)?;
             end += frame.len() as u64;
@@ -57,7 +58,7 @@ impl Point {
         file.set_len(end).map_err(failed)?;
         progress(end);
 
-        // Fetch the others.
+        // Fetch the remaining frames.
         let mut append = |frame: &[u8]| {
             file.write_all_at(frame, end).map_err(failed)?;
             end += frame.len() as u64;

@@ -87,6 +87,7 @@ impl Archive {
         points: &[&Point],
         progress: &dyn Fn(usize, usize),
     ) -> Result<Verdict> {
+        // Check the archive's marker, and the catalogues of every series.
         let mut verdict = Verdict::default();
         match self.marker().await? {
             Marker::Current | Marker::Earlier => {}
@@ -96,6 +97,9 @@ impl Archive {
         for (series, versions) in self.all_series().await? {
             self.verify_catalogues(&series, &versions, &mut verdict).await?;
         }
+
+        // Read each pack once, even if several points share it, and assess the faults series by
+        // series.
         let by_series = points.chunk_by(|one, other| one.series() == other.series());
         let packs_of =
             |points: &[&Point]| BTreeSet::from_iter(points.iter().flat_map(|it| it.pack_ids()));
@@ -165,7 +169,8 @@ impl Archive {
         Ok(report)
     }
 
-    /// Finds out what the faults in the packs of some points of one series cost.
+    /// Determines which of these points and files are lost through the faults in their packs. The
+    /// points must be of one series.
     async fn assess(
         &self,
         points: &[&Point],
@@ -178,8 +183,9 @@ impl Archive {
         let suspects = BTreeSet::from_iter(reports.values().flat_map(|it| it.bad.iter().copied()));
         let Lost { all: lost, once_stored } = chunks.lost_below(points, &suspects).await?;
 
-        // A point of the file store may have been written without some contents. That does not
-        // explain a loss if one of its packs is unknown, or if the catalogue says that it is complete.
+        // Tell incomplete points from corrupted ones. A point of the file store may have been
+        // written without some contents. That does not explain a loss if one of its packs is
+        // unknown, or if the catalogue says that it is complete.
         let known = BTreeSet::from_iter(chunks.packs.iter().map(|it| it.id));
         let is_only_incomplete = |point: &Point| {
             let is_latest = catalogue.points.last() == Some(&point.record);
@@ -204,6 +210,8 @@ impl Archive {
             };
             verdict.faults.extend(damaged.iter().map(unexplained));
         }
+
+        // A missing metadata copy is only a warning.
         let uncopied = Vec::from_iter(reports.iter().filter(|(_, it)| !it.has_copy));
         if let Some((first, _)) = uncopied.first() {
             verdict.warnings.insert(format!(
@@ -214,6 +222,9 @@ impl Archive {
                 missing(&first.copy_name_in(series))
             ));
         }
+
+        // A corrupted object is a fault if the last point uses its pack, or if some point is
+        // corrupted. Otherwise it is a warning.
         for (id, report) in reports {
             verdict.objects += 1 + u64::from(report.has_copy);
             verdict.bytes += report.bytes;
@@ -230,6 +241,7 @@ impl Archive {
         verdict.damaged_points.extend(damaged);
         drop(chunks);
 
+        // Rebuild the last state, which also shows the files that cannot be restored.
         verdict.corrupted_on_server.clear();
         if last.machine().is_some() {
             verdict.note(last.write_backup(&mut |_| Ok(())).await)?;
@@ -244,7 +256,8 @@ impl Archive {
             let names = names.filter(|name| !corrupted.contains_key(name));
             verdict.damaged_files.extend(BTreeSet::from_iter(names.chain(files.lost.into_keys())));
 
-            // The block with a corrupted small file is not below the root, so only the files tell.
+            // A corrupted small file leaves no lost chunk below the root, so only the list of files
+            // shows that the point is incomplete.
             let id = &last.summary.id;
             let mut named = verdict.incomplete_points.iter().chain(&verdict.damaged_points);
             if !corrupted.is_empty() && !named.any(|it| it == id) {

@@ -1,4 +1,4 @@
-//! Gives a server the chunks back that its disk has lost, and that no peer has.
+//! Supplies a server with the chunks that its disk has lost, and that no peer has.
 //!
 //! A restore point consists of the very chunks of a snapshot, and a chunk's ID is its hash. So the
 //! archive can serve as one more peer, whichever of its series has the chunk.
@@ -40,6 +40,8 @@ impl Archive {
     ) -> Infallible {
         let mut tails = TailRepair::new(server);
         while let Some(first) = requests.recv().await {
+            // Search for all requested chunks together, and retry with backoff while the object
+            // store fails.
             let mut wanted = BTreeSet::from([first]);
             let mut pause = FIRST_PAUSE;
             loop {
@@ -55,6 +57,7 @@ impl Archive {
                 pause = (pause * 2).min(MAX_PAUSE);
             }
 
+            // Tell the server which chunks the archive does not have.
             progress.report_repair(None);
             for id in wanted {
                 server.return_chunk(id, None);

@@ -146,16 +146,21 @@ impl Failure {
             Operation::List => format!("{store} cannot be listed"),
             Operation::Delete => format!("the object {name} cannot be deleted from {store}"),
         };
+
+        // A failure with a known remedy is permanent.
         let one_line = |text: String| format!("{:.300}", text.replace(char::is_control, " "));
         let why = format!("{what}: {}", one_line(self.to_string()));
         if let Some(remedy) = self.remedy() {
             return invalid(format!("{why}; {}", one_line(remedy)));
         }
+
+        // Separate the other permanent refusals from the failures that may be transient. Some of
+        // those may also mean that the object is corrupted.
         let may_be_damage = match self {
             Self::Refused { code, .. } if LOCKED.contains(&code.as_str()) => {
                 return Error::Conflict(why);
             }
-            // A proxy sends no code. Its 404 passes, but its 401 or 413 does not.
+            // A proxy sends no error code. Its 404 is transient, but its 401 or 413 is not.
             Self::Refused { status, code, .. } if self.is_rejection() || *status / 100 == 3 => {
                 match (status, code.as_str()) {
                     (404, "") | (_, "TemporaryRedirect") => false,
@@ -167,6 +172,8 @@ impl Failure {
             Self::Broken(_) => true,
             Self::NotFound | Self::Unreachable(_) | Self::Foreign(_) => false,
         };
+
+        // Only a failed read is attributed to corruption.
         match Error::Unavailable(why.clone()) {
             // The cause is an untrusted certificate, or the wrong one of `http` and `https`.
             error if !error.is_outage() => invalid(advice_for_archive(&why)),

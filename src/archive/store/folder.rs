@@ -42,7 +42,7 @@ impl Folder {
         Ok(Self { files, what, silence, threads: Arc::new(Semaphore::new(MAX_THREADS)) })
     }
 
-    /// Runs an operation that may take so many `seconds` more than the silence.
+    /// Runs an operation on its own thread, with a timeout of `self.silence` plus `seconds`.
     async fn run<T: Send + 'static>(
         &self,
         (kind, name): (Operation, &str),
@@ -51,6 +51,9 @@ impl Folder {
     ) -> Result<T> {
         let files = self.files.clone();
         let own_name = name.to_owned();
+
+        // The thread holds its permit until it ends, so operations that hang count towards the
+        // limit.
         let outcome = async move {
             let permit = self.threads.clone().acquire_owned().await;
             let (sender, outcome) = oneshot::channel();
@@ -63,6 +66,8 @@ impl Folder {
             std::thread::Builder::new().spawn(work)?;
             outcome.await.map_err(std::io::Error::other)?
         };
+
+        // A timeout abandons the thread, which cannot be interrupted.
         let limit = self.silence.saturating_add(Duration::from_secs(seconds));
         let outcome = match timeout(limit, outcome).await {
             Ok(Ok(outcome)) => outcome,

@@ -101,6 +101,8 @@ impl FromStr for Location {
         let (scheme, rest) = trim(text).split_once("://").ok_or(FORMS)?;
         let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (first, after) = path.split_once('/').unwrap_or((path, ""));
+
+        // The scheme decides whether the URL begins with an endpoint or with the bucket.
         let (mut endpoint, path) = match &*scheme.to_ascii_lowercase() {
             "file" if first.is_empty() && !after.is_empty() => {
                 return Ok(Self::Folder(decoded(rest).into()));
@@ -119,6 +121,9 @@ impl FromStr for Location {
             "http" | "https" => (Some(parse_endpoint(format!("{scheme}://{first}"))?), after),
             _ => return Err(FORMS.into()),
         };
+
+        // The parameters `endpoint` and `addressing` are allowed only if the URL has no endpoint of
+        // its own.
         let is_word = |it: &str| {
             !it.is_empty()
                 && it.bytes().all(|it| it.is_ascii_alphanumeric() || b"-._".contains(&it))
@@ -138,6 +143,7 @@ impl FromStr for Location {
                 _ => return Err(PARAMETERS.into()),
             }
         }
+
         let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
         if !is_word(bucket) {
             return Err(format!("the URL names no bucket: {FORMS}"));

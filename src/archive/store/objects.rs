@@ -57,10 +57,12 @@ impl Objects {
         }
     }
 
-    /// Reads what an object has of a range, however the store treats one that ends after the object.
-    /// Amazon shortens it. Others send the whole object, refuse, fail, or stop in mid-response.
+    /// Reads the part of a range that the object has, however the store treats a range that ends
+    /// after the object. Amazon shortens such a range. Other stores send the whole object, refuse,
+    /// fail, or stop in mid-response.
     async fn read_range(&self, path: &Path, range: Range<u64>) -> Result<Bytes, Failure> {
-        // Only a read of an object's beginning has to guess how much there is.
+        // If this store is known to break off long ranges, ask for the size first. Only a read of
+        // an object's beginning has to guess how much there is.
         if range.start == 0
             && self.breaks_off_long_ranges.load(Relaxed)
             && let Ok(size) = self.size_of(path).await
@@ -72,6 +74,8 @@ impl Objects {
             Err(failure) if failure.may_concern_range() => failure,
             read => return read,
         };
+
+        // After a 416, read the whole object and cut the range out of it.
         if matches!(failure, Failure::Refused { status: 416, .. }) {
             let whole = self.read(path, None).await?;
             let size = whole.len() as u64;

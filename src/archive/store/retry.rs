@@ -159,9 +159,11 @@ impl Retrying {
     }
 
     async fn read(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>> {
+        // Do not try an object again that has failed too often.
         if let Some((HOPELESS_READS.., why)) = self.history_of(name) {
             return Err(Error::Damaged(why));
         }
+
         let mut backoff = Backoff::new(self, name);
         let mut failures = 0;
         let mut first_failure = None;
@@ -174,6 +176,9 @@ impl Retrying {
                 Err(error @ Error::Unavailable(_)) => (false, error),
                 Err(error) => (!matches!(error, Error::Damaged(_)), self.attribute(error).await),
             };
+
+            // Give up on an object if the store refuses it, if it keeps failing, or if it has been
+            // unreadable before. An outage is retried until the timeout.
             match error {
                 Error::Damaged(why) => {
                     failures += 1;

@@ -60,12 +60,15 @@ impl Expected {
 
 impl Packer<'_, '_> {
     /// Stores the missing chunks, except for the blocks that describe large contents, which it
-    /// returns. These must come last, so that the attempt after a failure reads them again.
+    /// returns. The caller must store those last, so that the attempt after a failure reads them
+    /// again.
     pub(super) async fn add_missing(&mut self, visited: &Visited) -> Result<Vec<ChunkId>> {
         let mut expected = Expected::default();
         let mut blocks = Vec::new();
         let wanted = Vec::from_iter(visited.missing.iter().map(|place| visited.ids[*place]));
-        // After the loss of a pack, the blocks that describe its pieces need not be among the chunks.
+
+        // After the loss of a pack, the blocks that describe its pieces may not be among the
+        // missing chunks. Such pieces are then recognized by their size.
         let catalogue = &self.series.catalogue;
         let large = self.splicer.largest();
         let is_mending = catalogue.checksum.is_none() && !catalogue.points.is_empty();
@@ -75,7 +78,8 @@ impl Packer<'_, '_> {
                 && files_of_block(chunk).is_none()
                 && pieces_of_large_contents(chunk, 0).is_none()
         };
-        // While a content is being cut, this is the place at which it goes on.
+
+        // While a content is being cut into blobs, `next` is the position of its next piece.
         let mut next = None;
         let mut sent = 0;
         while sent < wanted.len() {
@@ -90,9 +94,14 @@ impl Packer<'_, '_> {
             for chunk in chunks {
                 let id = wanted[sent];
                 let place = visited.missing[sent];
+
+                // A gap in the missing chunks ends the content that is being cut.
                 if let Some(next) = next.take_if(|next| *next != place) {
                     self.end_before(&visited.ids[next..]).await?;
                 }
+
+                // Pieces of large contents go to the splicer, blocks that describe them are held
+                // back, and all other chunks are stored as they are.
                 let described = expected.ends_content(&chunk);
                 if let Some(is_last) = described.or_else(|| is_lost_piece(&chunk).then_some(false))
                 {
@@ -111,6 +120,7 @@ impl Packer<'_, '_> {
                 sent += 1;
             }
         }
+
         self.end_before(next.map_or(&[], |next| &visited.ids[next..])).await?;
         Ok(blocks)
     }

@@ -120,6 +120,7 @@ impl Archiver {
 
     async fn follow_and_lead(&self) -> Infallible {
         loop {
+            // Follow the archive until this server is elected.
             let elected = async {
                 loop {
                     match self.term().await {
@@ -133,6 +134,8 @@ impl Archiver {
                 term = elected => term,
                 never = self.follow() => match never {},
             };
+
+            // Lead until the server is deposed, which cancels any round in progress.
             let stopwatch = Stopwatch::start();
             let deposed = async {
                 while self.term().await == Some(term) {
@@ -145,6 +148,8 @@ impl Archiver {
                 () = deposed => {}
                 () = self.lead(term, &stopwatch) => {}
             }
+
+            // Clear the state that only a leader reports.
             self.progress.0.send_modify(|state| {
                 state.leads = None;
                 state.corrupted.clear();
@@ -197,7 +202,7 @@ impl Archiver {
         self.server.read_chunks(ids).await.map_err(unavailable)
     }
 
-    /// Makes a round in each interval, and whenever it is asked to, until the server is deposed.
+    /// Runs an archiving round once per interval, and on request, until the server is deposed.
     async fn lead(&self, term: u64, stopwatch: &Stopwatch) {
         let Plan { interval, .. } = self.plan.clone();
         let state = &self.progress.0;
@@ -209,6 +214,7 @@ impl Archiver {
             state.follower_error = None;
             state.current_at.get_or_insert_with(Instant::now);
         });
+
         let mut series = None;
         let mut retry = FIRST_RETRY;
         loop {
@@ -218,6 +224,8 @@ impl Archiver {
                 is_asked = state.asked > state.begun;
                 state.begun += 1;
             });
+
+            // Run the round. If it abandons the series, run another at once.
             let mut outcome = self.round(term, stopwatch, &mut series, is_asked).await;
             if series.as_ref().is_some_and(|it| it.is_abandoned) {
                 outcome = self.round(term, stopwatch, &mut series, is_asked).await;
@@ -226,7 +234,9 @@ impl Archiver {
             if error.is_some() && self.term().await != Some(term) {
                 return;
             }
-            // An export may make commands wait, so a store that fails must not cause more of them.
+
+            // Retry a failed round early, with backoff, unless it has exported the state machine.
+            // An export may make commands wait, so a failing store must not cause more of them.
             let has_exported = series.as_mut().is_some_and(|it| mem::take(&mut it.has_exported));
             let due = if error.is_some() && !has_exported {
                 Instant::now() + retry.min(interval)
@@ -234,6 +244,8 @@ impl Archiver {
                 began + interval
             };
             retry = if error.is_some() { retry.saturating_mul(2) } else { FIRST_RETRY };
+
+            // Report the outcome, and log it only if it has changed.
             match (&error, &state.borrow().status.error) {
                 (Some(new), old) if Some(new) != old.as_ref() => {
                     // Finding: archive_behind
@@ -251,6 +263,9 @@ impl Archiver {
                 state.status.sent_chunks = 0;
                 state.status.total_chunks = 0;
             });
+
+            // Compact and delete before the next round. Compaction stops halfway through the
+            // interval, or when a round is requested.
             if let Some(series) = &mut series {
                 let may_work =
                     || Instant::now() < began + interval / 2 && !self.progress.is_asked();

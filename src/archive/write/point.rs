@@ -73,6 +73,7 @@ impl Packer<'_, '_> {
         let state = archiver.server.summary().await.filter(|it| it.index >= index);
         let state = state.ok_or_else(|| unavailable(REBUILDING))?;
 
+        // No point is needed if the state is unchanged, or if the store has always been empty.
         if Some(state.checksum) == catalogue.checksum
             || state.items == 0 && catalogue.points.is_empty()
         {
@@ -82,12 +83,15 @@ impl Packer<'_, '_> {
             return Ok(());
         }
 
+        // Upload the chunks of the snapshot that the archive lacks.
         let snapshot = archiver.server.borrow_snapshot(state.index).await.map_err(unavailable)?;
         let point = self.begin(members);
         let (root, visited) = self.walk(&snapshot.chunks).await?;
         let mut last = self.add_missing(&visited).await?;
+
+        // Then store the blocks that were held back, and the chunks that are being repacked.
         last.extend(self.repack(root, |id| !is_blob(id)).await?);
-        // A reader needs all lists first.
+        // A reader needs all lists first, so they are stored together.
         last.sort_by_key(|id| !is_list(id));
         let mut sent = 0;
         while sent < last.len() {
@@ -100,6 +104,7 @@ impl Packer<'_, '_> {
                 sent += 1;
             }
         }
+
         let summary = snapshot.summary;
         drop(snapshot);
         self.finish(PointRecord { root: root.0, ..point }, &visited, summary).await
@@ -131,7 +136,7 @@ impl Packer<'_, '_> {
         names
     }
 
-    /// Takes a point of a program's own machine. Its chunks are the frames of a backup.
+    /// Takes a point of a custom state machine. Its chunks are the frames of a backup.
     async fn of_export(
         &mut self,
         index: Index,
@@ -141,6 +146,8 @@ impl Packer<'_, '_> {
         if self.series.exported >= Some(index) {
             return Ok(());
         }
+
+        // Split the export into frames, and pass them to the splicer.
         let mut pieces = export();
         let mut frames = FrameReader::default();
         let mut point = None;
@@ -162,14 +169,19 @@ impl Packer<'_, '_> {
                 self.add_cuts(ids.len() == 1).await?;
             }
         }
+
         self.add_cuts(true).await?;
         let backup = frames.finish().map_err(|why| {
             unavailable(format!("the state machine could not export its state: {why}"))
         })?;
+
+        // Add a point only if the state has changed. The checksum leaves out the first frame,
+        // because that differs at each index.
         let checksum = checksum::of(&list_of(&ids[1..])) ^ u64::from(backup.version);
         let index = Index(backup.index);
         if let Some(point) = point.filter(|_| Some(checksum) != self.series.catalogue.checksum) {
-            // Uploads end in any order, and the walk would take a blob that is under way for lost.
+            // Uploads finish in any order, and the walk would consider a blob lost if it were still
+            // in flight.
             self.wait_until_at_most(0).await?;
             let (root, visited) = self.walk(&ids).await?;
             self.repack(root, |_| false).await?;
@@ -225,8 +237,8 @@ impl Packer<'_, '_> {
         Ok((root, visited))
     }
 
-    /// Stores again what keeps sparse or small packs in use. Returns those chunks among that which
-    /// the caller has `at_hand`, and has to add. The others are fetched from their packs.
+    /// Stores the chunks again that keep sparse or small packs in use. Chunks that the caller has
+    /// `at_hand` are returned for it to add. The others are fetched from their packs.
     async fn repack(
         &mut self,
         root: ChunkId,
@@ -242,9 +254,12 @@ impl Packer<'_, '_> {
                     None => wanted.push(id),
                 }
             }
+
             if wanted.is_empty() {
                 continue;
             }
+
+            // Fetch the rest from the old pack. If a chunk cannot be read, the pack counts as lost.
             let chunks =
                 Chunks::open(&self.series.archiver.archive, &self.series.name, &[pack]).await?;
             let fetched = chunks.fetch(wanted.clone()).await?;
@@ -275,13 +290,17 @@ impl Packer<'_, '_> {
                  it",
             ));
         }
-        // A small file has no chunk of its own, and the chunk of an unfinished upload has no file.
+
+        // Ask the server which files are corrupted, because the chunks do not tell: a small file
+        // has no chunk of its own, and the chunk of an unfinished upload has no file.
         let lacking = self.corrupted_files().await;
         let is_complete = lacking.is_empty();
         if !self.corrupted.is_empty() && self.series.archiver.server.summary().await.is_none() {
             return Err(unavailable(REBUILDING));
         }
 
+        // Close the packs that the point does not use, and record the point. An incomplete point
+        // leaves the catalogue without a checksum, so that earlier points are not pruned.
         let StateSummary { index, items, bytes, checksum } = state;
         let series = &mut *self.series;
         for pack in series.inventory.unused_packs() {

@@ -57,11 +57,14 @@ impl Splicer {
         let mut spliced = Vec::new();
         let mut id = None;
         loop {
+            // Find the end of the next blob by content-defined chunking.
             let rest = &self.buffer[self.start..];
             if rest.len() < largest && !has_ended {
                 return None;
             }
             let length = FastCDC::new(rest, self.usual / 2, self.usual, largest).next()?.length;
+
+            // Assign the blob's bytes to the chunks that it overlaps, as slices.
             let mut start = 0;
             while start < length
                 && let Some((chunk, left)) = self.chunks.front_mut()
@@ -78,6 +81,8 @@ impl Splicer {
                 }
                 start = end;
             }
+
+            // Skip a blob that no chunk with an ID needs.
             self.start += length;
             if let Some(id) = id {
                 return Some(Cut {

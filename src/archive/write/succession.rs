@@ -31,8 +31,8 @@ pub(super) fn wait_for_catalogues(archiver: &Archiver) -> Duration {
     LONGEST_WAIT.min(archiver.plan.interval * WAITING_INTERVALS)
 }
 
-/// Returns the name of the series, and its latest catalogue unless it is new. The server has been
-/// the leader for `has_led`.
+/// Returns the name of the series, and its latest catalogue unless the series is new. `has_led` is
+/// how long this server has been the leader.
 pub(super) async fn find(
     archiver: &Archiver,
     term: u64,
@@ -47,12 +47,15 @@ pub(super) async fn find(
         trusts_any = true;
     }
     own.retain(|name, _| trusts_any || archive.is_series_of(name, &identity));
+
+    // Try to continue this cluster's series that has the latest catalogue of an earlier term.
     let lasts = own.iter().filter_map(|(name, listed)| Some((*listed.last()?, name)));
     let mut reason = RIVAL.to_owned();
     if let Some((known, name)) = lasts.filter(|(last, _)| *last < first).max() {
         let mut version = archive.latest(name, term - 1, known).await?;
         let mut is_claimed = false;
         loop {
+            // Wait a while for an unreadable catalogue, but give up the series if it is corrupted.
             let catalogue = match archive.catalogue_at(name, version).await {
                 Err(Error::Damaged(fault)) => {
                     if has_led < wait_for_catalogues(archiver)
@@ -68,13 +71,17 @@ pub(super) async fn find(
             if is_doubtful(archiver, first, name, &catalogue, &own).await? && !trusts_any {
                 break;
             }
+
+            // The catalogue is final only if it was found after the claim was stored.
             if is_on(Bug::CopyHidesPoint) {
                 is_claimed = true;
             }
             if std::mem::replace(&mut is_claimed, true) {
                 return Ok((name.clone(), Some(catalogue)));
             }
-            // If this cluster is a copy, the original confirms points until it sees the claim.
+
+            // Store a claim and search again. If this cluster is a clone, the original confirms
+            // points until it sees the claim.
             archive.bucket.put(&Version::claim(term).name_in(name), CLAIM.into()).await?;
             let before = version;
             version = archive.latest(name, term - 1, before).await?;
@@ -83,6 +90,8 @@ pub(super) async fn find(
             }
         }
     }
+
+    // Otherwise start a new series.
     if !own.is_empty() {
         // If this server still leads, a later catalogue is not its successor's.
         archiver.confirm(term).await?;

@@ -61,6 +61,9 @@ impl Series<'_> {
         if !is_due && !is_asked {
             return Ok(());
         }
+
+        // Check the packs that are open or needed. A listing may be out of date, so a pack counts
+        // as missing or truncated only after a direct request.
         let listed = self.list("packs").await?;
         let copied = self.list("metadata").await?;
         let archive = &self.archiver.archive;
@@ -84,6 +87,8 @@ impl Series<'_> {
         self.missing.clone_from(&lost);
         lost.append(&mut truncated);
         self.compaction.uncopied = uncopied;
+
+        // Add the packs that were reported as corrupted.
         let mut corrupted = BTreeSet::new();
         self.archiver.progress.0.send_modify(|it| corrupted.append(&mut it.corrupted));
         lost.extend(packs.keys().filter(|pack| {
@@ -92,6 +97,9 @@ impl Series<'_> {
                     .iter()
                     .any(|it| corrupted.contains(it))
         }));
+
+        // Have the next point upload the data of the lost packs again, unless they are closed
+        // already.
         lost.retain(|it| packs[it].end.is_none());
         if !lost.is_empty() {
             self.inventory.forget_references();
@@ -99,10 +107,13 @@ impl Series<'_> {
                 self.note_lost(pack);
             }
         }
-        // Unknown packs are left from failed uploads, unless a successor has written them.
+
+        // Schedule unknown packs for deletion. They are left over from failed uploads, unless a
+        // later leader has written them.
         for pack in listed.keys().chain(copied.keys()).filter(|it| it.term <= self.version.term) {
             self.catalogue.packs.entry(*pack).or_insert(Lifetime::OVER);
         }
+
         self.obsolete_series = self.find_obsolete_series().await?;
         self.report_trouble(None);
         if is_due {
@@ -195,6 +206,8 @@ impl Series<'_> {
                 first.name_in(&self.name)
             ),
         });
+
+        // The status has only one warning, so take the first of these that applies.
         let is_disputed = !self.is_retention_agreed && self.time_open() >= SETTLING_TIME;
         let obstacle = self.compaction.obstacle.as_ref();
         let warning = failure
@@ -209,6 +222,7 @@ impl Series<'_> {
                      longer need its restore points, delete it from the object store"
                 )
             }));
+
         self.archiver.progress.report(|status| {
             if let Some(new) = warning.as_ref().filter(|_| status.warning.is_none()) {
                 // Finding: archive_warning
@@ -218,13 +232,16 @@ impl Series<'_> {
         });
     }
 
-    /// Returns the first failure that deserves a warning.
+    /// Deletes the packs that have been unneeded for the grace period. Returns the first failure
+    /// that deserves a warning.
     async fn delete_packs(&mut self) -> Option<Error> {
         let now = self.elapsed();
         let mut grace = self.archiver.plan.grace.as_millis();
         if is_on(Bug::RetentionOvertakesRestore) {
             grace = 0;
         }
+
+        // The grace period of a closed pack begins when a confirmed catalogue no longer needs it.
         let Catalogue { points, packs, .. } = &mut self.catalogue;
         let mut due = Vec::new();
         for (pack, life) in packs.iter_mut().filter(|(_, life)| life.end.is_some()) {
@@ -236,6 +253,9 @@ impl Series<'_> {
                 due.push(*pack);
             }
         }
+
+        // The catalogue forgets a pack only after both of its objects are deleted, so a failed
+        // deletion is retried.
         let bucket = &self.archiver.archive.bucket;
         let name = &self.name;
         let delete = |pack: PackId| async move {

@@ -101,7 +101,8 @@ impl S3 {
     ) -> Result<Self> {
         let S3Location { bucket, prefix, addressing, .. } = location;
         let get = |name| credentials.get(name);
-        // Without these two, `object_store` would ask a metadata service.
+
+        // Require both of these, because `object_store` would otherwise ask a metadata service.
         let both = get("AWS_ACCESS_KEY_ID").zip(get("AWS_SECRET_ACCESS_KEY"));
         let (id, secret) = both.ok_or_else(|| invalid(NO_CREDENTIALS))?;
         let region = location.region.as_deref().or(get("AWS_REGION")).or(get("AWS_DEFAULT_REGION"));
@@ -111,6 +112,8 @@ impl S3 {
         if !in_headers.bytes().all(|it| it.is_ascii_graphic()) {
             return Err(invalid("the credentials must have only visible ASCII characters"));
         }
+
+        // Configure `object_store` to use our transport, and to leave retries to the caller.
         let endpoint = endpoint_of(location, credentials, region)?;
         let exchange = reach(endpoint.clone())?;
         let verifies_crc = Arc::<AtomicBool>::default();
@@ -126,6 +129,8 @@ impl S3 {
             .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() })
             .with_http_connector(Transport { exchange, verifies_crc: verifies_crc.clone() });
         let signed = token.into_iter().fold(builder, AmazonS3Builder::with_token);
+
+        // Build one client for each `Protection`, in the order of its variants.
         let client = |builder: AmazonS3Builder, prefix: &str| -> Result<Objects> {
             let store = builder.build().map_err(invalid)?;
             Ok(Objects::new(store, Path::parse(prefix).map_err(invalid)?))
@@ -140,6 +145,7 @@ impl S3 {
         let host_as_bucket = (*addressing == Addressing::Unknown).then(|| {
             client(signed.with_virtual_hosted_style_request(true), &format!("{bucket}/{prefix}"))
         });
+
         Ok(Self {
             what: format!("the bucket `{bucket}` at {endpoint}"),
             clients,

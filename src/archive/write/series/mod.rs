@@ -76,7 +76,8 @@ pub(super) struct Series<'a> {
 }
 
 impl<'a> Series<'a> {
-    /// Reads the latest catalogue.
+    /// Opens the series that the leader of `term` continues or starts, and reads its latest
+    /// catalogue.
     pub(super) async fn open(
         archiver: &'a Archiver,
         term: u64,
@@ -87,6 +88,7 @@ impl<'a> Series<'a> {
         if is_on(Bug::PackNamesRepeat) {
             next_pack = PackId::default();
         }
+
         let machine = archiver.machine.as_ref().map(|it| it.0.clone());
         let catalogue = Catalogue { machine, ..latest.unwrap_or_default() };
         let series = Self {
@@ -159,12 +161,13 @@ impl<'a> Series<'a> {
         self.stopwatch.elapsed() - self.opened.0
     }
 
-    /// Makes sure that the store has the last catalogue, which an idle cluster would not notice.
-    /// Unless the check `is_thorough`, it reads only the salt.
+    /// Makes sure that the store still has the last catalogue, whose loss an idle cluster would not
+    /// notice otherwise. Unless `is_thorough` is set, this reads only the catalogue's salt.
     pub(super) async fn resume(&mut self, is_thorough: bool) -> Result {
         let Some(sealed) = self.sealed.clone().filter(|_| self.is_stored) else {
             return self.publish().await;
         };
+
         let archive = &self.archiver.archive;
         let name = self.version.name_in(&self.name);
         let (range, expected) =
@@ -174,6 +177,9 @@ impl<'a> Series<'a> {
             Ok(_) | Err(Error::Damaged(_)) => {}
             Err(error) => return Err(error),
         }
+
+        // The object does not match. It may be missing, be corrupted, or have been written by a
+        // rival.
         let is_corrupted = match archive.catalogue(&name).await {
             // Only the first read has failed.
             Ok(Some(_)) if self.is_stored_as(&name, &sealed).await? => return Ok(()),
@@ -182,6 +188,8 @@ impl<'a> Series<'a> {
             Err(Error::Damaged(_)) => true,
             Err(error) => return Err(error),
         };
+
+        // Store it again, and make a survey due, because other objects may be lost, too.
         self.is_stored = false;
         self.is_dirty = true;
         self.surveyed = None;
@@ -254,8 +262,13 @@ impl<'a> Series<'a> {
         if !self.is_dirty {
             return Ok(());
         }
+
+        // Finish storing the previous catalogue first, because its name cannot be skipped.
         self.store().await?;
         self.catalogue.elapsed = self.elapsed();
+
+        // Store the new catalogue under consecutive numbers, so that the loss of one object loses
+        // no point. A name that is already taken means that a rival writes to this series.
         let archive = &self.archiver.archive;
         for _ in 0..COPIES {
             let next = Version { sequence: self.version.sequence + 1, ..self.version };
@@ -274,6 +287,9 @@ impl<'a> Series<'a> {
             self.is_stored = false;
             self.store().await?;
         }
+
+        // List before confirming. If this server still leads afterwards, a later catalogue or claim
+        // in the listing is a rival's, not its successor's.
         let listed = archive.bucket.list(&format!("catalogues/{}", self.name)).await?;
         self.archiver.confirm(self.version.term).await?;
         self.listed = listed.keys().filter_map(|it| Version::parse(it)).collect();

@@ -1,5 +1,5 @@
-//! The leader reads back what it has written, by the code that a restore uses. An object store may
-//! accept objects that it cannot or will not return, and such an archive must not look healthy.
+//! The leader reads back what it has written, with the code that a restore uses. An object store
+//! may accept objects that it cannot or will not return, and such an archive must not look healthy.
 //!
 //! After each restore point, the leader looks for its catalogue, and reads its root. A
 //! *thorough* read-back also finds the latest catalogue as a restore does, and reads samples of the
@@ -73,11 +73,15 @@ impl Series<'_> {
         let passed = self.read_backs.passed.take();
         let is_new = passed != Some(point.number);
         let catalogue = self.version.name_in(&self.name);
+
+        // Be thorough also on the first read-back, after a failure, and if a new catalogue is
+        // missing.
         let is_thorough = is_thorough
             || passed.is_none()
             || is_new && !self.archiver.archive.has(&catalogue).await?;
 
-        // Choose the samples. A fault must not be forgotten because the next sample lies elsewhere.
+        // Choose the samples. Those that have failed before are read again, so that a fault is not
+        // forgotten just because the next sample lies elsewhere.
         let mut required = Vec::new();
         if is_thorough {
             self.find_as_a_restore_does(&point).await?;
@@ -90,7 +94,8 @@ impl Series<'_> {
             required.extend(self.inventory.pack_of(&root).map(|it| (it, Selection::Chunk(root))));
         }
 
-        // Read them.
+        // Read the samples. A thorough read-back has rechecked all known faults, so its result
+        // replaces them.
         let mut faults = BTreeMap::new();
         for (pack, selection) in required {
             self.read_sample(pack, selection, &point, &mut faults).await?;
