@@ -247,7 +247,7 @@ impl Requester {
     }
 
     /// Asks one server after the other, until one answers or the timeout expires. `permit` is for a
-    /// chunk of an upload, whose timeout begins anew whenever a chunk before it is confirmed.
+    /// chunk of an upload, whose timeout restarts whenever an earlier chunk is confirmed.
     pub(crate) async fn call<'a>(
         &'a self,
         request: Request,
@@ -260,12 +260,16 @@ impl Requester {
         let began = Instant::now();
         let length = attempts.timeout.unwrap_or(self.timeout.get());
         let mut timeout = Timeout { from: began, length };
-        // Refusals that say more than the last answer, which may only name the leader.
+
+        // Remember informative errors to report instead of the last one, which may only name the
+        // leader.
         let mut full = None;
         let mut last_refusal = None;
         let mut mismatch = None;
         let mut known = None;
         let answered = loop {
+            // Make one attempt. Prefer a leader that has become known since the previous attempt,
+            // and skip a server that runs a different state machine.
             let before = std::mem::replace(&mut known, self.known_leader());
             let target = self.target(pinned.or(known.filter(|_| known != before)));
             let attempt = Attempt { target, known, attempts, permit: permit.as_ref() };
@@ -274,10 +278,15 @@ impl Requester {
                 Some(_) => Err(CallError::Unreachable),
                 None => self.call_server(attempt, &request, &mut timeout).await,
             };
-            // The permit ends here, so that other chunks need not wait while this one pauses.
+
+            // The permit is released here, so that other chunks need not wait while this one backs
+            // off.
             if let Some(permit) = permit.filter(|_| answer.is_ok()) {
                 permit.confirm();
             }
+
+            // Determine which server to ask next, and which error to report if this attempt is the
+            // last.
             let mut leader = None;
             let mut next = None;
             let reason = match answer {
@@ -296,7 +305,8 @@ impl Requester {
                     if leader.is_none() {
                         last_refusal = Some(refused);
                     }
-                    // Another server could only name the leader, and may be one that is gone.
+                    // Retry the leader if one is known: another server could only redirect to it,
+                    // and may itself be down.
                     next = leader.or(known);
                     full.unwrap_or(refused)
                 }
@@ -318,6 +328,8 @@ impl Requester {
                 }
             };
             self.target.set(next.or_else(|| self.next_server(target)));
+
+            // Give up if retrying is pointless or not allowed, or if the time is up.
             if let Some(hopeless) = self.no_quorum(pinned) {
                 break Err(hopeless);
             }
@@ -329,6 +341,9 @@ impl Requester {
             if last || timeout.has_expired() || is_refused && began.elapsed() >= retry_timeout {
                 break Err(reason);
             }
+
+            // Back off for a random time, or until a new leader is known. A chunk then needs a new
+            // permit.
             let nanoseconds = self.rng.borrow_mut().next_u64() % MAX_RETRY_DELAY.as_nanos() as u64;
             tokio::select! {
                 biased;
@@ -343,25 +358,31 @@ impl Requester {
                 break Err(reason);
             }
         };
+
         Outcome { answered, maybe_applied }
     }
 
-    /// Asks one server. If it does not answer in time, it may still have taken the request.
+    /// Asks one server. If the server does not answer in time, it may still have accepted the
+    /// request.
     async fn call_server(
         &self,
         Attempt { target, known, attempts, permit }: Attempt<'_>,
         request: &Request,
         timeout: &mut Timeout,
     ) -> Result<Response, CallError> {
+        // Simulate a network that duplicates requests, if that is enabled.
         if self.duplicates_requests.get() && self.rng.borrow_mut().next_u64().is_multiple_of(8) {
             let (reply, _) = oneshot::channel();
             self.transport.call(target, Call { request: request.clone(), reply: reply.into() });
         }
+
         let (reply, mut answer) = oneshot::channel();
         self.transport.call(target, Call { request: request.clone(), reply: reply.into() });
         if let (true, Request::Read(query, _)) = (attempts.probes, request) {
             return self.await_query(target, known, attempts, query, answer, timeout).await;
         }
+
+        // Wait for the answer, until a time limit expires or another server becomes the leader.
         let length = if attempts.at_most_once { timeout.length } else { attempts.per_server };
         let mut attempt = Timeout { from: Instant::now(), length };
         loop {
@@ -369,11 +390,14 @@ impl Requester {
                 biased;
                 answer = &mut answer => return answer.unwrap_or(Err(CallError::Unknown)),
                 () = sleep_until(attempt.end().min(timeout.end())) => {}
-                // A machine that has vanished closes no connection.
+                // A host that has vanished closes no connection, so watch for a new leader too.
                 () = self.leader_other_than([known, Some(target)]), if attempts.pinned.is_none() => {
                     break;
                 }
             }
+
+            // Progress of the upload renews both time limits. The attempt also continues while the
+            // target leads or its link is busy, because a retry would only queue behind it.
             let advanced = permit.and_then(Permit::advanced_at);
             timeout.restart(advanced);
             attempt.restart(advanced);
@@ -384,6 +408,9 @@ impl Requester {
                 return Err(CallError::Unknown);
             }
         }
+
+        // Another server leads now. The old leader may still refuse the write, which is better than
+        // an unknown outcome.
         if attempts.at_most_once
             && let Ok(Ok(answer)) = timeout_at(Instant::now() + LAST_ANSWER_TIME, answer).await
         {

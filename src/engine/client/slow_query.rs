@@ -35,6 +35,7 @@ impl Requester {
         let mut is_deposed = false;
         let mut is_probe_due = false;
         loop {
+            // Each iteration either waits or sends a probe, and the two alternate.
             let now = Instant::now();
             let end = attempt.end().min(timeout.end());
             let follows_leader = attempts.pinned.is_none() && !is_running && !is_deposed;
@@ -46,6 +47,7 @@ impl Requester {
                 let end = if is_deposed && !is_running { now + LAST_ANSWER_TIME } else { end };
                 Some(Box::pin(self.probe(target, query, end)).await)
             };
+
             let progress = tokio::select! {
                 biased;
                 answer = &mut answer => {
@@ -61,11 +63,14 @@ impl Requester {
                     None
                 }
             };
+
             is_probe_due = progress.is_none();
             if timeout.has_expired() {
                 return Err(CallError::Unknown);
             }
             let Some(progress) = progress else { continue };
+
+            // A server that runs the query gets more time. Any sign of progress renews the attempt.
             if progress == Progress::Running {
                 is_running = true;
                 attempt.length = attempt.length.max(TIMEOUT_WHILE_RUNNING);
@@ -76,6 +81,9 @@ impl Requester {
             {
                 attempt.restart(Some(Instant::now()));
             }
+
+            // After a change of leader, stay with the old one only if it is already running the
+            // query.
             if attempt.has_expired() || is_deposed && !is_running {
                 return Err(CallError::Unknown);
             }

@@ -187,23 +187,32 @@ impl Permit<'_> {
         let state = &mut *lock(&self.window.state);
         let took = now - self.sent;
         state.latest = Some((self.sent, now));
+
+        // The first measurement must come from a chunk that was sent alone.
         if state.alone.is_none() && self.in_flight > self.bytes {
             return;
         }
+
+        // `scale` is the ratio of the acceptable response time to the measured one.
         let alone = state.measure(self.in_flight, took);
         let is_narrow = state.bytes < CHUNK_BYTES && state.round_trip < Some(NARROW_QUEUEING / 2);
         let most = if is_narrow { NARROW_QUEUEING } else { QUEUEING.1 };
         let scale = (alone + (QUEUEING.0 + alone).min(most)).div_duration_f64(took);
-        // If even the smallest window takes too long, the way may have become longer.
+        // If even the smallest window takes too long, the link's latency may have grown, so measure
+        // it again.
         if scale < 1.0 && state.bytes == MIN_BYTES && self.in_flight <= MIN_BYTES.max(self.bytes) {
             state.alone = None;
         }
-        // In one round trip, the whole window is scaled. It doubles at most, because a link may let
-        // a first burst pass at any speed, and not at all while the source is the limit.
+
+        // Each chunk scales its own share, so one round trip scales the whole window. The window
+        // doubles at most, because a link may let a first burst pass at any speed. It does not grow
+        // while the source is the bottleneck.
         let is_used = 2 * self.in_flight >= state.bytes;
         let scaled = (self.bytes as f64 * scale.min(if is_used { 2.0 } else { 1.0 })) as usize;
         state.bytes = (state.bytes + scaled).saturating_sub(self.bytes).clamp(MIN_BYTES, MAX_BYTES);
-        // A quarter of the window that is to come, so that each hop has something to do.
+
+        // A chunk is a quarter of the expected window, so that every hop has something to do. Only
+        // a link that has been fast for a whole window of the maximum size gets large chunks.
         let quarter = (state.bytes as f64 * scale.max(1.0) / 4.0) as usize;
         let is_prompt = took <= FAST.0 + FAST.1.mul_f64(self.in_flight as f64 / MAX_BYTES as f64);
         state.prompt_bytes =

@@ -35,8 +35,8 @@ pub(super) struct Sweeper {
 }
 
 impl Sweeper {
-    /// Takes a step if it is time, and returns the entry that deletes what it has found. If that
-    /// entry is lost, the next sweep finds the same again.
+    /// Takes one step of the sweep if it is due, and returns an entry that deletes what the step
+    /// has found. If that entry is lost, the next sweep finds the same data again.
     pub(super) fn step(
         &mut self,
         store: &FileStore,
@@ -50,16 +50,22 @@ impl Sweeper {
         }
         self.next_step = now + IDLE_INTERVAL;
         let date = date?;
+
+        // Start a sweep when the term, the rules or the hour have changed.
         let occasion = (term, store.rules_checksum(), date.seconds().div_euclid(HOUR));
-        // A sweep is never begun anew, or frequent changes would keep it from the last buckets.
+        // A running sweep is never restarted, or frequent changes would keep it from reaching the
+        // last buckets.
         if self.rest.is_none() && self.occasion.replace(occasion) != Some(occasion) {
             self.rest = Some(Sweep::Uploads(None));
         }
         let sweep = self.rest.take()?;
+
         let things = match &sweep {
             Sweep::Uploads(_) => "unfinished uploads".to_owned(),
             Sweep::Files { bucket, .. } => format!("files of the bucket `{bucket}`"),
         };
+
+        // Delete only what has expired by the former clocks too, and count the rest as postponed.
         let mut confirms = |lifetimes: &[Range<Timestamp>]| {
             let reason = history.and_then(|history| reason_to_wait(history, lifetimes, date));
             self.postponed.add(reason.unwrap_or_default());
@@ -69,6 +75,7 @@ impl Sweeper {
         if let Some(history) = history.filter(|_| rest.is_none()) {
             report(history, std::mem::take(&mut self.postponed));
         }
+
         if !due.is_empty() {
             log::info!(count = due.len(); "expiry rules delete {things}");
         }

@@ -70,8 +70,9 @@ impl Tally {
 }
 
 impl Evidence {
-    /// Looks at a storage, as it would be with the `new` entries after that index.
+    /// Classifies a storage, as it would be with the `new` entries appended after the given index.
     pub(crate) fn of(storage: &dyn Storage, new: Option<(Index, &Entries)>) -> Self {
+        // The first chunk of a snapshot settles the question, if it can be read.
         let mut read = Index(0);
         if let Some(snapshot) = storage.snapshot() {
             read = snapshot.meta.last_included.index;
@@ -81,11 +82,13 @@ impl Evidence {
                 Some(Some(chunk)) if begins_snapshot(&chunk) => {
                     return Self::Of(MachineName::FILES);
                 }
-                // It is damaged, and the server will get it from another.
+                // The chunk is corrupted, and the server will fetch it from a peer.
                 Some(None) => {}
                 _ => return Self::Of(MachineName::UNNAMED),
             }
         }
+
+        // Otherwise, count the commands in the log, until one proves that this is the file store.
         let has_snapshot = read > Index(0);
         let mut tally = Tally::default();
         let last = new.map_or(Index(u64::MAX), |(after, _)| after);
@@ -100,6 +103,7 @@ impl Evidence {
         if let Some((after, entries)) = new {
             tally.add(after, entries);
         }
+
         match tally {
             Tally { has_request: true, .. } => Self::Of(MachineName::FILES),
             Tally { valid, invalid, .. } if invalid > valid => Self::Of(MachineName::UNNAMED),
@@ -147,16 +151,19 @@ pub(crate) fn name_of(machine: &dyn StateMachine) -> Result<Option<MachineName>,
     }))
 }
 
-/// Makes sure that a disk is that of the machine that `runs`, and gives it its name if it has none.
+/// Checks that a disk belongs to the state machine that `runs`, and records that name on the disk
+/// if it has none.
 ///
 /// # Errors
-/// If it is another machine's, or if a named machine cannot know that it is not.
+/// If the disk belongs to another state machine, or if a named state machine cannot rule that out.
 pub fn claim_disk(storage: &dyn Storage, runs: MachineName) -> Result<(), MachineMismatch> {
     let Some(label) = storage.label() else { return Ok(()) };
     let path = label.path();
     if let Some(found) = label.machine() {
         return MachineMismatch::compare(path, found, runs);
     }
+
+    // The disk records no name, so judge it by its contents, as in the module's table.
     match Evidence::of(storage, None) {
         Evidence::Empty => {}
         Evidence::Of(MachineName::FILES) if runs == MachineName::FILES => {}
@@ -182,6 +189,7 @@ pub fn claim_disk(storage: &dyn Storage, runs: MachineName) -> Result<(), Machin
         Evidence::Of(found) => return Err(MachineMismatch::of_contents(path, Some(found), runs)),
         Evidence::Unclear => return Err(MachineMismatch::of_contents(path, None, runs)),
     }
+
     match label.record(runs) {
         // A server with a full disk must start, so that files can be deleted.
         Err(why) if runs.is_reserved() => {

@@ -78,13 +78,16 @@ impl Upkeep for FileUpkeep {
         answer: &Bytes,
     ) {
         self.applied_term = entry.term;
-        // An entry of a later term may have replaced the end of that log.
+
+        // Detect when the log with which the server started has been applied. An entry of a later
+        // term may have replaced the end of that log.
         if let Some(last) = self.shared.unapplied_start()
             && (index >= last.index || entry.term > last.term)
         {
             self.shared.set_unapplied_start(None);
             self.recall_logged_clock(machine, index);
         }
+
         let (Payload::Command(command), Some(store)) = (&entry.payload, machine.file_store())
         else {
             return;
@@ -94,6 +97,8 @@ impl Upkeep for FileUpkeep {
             self.recorder.report_lock(&LockFact::Applied { index, events });
             self.recorder.report_command(index, command, answer, store);
         }
+
+        // Keep the countdown of the locks in step with the store.
         for (token, lock) in store.touched_locks() {
             self.countdown.note(token, lock, self.server.local_time());
         }

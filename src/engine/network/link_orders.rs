@@ -12,8 +12,8 @@ use crate::messages::order::{
 };
 
 impl Network {
-    /// Carries out an order about links, as far as these `senders` are concerned: the rule of a
-    /// link applies where messages are sent. `resolve` returns the servers that are meant.
+    /// Carries out an order about links, but only for the links from `senders`, because a link's
+    /// rule applies where messages are sent. `resolve` turns a selection into server IDs.
     ///
     /// # Errors
     /// If the order is invalid, or a selection of servers cannot be resolved. Nothing was changed.
@@ -23,10 +23,12 @@ impl Network {
         senders: &[ServerId],
         resolve: impl Fn(&Servers) -> Result<Vec<ServerId>, E>,
     ) -> Result<(), E> {
+        // `change` updates the rule of every link from one selection of servers to another.
         let change = |from: &Servers, to: &Servers, changed: &dyn Fn(LinkRule) -> LinkRule| {
             let from = resolve(from)?;
             let to = resolve(to)?;
-            // A single server has no links, and then there is nothing to do.
+            // A link from a server to itself is an error, except in a cluster of one server, which
+            // has no links at all.
             if let [one] = from[..]
                 && from == to
                 && resolve(&Servers::All)?.len() > 1
@@ -40,12 +42,15 @@ impl Network {
             }
             Ok::<(), E>(())
         };
+
         match order {
             Order::Heal => {
                 self.heal();
                 self.end_interventions(LinkSet::ALL)?;
             }
             Order::Partition(groups) => {
+                // A partition also restores the links within each side. Servers that no group names
+                // form one more side.
                 let groups = groups.iter().map(&resolve).collect::<Result<Vec<_>, E>>()?;
                 let sides = sides(&groups).map_err(OrderError::NamedTwice)?;
                 let mut servers: BTreeSet<ServerId> = resolve(&Servers::All)?.into_iter().collect();

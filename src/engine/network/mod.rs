@@ -609,12 +609,13 @@ impl Inner {
         }
     }
 
-    /// Sends something over a link, subject to its rule.
+    /// Sends a message over a link, whose rule may drop, duplicate, delay or reorder it.
     fn send_over_link(&mut self, from: ServerId, to: ServerId, message: PeerMessage) {
         let Some(endpoint) = self.endpoints.get(&to) else { return };
         let latency = endpoint.latency + self.latency;
         let rule = self.rules.get(&(from, to)).copied().unwrap_or_default();
         let rng = &mut self.rng;
+
         match rule.sample(&mut || rand::Rng::next_u64(rng)) {
             LinkOutcome::Dropped(why) => {
                 if rule.cut {
@@ -631,6 +632,9 @@ impl Inner {
                     let copy = Envelope::Peer(from, message.clone());
                     self.schedule(now + copy_delay + latency, to, copy);
                 }
+
+                // Unless the message is reordered, it must not overtake earlier ones on the same
+                // link.
                 self.traffic.overtaken += u64::from(reordered);
                 let latest = self.arrivals.entry((from, to)).or_default();
                 let mut due = now + delay + latency;
@@ -638,6 +642,7 @@ impl Inner {
                     due = due.max(*latest);
                     *latest = due;
                 }
+
                 if !self.traps.is_empty() {
                     return self.pass_traps(Caught { from, to, message, due });
                 }
@@ -701,9 +706,10 @@ impl Inner {
         self.in_flight = std::mem::take(&mut self.in_flight).into_iter().map(soon).collect();
     }
 
-    /// Delivers something to a server, or holds it while the server is paused.
+    /// Delivers a message or a call to a server, or holds it while the server is paused.
     fn deliver(&mut self, to: ServerId, envelope: Envelope) {
         let Some(endpoint) = self.endpoints.get_mut(&to) else { return };
+        // A server that does not run here is either in another process or down.
         let Some(running) = &endpoint.running else {
             return match (&self.transport, envelope) {
                 (Some((home, transport)), Envelope::Peer(_, message)) if *home != to => {
@@ -718,6 +724,7 @@ impl Inner {
                 (_, envelope) => self.trace_loss(to, &envelope, "the server is down"),
             };
         };
+
         if running.shared().is_paused() {
             if endpoint.held.len() < MAX_HELD {
                 endpoint.held.push_back(envelope);
@@ -726,6 +733,7 @@ impl Inner {
             }
             return self.reject(to, envelope, "the paused server's buffer is full");
         }
+
         match (envelope, running) {
             (Envelope::Call(call), AnyServer::Own(server)) => server.call_queue.push([call]),
             (Envelope::Peer(from, PeerMessage::Audit(audit)), AnyServer::Own(server)) => {

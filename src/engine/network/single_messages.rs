@@ -97,7 +97,7 @@ impl Network {
         latency.into_iter().chain(self.rates()).chain(traps).collect()
     }
 
-    /// Carries out an order about messages. Returns those in flight that it applied to.
+    /// Carries out an order about messages. Returns the messages in flight that it applied to.
     pub(crate) fn intercept(
         &self,
         action: MessageAction,
@@ -106,6 +106,9 @@ impl Network {
         let servers = self.servers();
         let inner = &mut *self.0.borrow_mut();
         inner.advance_pipes();
+
+        // Select the messages in flight that the order applies to. An order that also applies to
+        // future messages sets a trap for them.
         let mut found = inner.find_all();
         let applies = |it: &InFlight, filter: &MessageFilter| {
             let changes = match action {
@@ -141,6 +144,7 @@ impl Network {
                 }
             }
         }
+
         for (message, place) in &found {
             inner.act_on(message, *place, action);
         }
@@ -190,6 +194,8 @@ impl Inner {
         if action == MessageAction::Release && !held {
             return;
         }
+
+        // Take the message out of whichever queue holds it.
         let caught = match place {
             Place::Withheld(key) => self.withheld.remove(&key),
             Place::Link(key) => match self.in_flight.remove(&key) {
@@ -206,11 +212,14 @@ impl Inner {
             }
         };
         let Some(caught) = caught else { return };
+
+        // Duplication sends on both the original and the copy, or holds both if the original was
+        // held.
         if action == MessageAction::Duplicate {
             let stays = if held { MessageAction::Hold } else { MessageAction::Release };
             let copy = self.copy(&caught);
             match place {
-                // It keeps its turn among the messages that arrive at the same time.
+                // The original keeps its place among the messages that arrive at the same time.
                 Place::Link(key) => {
                     self.in_flight.insert(key, (to, Envelope::Peer(from, caught.message)));
                 }
@@ -218,6 +227,7 @@ impl Inner {
             }
             return self.dispose(copy, stays);
         }
+
         self.dispose(caught, action);
     }
 

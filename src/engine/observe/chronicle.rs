@@ -136,6 +136,8 @@ impl Chronicle {
                 if first > log.last() {
                     return log.append(terms);
                 }
+
+                // The new entries replace a suffix of the log, which is recorded as overwritten.
                 let mut log = log.up_to(first.previous());
                 log.append(terms);
                 self.replace(server, log);

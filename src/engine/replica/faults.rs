@@ -40,7 +40,7 @@ pub enum DisturbError {
 }
 
 impl Replica {
-    /// Carries out what an order says about this server and the links from it.
+    /// Carries out the part of an order that concerns this server and the links from it.
     ///
     /// # Errors
     /// If the order does not apply here, or cannot be carried out.
@@ -56,7 +56,7 @@ impl Replica {
             | Order::HealLinks { .. } => {
                 self.network.change_links(order, &[self.id()], |servers| self.meant(servers))?;
             }
-            // Every server delays what it sends to a slow one.
+            // A server is slowed down by its peers, which delay what they send to it.
             Order::Speed { servers, latency } => {
                 for id in self.meant(servers)? {
                     self.network.add_remote(id);
@@ -88,6 +88,7 @@ impl Replica {
             }
             _ => return Err(DisturbError::NotSupported),
         }
+
         self.recorder.record(EventKind::OrderIssued(order.clone()));
         Ok(())
     }

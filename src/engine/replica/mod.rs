@@ -229,15 +229,16 @@ impl Replica {
     }
 
     /// Ends the server when it no longer leads and its disk has synced everything, but after
-    /// `timeout` at the latest. From then on, nothing of it uses its disk. Its connections end when
-    /// they are [closed](jangada_net::Peers::close).
+    /// `timeout` at the latest. From then on, the server no longer uses its disk. Its connections
+    /// end when they are [closed](jangada_net::Peers::close).
     ///
-    /// A state machine on disk has what is left of the `timeout` for its last commit. If it blocks
-    /// for longer, its thread closes it later.
+    /// An on-disk state machine has the rest of the `timeout` for its last commit. If the commit
+    /// takes longer, the state machine's thread closes it later.
     pub async fn end(&self, timeout: Duration) {
         let began = tokio::time::Instant::now();
         let in_order = async {
-            // It may lead again since it stepped down: others hand over to the highest priority.
+            // The server may lead again even if it has stepped down before, because other leaders
+            // transfer leadership to the highest priority.
             self.step_down(timeout / 2).await;
             while let Some(seen) = self.handle.observe().await
                 && seen.raft.durable_index < seen.raft.last_log.index
@@ -245,19 +246,23 @@ impl Replica {
                 self.clock.sleep(POLL_INTERVAL).await;
             }
         };
-        // What has not been synced by then was never acknowledged.
+        // Entries that are not synced when the timeout expires were never acknowledged.
         let _ = tokio::time::timeout(timeout, in_order).await;
+
+        // Stop both actors, and wait until they are gone.
         let id = self.handle.0.id;
         let RunningServer { address, machine, .. } = &self.running;
         if self.network.detach(id).is_some() {
             address.do_send(End);
-            // The server does this itself, unless it died of a panic.
+            // The server stops its state machine itself, unless it has died of a panic.
             machine.do_send(End);
             self.recorder.record(EventKind::Ended { server: id, orderly: true });
         }
         while address.connected() || machine.connected() {
             tokio::task::yield_now().await;
         }
+
+        // Close an on-disk state machine, or wait for its thread to do so.
         let home = self.running.shared.machine_home();
         if let Some(MachineHome::Inline(home)) = home {
             home.close(true);
@@ -286,12 +291,16 @@ pub impl Replica {
         if !has_local_set() {
             return Err(StartError::NoLocalSet);
         }
+
+        // Refuse a disk that belongs to another state machine, before anything is started.
         let machine = (options.machine)();
         let name = name_of(&*machine)?;
         match name {
             Some(name) => claim_disk(&*options.storage, name)?,
             None => check_disk_is_unnamed(&*options.storage)?,
         }
+
+        // Start the actors, on a network that has only this server until it is connected.
         install_panic_hook();
         let clock = Clock::start();
         let timing = Cell::new(raft.timing);
@@ -319,6 +328,8 @@ pub impl Replica {
             black_box: options.black_box,
         });
         network.attach(id, AnyServer::Own(running.clone()));
+
+        // Build the handle through which other threads reach the server.
         let handle = ReplicaHandle(Arc::new(Shared {
             id,
             seed,
@@ -334,8 +345,8 @@ pub impl Replica {
             transport: OnceLock::new(),
             leader: watch::Sender::new(None),
             members: Mutex::default(),
-            // Numbers depend on the seed, so that a late answer to an earlier incarnation matches
-            // no new call.
+            // Call numbers depend on the seed, so that a late answer to an earlier incarnation
+            // matches no new call.
             pending_calls: PendingCalls::new(seed >> 1),
             clients: AtomicU64::new(0),
             upload_window: UploadWindow::default(),

@@ -218,14 +218,16 @@ impl ClockHistory {
         let end = lifetime.end.seconds();
         let length = end - start;
 
-        // The oldest of the recent clocks always counts, because a client may have given the date.
-        // Another one counts only if it can have given the date. So a host that boots in 1970
-        // delays only the files from 1970.
+        // The oldest of the recent clocks always counts, because a client may have supplied the
+        // start date. Any other clock counts only if it could have produced that date. So a host
+        // that boots in 1970 delays only the files from 1970.
         let recent = history.clocks.iter().filter(|clock| now - clock.last_seen <= length);
         let oldest = recent.clone().map(|clock| clock.rank).min()?;
         let counting = recent
             .filter(|clock| clock.rank == oldest || start <= now + clock.highest_offset + DAY);
 
+        // Wait for each of these clocks until it reaches the end of the lifetime, or is no longer
+        // recent.
         let mut reason = None;
         for clock in counting {
             let date = now + clock.offset - TOLERANCE;

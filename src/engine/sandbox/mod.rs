@@ -61,8 +61,8 @@ impl Sandbox {
     /// system, or a `LocalSet`.
     ///
     /// # Errors
-    /// Anywhere else; if there are to be no servers, or too many; or if the timings are
-    /// inconsistent.
+    /// If called anywhere else, if the number of servers is zero or too large, or if the timings
+    /// are inconsistent.
     pub fn start(mut options: SandboxOptions) -> Result<Self, StartError> {
         options.raft.timing.check()?;
         if !(1..=MAX_MEMBERS as u64).contains(&options.servers) {
@@ -71,9 +71,11 @@ impl Sandbox {
         if !has_local_set() {
             return Err(StartError::NoLocalSet);
         }
+
         if has_student_servers() {
             options.disks = DiskKind::Memory;
         }
+
         let clock = Clock::start();
         let servers = (1..=options.servers).map(ServerId);
         // Panics are reported even without a monitor, and only the hook knows their messages.
@@ -84,18 +86,22 @@ impl Sandbox {
         let seed = options.seed;
         let disks = options.disks;
         let snapshots = (options.snapshots.entries, options.raft.limits.kept_entries);
+
         let rng = seeded_rng(seed, &RngStream::Network);
         let network = Network::new(servers, clock, rng, recorder.clone());
         network.set_announces_exits(options.announces_exits);
         if has_student_servers() {
             network.set_common_latency(LATENCY);
         }
+
+        // Creating the supervisor starts the servers.
         let SandboxOptions { raft, snapshots: policy, machine, announces_exits, .. } = options;
         let options =
             ServerOptions { seed, raft, disks, snapshots: policy, machine, seam: choose_seam };
         let supervisor = Supervisor::new(options, clock, network.clone(), recorder.clone());
         let staging = supervisor.staging();
         let supervisor = supervisor.start();
+
         let clients = Cell::new(0);
         Ok(Self {
             supervisor,

@@ -47,6 +47,9 @@ impl Server {
             // Once the state is restored, the entries are read from the disk again.
             return self.storage.evict_entries(self.node.commit_index());
         }
+
+        // Send batches until all committed entries are sent, or the window of unapplied ones is
+        // full.
         let mut commit_index = self.node.commit_index();
         if is_on(Bug::AppliesUncommitted) && self.node.role() == RoleKind::Leader {
             commit_index = self.node.last_log().index;
@@ -63,6 +66,9 @@ impl Server {
                 // The disk read failed, and the server is about to stop.
                 return;
             }
+
+            // The reply channels travel with their entries, because the state machine responds to
+            // the clients directly.
             let first = self.applying.next();
             self.applying = Index(self.applying.0 + entries.len() as u64);
             if is_on(Bug::SkipsAtThePageBorder) && self.applying < end {
@@ -70,6 +76,7 @@ impl Server {
             }
             let awaited = self.pending.partition_point(|(index, _)| *index <= self.applying);
             let replies = self.pending.drain(..awaited).collect();
+
             unapplied = self.unapplied_bytes();
             let report = self.applying == window_end || unapplied >= APPLY_WINDOW_BYTES;
             self.recorder.report_committed(first, &entries);
@@ -77,6 +84,9 @@ impl Server {
             let limit = APPLY_WINDOW_BYTES as usize + MAX_COMMAND;
             self.report_usage("unapplied bytes", unapplied as usize, limit);
         }
+
+        // Let the storage evict the entries that were sent. A large backlog is evicted too, and
+        // read from disk again later.
         let is_far_behind = self.applying < commit_index
             && self.node.bytes_between(self.applying, commit_index) > CACHED_BACKLOG_BYTES;
         self.storage.evict_entries(if is_far_behind { commit_index } else { self.applying });

@@ -41,17 +41,23 @@ impl Server {
     fn take_calls(&mut self, ctx: &mut Context<Self>) {
         let mut calls = std::mem::take(&mut self.scratch.calls);
         if self.call_queue.take(MAX_CALLS_PER_TURN, &mut calls) {
-            // Send from a separate task. If the actor notified itself, it would handle the message
-            // before other tasks could run.
+            // More calls are queued. Send the reminder from a separate task: if the actor notified
+            // itself, it would handle the message before other tasks could run.
             let server = ctx.address();
             actix_rt::spawn(async move { server.do_send(CallsQueued) });
         }
+
+        // The admission policy may hold calls back. Writes that were confirmed to remove data go
+        // first.
         if let Some(delay) = self.admission.begin_batch(&mut calls, &self.node, &*self.network) {
             ctx.notify_later(CallsQueued, delay);
         }
         let removals = self.disk_space.prepend_removals(&mut calls);
+
         let mut proposals = std::mem::take(&mut self.scratch.proposals);
         let Proposals { commands, sizes, replies } = &mut proposals;
+
+        // These reasons for refusing writes are evaluated once for the whole batch.
         let accepts_only_cleanup = self.accepts_only_cleanup();
         let last = self.node.last_log().index;
         let lags = self.node.bytes_between(self.durable.last, last) > MAX_UNSYNCED;
@@ -59,6 +65,8 @@ impl Server {
         let is_closed = self.shared.closed_gate().is_some() && self.node.role() == RoleKind::Leader;
         let mut date = None;
         let nameless = self.network.nameless_peers();
+
+        // Start each read, and either refuse each write or add it to the proposal.
         for (place, Call { request, reply }) in calls.drain(..).enumerate() {
             match request {
                 Request::Write(command) if command.len() > MAX_COMMAND => {
@@ -103,6 +111,7 @@ impl Server {
             }
         }
         self.scratch.calls = calls;
+
         if !commands.is_empty() {
             if accepts_only_cleanup {
                 // The leader may have appended an entry of its own while the reads were handled.

@@ -30,8 +30,8 @@ impl Server {
             return;
         }
 
-        // The servers of earlier feature levels may not tell their dates. The broadcast stays due,
-        // so that it happens as soon as the level is raised.
+        // Servers at earlier feature levels may not report their dates. The broadcast stays due, so
+        // that it happens as soon as the level is raised.
         if !self.admission.needs_dates() {
             if self.shared.clock_history().is_some() {
                 self.record_date(now, Some(self.local.date(now)));
@@ -55,6 +55,7 @@ impl Server {
             self.record_date(now, agreed.map(|it| it.not_passed));
         }
 
+        // Only a leader publishes the agreed date.
         let agreed = agreed.filter(|_| leads);
         self.shared.set_agreed_date(agreed);
         if is_on(Bug::ExpiresByOwnClock) {

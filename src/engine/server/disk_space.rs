@@ -229,10 +229,14 @@ impl Server {
             self.disk_space.reserve_from = None;
             self.disk_space.late = LateCommands::default();
         }
+
         let DiskSpace { reserve_until, routine_after, cleared, full_at, .. } = &mut self.disk_space;
         if reserve == Reserve::None || (has_space && full_at.is_none()) {
             return;
         }
+
+        // Snapshots must cover the latest deletions, so that their space is reclaimed. This
+        // continues for `CLEARING_TIME` after the disk has free space again.
         let deleted = routine_after.map_or(*reserve_until, |after| after.min(*reserve_until));
         *cleared = (*cleared).max(deleted).max(self.shared.last_removal());
         if has_space {
@@ -240,13 +244,16 @@ impl Server {
             return;
         }
         *full_at = Some(now);
-        // Votes may use the reserve, too: without them, there would be no leader to accept
-        // deletions.
+
+        // Use the reserve for the entries that the leader has allowed. Votes may use it too:
+        // without them, there would be no leader to accept deletions.
         if full
             && (self.durable.last < self.disk_space.reserve_until || self.vote_barrier.is_some())
         {
             self.needs_sync |= self.storage.use_reserve();
         }
+
+        // Report the lack of space periodically, because the leader lets reports expire.
         let leader = self.node.leader().filter(|leader| *leader != self.id);
         if let Some(leader) = leader
             && self

@@ -75,6 +75,7 @@ pub(crate) struct RunningServer {
 /// Starts a server. It is not attached to the network yet.
 pub(crate) fn launch(launch: Launch) -> RunningServer {
     let Launch { id, mut storage, recorder, clock, local, mut rng, mut black_box, .. } = launch;
+    // Rebuild the Raft node from the disk.
     let now = local.at(clock.now());
     let Recovered { mut persistent, torn } = storage.load();
     // The storage deletes only whole files, so it may still hold entries that were compacted.
@@ -90,6 +91,8 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
     if let Some(black_box) = &mut black_box {
         black_box.begin(now, &node, read_in_batches(&*storage, base));
     }
+
+    // Create the server's context before the server, because the state machine needs its address.
     let ctx = Context::<Server>::new();
     let shared = SharedStatus::default();
     let call_queue = CallQueue::new(ctx.address().recipient());
@@ -99,12 +102,15 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
     if is_on(Bug::LastAppliedSurvives) {
         applying = node.last_log().index;
     }
+
     let next_ticket = first_ticket(&mut rng);
     let disk_space = DiskSpace::new(launch.machine.makes_room());
     let controls = launch.machine.controls();
     if let Some(gate) = launch.machine.opener().and_then(|opener| opener.gate()) {
         shared.set_gate(gate);
     }
+
+    // Start the state machine actor, and then the server.
     let owner = Owner {
         id,
         cluster: launch.cluster,
@@ -129,6 +135,7 @@ pub(crate) fn launch(launch: Launch) -> RunningServer {
         launch.apply_delay,
     )
     .start();
+
     let address = ctx.run(Server {
         id,
         node,

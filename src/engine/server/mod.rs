@@ -263,6 +263,9 @@ impl Server {
                     return;
                 }
             };
+
+            // Report the newly durable writes, and release the messages that waited for a durable
+            // vote.
             let news = durable != self.durable;
             if durable.write > self.durable.write {
                 self.durable = durable;
@@ -277,11 +280,13 @@ impl Server {
                 self.step_once(now, Input::Persisted { term, last }, InputData::Nothing);
             }
             self.durable = durable;
+
             self.poll_free_space(now);
             self.poll_dates(now);
             self.poll_reclaim(now);
             self.poll_snapshots(now);
             self.poll_disk_space(now);
+
             let more = news && (self.saved || self.snapshots.is_busy() || self.disk_is_busy());
             if !self.needs_sync && !more {
                 return;

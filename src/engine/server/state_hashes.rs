@@ -110,21 +110,29 @@ impl Server {
             self.auditor = Auditor::default();
             return;
         }
+
         // The timer also fires for disk deadlines, so limit how often this runs.
         let now = self.clock.now();
         let pause = self.node.timing().heartbeat / 2;
         if self.auditor.last.is_some_and(|(at, ..)| now.since(at) < pause) {
             return;
         }
+
+        // Compare the hash from the previous round, so that followers have had time to apply its
+        // entry.
         let latest = self.shared.latest_state_hash().map(|(index, hash)| (now, index, hash));
         let Some((_, index, hash)) = std::mem::replace(&mut self.auditor.last, latest) else {
             return;
         };
+
         let own = self.id;
         let configuration = self.node.configuration();
         let members = configuration.members();
         let voters = configuration.voters();
         let is_up = |id: ServerId| self.node.counts_on(id, self.local.at(now));
+
+        // Restart each of the two comparisons if it is over. A new comparison asks all members, and
+        // an ongoing one asks only the live members that have not responded.
         let Auditor { of_majority, of_all, .. } = &mut self.auditor;
         let mut questions = BTreeSet::new();
         for (slot, needs_all) in [(of_majority, false), (of_all, true)] {
@@ -144,6 +152,7 @@ impl Server {
             let asked = silent.filter(|id| timeout.is_some() || is_up(**id));
             questions.extend(asked.map(|id| (*id, it.index, it.hash)));
         }
+
         for (peer, index, hash) in questions {
             self.network.audit(own, peer, Audit::State { index, hash, vote: true });
         }
@@ -163,7 +172,9 @@ impl Server {
         {
             return gate.on_hash(from, *index, *hash);
         }
+
         match audit {
+            // A follower that lacks the requested hash responds with its position instead.
             Audit::State { index, hash, vote: false } if self.node.role() == RoleKind::Leader => {
                 self.on_position(from, index, hash);
             }
@@ -230,6 +241,9 @@ impl Server {
     /// taken out of service.
     fn count(&mut self, from: ServerId, index: Index, other: Option<(u64, Index)>) {
         let voters = self.node.configuration().voters();
+
+        // Record the response, and find the correct hash: that of a majority or, if a custom state
+        // machine can have no majority, that of the leader.
         let mut outvoted = BTreeMap::new();
         let Auditor { of_majority, of_all, .. } = &mut self.auditor;
         for it in [of_majority, of_all].into_iter().flatten().filter(|it| it.index == index) {
@@ -246,6 +260,8 @@ impl Server {
                 outvoted.insert(*server, *it.differences.get(server).unwrap_or(first));
             }
         }
+
+        // Take the outvoted servers out of service. That may include this leader.
         for (server, since) in outvoted {
             if server == self.id {
                 self.diverged(since);

@@ -79,10 +79,14 @@ impl Server {
         if self.shared.has_ended() || self.shared.is_paused() {
             return;
         }
+
         let now = self.clock.now();
         self.disk_space.expire(now);
         self.poll_repairs(now);
         self.scrub(now);
+
+        // Keep the election timer from firing if an order holds it, or if a busy link rather than a
+        // failure has caused the silence.
         if self.shared.is_timer_held() {
             self.restart_election_timer();
         }
@@ -91,6 +95,7 @@ impl Server {
         {
             self.step_once(now, restart, InputData::Nothing);
         }
+
         // Report progress while the state machine pauses to encode or hash a large state. Otherwise
         // the node would consider it stalled, and transfer leadership.
         if self.node.role() == RoleKind::Leader
@@ -98,8 +103,10 @@ impl Server {
         {
             self.report_applied(self.node.commit_index(), now);
         }
+
         // The node checks whether its deadline has passed: its clock may have been set back.
         self.step(Input::Deadline, InputData::Nothing, ctx);
+
         self.audit();
         if self.node.leader().is_none() {
             // Without a leader, no further commit may arrive, so apply the deferred entries now.

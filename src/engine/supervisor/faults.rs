@@ -93,6 +93,8 @@ impl Supervisor {
             ServerDiskError::Running => OrderError::MustBeDown(id),
             ServerDiskError::Sound => OrderError::NotLost(id),
         };
+
+        // Check all disks first, so that a refused order changes nothing.
         let mut meant = Vec::new();
         let mut refused = None;
         for id in self.network.resolve(servers)? {
@@ -106,6 +108,7 @@ impl Supervisor {
         if let Some(error) = refused.filter(|_| named || meant.is_empty()) {
             return Err(error);
         }
+
         for (id, running) in meant {
             let Some(host) = self.hosts.get_mut(&id) else { continue };
             if fault.harms() {

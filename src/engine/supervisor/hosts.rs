@@ -117,11 +117,14 @@ impl Supervisor {
                 return host.fail(error);
             }
         };
+
+        // Each incarnation gets its own stream of random numbers.
         let incarnation = self.network.incarnation(id);
         let chosen = self.staging.borrow().machines.as_ref().map(|choose| choose(id));
         let rng = seeded_rng(self.options.seed, &RngStream::Server { id, incarnation });
         let network = self.network.clone();
         let recorder = self.recorder.clone();
+
         let running = if let Some(core) = host.student.clone() {
             // A third-party server can also stop without an order, when its process exits.
             host.ended = Condition::Crashed;
@@ -149,6 +152,7 @@ impl Supervisor {
                 black_box: None,
             }))
         };
+
         host.failure = None;
         running.shared().set_machine_home(MachineHome::Sandbox(Rc::downgrade(&host.machine)));
         running.shared().set_timer_held(self.staging.borrow().held_timers.contains(&id));

@@ -108,6 +108,7 @@ impl Supervisor {
         {
             return Err(OrderError::OwnLink(one));
         }
+
         match order {
             Intervention::EntriesPerMessage(_) | Intervention::Bug(_) if has_student_servers() => {
                 return Err(OrderError::NotInExercise);
@@ -143,6 +144,8 @@ impl Supervisor {
                 }
             }
             Intervention::Latency(latency) => self.network.set_common_latency(latency),
+            // The message handler expires the timers, because it must first ask the servers about
+            // leases.
             Intervention::Timer { action: TimerAction::Expire, .. } => {}
             Intervention::Timer { servers, action } => {
                 self.hold_timers(&servers, action == TimerAction::Hold)?;

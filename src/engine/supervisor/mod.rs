@@ -168,7 +168,7 @@ impl Supervisor {
 
     fn execute(&mut self, order: &Order) -> Result<(), OrderError> {
         match order {
-            // `throttle` delays the messages of a server.
+            // The orders `speed` and `throttle` delay the messages that a server receives.
             Order::Speed { servers, latency } => {
                 for id in self.network.resolve(servers)? {
                     self.network.set_latency(id, *latency);

@@ -53,18 +53,21 @@ impl Client {
         self.change_after_idling(Command::Release { token }, &[]).await.map(drop)
     }
 
-    /// Makes one request for a lock, and repeats it until its outcome is known. A new one would
-    /// find the lock taken by this client itself, and wait for that to expire.
+    /// Makes one request for a lock, and repeats it until its outcome is known. A new request would
+    /// find the lock taken by this very client, and wait for it to expire.
     async fn try_acquire(
         &self,
         request: LockRequest<'_>,
         wait: &Timeout,
     ) -> Result<(LockInfo, Tenure), ClientError> {
+        // An idempotency key makes all attempts count as one request.
         let (one, other) = self.new_uuid().as_u64_pair();
         let client = (one ^ other) | IdempotencyKey::ONE_SHOT;
         let keyed = self.with_key(IdempotencyKey { client, serial: 1, fingerprint: other });
         let began = Instant::now();
         let mut may_be_held = false;
+
+        // Once an attempt may have taken the lock, only a definite answer ends the retries.
         let lock = loop {
             match keyed.send_acquire(request).await {
                 Err(ClientError::Unknown) => may_be_held = true,
@@ -77,11 +80,14 @@ impl Client {
             }
             sleep(MAX_RETRY_DELAY).await;
         };
+
         let mut tenure = Tenure::new(request.ttl, began);
         if is_on(Bug::WaiterGetsExpiredLock) {
             tenure.confirm(Instant::now());
         }
-        // The answer may be older than the lock's time to live.
+
+        // The answer may be older than the lock's time to live, so renew the lock first if that is
+        // due.
         while !tenure.is_fresh() {
             let sent = Instant::now();
             match self.renew(lock.token).await {
@@ -129,8 +135,8 @@ impl Client {
 /// The methods of [`Client`] that are for the other crates, and not for programs.
 #[ext(ClientAcquireExt)]
 pub impl Client {
-    /// Waits this long at most for a lock, also while the cluster cannot be reached. Its time is
-    /// not over when it is returned.
+    /// Waits for a lock for at most `wait`, even while the cluster cannot be reached. The lock has
+    /// not expired when it is returned.
     async fn acquire(
         &self,
         request: LockRequest<'_>,
@@ -142,10 +148,12 @@ pub impl Client {
             let turn = if wait.has_expired() {
                 Ok(())
             } else {
-                // One more attempt follows the time limit, and says why there is no lock.
+                // One more attempt follows the time limit, so that its error says why the lock is
+                // not available.
                 let turn = self.wait_for_turn(request.name, &mut place);
                 timeout_at(wait.end(), turn).await.unwrap_or(Ok(()))
             };
+
             let error = match turn {
                 Ok(()) => match self.try_acquire(request, &wait).await {
                     Ok(held) => return Ok(held),
@@ -153,6 +161,7 @@ pub impl Client {
                 },
                 Err(error) => error,
             };
+
             let pause = match error {
                 _ if wait.has_expired() => return Err(error),
                 // Another client was faster: join the queue.

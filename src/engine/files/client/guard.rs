@@ -83,10 +83,14 @@ impl Client {
     async fn guard(&self, request: LockRequest<'_>, wait: Duration) -> Result<Lock, ClientError> {
         let (lock, tenure) = self.acquire(request, wait).await?;
         let token = lock.token;
+
         let (tell, standing) = watch::channel((tenure, None));
         let (stop, stopped) = oneshot::channel();
         // The conditions under which the lock was taken do not apply to its release.
         let client = Self { attempts: self.attempts, ..Self::from_shared(self.shared.clone()) };
+
+        // The task renews the lock and publishes its state until it is stopped. If the guard was
+        // dropped without sending a stop signal, the task also releases the lock.
         let spawned = self.spawn(move |keeper| async move {
             let keeping = async {
                 let confirmed = |tenure| tell.send_modify(|it| it.0 = tenure);
@@ -100,14 +104,17 @@ impl Client {
                 never = keeping => never,
             };
             if stopped.is_err() {
-                // If this fails, the lock expires.
+                // If the release fails, the lock expires by itself.
                 drop(keeper.release(token).await);
             }
         });
+
+        // Without the task, nothing would renew the lock, so give it back.
         if let Err(error) = spawned {
             drop(client.release(token).await);
             return Err(ClientError::NotRenewable(error));
         }
+
         Ok(Lock { name: request.name.to_owned(), token, client, standing, stop })
     }
 }

@@ -292,6 +292,8 @@ impl Client {
         command: Command,
         data: &[u8],
     ) -> Result<ClientResponse, ClientError> {
+        // Wrap the command in this client's conditions, so that the store checks them when it
+        // applies the command.
         let command = match &self.condition {
             Some((file, revision)) => command.if_revision(file.clone(), *revision),
             None => command,
@@ -309,13 +311,17 @@ impl Client {
             Some(token) => command.if_lock(token),
             None => command,
         };
+
         let done = if self.must_verify(&command) {
             Box::pin(self.verify_and_request(command, data)).await
         } else {
             self.request(command, data, self.key).await
         };
+
+        // If the failure is inconclusive, an earlier attempt with the same key may have an answer.
         match done {
-            // Boxed, because it is rare, and would enlarge the future of every change.
+            // This future is boxed, because it is rarely needed and would enlarge the future of
+            // every change.
             Err(error) if self.key.is_some() => Box::pin(self.recall_or(error)).await,
             done => done,
         }

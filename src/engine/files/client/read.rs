@@ -97,8 +97,9 @@ impl Client {
         Ok(stat)
     }
 
-    /// Reads page by page, up to the end of the version that `page` requests. Only the first page
-    /// needs the history, which may forget the version meanwhile: the content of a uuid only grows.
+    /// Reads page by page, up to the end of the version that `page` requests. Because the content
+    /// of a uuid only grows, only the first page needs the history, which may forget the version
+    /// meanwhile.
     async fn read_pages(
         &self,
         uuid: Uuid,
@@ -110,21 +111,25 @@ impl Client {
             |range: &Range<u64>| range.end.saturating_sub(range.start).min(CHUNK_BYTES as u64);
         let mut bytes = Bytes::new();
         loop {
+            // Request the version itself for the first page, and whenever a plain read found
+            // nothing.
             if bytes.is_empty() {
                 let answer = self.query(page(range.start, limit(&range))).await?.answer;
                 let Answer::Content { size, bytes: first, .. } = answer else { return Ok(()) };
                 range.end = range.end.min(size);
                 bytes = first;
             }
+
             sink(&bytes).map_err(ClientError::Sink)?;
             range.start += bytes.len() as u64;
             if bytes.is_empty() || range.start >= range.end {
                 return Ok(());
             }
+
             let next = Query::Read { uuid, offset: range.start, limit: limit(&range) };
             bytes = match self.query(next).await.map(|done| done.answer) {
                 Ok(Answer::Content { bytes, .. }) => bytes,
-                // A server that lags behind is asked for the version itself.
+                // The server may lag behind, so the next iteration asks for the version itself.
                 Ok(_) | Err(ClientError::Refused(_)) => Bytes::new(),
                 Err(error) => return Err(error),
             };

@@ -68,6 +68,8 @@ impl Client {
     ) -> Result<ClientResponse, ClientError> {
         self.ensure_discard_task();
         let session = self.session().await?;
+
+        // A chunk of an upload must wait for space in the upload window.
         let permit = match command {
             Command::Stage { .. } | Command::StagePart { .. } => {
                 let admitted = self.shared.requester.admit_new(data.len(), self.timeout()).await;
@@ -75,11 +77,13 @@ impl Client {
             }
             _ => None,
         };
+
         let is_chunk = permit.is_some();
         let serial = Serial::begin(&self.shared.session.serials, is_chunk);
         let author = self.author.as_deref().filter(|_| !is_chunk);
         let payload = serial.encode(session, command, key, author, data);
-        // A few requests are enough to know the length of the link.
+
+        // Send the request. A few samples are enough to measure the link's round-trip time.
         let sent = (!is_chunk && serial.number.is_power_of_two()).then(Instant::now);
         let outcome = self.call(payload, permit).await;
         if let Some(sent) = sent.filter(|_| outcome.answered.is_ok()) {
@@ -88,6 +92,8 @@ impl Client {
         if let Some(lost) = &self.chunk_lost {
             lost.set(outcome.answered.as_ref().err().copied());
         }
+
+        // Resolve outcomes that leave open whether the command was or will be applied.
         let maybe_applied = outcome.maybe_applied;
         let is_full = outcome.answered.as_ref().is_err_and(is_disk_full);
         // The rare cases are boxed, because they would enlarge the future of every change.
@@ -101,8 +107,9 @@ impl Client {
                 }
                 answer.unwrap_or(Err(ClientError::Unknown))
             }
-            // The store remembers neither, so another attempt could be applied once the level is
-            // raised. The stand-in takes the place of all attempts.
+            // The store remembers neither refusal, so another attempt could be applied once the
+            // feature level is raised. Prevent that with a stand-in: a command that changes
+            // nothing, and whose refusal is remembered for all attempts.
             Err(ClientError::Refused(
                 refusal @ (Refusal::NeedsLevel { .. } | Refusal::Malformed { .. }),
             )) if maybe_applied || key.is_some() => {
@@ -117,14 +124,16 @@ impl Client {
             }
             result => result,
         };
+
         let Err(ClientError::Refused(refusal)) = &result else { return result };
         let expired = matches!(refusal, Refusal::SessionExpired { .. });
         if expired {
-            // The next command opens a new one.
+            // The next command opens a new session.
             self.shared.session.id.lock().await.take_if(|open| *open == session);
         }
-        // The lost attempt may have been applied before the session expired, or may still be when
-        // the session has space for its answer.
+
+        // An unanswered attempt may have been applied before the session expired, or may still be
+        // applied once the session has space for its answer.
         let full = matches!(refusal, Refusal::TooManyUnacknowledged { .. });
         if maybe_applied && (expired || full) { Err(ClientError::Unknown) } else { result }
     }

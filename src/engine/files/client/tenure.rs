@@ -82,11 +82,12 @@ impl Tenure {
         Instant::now() < self.renew_at()
     }
 
-    /// Renews the lock until it is lost, and tells `confirmed` of each new tenure. A loss is final:
-    /// an answer after the deadline does not count, because the holder has been told to stop.
+    /// Renews the lock until it is lost, and passes each new tenure to `confirmed`. A loss is
+    /// final: an answer after the deadline does not count, because the holder has been told to
+    /// stop.
     ///
-    /// A slow renewal does not hold back the next one. Behind an upload on a narrow link, each may
-    /// take more than half of the time to live. At most six are under way.
+    /// A slow renewal does not hold back the next one. Behind an upload on a slow link, each may
+    /// take more than half of the time to live. At most six renewals are in flight.
     pub async fn keep<F: Future<Output = Renewal>>(
         mut self,
         mut renew: impl FnMut() -> F,
@@ -99,6 +100,8 @@ impl Tenure {
             if is_on(Bug::HolderWaitsForRefusal) {
                 deadline += Duration::from_secs(3600);
             }
+
+            // Wait for the next renewal to complete, and start further ones as they become due.
             let (sent, renewal) = tokio::select! {
                 biased;
                 () = sleep_until(deadline) => return Loss::Unconfirmed,
@@ -109,6 +112,7 @@ impl Tenure {
                     continue;
                 }
             };
+
             match renewal {
                 Renewal::Refused => return Loss::Gone,
                 // A process that was suspended may see the answer before its timers have fired.
@@ -118,6 +122,7 @@ impl Tenure {
                 Renewal::Confirmed => {
                     self.confirm(sent);
                     confirmed(self);
+                    // Renewals that were sent earlier cannot extend the tenure any further.
                     under_way.retain(|(other, _)| *other > sent);
                     if under_way.is_empty() {
                         next = self.renew_at();

@@ -56,13 +56,14 @@ impl Client {
     ) -> Result<Staged, ClientError> {
         let upload = self.new_uuid();
         let size = rest.size;
-        // If this future is dropped, so is `content`, which has the upload discarded.
+        // If this future is dropped, so is `content`, which then discards the upload.
         let mut content = Staged::in_cluster(self, upload, size.unwrap_or(0));
-        // Whether some of it may be in the cluster.
+        // Whether any chunk may have reached the cluster.
         let mut reached = false;
         let mut under_way = VecDeque::with_capacity(MAX_CHUNKS);
         let lost = Rc::<Cell<_>>::default();
-        // Where the thread has no place for the tasks of the chunks, this future runs them.
+
+        // If the thread cannot spawn local tasks, this future runs the tasks of the chunks itself.
         let own_tasks = (!self.spawns_locally()).then(LocalSet::new);
         let staging = async {
             let mut offset = 0;
@@ -82,6 +83,7 @@ impl Client {
                         !ended && !under_way.is_empty() && !rest.try_reserve(may_be_large);
                 }
 
+                // Read more of the source, and check it against the announced size.
                 if at_hand.len() == 0 && !ended && !lacks_memory {
                     at_hand = rest.next(may_be_large).await.map_err(ClientError::Source)?;
                     lease = rest.take_lease().map(Rc::new);
@@ -93,7 +95,9 @@ impl Client {
                         return Err(ClientError::SizeChanged { expected: size, found });
                     }
                 }
-                // A chunk is cut only when it can be sent, so that its size is up to date.
+
+                // Either wait for the oldest chunk in flight, or send another. A chunk is cut only
+                // when it can be sent, so that its size matches the current window.
                 let (length, window) = self.shared.requester.window().sizes(at_hand.len());
                 let is_full =
                     under_way.len() == MAX_CHUNKS || (offset - staged) as usize + length > window;
@@ -121,6 +125,8 @@ impl Client {
                 }
             }
         };
+
+        // After a failure, wait for the remaining chunks, so that `reached` accounts for them too.
         let outcome = run_with_tasks(own_tasks.as_ref(), staging).await;
         if outcome.is_err() {
             for chunk in under_way {
@@ -128,7 +134,9 @@ impl Client {
                 reached |= !matches!(sent, Err(ClientError::NotDone(_)));
             }
         }
-        // Whatever happened to the chunk, the change that needs the upload was not requested.
+
+        // Even if the outcome of a chunk is unknown, the change that needs the upload was never
+        // requested, so it is certainly not done.
         let outcome = outcome.map_err(|error| match error {
             ClientError::Unknown => ClientError::NotDone(match lost.get() {
                 Some(full @ NotDone::Refused { refusal: Refusal::DiskFull, .. }) => full,
@@ -136,11 +144,15 @@ impl Client {
             }),
             error => error,
         });
+
+        // A failed upload would take space on every server.
         match &outcome {
             Err(ClientError::NotDone(_)) if reached => self.discard_in_background(upload),
             Err(_) if reached => self.discard(upload).await,
             _ => {}
         }
+
+        // Despite a failed upload, an earlier attempt with the same key may have an answer.
         match outcome {
             Ok(size) => content.size = size,
             Err(error) => {

@@ -82,8 +82,8 @@ fn flush(storage: &mut dyn Storage, write: ChunkWrite, bytes: u64) -> Result<(),
     if is_durable { Ok(()) } else { Err(StorageError::NoRoom { bytes }) }
 }
 
-/// Restores the snapshot and applies the whole log. Returns the store, what it covers, and what it
-/// lacks.
+/// Restores the snapshot and applies the whole log. Returns the store, the metadata of a snapshot
+/// of it, and a report of what is missing or corrupted.
 fn replay(
     storage: &dyn Storage,
     lost: &DiskLosses,
@@ -94,6 +94,7 @@ fn replay(
     let (mut store, mut damage, skipped) = restore(storage, &snapshot, &lost)?;
     damage.lost_entries = lost_entries.count;
 
+    // Apply the entries after the snapshot, and note those whose effect may depend on lost data.
     let lacks_uploads = damage.staged + damage.missing_uploads + damage.missing_parts > 0;
     let mut meta = snapshot.meta;
     let covered = meta.last_included.index;
@@ -103,7 +104,8 @@ fn replay(
         match &entry.payload {
             Payload::Command(command) => {
                 let description = store.describe(command);
-                // The write may have succeeded at its time, and would be left out without a word.
+                // Fail if the command is refused only for lack of a lost chunk. It may have
+                // succeeded originally, and would be silently left out.
                 let refusal = Answer::decode(&store.apply(index, command)).err();
                 let of_uploads = skipped.filter(|_| lacks_uploads);
                 if let Some(chunk) = refusal.as_ref().and_then(|it| cause(it, of_uploads)) {
@@ -124,7 +126,8 @@ fn replay(
             Payload::NoOp => {}
         }
     }
-    // No chunk has the ID of a placeholder, which an entry makes of lost bytes.
+
+    // An entry that builds on lost bytes creates a placeholder, whose ID no stored chunk has.
     let is_lost = |id: ChunkId| lost.contains(&id) || !storage.has_chunk(&id);
     damage.add_contents(&store, |hash| is_lost(ChunkId(hash.0)));
     Ok((store, meta, damage))
@@ -163,7 +166,8 @@ fn cause(refusal: &Refusal, of_uploads: Option<ChunkId>) -> Option<ChunkId> {
     }
 }
 
-/// Restores a snapshot without what only `lost` chunks describe. Also returns the last such chunk.
+/// Restores a snapshot, leaving out whatever only the `lost` chunks describe. Also returns the last
+/// chunk that was skipped for that reason.
 fn restore(
     storage: &dyn Storage,
     snapshot: &Snapshot,
@@ -177,6 +181,7 @@ fn restore(
         return Ok((empty, Damage::default(), None));
     }
 
+    // Feed the snapshot to the store chunk by chunk. Only chunks known to be lost may be missing.
     let invalid = |error: RestoreError| StorageError::Snapshot(error.to_string());
     let mut restore = empty.restore();
     let mut skipped = None;
@@ -196,6 +201,8 @@ fn restore(
             None => return Err(storage.chunk_error(id)),
         }
     }
+
+    // The store can do without lost files and uploads, but not without other parts of its state.
     let damage = match skipped {
         Some(chunk) => restore.accept_losses().ok_or_else(|| storage.chunk_error(chunk))?,
         None => Damage::default(),

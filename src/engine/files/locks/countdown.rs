@@ -94,8 +94,8 @@ impl Countdown {
         self.note_report(now);
     }
 
-    /// Adds what the leader of this term has to propose now, and returns when to ask again. `ages`
-    /// is the store's last report.
+    /// Adds the commands that the leader of this term must propose now to `proposals`, and returns
+    /// when to call this again. `ages` is the store's last report.
     pub(crate) fn collect_due(
         &mut self,
         term: Term,
@@ -110,6 +110,9 @@ impl Countdown {
         if let Some(reported_at) = self.reported_at.take() {
             self.adopt(ages, reported_at);
         }
+
+        // Propose the expiry of each lock that is due. The lock stays scheduled, so that the
+        // proposal is repeated if it is not applied.
         let with_grace = |due: Time| due.max(grace_ends.min(due + MAX_GRACE));
         let mut expired = Vec::new();
         while let Some(&(due, index)) = self.due.first()
@@ -122,7 +125,9 @@ impl Countdown {
             self.due.insert((count.due, index));
         }
         proposals.extend(expired.chunks(MAX_EXPIRED).map(|due| expire_locks(due.to_vec())));
-        // The clock may have been set back, or a shorter lock may have been acquired.
+
+        // Log the ages of the locks if a report is due. It is due sooner if the clock was set back,
+        // or a lock with a shorter time to live was acquired.
         self.next_report = self.next_report.min(now + self.report_interval);
         if self.next_report <= now {
             let allowed = self.counts.values().map(|count| longest_interval(&count.lock));
@@ -134,6 +139,7 @@ impl Countdown {
                 proposals.push(report_ages(ages));
             }
         }
+
         let next_due = self.due.first().map(|&(due, _)| with_grace(due));
         let next_call = self.next_report.min(now + INTERVAL);
         next_due.map_or(next_call, |due| due.min(next_call))

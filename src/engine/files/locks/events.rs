@@ -24,7 +24,7 @@ pub(crate) fn lock_events(
             let gone = store.touched_locks().filter(|(_, lock)| lock.is_none());
             events.extend(gone.map(|(token, _)| LockEvent::Expired { token }));
         }
-        // The answer to a repeated request is that of the first.
+        // A repeated request only gets the answer of the first attempt, so it has no events.
         Ok(answer) if store.last_executed().is_some() => {
             if let Some(command) = command_of(payload) {
                 let deleted = store
@@ -32,6 +32,7 @@ pub(crate) fn lock_events(
                     .filter(|it| matches!(it.kind, ChangeKind::Deleted { .. }));
                 let deleted: Vec<_> = deleted.map(|change| change.uuid).collect();
                 add_events(&command, &answer, &mut events);
+
                 // Not every answer names the files that its command has deleted.
                 for file in deleted {
                     if !events.iter().any(
@@ -52,6 +53,7 @@ fn add_events(command: &Command, answer: &Answer, events: &mut Vec<LockEvent>) {
     if let Command::IfLock { token, .. } | Command::Release { token } = command {
         events.push(LockEvent::Passed { token: token.index() });
     }
+
     match (command, answer) {
         (
             Command::If { command, .. }

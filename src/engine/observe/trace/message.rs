@@ -21,6 +21,7 @@ fn read(text: &str) -> Option<Message> {
     let fields = Fields(rest);
     let term = Term(fields.number("term")?);
     let pre_vote = name.starts_with("RequestPreVote");
+
     Some(match name {
         "RequestVote" | "RequestPreVote" => Message::RequestVote(RequestVote {
             term,

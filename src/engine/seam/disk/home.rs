@@ -55,7 +55,8 @@ impl MachineHome {
         Self::Inline(Rc::new(SandboxHome { worker: RefCell::default(), directory }))
     }
 
-    /// Opens the machine. Returns what is to be reported at once; a thread tells the `actor`.
+    /// Opens the state machine, and returns the reports that are available immediately. A worker
+    /// thread sends its reports to `actor` instead.
     pub(crate) fn open(
         &self,
         opener: Arc<dyn MachineOpener>,
@@ -69,16 +70,19 @@ impl MachineHome {
                 let thread = Arc::clone(thread);
                 let runtime = tokio::runtime::Handle::current();
                 let system = System::try_current();
+
                 let work = move || {
-                    // A machine may spawn tasks, as it can on the thread of its server. Local ones
-                    // run between two jobs, and the jobs run outside the runtime, so that they may
-                    // block.
+                    // A state machine may spawn tasks, as it can on the thread of its server. Local
+                    // tasks run between two jobs. The jobs run outside the runtime, so that they
+                    // may block.
                     let _runtime = runtime.enter();
                     let local = LocalSet::new();
                     let _local = local.enter();
                     if let Some(system) = system {
                         System::set_current(system);
                     }
+
+                    // Serve jobs until the actor ends, and report an error or a panic to it.
                     let jobs =
                         std::iter::from_fn(|| runtime.block_on(local.run_until(jobs.recv())));
                     thread.get_or_init(|| std::thread::current().id());
@@ -89,6 +93,7 @@ impl MachineHome {
                         Err(_) => actor.do_send(Report::Panicked(last_panic_message())),
                     }
                 };
+
                 spawn("jangada-machine", Box::new(work))
                     .map_err(|error| format!("cannot start its worker thread: {error}"))?;
                 Ok((Runner::Thread(sender), Vec::new()))

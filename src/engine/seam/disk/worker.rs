@@ -94,8 +94,8 @@ impl Worker {
         Self { export: None, machine, applied: checkpoint.index, uncommitted: None }
     }
 
-    /// Does a job, or as much of it as `report` returns that somebody listens. An error or a panic
-    /// takes the worker with it, so that nothing commits an entry that is half applied.
+    /// Runs a job, and stops early if `report` returns false because nobody listens any more. An
+    /// error or a panic drops the worker, so that nothing can commit a half-applied entry.
     pub(super) fn run(
         mut self,
         job: Job,
@@ -159,6 +159,7 @@ impl Worker {
                 report(Report::Imported(index, self.machine.state_hash()));
             }
         }
+
         report(Report::Idle);
         Ok(self)
     }

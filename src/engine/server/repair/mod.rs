@@ -184,15 +184,19 @@ impl Server {
             lost.needed |= needed;
             return;
         }
+
         // The chunk may have been repaired since the read failed.
         if self.storage.chunk(&chunk).is_some() {
             return self.note_readable(chunk);
         }
-        // A search has failed before, and is repeated from time to time. A restore cannot wait
-        // for that, nor can an entry: a peer may have the chunk by now, and get another result.
+
+        // An earlier search for the chunk has failed, and is repeated from time to time. A restore
+        // or an entry cannot wait for that: a peer may have the chunk by now, and compute a
+        // different result.
         if self.is_corrupted(&chunk) && !self.repairs.state_needs_restore {
             return self.go_without(chunk);
         }
+
         if self.repairs.corrupted.is_some()
             && self.repairs.lost.len() >= MAX_LOST_CHUNKS
             && !self.repairs.state_needs_restore
@@ -200,6 +204,8 @@ impl Server {
             // Whatever needs the chunk tries again when another search has ended.
             return;
         }
+
+        // A lost list is never requested from the peers, because it also recorded local positions.
         if is_list(&chunk) || !self.can_repair(&chunk) {
             return self.give_up(chunk, needed);
         }
@@ -338,7 +344,8 @@ impl Server {
 
     /// Requests chunks again that have not arrived, and gives up after a while.
     pub(super) fn poll_repairs(&mut self, now: Time) {
-        // A replacement would make the server ignore the loss.
+        // Pick up a loss that the storage has detected, except during a snapshot replacement, which
+        // would make the server ignore it.
         if !self.snapshots.is_being_replaced()
             && let Some(chunk) = self.storage.take_lost_chunk()
         {
@@ -347,6 +354,9 @@ impl Server {
         self.repairs.abandoned.retain(|_, ended| now.since(*ended) < SEARCH_PAUSE);
         self.poll_archive(now);
         self.poll_corrupted(now);
+
+        // A request is overdue after `RETRY_AFTER`, or much later if data from the peer is
+        // arriving.
         let is_due = |lost: &LostChunk| {
             if lost.awaits_archive {
                 return false;
@@ -357,6 +367,9 @@ impl Server {
         };
         let due: Vec<_> =
             self.repairs.lost.iter().filter(|(_, lost)| is_due(lost)).map(|(id, _)| *id).collect();
+
+        // Ask the next peer for each overdue chunk. Give up only if some peer has reported that it
+        // lacks the chunk.
         for chunk in due {
             // An earlier iteration may have started a snapshot replacement, which clears `lost`.
             let Some(lost) = self.repairs.lost.get(&chunk) else { break };
@@ -373,6 +386,7 @@ impl Server {
             self.request_chunk(chunk);
             self.hand_over_without_state(now);
         }
+
         self.poll_replacement(now);
         self.drop_damaged_log(now);
     }

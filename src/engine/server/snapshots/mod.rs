@@ -345,12 +345,14 @@ impl Server {
             }
             SnapshotReply::Began { index, in_use } => {
                 self.pin_chunks(in_use);
+
                 let latest = self.snapshots.latest.as_ref().map(|it| it.meta.last_included.index);
-                // The previous snapshot may still contain what was deleted.
+                // A snapshot at the same index as the latest is useful only in special cases, such
+                // as when the previous snapshot still contains deleted data.
                 let frees = !self.snapshots.all_cover(self.disk_space.cleared());
                 let again = index == latest
                     && (frees || self.snapshots.replaces_log || self.is_snapshot_outdated());
-                // Nothing was applied since the latest snapshot.
+                // Otherwise, drop the snapshot if nothing was applied since the latest one.
                 if index.unwrap_or_default() <= latest.unwrap_or_default() && !again {
                     self.snapshots.taking = None;
                 } else if let Some(taking) = &mut self.snapshots.taking {

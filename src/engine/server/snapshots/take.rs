@@ -29,6 +29,8 @@ impl Server {
     /// allows. A peer with a full disk is the exception, because it may need a newer, smaller
     /// snapshot.
     pub(super) fn maybe_take_snapshot(&mut self, now: Time) {
+        // Check again only if an entry was applied, the server is idle, or a snapshot may free
+        // space.
         let Snapshots { policy, unsupported, last_check: (looked_at, when), .. } = &self.snapshots;
         let applied = self.shared.applied();
         let nothing_new = *looked_at == applied;
@@ -40,16 +42,21 @@ impl Server {
         if is_paused || (nothing_new && !quiet && !frees) || self.snapshots.is_busy() {
             return;
         }
-        // A new snapshot would be aborted as too large and restarted in an endless loop.
+
+        // Until the deletion is applied, a new snapshot would be aborted as too large and restarted
+        // in an endless loop.
         if applied < clears && self.storage.is_full() && self.snapshots.unsynced.is_stalled(now) {
             return;
         }
+
+        // Compare the growth of the log with the threshold that applies now.
         let (entries, bytes) = self.node.log_since_snapshot(applied);
         let reaches = |growth: &SnapshotPolicy, times: u64| {
             entries >= growth.entries.saturating_mul(times)
                 || bytes >= growth.bytes.saturating_mul(times)
         };
-        // What is left of a full disk is reserved for deletions.
+        // An idle server with a full disk waits, because the remaining space is reserved for
+        // deletions.
         let mut due = if quiet && !self.is_out_of_space() {
             self.snapshots.due_when_idle()
         } else {
@@ -63,6 +70,7 @@ impl Server {
             self.snapshots.last_check = (applied, now);
             return;
         }
+
         // A server that rejoins may not know the members yet.
         let known = self.node.snapshot_at(applied).is_some();
         let has_space = |peer| !self.disk_space.is_full(peer);
@@ -217,12 +225,15 @@ impl Server {
         if source.is_none() {
             self.note_snapshot_saved();
         }
+
         let server = self.id;
         let last_included = meta.last_included;
         self.recorder.record(match source {
             None => EventKind::Snapshotted { server, last_included },
             Some(from) => EventKind::Replaced { server, last_included, from },
         });
+
+        // Let the state machine release what the snapshot now holds, and the node compact the log.
         let previous = self.snapshots.previous.as_ref();
         let outdated = previous.map(|previous| previous.meta.last_included.index);
         self.machine.do_send(SnapshotRequest::Saved { outdated });
@@ -233,7 +244,9 @@ impl Server {
             // them.
             self.step_once(now, Input::Snapshotted(&meta), InputData::Nothing);
         }
-        // A full peer had no space for the previous snapshot, or for the log.
+
+        // Stop offering the previous snapshot if the new one replaces the log, or if a peer with a
+        // full disk had no space for the previous snapshot or for the log.
         if std::mem::take(&mut self.snapshots.replaces_log) || self.full_peer_needs_snapshot(now) {
             self.snapshots.retire_previous();
         }

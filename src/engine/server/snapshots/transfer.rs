@@ -11,8 +11,8 @@ use super::{MAX_UNSYNCED, may_contain};
 use crate::server::{InputData, Server};
 
 impl Server {
-    /// Asks for missing parts while the disk keeps up. When there are none, tells the node, or
-    /// replaces the latest snapshot.
+    /// Requests missing parts while the disk keeps up. Once none is missing, passes the snapshot to
+    /// the node, or replaces the latest snapshot with it.
     pub(super) fn poll_fetching(&mut self, now: Time) {
         let Some(fetching) = &self.snapshots.fetching else { return };
         let is_busy =
@@ -22,11 +22,16 @@ impl Server {
         if is_busy {
             fetching.fetch.note_busy_link(local);
         }
+
+        // The leader's snapshot is no longer needed if the log has caught up in the meantime.
         let last_included = fetching.fetch.last_included();
         let source = fetching.source;
         if source.is_none() && last_included.index <= self.node.commit_index() {
             return self.abort();
         }
+
+        // Request further parts: directly from the peer for a replacement, and otherwise through
+        // the node. If the disk seems full, first discard the chunks of earlier downloads.
         let keeps_up = self.snapshots.unsynced.pending_bytes(self.durable.chunks) < MAX_UNSYNCED;
         if self.snapshots.unsynced.is_stalled(now) {
             fetching.fetch.discard_others(&mut *self.storage);
@@ -39,6 +44,8 @@ impl Server {
             let input = Input::SnapshotFetching { last_included, want: &wants, have };
             self.step_once(now, input, InputData::Nothing);
         }
+
+        // Finish only when all chunks are durable.
         let Some(fetching) = &self.snapshots.fetching else { return };
         if !self.snapshots.unsynced.is_durable(self.durable.chunks) {
             return;
@@ -48,6 +55,7 @@ impl Server {
         }
         let Some(snapshot) = fetching.fetch.complete() else { return };
         self.step_once(now, Input::SnapshotFetched(&snapshot.meta), InputData::Nothing);
+        // If the node did not install the snapshot, drop its chunks.
         if self.snapshots.fetching.is_some() {
             self.abort();
         }
@@ -101,13 +109,16 @@ impl Server {
                 .and_then(|snapshot| encode_page(snapshot, number)),
             Some(SnapshotPart::Chunk(id)) => {
                 let bytes = self.storage.chunk(&id);
-                // The chunks of an older snapshot have been dropped.
+                // A missing chunk is lost only if its snapshot is still retained: the chunks of
+                // older snapshots have been dropped.
                 let is_lost =
                     bytes.is_none() && self.snapshots.ending_with(install.last_included).is_some();
                 let needs = |it: &Snapshot| is_lost && may_contain(it, &id, &*self.storage);
                 let has_same_end = |it: &Snapshot| it.meta.last_included == install.last_included;
+
                 if self.snapshots.latest.as_ref().is_some_and(needs) {
-                    // A current snapshot needs no corrupted chunks but the contents of files.
+                    // Unless the snapshot is outdated, a corrupted chunk of it can only be file
+                    // content, which the follower can do without.
                     if self.is_corrupted(&id) && !self.is_snapshot_outdated() {
                         self.network.audit(self.id, to, Audit::NoChunk(id));
                     } else {

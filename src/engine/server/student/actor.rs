@@ -88,6 +88,7 @@ impl StudentServer {
         if self.shared.has_ended() {
             return;
         }
+
         let server = self.id;
         let has_led = self.leads();
         let mut printed = String::new();
@@ -97,6 +98,8 @@ impl StudentServer {
             Ok(step) => step,
             Err(why) => return self.fail(why, ctx),
         };
+
+        // Report the new state before sending the messages that depend on it.
         self.shared.set_role(step.state.role, step.state.term);
         for violation in step.violations {
             self.recorder.record_violation(violation);
@@ -107,14 +110,19 @@ impl StudentServer {
             if step.has_standard_messages {
                 self.recorder.report(&Fact::Sent { server, to, message });
             }
-            // To the network, the data of a snapshot is any bytes.
+            // The core's encoded message travels as snapshot data, which the network treats as
+            // opaque bytes.
             self.network.send(server, to, message, Attachment::SnapshotData(encoded));
         }
+
+        // A leader's timer is its heartbeat, which the core's request to reset the election timer
+        // must not postpone.
         let is_timer =
             matches!(input, StudentInput::Start | StudentInput::Timeout | StudentInput::Heartbeat);
         if is_timer || has_led != self.leads() || (step.resets_timer && !has_led) {
             self.restart_timer(ctx);
         }
+
         let applied = self.reporter.applied_since_snapshot();
         if applied > applied_before
             && applied >= self.snapshot_interval

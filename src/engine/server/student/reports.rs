@@ -39,8 +39,8 @@ impl Reporter {
         Self { server, members, storage, recorder, state, log: Vec::new(), last_write: 0 }
     }
 
-    /// Takes the state after a step. It must be durable if the server `sends` anything, which shows
-    /// at its next start.
+    /// Reports the state after a step. If the server `sends` anything, the state must be durable,
+    /// which the monitor can verify at the server's next start.
     pub(super) fn update(
         &mut self,
         input: StudentInput<'_>,
@@ -58,6 +58,7 @@ impl Reporter {
             }
         }
         self.storage.sync(self.recorder.clock().now());
+
         let server = self.server;
         let index = self.state.commit_index;
         if sends {
@@ -67,6 +68,7 @@ impl Reporter {
             self.recorder.report(&Fact::Committed { server, index });
             self.recorder.trace(|| TraceKind::Committed { server, index });
         }
+
         let applied = (1..=self.state.applied.0).map(Index).zip(&self.log);
         for (index, &entry) in applied.skip(old.applied.0 as usize) {
             self.recorder.report(&Fact::Applied {

@@ -336,7 +336,8 @@ impl OnDisk {
                 }
             }
             Report::Exporting => self.begin_export(),
-            // A node keeps serving from its log. Elsewhere, the failure is what a test looks for.
+            // A custom state machine (which has a gate) keeps serving, and relies on its log.
+            // Elsewhere a failed export is fatal, because tests look for such failures.
             Report::ExportFailed(_) if self.base.shared.has_gate() => {
                 self.base.server.snapshots.do_send(SnapshotReply::Refused);
             }
@@ -369,11 +370,13 @@ impl OnDisk {
         let index = self.at.next();
         self.at = index;
         self.uncommitted_bytes += entry.bytes();
+
         // The server may have started restoring a snapshot since this job began.
         if !self.snapshots.is_restoring() {
             self.base.shared.set_applied(index);
         }
         self.base.shared.record_state_hash(index, hash);
+
         if let Payload::Command(command) = &entry.payload
             && matches!(self.base.shared.role(), Some((RoleKind::Leader, _)))
             && self.base.recorder.records_commands()
@@ -385,6 +388,9 @@ impl OnDisk {
             let answer = &output;
             self.base.recorder.report(&Fact::Applied { server, index, entry, answer, request });
         }
+
+        // Queue the response, because the gate may hold it back until other servers have confirmed
+        // it.
         if let Some(reply) = reply {
             if self.unconfirmed.len() == MAX_UNCONFIRMED {
                 self.unconfirmed.pop_front();

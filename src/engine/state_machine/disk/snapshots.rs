@@ -54,6 +54,7 @@ impl OnDisk {
         match request {
             SnapshotRequest::Take(_) if snapshots.is_restoring() => {}
             SnapshotRequest::Take(_) => {
+                // The snapshot begins after the entries that are queued now.
                 let last =
                     self.base.queue.back().map(|it| it.first.0 + it.entries.len() as u64 - 1);
                 // Any outstanding chunk request belongs to an aborted snapshot.
@@ -61,7 +62,8 @@ impl OnDisk {
                 snapshots.wants_chunk = false;
             }
             SnapshotRequest::Next => snapshots.wants_chunk = true,
-            // A machine on disk reads chunks only while it is restored.
+            // An on-disk state machine reads chunks only during a restore, so these requests do not
+            // concern it.
             SnapshotRequest::Saved { .. }
             | SnapshotRequest::ChunksInUse(_)
             | SnapshotRequest::Retry(_)
@@ -84,6 +86,7 @@ impl OnDisk {
                 self.base.server.snapshots.do_send(SnapshotReply::Lost(chunk));
             }
         }
+
         self.work(ctx);
     }
 
@@ -99,6 +102,7 @@ impl OnDisk {
         let restore = self.snapshots.restore.as_mut()?;
         let is_held =
             self.base.shared.closed_gate().is_some_and(|it| it.applies_up_to() == Index(0));
+
         match restore {
             Restore::Awaited | Restore::Finishing => None,
             &mut Restore::Requested(index, _) if index <= self.at => {
@@ -107,6 +111,7 @@ impl OnDisk {
             }
             Restore::Requested(..) if is_held => None,
             Restore::Requested(index, chunks) => {
+                // Request the first chunk, and clear the old state while it is being read.
                 let index = *index;
                 let chunks = Arc::clone(chunks);
                 let wanted = SnapshotReply::WantsChunk(index, chunks.first().copied());
@@ -116,6 +121,7 @@ impl OnDisk {
                 Some(Job::Clear)
             }
             Restore::Importing { index, chunks, next, job } => {
+                // Hand over the chunk that has arrived, and request the next one in the meantime.
                 let job = job.take()?;
                 if *next == chunks.len() {
                     *restore = Restore::Finishing;

@@ -84,9 +84,12 @@ impl InMemory {
         let mut replies = batch.replies.into_iter().peekable();
         let count = batch.entries.len();
         let slowed_down = self.is_slowed_down();
+
         let mut done = 0;
         let mut next_look = 1;
         for (index, entry) in (batch.first.0..).map(Index).zip(batch.entries.iter()) {
+            // An unprepared command ends this turn. A lost chunk suspends the state machine until
+            // the repair.
             if let Payload::Command(command) = &entry.payload
                 && !self.prepare(index, command)
             {
@@ -95,6 +98,7 @@ impl InMemory {
                 }
                 break;
             }
+
             let reply = replies.next_if(|(awaited, _)| *awaited == index);
             let needs_answer = reply.is_some() || monitored || record_event;
             let output = self.apply_entry(index, &entry.payload, record_event, needs_answer);
@@ -102,11 +106,15 @@ impl InMemory {
                 let entry = entry.clone();
                 return self.suspend(chunk, Suspension::After { index, entry, answer: output });
             }
+
             self.complete_entry(index, entry, &output);
             if let Some((_, reply)) = reply {
                 self.base.recorder.report(&Fact::Answered { server: self.base.server.id, index });
                 answer(reply, Ok(Response { index, answer: output }));
             }
+
+            // Check the time slice. Reading the clock is costly compared to a quick command, so it
+            // is done less often while commands are quick.
             done += 1;
             if slowed_down || done < count && (done == next_look || self.has_read.take()) {
                 let took = self.work_time() - began;
@@ -117,6 +125,7 @@ impl InMemory {
                 next_look = done + if quick { QUICK_COMMANDS_PER_LOOK } else { 1 };
             }
         }
+
         let took = self.work_time() - began;
         if let Some(metrics) = self.base.recorder.metrics() {
             metrics.record_applied(done, took);
@@ -126,6 +135,8 @@ impl InMemory {
         self.base.schedule_alarm(ctx);
         self.base.release_polls();
         self.answer_waiting(ctx);
+
+        // Requeue the rest of the batch, or ask the server for more if it is waiting.
         if done < count {
             let first = Index(batch.first.0 + done as u64);
             let entries = batch.entries.slice(done, count);
@@ -135,6 +146,7 @@ impl InMemory {
         } else if batch.report {
             self.base.server.applied.do_send(Applied);
         }
+
         // Add up the time across batches, because the next one often arrives before connections and
         // timers can run. Very short batches are not counted: even dozens cause no noticeable
         // delay, whereas a pause would delay clients.
@@ -179,6 +191,7 @@ impl InMemory {
             self.base.machine.skip(index);
             return Bytes::new();
         };
+
         if let Some(upkeep) = &self.upkeep {
             match upkeep.treatment_of(command) {
                 Treatment::Apply => {}
@@ -190,6 +203,7 @@ impl InMemory {
                 }
             }
         }
+
         if is_on(Bug::AppliesByLocalRoom) && command.len() as u64 > 4096 / self.base.server.id.0 {
             return Bytes::new();
         }
@@ -197,6 +211,7 @@ impl InMemory {
             self.base.machine.apply_without_reply(index, command);
             return Bytes::new();
         }
+
         // Describe the command before applying it. Afterwards, it would look like a duplicate.
         let description = record_event.then(|| self.base.machine.describe(command));
         let answer = self.base.machine.apply(index, command);

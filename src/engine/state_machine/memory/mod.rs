@@ -84,6 +84,7 @@ impl InMemory {
         upkeep: Option<Box<dyn Upkeep>>,
         storage: &dyn Storage,
     ) -> Self {
+        // Wrap the chunk reader, so that this driver learns of disk reads and of lost chunks.
         let lost = Rc::<Cell<_>>::default();
         let has_read = Rc::<Cell<_>>::default();
         if let Some(chunks) = storage.chunks() {
@@ -91,6 +92,7 @@ impl InMemory {
             let has_read = Rc::clone(&has_read);
             base.machine.set_chunk_reader(Box::new(TrackingChunkReader { chunks, lost, has_read }));
         }
+
         Self {
             base,
             upkeep,

@@ -63,6 +63,9 @@ impl InMemory {
         let began = self.work_time();
         let wall = Instant::now();
         let Some(snapshot) = &mut self.snapshot else { return };
+
+        // Collect chunks until the message is full, the snapshot needs more preparation, or half of
+        // the time slice is used.
         let mut chunks = Vec::new();
         let mut bytes = 0;
         let mut is_complete = false;
@@ -79,6 +82,8 @@ impl InMemory {
         }
         let took = self.work_time() - began;
         self.snapshot_time += took;
+
+        // A snapshot cannot be completed if the state machine failed to read a chunk for it.
         if self.report_failed_read(SnapshotReply::Abandoned) {
             self.snapshot = None;
             return;
@@ -88,6 +93,8 @@ impl InMemory {
             "a snapshot chunk must be at most 1 MiB, and its ID must be its blake3 hash"
         );
         self.base.server.snapshots.do_send(SnapshotReply::Chunks { chunks, is_complete });
+
+        // Yield to other work once the time slice is used up.
         if self.snapshot_time >= SNAPSHOT_SLICE {
             self.snapshot_time = Duration::ZERO;
             // Block the mailbox too. A deferred request could take chunks of the next snapshot.
@@ -152,6 +159,8 @@ impl InMemory {
         if self.next_chunk != chunk.as_ref().map(|(id, _)| *id) {
             return;
         }
+
+        // Feed a chunk to the restorer, or descend into a list, and then request the next chunk.
         if let Some((id, chunk)) = chunk {
             let fed = if is_list(&id) {
                 self.later_chunks.enter(&chunk, 0);
@@ -167,6 +176,8 @@ impl InMemory {
             }
             return;
         }
+
+        // `None` marks the end of the snapshot. Replace the old state with the restored one.
         let index = *index;
         let Some((_, Some(restoring))) = self.restoring.take() else { return };
         match restoring.finish(index) {
@@ -177,6 +188,8 @@ impl InMemory {
             }
             Err(reason) => return self.fail_restore(reason),
         }
+
+        // Publish the restored state, and bring everything that depends on it up to date.
         self.base.shared.set_applied(index);
         if let Some(hash) = self.base.machine.state_hash() {
             self.base.shared.record_state_hash(index, hash);
@@ -195,7 +208,9 @@ impl InMemory {
             self.base.recorder.report(&Fact::Restored { server, index, digest });
         }
         self.base.server.snapshots.do_send(SnapshotReply::Restored(index));
-        // This also starts the search for the blocks that the snapshot lacks.
+
+        // Resume the work that has waited for the restore. `release` also starts the search for the
+        // blocks that the snapshot lacks.
         self.release(ctx);
         self.base.waiting.append(&mut self.awaiting_repair);
         self.answer_waiting(ctx);

@@ -176,8 +176,8 @@ impl SnapshotDownload {
         page.or_else(|| self.missing.next(more_chunks).map(SnapshotPart::Chunk))
     }
 
-    /// Handles a part that has arrived, unless it was not requested, or is not what it claims to
-    /// be. Returns the writes of what it has stored, and their sizes.
+    /// Handles a part that has arrived, unless it was not requested or fails verification. Returns
+    /// the resulting disk writes and their sizes.
     pub(crate) fn receive(
         &mut self,
         part: SnapshotPart,
@@ -186,6 +186,8 @@ impl SnapshotDownload {
         storage: &mut dyn Storage,
     ) -> Vec<(ChunkWrite, usize)> {
         let Some(requested_at) = self.requested.get(&part).copied() else { return Vec::new() };
+
+        // Store the part. A list is stored only once all chunks that it names have arrived.
         let mut writes = Vec::new();
         match part {
             SnapshotPart::List(number) if self.receive_page(number, bytes) => {
@@ -204,9 +206,12 @@ impl SnapshotDownload {
             SnapshotPart::List(_) | SnapshotPart::Chunk(_) => return writes,
         }
         writes.extend(self.store_complete_lists(storage));
+
         self.requested.remove(&part);
         self.progress_at = Some(now);
-        // This may be the answer to an earlier request, and have taken longer (Karn's algorithm).
+
+        // Adapt the retry timeout. A repeated request gives no round-trip sample, because this may
+        // be the answer to an earlier attempt (Karn's algorithm).
         let took = now.since(requested_at);
         let shortest = if self.repeated.remove(&part) {
             (self.retry_after / 2).max(self.retry_after.min(PROBE_INTERVAL))
