@@ -28,7 +28,8 @@ pub(super) fn corrupt(disk: &SimulatedDisk, identity: &Identity, fault: DiskFaul
             }
         }
         DiskFault::Flip => {
-            // The snapshot has few chunks, so they are chosen half of the time.
+            // The snapshot has few chunks compared to the log's records, so choose a chunk half of
+            // the time.
             let chunks = single_copy_chunks(disk, identity).unwrap_or_default();
             if !chunks.is_empty() && disk.below(2) == 0 {
                 records = chunks;
@@ -36,11 +37,13 @@ pub(super) fn corrupt(disk: &SimulatedDisk, identity: &Identity, fault: DiskFaul
             if records.is_empty() {
                 return;
             }
+
             let (file, record) = records[disk.below(records.len())];
             let bit = disk.below((record.end - record.at) * 8);
             disk.corrupt(file, |bytes| bytes[record.at + bit / 8] ^= 1 << (bit % 8));
         }
         DiskFault::Lose | DiskFault::Misdirect => {
+            // Undo the write of the last data record. A misdirected write also lands elsewhere.
             let last = records.iter().rfind(|(_, record)| record.kind.is_data());
             let Some((file, record)) = last else { return };
             let mut bytes = Vec::new();

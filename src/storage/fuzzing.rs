@@ -120,6 +120,8 @@ fn recover_arbitrary_records(mut data: &[u8]) {
     let founded = record::Record::read(&bytes, HEADER_BYTES, crc_seed);
     let mut at = founded.expect("invariant: it was made a moment ago").end as u64;
     let mut sequence = 2;
+
+    // Append the fuzzer's records to a fresh log, as far as they fit into its first segment.
     while let [kind, lag, length, rest @ ..] = data {
         let (payload, behind) = rest.split_at(rest.len().min(usize::from(*length)));
         data = behind;
@@ -143,6 +145,8 @@ fn recover_arbitrary_records(mut data: &[u8]) {
         assert!(matches!(disk.wait(), Outcome::Done));
         at = next;
     }
+
+    // Recovery may refuse the log, but must not panic.
     let _ = summarize(&disk, &identity(), &SMALL, |_| {});
     let Ok(mut log) = SegmentLog::open(disk.clone(), identity(), SMALL) else { return };
     let before = log.load().persistent;
@@ -150,6 +154,8 @@ fn recover_arbitrary_records(mut data: &[u8]) {
     if last.0 > u64::MAX / 2 {
         return;
     }
+
+    // A log that was accepted must take a new entry, and still have it after a restart.
     let next: Entries = vec![command(last.0 + 1)].into();
     log.append(last.next(), next.clone());
     log.flush(Time::default());

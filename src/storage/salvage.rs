@@ -100,6 +100,7 @@ impl fmt::Display for Salvage {
             "its log ends at entry {last}, so any later writes are lost, even if they were \
              acknowledged"
         )?;
+
         let count = last.index - snapshot.index;
         if count > 0 {
             write!(
@@ -109,6 +110,7 @@ impl fmt::Display for Salvage {
                 snapshot.index.next()
             )?;
         }
+
         if !lost_chunks.is_empty() {
             write!(
                 f,
@@ -128,8 +130,8 @@ pub(super) fn salvaged_state(old: &dyn Storage) -> PersistentState {
 }
 
 /// Copies everything a server has to a log formatted with its [`salvaged_state`], and makes the
-/// server the only member of the new cluster there. Chunks that the disk has lost are lost there,
-/// too.
+/// server the only member of the new cluster there. Chunks that the old disk has lost remain lost
+/// in the copy.
 ///
 /// # Errors
 /// If anything else cannot be read, or something cannot be written.
@@ -142,6 +144,8 @@ pub(super) fn copy_to_new_cluster<D: Disk>(
 ) -> Result<Salvage, SalvageError> {
     let mut last = fresh.load().persistent.snapshot.last_included.index;
     let mut lost_chunks = Vec::new();
+
+    // Copy the snapshot. Its chunks must be durable before its record is written.
     if let Some(snapshot) = old.snapshot() {
         let mut walk = ChunkWalk::new(snapshot.chunks.clone());
         let mut unflushed = 0;
@@ -151,6 +155,7 @@ pub(super) fn copy_to_new_cluster<D: Disk>(
             if fresh.has_chunk(&id) {
                 continue;
             }
+
             let bytes = match old.chunk(&id) {
                 Some(bytes) => bytes,
                 None => match old.chunk_error(id) {
@@ -161,8 +166,8 @@ pub(super) fn copy_to_new_cluster<D: Disk>(
                     }
                     StorageError::ChunkLost { .. } => {
                         lost_chunks.push(id);
-                        // An empty chunk does not match the hash, so it counts as damaged on the
-                        // new disk, too.
+                        // An empty chunk does not match the hash, so it counts as corrupted on the
+                        // new disk too.
                         Bytes::new()
                     }
                     error => return Err(error.into()),
@@ -171,6 +176,7 @@ pub(super) fn copy_to_new_cluster<D: Disk>(
             if is_list(&id) {
                 walk.enter(&bytes, 0);
             }
+
             unflushed += bytes.len() as u64;
             put = fresh.put_chunk(id, bytes);
             if unflushed >= COPY_BATCH_BYTES {
@@ -181,6 +187,8 @@ pub(super) fn copy_to_new_cluster<D: Disk>(
         flush_chunks(fresh, put)?;
         fresh.save_snapshot(snapshot, true);
     }
+
+    // Copy the entries after the snapshot, in batches that fit into the log's backlog.
     loop {
         let behind = old.read(last, Index(u64::MAX), COPY_BATCH_BYTES);
         if behind.is_empty() {
@@ -191,6 +199,7 @@ pub(super) fn copy_to_new_cluster<D: Disk>(
         fresh.append(first, behind);
         flush_log(fresh)?;
     }
+
     let salvage = force_new_cluster(fresh, old_identity, new_cluster)?;
     flush_log(fresh)?;
     Ok(Salvage { lost_chunks, ..salvage })

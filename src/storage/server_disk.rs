@@ -241,11 +241,13 @@ impl ServerDisk {
         self.can_inject_fault(fault, running)?;
         let simulated = match self {
             Self::Simulated(simulated) => simulated,
+            // `Mend` is the only fault that a disk in memory accepts.
             Self::Memory(disk, _) => {
                 disk.set_speed(DiskSpeed::default());
                 return Ok(());
             }
         };
+
         match fault {
             DiskFault::Full => simulated.disk.faults().full = true,
             DiskFault::Low => simulated.disk.run_low(),
@@ -259,6 +261,8 @@ impl ServerDisk {
             }
             DiskFault::Flip | DiskFault::Rot | DiskFault::Lose | DiskFault::Misdirect => {
                 corrupt(&simulated.disk, &simulated.identity, fault);
+                // A server that is down starts from the log that was opened when it stopped, so
+                // recover that log again.
                 if !running {
                     simulated.reopen();
                 }

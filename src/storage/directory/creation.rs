@@ -99,12 +99,16 @@ pub(super) fn create_directory<T>(
     let DataPath { volume, path, .. } = data;
     let failed = |error| DataDirError::io("make", path, &error);
     create_dir_durably(data, DataPath::sync_dir).map_err(failed)?;
-    // Another user may have prepared the directory, and what a link leads to would be overwritten.
+
+    // Refuse symbolic links: another user may have prepared the directory, and the target of a link
+    // would be overwritten.
     let written = [LOCK, NEW_IDENTITY_FILE];
     if let Some(link) = written.into_iter().find(|name| volume.is_symlink(&path.join(name))) {
         return Err(DataDirError::NotEmpty { path: path.clone(), entry: link.to_owned() });
     }
-    // Locking writes a file, so a folder that is somebody else's is refused before.
+
+    // Locking creates a file, so refuse a directory with foreign contents before that. Check again
+    // under the lock.
     if let Err(error) = ensure_unused(data)
         && volume.holder(path).is_none()
     {
@@ -112,15 +116,19 @@ pub(super) fn create_directory<T>(
     }
     let _lock = volume.lock(path)?;
     ensure_unused(data)?;
-    // This fails for a volume that belongs to root, or whose modes are fixed. The files in it are
-    // closed to others all the same.
+
+    // Restricting the permissions fails on a volume that belongs to root, or whose modes are fixed.
+    // The files in the directory are private all the same.
     let _ = volume.make_private(path);
+
     if data.join(NEW_LOG).is_dir() {
-        // The files of an interrupted attempt go before its log does, without which they would look
-        // like those of a server that has lost its log.
+        // Remove the files of an interrupted attempt before its log. Without the log, they would
+        // look like the files of a server that has lost its log.
         node_files::remove(data);
         data.join(IDENTITY_FILE).remove_file().and_then(|()| data.sync_dir()).map_err(failed)?;
     }
+
+    // Rename the log last, because `log.new` marks the directory as unfinished.
     let made = log()?;
     identity_file::write(data, identity, founders, levels, machine)?;
     rename(data, NEW_LOG, LOG)?;
@@ -149,10 +157,12 @@ pub(super) fn create_log(
 ) -> Result<(), DataDirError> {
     let salt = match &data.simulator {
         Some(simulator) => simulator.salt(),
-        // Nobody can guess this salt.
+        // A random salt cannot be guessed by the clients that store content in the log.
         None => Uuid::new_v4().as_fields().0,
     };
     let options = Options { salt, ..data.options };
+
+    // Start from an empty directory, whatever an earlier attempt has left.
     let folder = data.join(NEW_LOG);
     let make_folder = || {
         folder.remove_dir_all()?;
@@ -160,15 +170,16 @@ pub(super) fn create_log(
         data.sync_dir()
     };
     make_folder().map_err(|error| DataDirError::io("make", &folder.path, &error))?;
+
     let formatted = InlineDisk::open(&folder)
         .map_err(StorageError::from)
         .and_then(|mut disk| SegmentLog::format(&mut disk, identity, founding, options));
     formatted.map_err(|error| {
-        // An incomplete log takes up space, of which there may be none. The empty directory shows
-        // that creation was begun.
+        // Remove the incomplete log, because the disk may be full. The empty directory shows that
+        // creation was begun.
         let _ = make_folder();
         let error = match error {
-            // The reserve needs as much again.
+            // The reserve needs another segment's worth of space.
             StorageError::NoRoom { bytes } => {
                 StorageError::NoRoom { bytes: bytes + options.segment_bytes }
             }

@@ -316,11 +316,14 @@ impl DataPath {
     /// Does the work of [`DataDir::open`].
     pub fn open(&self, expected: ExpectedIdentity) -> Result<DataDir, DataDirError> {
         let (lock, identity) = lock_existing(self, expected)?;
-        // An earlier process may have been killed after it had renamed the identity or the log.
+        // An earlier process may have been killed between renaming the identity or the log and
+        // syncing the directory.
         self.sync_dir().map_err(|error| DataDirError::within(self, "sync", &self.path, &error))?;
+
         let founders = identity_file::founders(self)?;
         let levels = identity_file::levels(self)?;
         let label = Rc::new(DirectoryLabel::read(self)?);
+
         let folder = self.join(LOG);
         let failed = |error: StorageError| DataDirError::storage(&folder, identity, error);
         if !folder.is_dir() {
@@ -330,8 +333,10 @@ impl DataPath {
         let wake = Arc::default();
         let disk = FileDisk::open(&folder, lock, metrics.clone(), Arc::clone(&wake));
         let disk = disk.map_err(|error| failed(error.into()))?;
+
         let options = Options { shares_payloads: label.shares_payloads(), ..self.options };
-        // A custom state machine may need its covered entries, to return to its previous binary.
+        // The file store can do without corrupted entries that its snapshot covers. A custom state
+        // machine may need those entries to roll back to its previous binary.
         let opened = if options.shares_payloads {
             SegmentLog::open_despite_corruption(disk, identity, options)
         } else {
@@ -339,6 +344,7 @@ impl DataPath {
         };
         let mut log = opened.map_err(failed)?;
         log.label = Some(label);
+
         let data = self.clone();
         let log = Rc::new(RefCell::new(log));
         let presence = RefCell::new(Presence::of(self));

@@ -24,11 +24,14 @@ impl Presence {
         Self { pinned: [LOCK, LOG].map(pin), segments: Vec::new(), newest: None }
     }
 
-    /// `segments` are those that the log has, or is about to create. An error other than a missing
-    /// file proves nothing, and is left to the next write.
+    /// Fails if a file has been deleted or replaced. `segments` are those that the log has, or is
+    /// about to create. An error other than a missing file proves nothing, and is left for the next
+    /// write to report.
     pub(super) fn check(&mut self, segments: &[u64]) -> Result<(), DataDirError> {
         let inode = |path: &DataPath| path.metadata().map(|it| it.inode).map_err(|it| it.kind());
         let gone = |path: &DataPath| Err(DataDirError::Vanished { path: path.path.clone() });
+
+        // The lock and the log's directory must still have the inodes that they had at the start.
         for (path, before) in &self.pinned {
             match (inode(path), *before) {
                 (Err(ErrorKind::NotFound | ErrorKind::NotADirectory), Some(_)) => {
@@ -38,12 +41,16 @@ impl Presence {
                 _ => {}
             }
         }
+
+        // A segment that existed at the last check must still exist, unless the log has removed it.
         let [_, (log, _)] = &self.pinned;
         let path_of = |number: &u64| log.join(FileId::Log(*number).to_string());
         let kept = self.segments.iter().filter(|number| segments.contains(number));
         if let Some(path) = kept.map(path_of).find(|it| inode(it) == Err(ErrorKind::NotFound)) {
             return gone(&path);
         }
+
+        // The segment that takes the writes must not have been replaced.
         let newest = segments.last().and_then(|it| Some((*it, inode(&path_of(it)).ok()?)));
         if let (Some((number, before)), Some(now)) = (self.newest, newest)
             && now.0 == number
@@ -51,6 +58,7 @@ impl Presence {
         {
             return gone(&path_of(&number));
         }
+
         self.newest = newest;
         let ends = segments.first().into_iter().chain(segments.last());
         self.segments = ends.filter(|number| path_of(number).exists()).copied().collect();

@@ -36,10 +36,11 @@ impl DataPath {
         tolerance: Tolerance,
         mend: impl FnOnce(&mut dyn Storage, &DiskLosses) -> Result<(), StorageError>,
     ) -> Result<(Salvage, FormerCluster), DataDirError> {
-        // A failing disk has often been remounted read-only.
+        // Take only a read lock, because a failing disk has often been remounted read-only.
         let old_identity = self.identify(ExpectedIdentity::default())?;
         let _lock = self.volume.lock_to_read(&self.path)?;
         let old = open_to_salvage(self, old_identity, tolerance)?;
+
         let lacks = |what: &str| {
             let error = format!("the new cluster needs a {what} of its own");
             Err(DataDirError::SalvageFailed { path: self.path.clone(), error })
@@ -54,8 +55,10 @@ impl DataPath {
         if cluster == old_identity.cluster {
             return lacks("uuid");
         }
+
+        // The new directory has the same server as its only initial member.
         let identity = Identity { cluster, ..old_identity };
-        // The new cluster begins in the next term. A later one shows that a server has run.
+        // The new cluster begins in the next term. A later term shows that a server has run.
         let charter = format!("salvaged {}", old.log.load().persistent.current_term.0 + 1);
         let servers = vec![old_identity.server];
         let charter = Some(charter);
@@ -63,6 +66,8 @@ impl DataPath {
         let levels = Levels { founding: None, ..identity_file::levels(self)? };
         let charter = identity_file::founders(self)?.charter;
         let former = FormerCluster { members: last_members(&old.log), charter };
+
+        // Copy the log and the node's own files, as part of creating the directory.
         let salvage = create_directory(new, &identity, &founders, levels, self.machine()?, || {
             create_log(new, &identity, &salvaged_state(&old.log))?;
             let folder = new.join(NEW_LOG);
@@ -75,7 +80,7 @@ impl DataPath {
                 .map_err(failed)
                 .and_then(|it| node_files::copy(self, new, it.last.index).map(|()| it));
             copied.inspect_err(|_| {
-                // An incomplete copy takes up space.
+                // Remove an incomplete copy, which would only take up space.
                 node_files::remove(new);
                 let _ = folder.remove_dir_all();
             })

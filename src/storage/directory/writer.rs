@@ -173,16 +173,19 @@ impl<F: Vfs> Writer<F> {
     }
 
     fn try_apply(&mut self, changes: &[Change]) -> Result<(), BatchError> {
+        // A large batch suspends the writing of zeros for a number of batches.
         self.zeros_wait = if bytes_written(changes) > LARGE_BATCH_BYTES {
             BATCHES_WITHOUT_ZEROS
         } else {
             self.zeros_wait.saturating_sub(1)
         };
         self.streamed.clear();
+
         let mut dirty = BTreeSet::new();
         let mut renamed = false;
-        // A new file must not overwrite a segment that is removed in the same batch: until the
-        // directory is synced, a crash may bring that back.
+        // Removals come first, because they free space. A new file must not recycle a segment that
+        // the same batch removes: until the directory is synced, a crash may bring that segment
+        // back.
         let makes_files = changes.iter().any(|it| matches!(it, Change::Create { .. }));
         for change in changes {
             if let Change::Remove { file } = change {
@@ -191,6 +194,7 @@ impl<F: Vfs> Writer<F> {
                 renamed = true;
             }
         }
+
         for change in changes {
             match change {
                 Change::Create { file, bytes, urgent } => {
@@ -207,6 +211,8 @@ impl<F: Vfs> Writer<F> {
                 Change::Remove { .. } => {}
             }
         }
+
+        // Sync each written file once, and the directory if any name has changed.
         for id in dirty {
             let Some(file) = self.open.get(&id) else { continue };
             self.vfs.sync(file).map_err(|error| self.sync_error(&id.to_string(), &error))?;
@@ -245,10 +251,14 @@ impl<F: Vfs> Writer<F> {
         self.vfs.write(file, at, bytes).map_err(|error| self.write_error("write to", id, &error))
     }
 
-    /// Creates a file of this size, which is durable except for its name.
+    /// Creates a file of this size. The file is durable, but its name is not until the directory is
+    /// synced.
     fn create(&mut self, id: FileId, bytes: u64, urgent: bool) -> Result<(), BatchError> {
         let is_segment = matches!(id, FileId::Log(_)) && bytes == self.segment_bytes && !urgent;
         let name = if is_segment { SPARE } else { UNFINISHED };
+
+        // Prepare the file under a temporary name. Only an urgent file may be created while the
+        // reserve is incomplete.
         let made = (|| {
             if !urgent {
                 self.replenish_reserve()?;
@@ -260,6 +270,9 @@ impl<F: Vfs> Writer<F> {
                 }
                 return Ok(file);
             }
+
+            // On a full disk, an urgent file takes space from the reserve, and any other file from
+            // the spare segments.
             loop {
                 match self.create_allocated(name, bytes) {
                     Err(error) if urgent && is_full(&error) && self.reserve > 0 => {
@@ -273,6 +286,8 @@ impl<F: Vfs> Writer<F> {
                 }
             }
         })();
+
+        // The file gets its real name only now that it has its full size.
         let made = made.and_then(|file| self.vfs.rename(name, &id.to_string()).map(|()| file));
         let file = made.map_err(|error| self.write_error("make", id, &error))?;
         if is_segment {

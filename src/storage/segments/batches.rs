@@ -98,6 +98,8 @@ impl<D: Disk> SegmentLog<D> {
         if self.full && !self.obsolete_files.is_empty() {
             return self.submit_removals(now);
         }
+
+        // Assemble the batch. On a full disk, the log and the chunks take turns.
         let (includes_log, includes_chunks) = self.next_turn();
         let mut changes = Vec::new();
         let mut batch = self.empty_batch();
@@ -109,11 +111,13 @@ impl<D: Disk> SegmentLog<D> {
             batch.purpose = std::mem::take(&mut self.purpose);
             batch.sequence = self.sequence;
             batch.durable = self.all_written();
-            // Chunks and removals alone protect nothing.
+            // Only a new record can state how far the log was synced, so chunks and removals alone
+            // protect nothing.
             if self.sequence > self.synced {
                 batch.protects = self.synced;
             }
         }
+
         let mut with_chunks = includes_chunks;
         if is_on(Bug::SnapshotBeforeItsChunks) && !changes.is_empty() {
             with_chunks = false;
@@ -123,6 +127,7 @@ impl<D: Disk> SegmentLog<D> {
             self.packs.fill(&mut changes);
             batch.has_chunks = true;
         }
+
         if is_on(Bug::ReportsBeforeSync) {
             self.durable = batch.durable;
         }
@@ -163,6 +168,7 @@ impl<D: Disk> SegmentLog<D> {
         if is_on(Bug::IgnoresAFullDisk) && matches!(outcome, Outcome::Full(_)) {
             outcome = Outcome::Done;
         }
+
         self.probe = Some(now + RETRY);
         match outcome {
             Outcome::Done => {
@@ -175,11 +181,16 @@ impl<D: Disk> SegmentLog<D> {
                 }
                 self.packs.log_synced(self.synced);
                 self.durable.chunks = self.packs.durable;
+
+                // Take the steps that had to wait for this fsync: link new segments, and free
+                // space.
                 self.link();
                 match self.snapshots.mark_durable(self.durable.write) {
                     Some((generation, outdated)) => self.on_snapshot_durable(generation, &outdated),
                     None => self.reclaim_space(),
                 }
+
+                // If no further write is queued to protect these records, schedule a sync mark.
                 if self.queue.is_empty() && !self.is_protected() {
                     self.mark_at = Some(now + MARK_DELAY);
                 }
@@ -295,9 +306,12 @@ impl<D: Disk> SegmentLog<D> {
         if kind.is_data() {
             self.written = WriteId(self.sequence);
         }
+
         let numbers = (kind, self.sequence, self.synced);
         let Segment { number, crc_seed, at, .. } = self.segment;
         let file = FileId::Log(number);
+
+        // Append the record to the last queued write if possible.
         let (from, mut bytes) = match self.queue.pop() {
             // A large record gets a write of its own, so that it is not copied when others follow.
             Some(Change::Write { file: last, at, bytes: Buffer::Owned(bytes) })
@@ -310,6 +324,7 @@ impl<D: Disk> SegmentLog<D> {
                 (at, Vec::new())
             }
         };
+
         bytes.reserve(size.min(MIN_UNCOPIED));
         let gaps = record::write_with_gaps(&mut bytes, crc_seed, at, numbers, payload);
         self.segment.at = self.queue_writes(from, bytes, gaps);

@@ -95,14 +95,17 @@ impl Segments {
         self.stated
     }
 
-    /// Returns links to the segments whose headers are synced, each once. They reveal the loss of a
-    /// segment even if no other follows it.
+    /// Returns the writes that link each segment to its successor, once the successor's header is
+    /// synced. Each link is returned once. Links reveal the loss of a segment even if no other
+    /// follows it.
     pub(super) fn link(
         &mut self,
         synced: u64,
         crc_seed_of: impl Fn(u64) -> CrcSeed,
     ) -> Vec<Change> {
         let mut links = Vec::new();
+        // Walk backwards, so that `next` holds the successor's number and the sequence number of
+        // its header.
         let mut next: Option<(u64, u64)> = None;
         for file in self.files.iter_mut().rev() {
             let Some(header) = file.header else { continue };
@@ -110,6 +113,7 @@ impl Segments {
                 && first <= synced
                 && std::mem::take(&mut file.wants_link)
             {
+                // The link occupies the last bytes of the segment.
                 let crc_seed = crc_seed_of(file.number);
                 let at = file.bytes - LINK_BYTES as u64;
                 let mut bytes = Vec::with_capacity(LINK_BYTES);
@@ -128,6 +132,7 @@ impl Segments {
                     bytes: bytes.into(),
                 });
             }
+
             next = Some((file.number, header));
         }
         links

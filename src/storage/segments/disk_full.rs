@@ -164,12 +164,14 @@ impl<D: Disk> SegmentLog<D> {
     }
 
     /// Reduces the files for which there was no space to the size of their contents, and lets them
-    /// use the reserve. Returns whether that is new for any of them.
+    /// use the reserve. Returns whether that has changed any of them.
     fn shorten(&mut self, changes: &mut [Change]) -> bool {
         let part = (self.options.segment_bytes / SHORT_FILE_PART).max(1);
         let mut is_new = false;
         for place in 0..changes.len() {
             let Change::Create { file, bytes, urgent } = changes[place] else { continue };
+
+            // The file must hold everything that is written to it and, if it is a segment, a link.
             let ends = changes.iter().filter_map(|change| match change {
                 Change::Write { at, bytes, .. } if change.file() == file => {
                     Some(at + bytes.len() as u64)
@@ -181,6 +183,8 @@ impl<D: Disk> SegmentLog<D> {
             if urgent && short == bytes {
                 continue;
             }
+
+            // Update every place that records the file's size.
             is_new = true;
             changes[place] = Change::Create { file, bytes: short, urgent: true };
             match file {

@@ -103,7 +103,8 @@ impl Extents {
         let mut found = MemoryLog::starting_after(Position::new(Term(0), after));
         let later = self.extents.partition_point(|extent| extent.first <= after.next());
         let place = later.saturating_sub(1);
-        // The last read: its segment, its offset and its bytes.
+
+        // These variables hold the last read from the disk: its segment, its offset and its bytes.
         let mut segment = 0;
         let mut start = 0;
         let mut part = Bytes::new();
@@ -111,10 +112,11 @@ impl Extents {
             if found.last.index >= last || found.bytes() > max_bytes {
                 break;
             }
+
             let file = FileId::Log(extent.segment);
             if extent.segment != segment || extent.end > start + part.len() as u64 {
-                // Include the extents that follow: a slow disk takes about as long for a small
-                // read.
+                // Also read the extents that follow, because a slow disk takes about as long for a
+                // small read as for a large one.
                 segment = extent.segment;
                 start = extent.at;
                 let fits = |it: &&Extent| {
@@ -124,6 +126,9 @@ impl Extents {
                 let end = more.map_or(extent.end, |it| it.end);
                 part = disk.read_range(file, start, (end - start) as usize)?;
             }
+
+            // Decode the extent's records. Entries from the first of the next extent on were
+            // replaced, and are left out.
             let end = self.first_of(following).min(last.next());
             let crc_seed = crc_seed_of(segment).at_offset(start);
             let mut at = (extent.at - start) as usize;

@@ -248,6 +248,9 @@ impl<D: Disk> SegmentLog<D> {
         if let Some(file) = disk.files()?.first() {
             return Err(StorageError::NotEmpty(*file));
         }
+
+        // A new log is one segment with two records: its header, and a snapshot record that holds
+        // the vote and the initial members.
         let PersistentState { current_term: term, voted_for, recovering, .. } = *founding;
         let snapshot = Snapshot { meta: founding.snapshot.clone(), ..Snapshot::default() };
         let base = snapshot.meta.last_included;
@@ -255,6 +258,7 @@ impl<D: Disk> SegmentLog<D> {
         let saved = SnapshotRecord { vote, keep_log: false, snapshot, in_log: Vec::new() }.encode();
         let needed = (HEADER_BYTES + record::size(saved.len()) + LINK_BYTES) as u64;
         let bytes = options.segment_bytes.max(needed);
+
         let (segment, create) = Segment::create(identity, options.salt, 1, bytes);
         let mut written = Vec::new();
         let header =
@@ -266,6 +270,7 @@ impl<D: Disk> SegmentLog<D> {
         record::write(&mut written, segment.crc_seed, at, (RecordKind::Snapshot, 2, 0), |out| {
             out.extend(saved);
         });
+
         let write = Change::Write { file: FileId::Log(1), at: 0, bytes: written.into() };
         disk.submit(vec![create, write], Time::default());
         match disk.wait() {
@@ -313,6 +318,9 @@ impl<D: Disk> SegmentLog<D> {
         let covered = found.snapshot.meta.last_included.index;
         found.log.evict_entries(covered, options.cached_bytes);
         found.log.pack();
+
+        // Keep the obsolete segments that still hold chunks. If a list is lost, any segment before
+        // the beginning of the log may hold some, so their removal waits for the next snapshot.
         let obsolete = found.obsolete.into_iter();
         let kept: BTreeSet<_> = packs.kept_segments().collect();
         let obsolete_files = obsolete.filter(|segment| !kept.contains(segment)).map(FileId::Log);
@@ -320,6 +328,7 @@ impl<D: Disk> SegmentLog<D> {
         let first_needed = FileId::Log(found.beginning.file);
         let (doubtful_files, obsolete_files): (Vec<_>, Vec<_>) =
             obsolete_files.partition(|file| lacks_list && *file < first_needed);
+
         // The log last changed in the term of its last entry or later. Assuming a later term, such
         // as that of a vote written since, could vouch for entries that replace these in that term.
         let Position { term: last_append_term, index: last } = found.log.last;
@@ -336,6 +345,7 @@ impl<D: Disk> SegmentLog<D> {
         let segments = Segments::new(found.segments, found.beginning, found.snapshot_file);
         let durable =
             Durable { write: written, term: last_append_term, last, chunks: ChunkWrite(0) };
+
         let mut log = Self {
             disk,
             identity,
@@ -378,6 +388,8 @@ impl<D: Disk> SegmentLog<D> {
             failure: None,
             unreadable: RefCell::default(),
         };
+
+        // Catch up on what a crash may have interrupted: links, the sync mark and removals.
         log.link();
         log.mark_at = (!log.is_protected()).then_some(Time::default());
         log.reclaim_space();

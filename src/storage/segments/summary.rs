@@ -165,6 +165,7 @@ impl LogSummary {
             bytes: (record.end - record.at) as u64,
             text: String::new(),
         };
+
         match record.kind {
             RecordKind::Header => {}
             RecordKind::SyncMark => line.kind = "mark",
@@ -198,6 +199,7 @@ impl LogSummary {
                 return Some(());
             }
         }
+
         on_line(&line);
         Some(())
     }
@@ -229,6 +231,7 @@ impl LogSummary {
             };
             on_line(&line);
         }
+
         // The record's entries replace all others from `first` on.
         let mut start = first.0;
         while let Some(before) = self.entries.pop_if(|it| it.end().saturating_add(1) >= first.0) {
@@ -292,6 +295,7 @@ impl fmt::Display for LogSummary {
         if let Some(snapshot) = &self.snapshot {
             writeln!(f, "snapshot    {}", describe(snapshot))?;
         }
+
         for entries in &self.entries {
             writeln!(f, "entries     {} to {}", entries.start(), entries.end())?;
         }
@@ -307,6 +311,7 @@ impl fmt::Display for LogSummary {
             }
             writeln!(f, ", from byte {at} of {file} on")?;
         }
+
         for (file, bytes, next) in &self.segments {
             match next {
                 Some(next) => writeln!(f, "segment     {file}, {bytes} bytes; {next} follows")?,

@@ -43,10 +43,11 @@ impl Lock {
             |error| DataDirError::within(&DataPath::real(directory), "lock", &path, &error);
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false).mode(0o600);
-        // Others may be allowed to write to the directory, and a link's target would be
-        // overwritten.
+        // Do not follow a symbolic link: others may be allowed to write to the directory, and the
+        // link's target would be overwritten.
         options.custom_flags(OFlags::NOFOLLOW.bits() as i32);
         let mut file = options.open(&path).map_err(failed)?;
+
         let mut locked = file.try_lock();
         for _ in 0..RETRIES {
             // If even a shared lock is refused, the directory has an owner, and waiting is useless.
@@ -65,8 +66,9 @@ impl Lock {
             }
             Err(TryLockError::Error(error)) => return Err(failed(error)),
         }
-        // Overwrite the old text before truncating: a full disk might not give back a block that
-        // was freed.
+
+        // Record the process ID. Overwrite the old text before truncating: a full disk might not
+        // give back a block that was freed.
         let id = format!("{}\n", std::process::id());
         let written = file.write_all_at(id.as_bytes(), 0);
         written.and_then(|()| file.set_len(id.len() as u64)).map_err(failed)?;

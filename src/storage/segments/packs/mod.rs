@@ -418,11 +418,12 @@ impl Packs {
         }
     }
 
-    /// Adds waiting chunks to a batch. Adds none while earlier ones are not on the disk, because
-    /// those are retried.
+    /// Adds waiting chunks to a batch. Adds none while the chunks of an earlier batch are not on
+    /// the disk, because that batch is retried.
     pub(super) fn fill(&mut self, batch: &mut Vec<Change>) {
         let mut bytes = 0;
         while self.in_flight.is_empty() || bytes > 0 {
+            // Take the next chunk if it fits. The first chunk of a batch always does.
             let Some((id, _)) = self.queue.front().copied() else { break };
             let chunk = self.waiting[&id].clone();
             let (kind, length) = if is_list(&id) {
@@ -434,10 +435,14 @@ impl Packs {
             if bytes > 0 && bytes + size > BATCH_BYTES {
                 break;
             }
+
             self.queue.pop_front();
             let (file, at) = self.allocate(size, batch);
             let place = Place { pack: file, at: at + CHUNK_HEAD as u64, length };
             self.in_flight.push((Some(id), place));
+
+            // Encode the record. That of a list also states which of its chunks are in the log, and
+            // where.
             let crc_seed = CrcSeed::new(&self.identity, file);
             let in_log = |id: &ChunkId| match self.chunks.place(id)? {
                 Place { pack: FileId::Log(segment), at, length } => Some((segment, at, length)),
@@ -447,6 +452,8 @@ impl Packs {
                 RecordKind::List => encode_list(out, id, &chunk, in_log),
                 _ => encode_chunk(out, id, &chunk),
             };
+
+            // Consecutive records in the same pack share one write.
             match batch.last_mut() {
                 Some(Change::Write { file: last, bytes: Buffer::Owned(bytes), .. })
                     if *last == file =>

@@ -80,7 +80,7 @@ impl Packs {
         self.chunks.without_place().any(is_list)
     }
 
-    /// Adds the packs, and returns what is in them, in order.
+    /// Registers the packs on the disk, and returns the chunks in them, in order.
     fn scan_packs(
         &mut self,
         disk: &impl DiskFiles,
@@ -91,8 +91,8 @@ impl Packs {
             let FileId::Pack(number) = file else { continue };
             let bytes = match depth {
                 ScanDepth::Headers => {
-                    // Syncs what an earlier process left unsynced, and drops it from the page
-                    // cache.
+                    // This empty read syncs what an earlier process left unsynced, and drops it
+                    // from the page cache.
                     disk.read_prefix(file, 0)?;
                     let bytes = disk.size(file)?;
                     read_headers(disk, file, bytes, &mut found)?;
@@ -106,14 +106,15 @@ impl Packs {
                     bytes.len() as u64
                 }
             };
+
             self.files.insert(file, Pack::closed(bytes));
             self.next_pack = number + 1;
         }
         Ok(found)
     }
 
-    /// Reads the lists of the snapshot, and counts all references. Returns the chunks that are said
-    /// to be in the log.
+    /// Reads the lists of the snapshot, and counts all references. Returns the chunks that the
+    /// snapshot or its lists locate in the log.
     fn find_lists(
         &mut self,
         disk: &impl DiskFiles,
@@ -126,10 +127,13 @@ impl Packs {
                 (snapshot.chunks[it.chunk as usize], place(it.segment, it.at, it.length as _))
             })
             .collect();
+
         let mut copies = BTreeMap::<ChunkId, Vec<Place>>::new();
         for (id, place) in found.iter().filter(|(id, _)| is_list(id)) {
             copies.entry(*id).or_default().push(*place);
         }
+
+        // Walk the tree of lists. Of several records of a list, the last intact one counts.
         self.retain(snapshot.chunks.iter().copied());
         let mut wanted: Vec<_> = snapshot.chunks.iter().copied().filter(is_list).collect();
         while let Some(id) = wanted.pop() {
@@ -143,6 +147,7 @@ impl Packs {
                 break;
             }
         }
+
         in_log.retain(|(id, _)| !is_list(id));
         in_log
     }

@@ -80,7 +80,7 @@ impl Replay {
     }
 }
 
-/// Recovers what is left of a damaged log, if that includes a snapshot and the end of the log.
+/// Recovers what is left of a corrupted log, if that includes a snapshot and the end of the log.
 pub(super) fn recover_with_gaps(
     disk: &impl DiskFiles,
     identity: &Identity,
@@ -98,6 +98,7 @@ pub(super) fn recover_with_gaps(
     let (end, torn) = walked.ok()?;
     let SnapshotRecord { snapshot, in_log, .. } = state.snapshot?;
 
+    // Rebuild the log after the snapshot, with a no-op in place of each lost entry.
     let covered = snapshot.meta.last_included;
     let mut log = MemoryLog::starting_after(covered);
     let mut lost = LostEntries::default();

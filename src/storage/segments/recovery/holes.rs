@@ -77,7 +77,7 @@ impl DamagedLog {
     }
 
     /// Visits the records and the holes in order. `visit` returns whether it could decode a record.
-    /// A file without a header is taken to have had `segment_bytes`.
+    /// A file without a header is assumed to have had a size of `segment_bytes`.
     ///
     /// # Errors
     /// If a record cannot be decoded, or if the end of the log is lost.
@@ -88,8 +88,11 @@ impl DamagedLog {
     ) -> Result<(LogEnd, Option<TornTail>), StorageError> {
         let LogFiles { files, beginning, .. } = &self.files;
         let records: Vec<_> = files.iter().map(LogFile::valid_records).collect();
+
+        // Find how far the log was synced, according to any record or link.
         let linked = files.iter().filter_map(LogFile::link).map(|(_, header)| header);
         let synced = records.iter().flatten().map(|record| record.synced).chain(linked).max();
+
         let next = beginning.sequence;
         let mut end = LogEnd { place: 0, opened: false, bytes: 0, at: 0, next, synced: 0 };
         for (place, (file, records)) in files.iter().zip(&records).enumerate() {
@@ -97,6 +100,8 @@ impl DamagedLog {
             let doubtful = self.first_doubtful(place, records);
             for record in records {
                 if record.sequence != end.next {
+                    // Skip the rest of the file if the gap was never synced, or if the record may
+                    // be left over from a torn tail.
                     if record.sequence >= doubtful || synced < Some(end.next) {
                         break;
                     }
@@ -105,6 +110,7 @@ impl DamagedLog {
                     }
                     visit(Step::Hole(self.hole(end, place, record)));
                 }
+
                 if !visit(Step::Record(FileId::Log(file.number), &file.bytes, record)) {
                     return Err(self.files.damaged(end));
                 }
@@ -113,7 +119,9 @@ impl DamagedLog {
                 end = LogEnd { place, opened: true, bytes, at: record.end, next, synced };
             }
         }
-        // The zeros that stand for a bad sector must not pass for the end of the log.
+
+        // An unreadable sector is filled with zeros, which must not be mistaken for the end of the
+        // log.
         if self.unreadable >= Some((FileId::Log(files[end.place].number), end.at as u64)) {
             return Err(self.files.damaged(end));
         }

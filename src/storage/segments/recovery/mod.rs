@@ -166,8 +166,8 @@ impl Headers {
     /// skipped, because there may be a million of them.
     ///
     /// # Errors
-    /// If one that the log needs cannot be read, or if one belongs to another server or has another
-    /// format.
+    /// If a header that the log needs cannot be read, or if a header belongs to another server or
+    /// has another format.
     fn read(disk: &impl DiskFiles, identity: &Identity) -> Result<Self, StorageError> {
         let mut numbers = Vec::new();
         let mut sizes = BTreeMap::new();
@@ -175,12 +175,15 @@ impl Headers {
         let mut salt = None;
         let mut unverified_salt = None;
         let mut unreadable = None;
+
         for id in disk.files()?.into_iter().rev() {
             let FileId::Log(number) = id else { continue };
             numbers.push(number);
             if beginning.is_some_and(|beginning| number < beginning.file) {
                 continue;
             }
+
+            // An unreadable header is an error only if its file turns out to be needed.
             let bytes = match disk.read_prefix(id, HEADER_BYTES) {
                 Err(error @ DiskError::Unreadable { .. }) => {
                     unreadable.get_or_insert((number, error));
@@ -188,6 +191,7 @@ impl Headers {
                 }
                 read => read?,
             };
+
             match Header::of(number, &bytes) {
                 ParsedHeader::Header(header, _) if header.identity == *identity => {
                     beginning = beginning.max(Some(header.beginning));
@@ -202,19 +206,22 @@ impl Headers {
                 ParsedHeader::Format(found) => {
                     return Err(StorageError::Format { file: id, found, expected: record::FORMAT });
                 }
-                // Without any other header, this salt is needed to find the records that reveal the
-                // damage.
+                // If no other header is left, this salt is needed to find the records that reveal
+                // the corruption.
                 ParsedHeader::Nothing => {
                     unverified_salt.get_or_insert(record::unverified_salt(&bytes));
                 }
             }
         }
-        // No header states a later beginning than its own file, so those before it are not needed.
+
+        // No header states a later beginning than its own file, so an unreadable file before the
+        // beginning is not needed.
         if let Some((number, error)) = unreadable
             && beginning.is_none_or(|beginning| beginning.file <= number)
         {
             return Err(error.into());
         }
+
         numbers.reverse();
         Ok(Self { numbers, sizes, beginning, salt: salt.or(unverified_salt).unwrap_or(0) })
     }
@@ -338,7 +345,7 @@ impl LogFiles {
     /// Determines what follows the end: nothing, or a torn tail.
     ///
     /// # Errors
-    /// If what follows shows that the log is damaged, or was never formatted.
+    /// If what follows shows that the log is corrupted, or was never formatted.
     fn check_tail(&self, end: LogEnd) -> Result<Option<TornTail>, StorageError> {
         let file = &self.files[end.place];
         let later = &self.files[end.place + 1..];
@@ -348,6 +355,9 @@ impl LogFiles {
             // The usual case, checked first because a search takes longer.
             return Ok(None);
         }
+
+        // The log is corrupted if a link or a later record shows that something missing was synced,
+        // or if a file is shorter than it was created.
         let headers = later.iter().filter_map(LogFile::header).map(|(_, record)| record.synced);
         let here = file.synced_after(end.at, end.next);
         let behind = later.iter().filter_map(|file| file.synced_after(0, end.next));
@@ -369,12 +379,16 @@ impl LogFiles {
         if let Some(damage) = damage {
             return Err(damage);
         }
+
+        // Without any record, the log was either never formatted or has lost its beginning.
         if end.next == 1 {
             return Err(StorageError::NotFormatted);
         }
         if !begun {
             return Err(self.damaged(end));
         }
+
+        // Any sign of a later write is a torn tail, because nothing shows that it was synced.
         let is_torn = synced.is_some()
             || !later.is_empty()
             || record::unverified_sequence(&file.bytes, end.at) == Some(end.next);
@@ -540,6 +554,8 @@ fn recover_skipping(
         is_after_skipped: false,
         may_lack_snapshot: false,
     };
+
+    // Replay the records one file at a time, to limit the memory that recovery needs.
     let mut segments = Vec::new();
     let mut place = 0;
     let mut end = files.start();
@@ -562,7 +578,9 @@ fn recover_skipping(
             }
             state.visit(number, bytes, record)
         })?;
-        // Nothing looks at the files before the end again.
+
+        // The files before the one in which the log now ends are not read again, so free their
+        // bytes.
         for file in &mut files.files[passed..end.place] {
             file.bytes = Bytes::new();
         }
@@ -571,6 +589,8 @@ fn recover_skipping(
             state.log.evict_entries(state.log.last.index, options.cached_bytes);
         }
     }
+
+    // Refuse the log if its end is corrupted, or if it does not follow its snapshot without a gap.
     let torn = files.check_tail(end)?;
     if !state.drop_covered_entries() {
         return Err(files.damaged(end));
@@ -584,18 +604,21 @@ fn recover_skipping(
         return Err(files.damaged(end));
     }
     payloads.compact(log.base.index);
+
     if torn.is_some() || files.has_remains(end) {
-        // What a crash has left stays as it is: new records go to a new segment.
+        // Never overwrite what a crash has left: new records go to a new segment.
         end.at = end.bytes as usize;
     }
+
     let LogFiles { files, beginning, mut obsolete, salt, .. } = files;
     let last_segment = segments.last().map_or(1, |segment| segment.number);
-    // Later files with a header are kept: one of them may be the only one that states where the log
-    // begins.
+    // Files after the end are obsolete unless they have a header, which may be the only one that
+    // states where the log begins.
     let unused = files[end.place + 1..].iter().filter(|file| file.header().is_none());
     let unused: Vec<_> = unused.map(|file| file.number).collect();
     segments.retain(|segment| !unused.contains(&segment.number));
     obsolete.extend(unused);
+
     Ok(RecoveredLog {
         vote,
         snapshot,

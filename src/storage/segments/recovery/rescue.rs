@@ -182,7 +182,7 @@ fn refusal(Hole { file, at, content, .. }: Hole) -> StorageError {
     StorageError::RecordLost { file, at, what }
 }
 
-/// Recovers the vote, the snapshot and the entries after it from a log that is damaged.
+/// Recovers the vote, the snapshot and the entries after it from a corrupted log.
 ///
 /// # Errors
 /// If any of these may be lost, or if the log belongs to another server.
@@ -201,6 +201,7 @@ fn rescue(
             true
         }
     });
+
     let end_lost =
         |file: FileId, at| StorageError::RecordLost { file, at, what: "its last writes" };
     let (end, torn) = walked.map_err(|error| match error {
@@ -209,6 +210,8 @@ fn rescue(
         }
         error => error,
     })?;
+
+    // Refuse the log if a hole may have held the latest vote or the latest snapshot.
     if let Some(hole) = state.snapshot_lost.or(state.vote_lost) {
         return Err(refusal(hole));
     }
@@ -217,6 +220,8 @@ fn rescue(
     else {
         return Err(StorageError::NotFormatted);
     };
+
+    // All entries after the snapshot must be known, too.
     let covered = snapshot.meta.last_included;
     let Some(entries) = state.entries_after(covered.index) else {
         return Err(state.entries_lost.map_or_else(|| damaged.files.damaged(end), refusal));
