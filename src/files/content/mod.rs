@@ -516,10 +516,11 @@ impl Content {
         self.tail = other.tail;
     }
 
-    /// Reads at most `limit` bytes from `offset` on; fewer at the end, none beyond it.
+    /// Reads at most `limit` bytes, starting at `offset`. Returns fewer bytes at the end of the
+    /// content, and none beyond it.
     ///
     /// # Errors
-    /// If the chunk store does not have a piece of it.
+    /// If the chunk store lacks a piece of the requested range.
     pub(crate) fn read(
         &self,
         offset: u64,
@@ -528,6 +529,8 @@ impl Content {
     ) -> Result<Bytes, LostChunk> {
         let left = self.size().saturating_sub(offset);
         let wanted = usize::try_from(left).map_or(limit, |left| left.min(limit));
+
+        // Read from the pieces. A range that lies within one piece is returned as it is.
         let mut read = Vec::new();
         for PlacedPiece { start, piece } in self.pieces_at(offset) {
             if read.len() == wanted {
@@ -542,6 +545,8 @@ impl Content {
             read.reserve_exact(wanted - read.len());
             read.extend_from_slice(&bytes);
         }
+
+        // Whatever the pieces did not cover is in the tail.
         if read.len() < wanted {
             let tail = self.tail(cache)?;
             let left = wanted - read.len();

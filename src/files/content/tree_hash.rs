@@ -82,6 +82,9 @@ impl TreeHash {
         if !self.is_known() {
             return;
         }
+
+        // Fill up the incomplete chunk first. If it is the only chunk so far, it stays unhashed,
+        // because blake3 hashes the root differently.
         if !self.rest.is_empty() {
             let (front, behind) = data.split_at(data.len().min(CHUNK_LEN - self.rest.len()));
             self.rest.extend_from_slice(front);
@@ -93,17 +96,21 @@ impl TreeHash {
             let chunk = std::mem::take(&mut self.rest);
             self.push(&chunk);
         }
+
+        // Hash the complete chunks, in the largest subtrees that their offsets allow.
         while data.len() >= CHUNK_LEN {
             let longest = match max_subtree_len(self.chunks * CHUNK_LEN as u64) {
                 Some(longest) => longest.min(1 << data.len().ilog2()),
                 None if data.len() == CHUNK_LEN => break,
-                // Never the whole input.
+                // The first subtree must not cover the whole input, or it would be the root.
                 None => left_subtree_len(data.len() as u64),
             };
             let (subtree, behind) = data.split_at(longest as usize);
             self.push(subtree);
             data = behind;
         }
+
+        // Keep the remaining bytes, and join the subtrees that form a larger one.
         self.rest.extend_from_slice(data);
         while self.subtrees.len() > subtree_count(self.start, self.chunks, self.rest.len()) {
             self.join();

@@ -1,8 +1,8 @@
 //! The commands that change the store, and the requests that carry them in a session.
 //!
-//! All that can be said about a command without looking at a store is here: which feature level it
-//! needs, whether it has data, whether it may be part of a batch, and how it is shown to people.
-//! `store/execute/` carries it out.
+//! This module has everything that can be said about a command without looking at a store: which
+//! feature level it needs, whether it has data, whether it may be part of a batch, and how it is
+//! shown to people. `store/execute/` executes commands.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -458,8 +458,9 @@ impl Command {
         level
     }
 
-    /// Raises `level` to what it needs. This returns nothing because rustc 1.95 optimizes a
-    /// recursion that ends in `max` wrongly: every batch then needed the level of locks.
+    /// Raises `level` to the feature level that this command needs. The level is not a return value
+    /// because rustc 1.95 miscompiles a recursion that ends in `max`, so that every batch would
+    /// need the level of locks.
     fn raise_to_needed(&self, level: &mut FeatureLevel) {
         match self {
             Self::Stage { .. }

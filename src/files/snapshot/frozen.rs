@@ -204,7 +204,7 @@ impl BlockBuilder {
 }
 
 impl FrozenStore {
-    /// Freezes a store, for a chunk store that may know lists.
+    /// Freezes a store. `format` describes the lists of the chunk store, if it supports lists.
     pub(super) fn new(store: &FileStore, format: Option<ListFormat>) -> Self {
         let FileStore { files, sessions, keys, durable_blocks, .. } = store;
         let Files { catalogue, uploads, locks, cache, .. } = files;
@@ -216,6 +216,9 @@ impl FrozenStore {
         if is_on(Bug::SnapshotWithoutUploads) {
             uploads = Uploads::default();
         }
+
+        // A large store gathers its chunks in lists. It reuses the subtrees of the previous
+        // snapshot, unless the set of lost chunks has changed since.
         let version = store.level.snapshot_format();
         let unsaved_losses = cache.lost().and_then(LostChunks::unsaved_changes);
         let mut lists = None;
@@ -235,6 +238,7 @@ impl FrozenStore {
             let layout = (catalogue.layout.clone(), changes);
             lists = Some(Lists { tree, open: None, previous_parts, contents, layout });
         }
+
         Self {
             totals: Some(Totals::of(store, &uploads, &sessions)),
             has_begun: false,
@@ -306,14 +310,19 @@ impl FrozenStore {
         }
     }
 
-    /// Returns the next block, or a subtree that begins with it; `None` after the last.
+    /// Returns the next block, or the ID of a reused subtree that begins with that block. Returns
+    /// `None` after the last block.
     fn next_block(&mut self) -> Option<Chunk> {
+        // The first block begins with the header. A later one may exist in a previous snapshot.
         let mut block = BlockBuilder::default();
         if !mem::replace(&mut self.has_begun, true) {
             block.push(&[Record::Header { magic: MAGIC, version: self.version }]);
         } else if let Some(known) = self.reuse_group().or_else(|| self.reuse_block()) {
             return Some((known, None));
         }
+
+        // Fill the block from the first section that has records left, so that no block mixes
+        // sections.
         let sections = [
             Self::write_files,
             Self::write_sessions,
@@ -343,6 +352,9 @@ impl FrozenStore {
                 self.administrative.pop_front();
             }
         }
+
+        // All sections are done. The last block has the totals and the checksum of the pieces'
+        // hashes, which a restore verifies.
         if block.bytes.is_empty() {
             let checksum = self.piece_hashes.checksum;
             let totals = self.totals.take()?;
@@ -351,6 +363,8 @@ impl FrozenStore {
             block.push(self.settings_count.as_slice());
             block.push(&[Record::PieceHashes { checksum }, Record::End(totals)]);
         }
+
+        // Remember a block of files, so that it can be reused once this snapshot is durable.
         let BlockBuilder { bytes, files } = block;
         let id = blake3::hash(&bytes).into();
         if let Some(&(last_change, last)) = files.last() {
@@ -386,10 +400,13 @@ impl FrozenStore {
         }
     }
 
-    /// Returns the next chunk of the first content that is pending: a piece, the block that
-    /// describes a run, or the subtree of a whole run. `None` if that content has no more.
+    /// Returns the next chunk of the first pending content: a piece, the block that describes a
+    /// run, or the subtree of a whole run. Returns `None` if that content has no more chunks.
     fn next_piece(&mut self) -> Option<Chunk> {
         let source = self.pending.front()?;
+
+        // At the start of a run, refer to its subtree if one exists already. Otherwise begin with
+        // the block that lists the run's pieces.
         if self.run.is_none()
             && let Some(run) = source.content().run(self.pieces_sent / RUN_PIECES)
         {
@@ -409,6 +426,9 @@ impl FrozenStore {
             block.push(&[Record::Pieces { list: &PieceSummary::list(pieces), hash: &[] }]);
             return Some((blake3::hash(&block.bytes).into(), Some(block.bytes.into())));
         }
+
+        // Hand out the next piece. If this snapshot has already sent its bytes to the chunk store,
+        // the hash is enough.
         let Some((piece, ahead)) = source.get(self.pieces_sent) else {
             self.pending.pop_front();
             self.pieces_sent = 0;
@@ -424,14 +444,16 @@ impl FrozenStore {
         Some((piece.hash(), bytes.filter(|_| !was_sent)))
     }
 
-    /// Ends a run, a group or a block of parts of which all was handed out. Returns whether there
-    /// was one.
+    /// Ends a run, a group or a block of parts whose chunks have all been handed out. Returns
+    /// whether it ended one.
     fn end_subtree(&mut self) -> bool {
         if let Some((run, _)) = self.run.take_if(|(_, end)| *end == self.pieces_sent) {
             let subtree = self.lists.as_mut().map(|lists| lists.tree.end(self.piece_hashes));
             self.sent_runs.insert(Rc::as_ptr(&run), (Rc::downgrade(&run), subtree));
             return true;
         }
+
+        // A group or a block of parts can end only after the pieces of its contents.
         let Some(lists) = self.lists.as_mut().filter(|_| self.pending.is_empty()) else {
             return false;
         };
@@ -441,6 +463,8 @@ impl FrozenStore {
         }) else {
             return false;
         };
+
+        // Record the subtree, so that the next snapshot can reuse it.
         let subtree = lists.tree.end(self.piece_hashes);
         let contents = &mut lists.contents;
         match open {
@@ -539,9 +563,11 @@ impl FrozenStore {
         self.version >= TREE_VERSION && ends_block(uuid, file, self.list_length)
     }
 
+    /// Fills a block with the records of the next files.
     fn write_files(&mut self, block: &mut BlockBuilder) {
         let mut is_last = false;
         while !is_last && let Some((uuid, file)) = self.files.peek(0) {
+            // If the tail cannot be read, the snapshot describes it as lost.
             let (tail, lost_tail) = match file.content().tail(&self.cache) {
                 Ok(tail) => (tail, None),
                 Err(_) => (Cow::default(), file.content().lost_tail()),
@@ -555,6 +581,9 @@ impl FrozenStore {
             let modified = file.attributes.modified;
             let (others, layout) = file.attributes.encoded();
             let has_pieces = file.content().has_pieces();
+
+            // All records of one file go into the same block. If they do not fit, the file waits
+            // for the next block.
             let records = [
                 Some(Record::File { uuid, name, revision, index, content }),
                 lost_tail.map(Record::LostTail),
@@ -572,6 +601,8 @@ impl FrozenStore {
                 break;
             }
             drop(records);
+
+            // The file's pieces follow the block.
             self.files.skip(1);
             block.files.push((index, uuid));
             is_last = self.ends_block(uuid, &file)
@@ -580,6 +611,7 @@ impl FrozenStore {
                 self.pending.push_back(PieceSource::File(file));
             }
         }
+
         self.add_to_group(&block.files, is_last);
     }
 
@@ -604,6 +636,7 @@ impl FrozenStore {
         }
     }
 
+    /// Fills a block with the records of the next staged uploads.
     fn write_uploads(&mut self, block: &mut BlockBuilder) {
         while let Some((key, upload)) = self.uploads.first() {
             let Base { file: onto, hash: base } = upload.base;
@@ -618,6 +651,8 @@ impl FrozenStore {
             let size = hashed.size();
             let hash = hashed.to_bytes();
             let pieces = upload.content.hashed_pieces() as u64;
+
+            // Only an upload with pieces has the second record, and the third needs `TREE_VERSION`.
             let records = [
                 Record::Upload { session, upload: uuid, onto, base, content, ahead },
                 Record::Pieces { list: &list, hash: &[] },
@@ -628,9 +663,11 @@ impl FrozenStore {
             {
                 return;
             }
+
             self.pending.push_back(PieceSource::Upload(Rc::clone(upload)));
             self.uploads.pop_first();
-            // Restoring it hashes the end of the base, so there is only one in each block.
+            // Restoring an upload with a base file hashes the end of that file, so a block has at
+            // most one such upload.
             if onto.is_some() || block.ends_at(uuid.as_u64_pair()) {
                 return;
             }

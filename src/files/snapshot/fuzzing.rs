@@ -49,7 +49,7 @@ impl ChunkStore for Disk {
 /// The index of the snapshots.
 const INDEX: u64 = 100;
 
-/// Returns the chunks of a store with some of everything.
+/// Returns the snapshot chunks of a store that has files, uploads, locks and settings.
 fn valid_chunks() -> Vec<Bytes> {
     let mut store = FileStore::default().with_level(FeatureLevel::NEWEST);
     store.apply(1, &open_session());
@@ -62,6 +62,8 @@ fn valid_chunks() -> Vec<Bytes> {
         let payload = if keyed { request.encode_keyed(key, data) } else { request.encode(data) };
         store.apply(index, &timed(payload, Timestamp::from_seconds(1 << 30)));
     };
+
+    // Files, one of which is large enough to have a piece.
     let first = Uuid::from_u128(1);
     let second = Uuid::from_u128(2);
     for (uuid, name) in [(first, "a"), (second, "b/c")] {
@@ -71,15 +73,20 @@ fn valid_chunks() -> Vec<Bytes> {
     }
     ask(Command::Append { file: "a".to_owned() }, &[7; 70_000]);
     ask(Command::Rename { file: "b/c".to_owned(), name: "d".to_owned() }, b"");
-    // The second chunk is after a gap.
+
+    // A staged upload, whose second chunk comes after a gap.
     for offset in [0, 60] {
         ask(Command::Stage { upload: Uuid::from_u128(3), offset, onto: None }, &[9; 50]);
     }
+
+    // Locks.
     for number in [4, 5] {
         let uuid = Uuid::from_u128(number);
         let ttl = Duration::from_secs(10);
         ask(Command::Acquire { uuid, name: format!("lock{number}"), ttl, replace: false }, b"me");
     }
+
+    // Attributes, and two multipart uploads, of which one is completed.
     let attributes = Box::new(Attributes { mode: Some(0o600), ..Attributes::default() });
     ask(Command::SetAttributes { file: "d".to_owned(), attributes: attributes.clone() }, b"");
     for upload in [multipart(6), multipart(7)] {
@@ -94,6 +101,8 @@ fn valid_chunks() -> Vec<Bytes> {
         }
     }
     ask(complete(6), b"");
+
+    // An access key, the settings of a bucket, and the ages of the locks.
     ask(Command::PutAccessKey { key: AccessKey::new("K", [1; 32]), replace: false }, b"");
     let change = Box::new(BucketChange { quota: Some(1 << 20), ..BucketChange::default() });
     ask(Command::ConfigureBucket { name: "b".to_owned(), change }, b"");

@@ -173,10 +173,10 @@ const NO_FILE: Fault = "it has attributes that belong to no file";
 const NO_LIST: Fault = "it is not a list of pieces";
 
 impl Position {
-    /// Moves on to the position of this record, in a snapshot with this version of the format.
+    /// Advances to the position of `record`, in a snapshot whose format has this `version`.
     ///
     /// # Errors
-    /// If that is not after the last position.
+    /// If the record cannot follow the current position.
     fn advance(&mut self, record: &Record<'_>, version: u32) -> Result<(), Fault> {
         let place = match (record, *self) {
             (Record::Header { magic: MAGIC, .. }, Self::Start) => Self::Header,
@@ -222,6 +222,7 @@ impl Position {
             (Record::PieceHashes { .. }, _) => Self::PieceHashes,
             (Record::End(_), _) => Self::End,
         };
+
         if place <= *self {
             return Err("it comes out of order, or twice");
         }
@@ -401,12 +402,12 @@ impl Restore {
         Ok(true)
     }
 
-    /// Adds the next chunk, whose bytes match this hash. If it is a piece of content, it stays in
-    /// memory, unless there is a chunk store, which must have the chunk then. Takes as long as
-    /// hashing it.
+    /// Adds the next chunk, whose bytes must match the hash `id`. A piece of content stays in
+    /// memory, unless there is a chunk store, which must then have the chunk. This takes as long as
+    /// hashing the chunk.
     ///
     /// # Errors
-    /// If it cannot be the next chunk of a snapshot.
+    /// If the chunk cannot be the next one of a snapshot.
     pub fn feed(&mut self, id: ContentHash, chunk: &Bytes) -> Result<(), RestoreError> {
         self.chunks += 1;
         let number = self.chunks;
@@ -414,6 +415,8 @@ impl Restore {
         if chunk.is_empty() || chunk.len() > MAX_CHUNK {
             return Err(bad(BAD_LENGTH));
         }
+
+        // While the last block has incomplete contents, the chunk belongs to the first of them.
         if let Some(pending) = self.pending.front_mut() {
             if pending.awaits_list() {
                 return pending.take_list(chunk).map_err(bad);
@@ -422,9 +425,13 @@ impl Restore {
             self.piece_hashes.add(&id, self.version);
             return self.complete_pending().map_err(bad);
         }
+
+        // After a lost block, skip the pieces of its unknown files until the next block begins.
         if self.has_lost && !self.is_next_block(chunk) {
             return Ok(());
         }
+
+        // The chunk is a block of records.
         let mut only_files = true;
         let mut files = (0, 0);
         for read in records(chunk) {
@@ -445,6 +452,8 @@ impl Restore {
             }
             self.take(record, end).map_err(bad)?;
         }
+
+        // If the chunk store has this block of files, their tails need not stay in memory.
         self.block = match self.last {
             Position::File(_, last) if only_files && self.store.files.cache.has_store() => {
                 Some(Rc::new(durable_block((id, chunk), files, last, self.version)))
@@ -501,10 +510,13 @@ impl Restore {
     /// Adds a record that ends at this offset in its block.
     fn take(&mut self, record: Record<'_>, end: usize) -> Result<(), Fault> {
         self.last.advance(&record, self.version)?;
-        // The totals do not count the clients, so only the position of a gap tells that it may have had some.
+
+        // The totals do not count the clients, so only the position of a gap shows that it may have
+        // contained some.
         if std::mem::take(&mut self.is_in_gap_before_clients) {
             self.damage.may_lack_keys |= self.last >= Position::Client(0, None);
         }
+
         match record {
             Record::Header { .. } => {}
             Record::File { uuid, name, mut revision, index, content: parts } => {
@@ -676,7 +688,7 @@ impl Restore {
         Ok(())
     }
 
-    /// Adds everything that is complete by now.
+    /// Moves the pending files, uploads and parts that are complete into the store, in order.
     fn complete_pending(&mut self) -> Result<(), Fault> {
         while let Some(pending) = self.pending.front()
             && pending.complete()?
@@ -691,12 +703,15 @@ impl Restore {
                         return Err("its content does not have the expected hash");
                     }
                     file.content_mut().share_pieces(&mut self.shared);
-                    // Only a lost tail has a block already.
+
+                    // The tail can be read from its block, so it leaves memory. Only a lost tail
+                    // has a block already.
                     if let Some(block) = &self.block
                         && file.content().block().is_none()
                     {
                         file.content_mut().evict_tail(block, tail_at);
                     }
+
                     let catalogue = &mut self.store.files.catalogue;
                     if catalogue.get(uuid).is_some()
                         || catalogue.insert_restored(uuid, file).is_some()

@@ -65,13 +65,19 @@ impl Files {
         if size != received {
             return Err(Refusal::SizeMismatch { size, received });
         }
+
         if self.uploads.is_dry_run {
-            // It will be rolled back with the rest of the dry run.
+            // The batch will be rolled back with the rest of the dry run.
             return self.execute_all(entry, parts).map(Answer::Batch);
         }
+
+        // Try a batch with uploads in a dry run first. Using an upload may mean hashing it, and a
+        // refused batch must not be able to keep all servers busy.
         if parts.iter().any(|part| !part.command.uploads().is_empty()) {
             self.dry_run(|this| this.execute_all(entry, parts.clone()))?;
         }
+
+        // Execute the commands with the undo logs on, and roll back if one is refused.
         self.begin();
         let done = self.execute_all(entry, parts);
         let mut stands = done.is_ok();

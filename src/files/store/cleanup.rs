@@ -1,5 +1,5 @@
-//! Helps a server whose disk is full. It tells how much space deletions have freed, and whether an
-//! entry would really remove something, and so is worth the last space in the log.
+//! Helps a server whose disk is full. This module reports how much space deletions have freed, and
+//! whether an entry would really remove something, which justifies using the log's last free space.
 
 use bytes::Bytes;
 use easy_ext::ext;
@@ -44,6 +44,7 @@ pub impl FileStore {
 }
 
 impl Files {
+    /// Returns whether `command` would remove anything if it were executed now.
     fn would_remove(&self, session: u64, command: &Command) -> bool {
         let is_held = |token: &LockToken| self.held_lock(*token, token.cluster()).is_ok();
         let then = |command| self.would_remove(session, command);

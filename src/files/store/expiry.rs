@@ -1,6 +1,6 @@
-//! Carries out the expiry rules of buckets. A leader [sweeps](Sweep) through the buckets, and logs
-//! what it finds to be due. Every server tests each of those again when it applies the entry, because
-//! the file or the rules may have changed in between.
+//! Applies the expiry rules of buckets. A leader [sweeps](Sweep) through the buckets, and logs the
+//! files and uploads that have expired. Every server checks each of them again when it applies the
+//! entry, because the file or the rules may have changed in between.
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
@@ -56,9 +56,9 @@ pub impl FileStore {
         all.filter(|(_, it)| !it.expiry.is_empty()).map(|(name, _)| name.clone()).collect()
     }
 
-    /// Takes one short step of a sweep. Returns what has expired at this time, which fits into one
-    /// entry, and the rest of the sweep. `confirms` is asked about each expired file or upload,
-    /// with its lifetime under each rule that deletes it.
+    /// Takes one short step of a sweep. Returns the files or uploads that have expired at `now`,
+    /// which fit into one entry, and the rest of the sweep. `confirms` is asked about each expired
+    /// file or upload, with its lifetime under each rule that deletes it.
     fn sweep(
         &self,
         sweep: Sweep,
@@ -69,6 +69,8 @@ pub impl FileStore {
         let mut is_due = |ended: Vec<Lifetime>| !ended.is_empty() && confirms(&ended);
         let (due, rest, bucket) = match sweep {
             Sweep::Uploads(after) => {
+                // Look at one page of uploads or files. After a full page, the sweep continues
+                // behind it.
                 let uploads = files.multiparts.iter().filter(|(id, _)| Some(*id) > after);
                 let seen: Vec<_> = uploads.take(MAX_DELETIONS).collect();
                 let rest = seen.get(MAX_DELETIONS - 1).map(|(id, _)| Sweep::Uploads(Some(*id)));
@@ -90,6 +92,8 @@ pub impl FileStore {
                 (due.map(|(uuid, _)| *uuid).collect(), rest, bucket)
             }
         };
+
+        // Otherwise it moves on to the next bucket in which files can expire.
         (due, rest.or_else(|| files.sweep_after(&bucket)))
     }
 

@@ -113,24 +113,31 @@ impl FileStore {
         self.files.cache = ChunkCache::new(chunks);
     }
 
-    /// Does part of what would take long when the payload of the next log entry, at `index`, is
-    /// applied: a large upload is hashed again if it is appended to something other than what it
-    /// was staged for, such as a file that has changed since, and parts are joined. Returns whether
-    /// there is more to do. Whatever is left is done by [`apply`](Self::apply).
+    /// Does one step of the slow work that applying the next log entry, at `index`, would need:
+    /// joining parts, or hashing a large upload again because it is appended to something other
+    /// than what it was staged for, such as a file that has changed since. Returns whether there is
+    /// more to do. [`apply`](Self::apply) does whatever is left.
     pub fn prepare(&mut self, index: u64, command: &Bytes) -> bool {
         let Files { uploads, multiparts, joining, cache, duplicates, .. } = &mut self.files;
         if duplicates.is_overdue() {
             return duplicates.verify_some(cache);
         }
+
+        // With so few bytes in uploads, no command can take long.
         if uploads.bytes() + multiparts.bytes() <= HASH_STEP_BYTES as u64 {
             return false;
         }
+
+        // Continue the work that an earlier call has begun.
         if let Some(joining) = joining.as_mut().filter(|joining| joining.index == index) {
             return joining.step(cache);
         }
         if self.files.hash_some() {
             return true;
         }
+
+        // Find out with a dry run what the command needs. A retry is not executed, so it needs
+        // nothing.
         let Envelope { time, scope, .. } = Envelope::of(command);
         let Ok((operation, data)) = self.decode(command) else { return false };
         let Some((request, key, cluster)) = operation.into_request() else { return false };
@@ -168,6 +175,7 @@ impl FileStore {
     }
 
     fn apply_encoded(&mut self, index: u64, command: &Bytes) -> EncodedReply {
+        // Do the bookkeeping that every entry needs, even one that cannot be decoded.
         self.last_executed = None;
         self.applied = index;
         self.files.locks.clear_touched();
@@ -175,16 +183,22 @@ impl FileStore {
         if let Some(lost) = self.files.cache.lost() {
             lost.note_entry();
         }
+
+        // The envelope may raise the feature level, and has the author and the time with which
+        // changed files are stamped.
         let envelope @ Envelope { time, author, scope, .. } = Envelope::of(command);
         if let Some(level) = envelope.level().filter(|level| *level > self.level) {
             self.set_level(level);
         }
         self.files.catalogue.stamp =
             author.zip(time).map(|(author, time)| self.stamps.make(author, time));
+
         let (operation, data) = match self.decode(command) {
             Ok(decoded) => decoded,
             Err(refusal) => return encode_inline(&Err(refusal)),
         };
+
+        // Requests go through their client's session. The other operations are executed directly.
         let reply = match operation {
             Operation::Request(request) => {
                 return self.apply_request(index, None, request, Uuid::nil(), &envelope, &data);
@@ -344,6 +358,7 @@ impl FileStore {
         checksum::with_words(hash, &words).wrapping_add(settings)
     }
 
+    /// Executes a client's request at most once, and returns its response.
     fn apply_request(
         &mut self,
         index: u64,
@@ -353,11 +368,14 @@ impl FileStore {
         envelope: &Envelope<'_>,
         data: &Bytes,
     ) -> EncodedReply {
+        // A retry within the session gets the stored response.
         match self.sessions.admit(index, &request, &self.files.limits) {
             Ok(None) => {}
             Ok(Some(answer)) => return answer,
             Err(refusal) => return encode_inline(&Err(refusal)),
         }
+
+        // A retry in another session is recognized by its idempotency key.
         let Request { session, serial, command, .. } = request;
         if is_on(Bug::KeyEndsWithSession) {
             key = key.map(|key| IdempotencyKey { client: key.client ^ session << 8, ..key });
@@ -365,7 +383,7 @@ impl FileStore {
         let known = key.and_then(|key| self.keys.admit(index, key, &self.files.limits));
         let answer = if let Some(answer) = known {
             for upload in command.uploads() {
-                // The client has staged it again, and nobody else will use it.
+                // The client has staged the upload again, and no command will use it.
                 let _ = self.files.uploads.discard(session, upload);
             }
             answer
@@ -385,6 +403,9 @@ impl FileStore {
                 command,
             )
         };
+
+        // Store the response for retries. If the stored responses take too much memory, other
+        // sessions expire, and their uploads are discarded.
         self.sessions.record(session, serial, EncodedReply::from_slice(&answer));
         for expired in self.sessions.expire_largest(session, &self.files.limits) {
             self.files.uploads.discard_all(expired);

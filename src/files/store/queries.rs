@@ -71,6 +71,7 @@ impl FileStore {
         if let Some(scope) = scope {
             self.confine(scope, &mut query)?;
         }
+
         let catalogue = &self.files.catalogue;
         let visible = scope.unwrap_or(Scope::ALL);
         match query {

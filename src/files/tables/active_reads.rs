@@ -82,7 +82,8 @@ impl ActiveReads {
         self.files.iter().find(|it| it.uuid == uuid)?.removed.as_ref()
     }
 
-    /// Drops files that are no longer read, and returns the chunks of the removed ones that remain.
+    /// Drops the files that are no longer being read. Returns the chunks of the remaining files
+    /// that were deleted or replaced, which the storage must keep.
     pub(crate) fn removed_chunks(&mut self, now: Duration) -> BTreeSet<ContentHash> {
         let mut chunks = BTreeSet::new();
         let mut disk = MAX_BYTES;
@@ -92,6 +93,9 @@ impl ActiveReads {
             if readers.is_empty() || idle >= IDLE_TIMEOUT {
                 return false;
             }
+
+            // A removed file is kept only if it fits into what is left of the budgets for disk and
+            // memory.
             let Some(file) = removed else { return true };
             let content = file.content();
             if content.size() > disk + memory {
@@ -105,6 +109,7 @@ impl ActiveReads {
             if bytes > disk || in_memory > memory {
                 return false;
             }
+
             disk -= bytes;
             memory -= in_memory;
             chunks.extend(on_disk.iter().map(|piece| piece.hash()));

@@ -228,6 +228,7 @@ impl Multiparts {
         names.flat_map(|(name, ids)| ids.iter().map(|&id| (name.as_str(), id)))
     }
 
+    /// Returns one page of the open uploads, grouped into folders.
     pub(crate) fn list(
         &self,
         scope: Scope<'_>,
@@ -239,7 +240,10 @@ impl Multiparts {
         let limit = bounded(selection.limit, MAX_LISTING);
         let mut bytes = 0;
         let mut listing = MultipartListing::default();
+
         for (name, id) in self.below(prefix, after.map_or(prefix, |after| after.max(prefix))) {
+            // Skip what was listed already. Several uploads can have the same name, so a page may
+            // continue after an ID.
             let folder = selection.folder_of(name);
             let is_new = match folder {
                 Some(_) => folder > after && folder != listing.folders.last().map(String::as_str),
@@ -248,10 +252,12 @@ impl Multiparts {
             if !is_new || !scope.covers(name) {
                 continue;
             }
+
             if listing.uploads.len() + listing.folders.len() == limit || bytes >= PAGE_BYTES {
                 listing.more = limit > 0;
                 break;
             }
+
             match folder {
                 Some(folder) => listing.folders.push(folder.to_owned()),
                 None => {

@@ -56,6 +56,7 @@ impl Tokens {
     ) -> Result<(), Refusal> {
         let name = printable(&token.name);
         let valid = || self.iter().filter(|it| !it.is_revoked);
+
         match self.tokens.get(&token.hash) {
             Some(known) if known.is_revoked => {
                 return Err(declined("refused", format!("the token `{name}` has been revoked")));
@@ -77,6 +78,7 @@ impl Tokens {
             }
             None => check_count("tokens", valid().count() + 1, MAX_TOKENS)?,
         }
+
         self.insert(BearerToken { created: now, is_revoked: false, ..token });
         Ok(())
     }

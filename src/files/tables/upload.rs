@@ -228,9 +228,10 @@ impl Uploads {
         }
     }
 
-    /// Stages a chunk. For the first one, `base` is called, which returns a file and content that
-    /// follows it. A chunk that is already there changes nothing. `free_bytes` is how many more
-    /// bytes the store accepts. Returns the size of the gapless beginning.
+    /// Stages a chunk, and returns the number of bytes that the upload has before its first gap. A
+    /// chunk that is already staged changes nothing. For the first chunk, `base` is called, which
+    /// returns a file and the content that follows it. `free_bytes` is how many more bytes the
+    /// store accepts.
     pub(crate) fn stage(
         &mut self,
         key: UploadKey,
@@ -246,6 +247,8 @@ impl Uploads {
             let size = offset.saturating_add(bytes);
             return Err(Refusal::FileTooLarge { file, size, limit: limits.file_bytes });
         }
+
+        // A repeated chunk succeeds even if the store is full.
         let staged = self.uploads.get(&key);
         let received = staged.map_or(0, |staged| staged.content.size());
         match staged {
@@ -258,12 +261,16 @@ impl Uploads {
         if bytes > free_bytes {
             return Err(Refusal::StoreFull { bytes, limit: limits.store_bytes });
         }
+
+        // Chunks behind a gap have their own limits, for the store and for each session.
         if offset > received
             && (self.ahead + bytes > limits.ahead_bytes
                 || self.ahead_of(session) + bytes > limits.session_ahead_bytes)
         {
             return Err(Refusal::TooFarAhead { upload, received });
         }
+
+        // All checks have passed. The upload is copied only if it is shared, as with a snapshot.
         let mut staged = self.remove(key).unwrap_or_else(|| Rc::new(Upload::new(base())));
         Rc::make_mut(&mut staged).insert(offset, data);
         let received = staged.content.size();

@@ -212,6 +212,8 @@ pub(super) fn command() -> impl Strategy<Value = (Command, Vec<u8>)> {
         let length = prop_oneof![0..300_usize, 15_000..18_000_usize];
         (length, 0..250_usize).prop_map(|(length, seed)| pattern(length, seed))
     };
+
+    // Plain commands.
     let leaf = prop_oneof![
         3 => (number(), name(), data(), any::<bool>()).prop_map(|(uuid, name, data, replace)| {
             let size = data.len() as u64;
@@ -220,7 +222,7 @@ pub(super) fn command() -> impl Strategy<Value = (Command, Vec<u8>)> {
         4 => (name(), data()).prop_map(|(file, data)| (Command::Append { file }, data)),
         1 => name().prop_map(|file| (Command::Delete { file }, Vec::new())),
         1 => (name(), name()).prop_map(|(file, name)| (Command::Rename { file, name }, Vec::new())),
-        // Chunks of two places are large enough to be pieces.
+        // A place has 9,000 bytes, so chunks of two places are large enough to be pieces.
         6 => (number(), 0..4_u64, 1..3_usize, prop::option::of(number())).prop_map(
             |(upload, place, places, onto)| {
                 let offset = place * 9000;
@@ -239,6 +241,8 @@ pub(super) fn command() -> impl Strategy<Value = (Command, Vec<u8>)> {
             }
         ),
     ];
+
+    // Some commands get a condition, and some are gathered in batches.
     let condition = prop::option::weighted(0.3, (name(), 0..4_u64));
     let maybe = (leaf, condition).prop_map(|((command, data), condition)| match condition {
         Some((file, revision)) => (command.if_revision(file, revision), data),

@@ -117,8 +117,8 @@ impl FileStore {
         Ok(Answer::Verified { next: None })
     }
 
-    /// Reads some of the old ones among these parts of an upload from the disk, beginning at the
-    /// offset `from` in all of them, and says where to go on.
+    /// Verifies some of the given parts of an upload by reading them from the disk, and returns the
+    /// offset at which to continue. `from` is an offset into the concatenation of these parts.
     pub(super) fn verify_parts(
         &self,
         upload: &Multipart,
@@ -135,9 +135,12 @@ impl FileStore {
             return Err(refusal(part));
         }
 
+        // Only the parts from before the upload's last pause are read. If this server has restored
+        // the upload from a snapshot, all parts count as old.
         let resumed_at = now.filter(|_| !upload.is_restored).map(|now| resumed_at(upload, now));
         let is_old = |part: &Part| resumed_at.is_none_or(|at| part.info.modified < Some(at));
 
+        // Read about `VERIFY_STEP_BYTES`, and leave the rest to the next query.
         let mut part_end = 0;
         let mut verified = 0;
         for part in parts {

@@ -88,11 +88,13 @@ impl Files {
         }
     }
 
-    /// Executes a command that its client may send.
+    /// Executes a command that its client is allowed to send.
     pub(super) fn dispatch(&mut self, entry: Entry<'_>, command: Command) -> Reply {
+        // Completing a multipart upload is idempotent: a repetition gets the file that it created.
         if let Some(answer) = self.earlier_completion(&command) {
             return Ok(answer);
         }
+
         match command {
             Command::Stage { upload, offset, onto } => {
                 self.stage(entry, upload, offset, |catalogue, cache| {

@@ -1,5 +1,5 @@
-//! Lists files by prefix and groups them into folders, as S3 does. It also finds the bytes of a
-//! file that a span stands for.
+//! Lists files by prefix and groups them into folders, as S3 does. This module also resolves a span
+//! to a byte range of a file.
 
 use std::ops::{Bound, Range};
 
@@ -45,7 +45,8 @@ impl Files {
         }
     }
 
-    /// Returns a page. It seeks past each folder, so its time does not depend on what is in them.
+    /// Returns one page of a listing. It seeks past each folder, so its cost does not depend on the
+    /// number of files in the folders.
     pub(crate) fn browse(&self, scope: Scope<'_>, selection: &Selection) -> Listing {
         let prefix = selection.prefix.as_str();
         let after = selection.after.as_deref();
@@ -53,12 +54,14 @@ impl Files {
         let mut bytes = 0;
         let mut listing = Listing::default();
         let mut last = None;
+
         let start = after.filter(|after| *after >= prefix);
         let mut files =
             self.catalogue.within(scope, start.map_or(Bound::Included(prefix), Bound::Excluded));
         while let Some((uuid, file)) = files.next()
             && file.name.as_str().starts_with(prefix)
         {
+            // A file in a folder is listed as that folder, which the previous page may have had.
             let folder = selection.folder_of(file.name.as_str());
             let listed = folder.unwrap_or(file.name.as_str());
             if Some(listed) > after {
@@ -75,11 +78,14 @@ impl Files {
                 left -= 1;
                 last = Some(listed);
             }
+
+            // Seek past the other files of the folder.
             if let Some(folder) = folder {
                 let Some(behind) = first_after_prefix(folder) else { break };
                 files = self.catalogue.within(scope, Bound::Included(&behind));
             }
         }
+
         listing
     }
 

@@ -151,6 +151,7 @@ impl Files {
         is_same.then(|| written(upload.id, file))
     }
 
+    /// Joins the chosen parts of an upload into a file, and ends the upload.
     pub(crate) fn complete_multipart(
         &mut self,
         entry: Entry<'_>,
@@ -158,6 +159,8 @@ impl Files {
         completion: Completion,
     ) -> Reply {
         let prepared = self.joining.take().filter(|joining| joining.index == entry.index);
+
+        // Make all checks before the first change.
         let open = self.multiparts.get(upload)?;
         let parts = chosen_parts(open, &completion)?;
         let name = open.name.clone();
@@ -167,10 +170,14 @@ impl Files {
         attributes.checksum = completion.checksum.or(attributes.checksum);
         attributes.check()?;
         self.check_new_file(upload.id, &name, size, completion.replace)?;
+
+        // A dry run only sets up the join, which `FileStore::prepare` then performs in steps.
         if self.uploads.is_dry_run {
             self.joining = Some(Joining::new(entry.index, parts, self.max_rehash));
             return Ok(Answer::Done);
         }
+
+        // Finish the join. The file's attributes keep the size and the checksum of each part.
         let joined = |PartInfo { label, size, .. }: &PartInfo| JoinedPart {
             size: *size,
             checksum: label.checksum.clone(),
@@ -179,6 +186,8 @@ impl Files {
         let attributes = PackedAttributes::joined(attributes, entry.time, &layout);
         let joining = prepared.unwrap_or_else(|| Joining::new(entry.index, parts, self.max_rehash));
         let content = joining.finish(&self.cache);
+
+        // Replace the upload with the file. The parts that were not chosen count as freed space.
         let unused = self.multiparts.remove(upload.id).map_or(0, |open| open.bytes() - size);
         self.multiparts.add_freed(unused);
         let file = self.new_file(entry, name, content).with(attributes);

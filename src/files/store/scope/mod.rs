@@ -83,6 +83,7 @@ impl Files {
         })
     }
 
+    /// Checks a command of a client with a scope, and makes its references exact.
     fn confine(&self, scope: Scope<'_>, command: &mut Command) -> Result<(), Refusal> {
         let exact = |file| self.make_exact(scope, file);
         match command {
@@ -199,7 +200,7 @@ impl FileStore {
                         (it.uuid, it.index) == (*uuid, *index) && scope.view(it, 0).is_some()
                     });
                 if !is_inside {
-                    // The entry 0 has no author.
+                    // Ask about entry 0 instead, which has no author.
                     *uuid = Uuid::nil();
                     *index = 0;
                 }
