@@ -177,7 +177,7 @@ impl Admin for AdminService {
                 commit_index: raft.commit_index.0,
                 last_applied: seen.applied.0,
                 snapshot_index: raft.snapshot.0,
-                // A founding member that has voted has recovered, but its disk may not record that
+                // An initial member that has voted has recovered, but its disk may not record that
                 // before the first entry. While a snapshot is written, there is no entry either.
                 recovering: raft.recovering || raft.durable_index.max(raft.snapshot) == Index(0),
                 disk_full: self.health.latest().is_some_and(|sample| sample.full)
@@ -257,6 +257,8 @@ impl Admin for AdminService {
             self.services.refresh().await;
             let status = self.status().await?;
             let peers = &self.links.peers;
+
+            // Add the errors of the running services to the warnings about the setup.
             let mut setup = (self.examine_setup)();
             setup.warnings.extend(self.audit_log.as_ref().and_then(AuditLog::error));
             let archive_error = self.archive.as_ref().and_then(ArchiveProgress::follower_error);
@@ -264,6 +266,7 @@ impl Admin for AdminService {
                 archive_error.map(|it| format!("this server cannot use the archive: {it}")),
             );
             setup.warnings.extend(self.services.error());
+
             Ok(Checkup {
                 last_point: self.last_point_without_leader(&status).await,
                 open_incidents: self.open_incidents.all(),
@@ -391,6 +394,8 @@ impl Admin for AdminService {
         }
         reasons.extend(self.handle.unready_because());
         reasons.extend(self.services.unready_reason());
+
+        // Judge the Raft state by the latest sample, so that the check never waits for an actor.
         match self.health.latest() {
             None => reasons.push("the server has just started".to_owned()),
             Some(sample) => {
@@ -418,21 +423,24 @@ impl Admin for AdminService {
                 }
             }
         }
-        // A refused server of another machine is reported only if it leads, or if this server is
-        // not ready anyway.
+
+        // A server that was refused for running another state machine is reported only if it is the
+        // leader, or if this server is not ready anyway.
         let ClusterView { leader, members } = self.handle.cluster_view();
         let mut refused = self.links.peers.machines().mismatches();
         refused.retain(|(id, _)| members.is_empty() || members.contains(id));
         if !reasons.is_empty() || refused.iter().any(|(id, _)| Some(*id) == leader) {
             reasons.extend(refused.iter().map(|(id, why)| format!("{id} is refused: {why}")));
         }
-        // Servers of another founding do not make this one unready either. But if they outnumber
-        // the members, then this server has probably founded the cluster again by mistake, and
-        // clients should keep away from it.
+
+        // Servers with another bootstrap ID do not make this server unready either. But if they
+        // outnumber the members, this server has probably bootstrapped the cluster again by
+        // mistake, and clients should avoid it.
         let refused = self.links.peers.founding().refused_servers();
         if !reasons.is_empty() || refused.len() > members.len() {
             reasons.extend(refused.iter().map(|(id, why)| format!("{id} is refused: {why}")));
         }
+
         if reasons.is_empty() { Ok(()) } else { Err(reasons) }
     }
 

@@ -13,10 +13,10 @@ use tokio::sync::mpsc;
 use super::jobs::{Job, run_job};
 use crate::http::problem::{Code, Problem, unanswered};
 
-/// Answers a question such as `why no-leader`. The orders behind a fault are not known here, so the
-/// answer names no cause: it lists the events that led to what the question is about, as far as
-/// this server recorded them. It has only its own events. `members` are those that it knew when it
-/// started, as [`initial_members`] returns them.
+/// Answers a question such as `why no-leader`. A server does not know the orders behind a fault, so
+/// the answer names no cause. It lists the events that led to the situation, as far as this server
+/// has recorded them; it has no events of other servers. `members` are the members that this server
+/// knew when it started, as [`initial_members`] returns them.
 pub(crate) async fn answer(
     jobs: &mpsc::Sender<Job>,
     handle: &ReplicaHandle,
@@ -24,6 +24,8 @@ pub(crate) async fn answer(
     question: &str,
 ) -> Result<String, Problem> {
     let inquiry = parse_inquiry(question)?;
+
+    // Handle the questions that the recorded events cannot answer.
     match inquiry.question {
         AnyQuestion::NotCommitted(index) if inquiry.at.is_none() => {
             let seen = handle.observe().await.ok_or_else(unanswered)?;
@@ -53,6 +55,8 @@ pub(crate) async fn answer(
         }
         AnyQuestion::LostLeadership(_) | AnyQuestion::NoLeader => {}
     }
+
+    // Explain the rest from this server's events, preceded by the members at its start.
     let history = |server: &Replica| {
         let events = server.events().latest(usize::MAX);
         (events.iter().map(TraceEvent::from).collect::<Vec<_>>(), server.timing())

@@ -26,8 +26,9 @@ use crate::http::problem::{Code, Problem};
 
 const _: () = assert!(NEWEST_LEVEL == FeatureLevel::NEWEST.get());
 
-/// Makes a server that has just been started keep its level in its directory. Only the state of one
-/// that `has_files` follows it: that takes commands of the file store.
+/// Makes a newly started server record its feature level in its data directory. The replicated
+/// state follows that level only if the server `has_files`, because raising it takes commands of
+/// the file store.
 pub(crate) fn track(server: &Replica, directory: &DataDir, has_files: bool) -> Arc<Levels> {
     let id = server.id();
     let write = directory.level_writer();
@@ -36,15 +37,19 @@ pub(crate) fn track(server: &Replica, directory: &DataDir, has_files: bool) -> A
         log::info!(server = id.0; "{id} is at feature level {level}");
         Ok(())
     });
+
     if has_files {
         let recorded = levels.clone();
         server.follow_level(move || FeatureLevel::new(recorded.current()));
     }
+
+    // A new cluster starts at the level that its data directory was created for.
     if let Some(level) = directory.founding_level() {
         let levels = levels.clone();
         let founders = directory.founders();
         server.events().watch(move |event| {
-            // An older founder may be needed for the majority. One that is down is not.
+            // Keep the lower level if an initial member with an older binary is known, because the
+            // quorum may need it. A member that is down does not count.
             let is_behind = |id| levels.understood_by(id).is_some_and(|it| it < level);
             if matches!(event.kind, EventKind::Founded { .. })
                 && !founders.iter().copied().any(is_behind)
@@ -58,6 +63,7 @@ pub(crate) fn track(server: &Replica, directory: &DataDir, has_files: bool) -> A
             }
         });
     }
+
     levels
 }
 

@@ -101,10 +101,11 @@ impl Standalone {
     }
 }
 
-/// Gives the data directory an `s3-secret`, unless it has one. Generated access keys work only with
-/// that secret, so a server with an archive takes one that it can find again without its volume: the
-/// file beside the archive's key, as `cluster up` does, or else the secret `derived` from that key.
-/// Returns whether the secret is new.
+/// Gives the data directory an `s3-secret`, unless it has one. Returns whether the secret is new.
+///
+/// Generated access keys work only with that secret. So a server with an archive uses a secret that
+/// it can find again after losing its volume: the file next to the archive's key, as `cluster up`
+/// does, or else the secret `derived` from that key.
 fn provide_secret(
     environment: &Environment,
     config: &Config,
@@ -116,7 +117,8 @@ fn provide_secret(
     let saved = config.archive.as_ref().map(|it| it.key.with_file_name(STANDALONE_SECRET));
     let is_saved = saved.as_ref().is_some_and(|saved| files.status(saved).is_some());
 
-    // A server that has got its archive later has a random secret.
+    // Keep an existing secret. If the archive was configured later, that secret is random, and the
+    // operator must save a copy.
     if files.status(&path).is_some() {
         let own = read_text(files, &path, MAX_SECRET_BYTES).unwrap_or_default();
         if !is_saved && derived.is_some_and(|derived| derived != own.trim()) {

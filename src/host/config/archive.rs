@@ -78,14 +78,17 @@ impl ArchiveSettings {
 /// The methods of [`ArchiveSettings`] that are for the other crates, and not for programs.
 #[ext(ArchiveSettingsExt)]
 pub impl ArchiveSettings {
-    /// Reads the key and the credentials. Without a file for those, it may be told to take them
-    /// `from_variables` of the process. The credentials are read again whenever a request fails.
+    /// Reads the key and the credentials, and opens the archive. If there is no credentials file,
+    /// `from_variables` allows taking them from the environment variables of the process. The
+    /// credentials are read again whenever a request fails.
     fn open(
         &self,
         environment: &Environment,
         from_variables: bool,
     ) -> Result<OpenArchive, ConfigError> {
         let wrong = |why: String| ConfigError(format!("the archive cannot be used: {why}"));
+
+        // Catch a key that was given in place of its path, before an error message can quote it.
         let name = self.key.file_name().unwrap_or_default().as_encoded_bytes();
         if name.len() >= 32
             && name.iter().all(u8::is_ascii_hexdigit)
@@ -95,6 +98,8 @@ pub impl ArchiveSettings {
         }
         let location: Location = self.url.parse().map_err(wrong)?;
         let key: Key = parse_file(environment, &self.key)?;
+
+        // By default, the credentials are in a file next to the key.
         let beside = Some(self.key.with_file_name(Credentials::FILE));
         let file =
             self.credentials.clone().or(beside.filter(|it| environment.files.status(it).is_some()));
@@ -103,6 +108,8 @@ pub impl ArchiveSettings {
         let (credentials, mut seen) = source.read()?;
         let client = (environment.buckets)(&source.location, &credentials)
             .map_err(|it| wrong(it.to_string()))?;
+
+        // After a failed request, create a new client if the credentials have changed.
         let reopen = move || {
             // A file that is half written is read again after the next failure.
             let (credentials, now) = source.read_again().filter(|(_, now)| *now != seen)?;

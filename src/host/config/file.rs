@@ -15,7 +15,8 @@ const MAX_FILE_BYTES: u64 = 1 << 20;
 /// The quotes that word processors make.
 const CURLY: [char; 5] = ['“', '”', '„', '‘', '’'];
 
-/// Reads the configuration file, with each value as a flag would give it.
+/// Reads the configuration file. Returns the origin of each value, and its text in the form that a
+/// flag would have.
 pub(super) fn read_file(
     files: &dyn FileSystem,
     path: &Path,
@@ -33,6 +34,8 @@ pub(super) fn read_file(
         };
         ConfigError::in_file(path, format!("{shown}{hint}"))
     })?;
+
+    // The names of settings ignore case, and treat `_` as `-`.
     let mut values = BTreeMap::new();
     for (key, value) in table {
         let key = key.to_ascii_lowercase().replace('_', "-");

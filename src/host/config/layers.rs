@@ -56,6 +56,7 @@ impl Layers {
     ) -> Result<Self, ConfigError> {
         let source = file;
         let mut file = file.map(|path| read_file(files, path)).transpose()?.unwrap_or_default();
+
         let value = |key: &Key| {
             let flag = flags.get(key.name).map(|value| (value.clone(), format!("--{}", key.name)));
             let by_variable = || {
@@ -71,8 +72,9 @@ impl Layers {
             };
             let by_default = || Some((key.default?.to_owned(), "default".to_owned()));
             let file = file.remove(key.name);
-            // `jangada cluster env` sets this variable for readers of the archive. It must not make
-            // a copy of a server write there.
+
+            // `jangada cluster env` sets `JANGADA_ARCHIVE` for readers of the archive. That must
+            // not make a copy of a server write there, so `off` in the file overrides the variable.
             let off = file.clone().filter(|(it, _)| key.name == "archive" && is_word(it, "off"));
             let by_variable = || {
                 let (value, mut origin) = by_variable()?;
@@ -81,11 +83,15 @@ impl Layers {
                 }
                 Some((value, origin))
             };
+
+            // Take the value from the first layer that has one.
             let said = flag.or(off).or_else(by_variable).or_else(by_rust_log).or(file);
             let found = said.or_else(by_default)?;
             Some((key.name, found))
         };
         let mut layers = Self(KEYS.iter().filter_map(value).collect());
+
+        // Fill in the values that depend on other settings or on the data directory.
         if let Some(source) = source {
             layers.resolve_beside(source, variables("STATE_DIRECTORY").as_deref());
         }
@@ -140,6 +146,8 @@ impl Layers {
         self.required("portable", boolean)?;
         let secure = settings.http_settings.secure;
         let s3 = self.s3(standalone.is_some())?;
+
+        // HTTPS needs a certificate: its own, or else that of the cluster's TLS settings.
         let invalid = |why: &str| Err(ConfigError(why.to_owned()));
         let https = match (self.get("https-cert", path)?, self.get("https-key", path)?) {
             (None, None) if secure && settings.tls.is_none() => {
@@ -152,6 +160,7 @@ impl Layers {
             }
             _ => return invalid("`https-cert` and `https-key` must be given together"),
         };
+
         Ok(Config {
             https,
             founders,
@@ -200,6 +209,7 @@ impl Layers {
             Some(Err(why)) => ConfigError(format!("{error}. It cannot be read either: {why}")),
             _ => error,
         })?;
+
         let (min, max) = self.required("election-timeout", timeouts)?;
         let heartbeat = self.required("heartbeat", parse_duration)?;
         let timing = Timing { election_timeout_min: min, election_timeout_max: max, heartbeat };
@@ -210,6 +220,7 @@ impl Layers {
                 self.shown("election-timeout")
             )));
         }
+
         let entries = self.required("snapshot-entries", positive)?;
         let bytes = self.required("snapshot-bytes", size)?;
         Ok(Settings {

@@ -72,8 +72,9 @@ pub impl S3Settings {
 }
 
 impl Layers {
-    /// The settings of the S3 port, unless it is off.
+    /// Returns the settings of the S3 port, or `None` if the port is off.
     pub(super) fn s3(&self, is_standalone: bool) -> Result<Option<S3Settings>, ConfigError> {
+        // These settings are validated even if the port is off.
         let domains = self.required("s3-domains", domains)?;
         let anonymous_rate = self.required("s3-anonymous-rate", positive_u32)?;
         let users = self.s3_users()?;
@@ -86,6 +87,8 @@ impl Layers {
             (None, None) => None,
             _ => return Err(ConfigError("`s3-cert` and `s3-key` must be given together".into())),
         };
+
+        // An open port needs a secret, and on a standalone server also a user.
         let Some(address) = self.required("s3", address_or_off)? else { return Ok(None) };
         if is_standalone && users.is_empty() {
             let why = "there is no default password: set JANGADA_S3_ACCESS_KEY and \
@@ -99,6 +102,7 @@ impl Layers {
             ConfigError(why.to_owned())
         })?;
         let previous_secret = self.get("s3-previous-secret", path)?;
+
         Ok(Some(S3Settings {
             address,
             secret,

@@ -47,6 +47,7 @@ impl Layers {
                 (_, Some("SIZE")) => missing_unit(trim(text)),
                 _ => None,
             };
+
             warnings
                 .extend(doubt.map(|why| format!("`{}` = `{text}` ({origin}): {why}", key.name)));
         }

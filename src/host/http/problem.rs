@@ -334,7 +334,7 @@ impl Problem {
         self
     }
 
-    /// The problem for an error of the cluster or the file store.
+    /// Returns the problem for an error of the cluster or the file store.
     #[deny(clippy::wildcard_enum_match_arm)]
     fn from_client_error(error: &ClientError) -> Self {
         let code = match error {
@@ -365,6 +365,7 @@ impl Problem {
             ClientError::Damaged { .. } => Code::Damaged,
             _ => unreachable!("invariant: the lint finds a variant that is not listed"),
         };
+
         if let ClientError::Refused(refusal) = error {
             return Self::by_store(code, refusal_detail(refusal));
         }
@@ -419,9 +420,9 @@ impl From<ClientError> for Problem {
 
 fn refusal_detail(refusal: &jangada_files::Refusal) -> String {
     match refusal {
-        // A client knows of no batch: it wants to rename a file over another one.
+        // The client knows nothing of the batch: it asked to rename a file over another one.
         jangada_files::Refusal::InBatch { reason, .. } => refusal_detail(reason),
-        // Its own text suggests the console's `list`, which does not exist here.
+        // The refusal's own text suggests the console's `list`, which does not exist here.
         jangada_files::Refusal::NoSuchFile { file } if file.ends_with('/') => {
             format!("no file's name begins with `{}`", file.escape_debug())
         }
@@ -433,8 +434,9 @@ fn refusal_detail(refusal: &jangada_files::Refusal) -> String {
              servers, then run `jangada upgrade --raise`"
                 .to_owned()
         }
-        // The session is this server's, which opens another one for the next request. What an
-        // upload had staged in it is gone, and the rest of it may be in the next one.
+        // The session belongs to this server, which opens another one for the next request. The
+        // data that an upload had staged in the old session is gone, and the rest of the upload may
+        // be in the new one.
         jangada_files::Refusal::SessionExpired { .. }
         | jangada_files::Refusal::NoSuchUpload { .. }
         | jangada_files::Refusal::UploadIncomplete { .. } => {

@@ -94,10 +94,11 @@ impl Relay {
         Ok(())
     }
 
-    /// Connects to a server, which then learns where the others are, and tells them where it is.
-    /// One that cannot be reached would hold up all further changes.
+    /// Connects to a new member, which then learns the addresses of the others, and tells them its
+    /// own. This comes first, because an unreachable member would block all further changes.
     async fn connect_to_new_member(&self, id: ServerId, address: &str) -> Result<(), String> {
         let peers = &self.peers;
+        // Refuse to change the address of a member that is running.
         let before = peers.address(id).map(|(address, _)| address);
         if let Some(known) = before.as_ref().filter(|known| *known != address)
             && peers.is_connected(id)
@@ -105,6 +106,8 @@ impl Relay {
         {
             return Err(format!("{id} is a member already, and is running at {known}"));
         }
+
+        // Wait for the connection. If it fails, restore the previous address.
         peers.set_address(id, address);
         let began = Instant::now();
         while id != self.handle.id() && !peers.is_connected(id) {
@@ -125,10 +128,13 @@ impl Relay {
             }
             return Err(format!("there is no connection to {id} at {address}: {why}"));
         }
+
         self.book.save().await;
         Ok(())
     }
 
+    /// Sends the order for `goal` to the current leader until the cluster has reached the goal, the
+    /// goal proves impossible, or there is no progress for too long.
     async fn order_until_reached(&self, goal: &Goal) -> Result<Report, Missed> {
         let mut deadline = Instant::now() + PROGRESS_TIMEOUT;
         let mut has_begun = false;
@@ -138,6 +144,9 @@ impl Relay {
                 "no leader can be reached: a majority of the servers must be running and connected"
                     .to_owned()
             };
+
+            // Check the leader's state, and send the order unless the change is under way. `why` is
+            // the error to report if the deadline has passed.
             let why = match self.find_leader().await {
                 None => no_leader(),
                 Some(it) if it.is_committed && goal.holds(Some(it.leader), &it.configuration) => {
@@ -173,11 +182,13 @@ impl Relay {
                     Err(Declined::Impossible(why)) => break why,
                 },
             };
+
             if Instant::now() >= deadline {
                 break why;
             }
             sleep(POLL_INTERVAL).await;
         };
+
         Err(if has_begun { Missed::Unfinished(why) } else { Missed::Refused(why) })
     }
 

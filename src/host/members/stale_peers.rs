@@ -42,6 +42,8 @@ pub(crate) async fn prune_absent_peers(handle: ReplicaHandle, peers: Peers) {
             }
             continue;
         }
+
+        // Forget the servers that have been neither members nor connected for some time.
         let now = Instant::now();
         let known = peers.known();
         let removed = known.iter().filter(|id| !members.contains(id) && !peers.is_connected(**id));
@@ -50,6 +52,8 @@ pub(crate) async fn prune_absent_peers(handle: ReplicaHandle, peers: Peers) {
             log::info!(peer:% = id; "forgot the address of a peer that is not a member and cannot \
                                      be reached");
         }
+
+        // Warn once about each member whose address remains unknown.
         let lost = |id: &&ServerId| **id != handle.id() && peers.address(**id).is_none();
         for id in expired(&mut unknown, WARN_AFTER, members.iter().filter(lost).copied(), now) {
             if warned.insert(id) {

@@ -170,9 +170,13 @@ impl AuditLog {
         has_more
     }
 
+    /// Appends the queued lines to the audit log, and saves the position that they reach.
     fn write(&self) {
         let mut saved = lock(&self.saved);
         let files = &self.environment.files;
+
+        // Write a copy of the lines, so that the queue is not locked during I/O. After an error,
+        // they stay queued for the next attempt.
         let (lines, position) = {
             let queue = lock(&self.queue);
             (queue.lines.clone(), queue.position)
@@ -189,7 +193,8 @@ impl AuditLog {
             queue.is_dirty = true;
             return;
         }
-        // If this fails, the next start only repeats some lines.
+
+        // Save the position. If this fails, the next start only repeats some lines.
         if position != *saved
             && files
                 .locate(&self.position_path)
@@ -198,6 +203,8 @@ impl AuditLog {
         {
             *saved = position;
         }
+
+        // Remove the written lines from the queue, and record any requests that were lost.
         let queue = &mut lock(&self.queue);
         queue.lines = queue.lines.split_off(lines.len());
         queue.error = None;

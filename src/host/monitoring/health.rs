@@ -67,9 +67,12 @@ impl HealthMonitor {
         let mut trend = DiskTrend::default();
         let syncs = directory.metrics().sync_seconds;
         let mut leaderless_since = None;
+
         loop {
             turns.tick().await;
             let Some(seen) = handle.observe().await else { return };
+
+            // Log when the disk fills up or the leader is missing, and when that ends.
             let sizes = directory.sizes();
             let full = directory.is_full();
             if let Some(full) = disk_full.update(full, Instant::now()) {
@@ -78,6 +81,8 @@ impl HealthMonitor {
             if let Some(lacking) = no_leader.update(lacks_leader(&seen.raft), Instant::now()) {
                 log_no_leader(lacking, &seen.raft, peers);
             }
+
+            // Publish the sample.
             let at = Instant::now();
             let free_bytes = data.space().map(|(free, _)| free);
             let disk =
@@ -85,6 +90,8 @@ impl HealthMonitor {
             leaderless_since = leaderless_since.or(Some(at)).filter(|_| seen.raft.leader.is_none());
             *lock(&self.0) = Some(HealthSample { at, disk, seen, sizes, full, leaderless_since });
             on_sample();
+
+            // Sample more often during startup, so that readiness is noticed sooner.
             if is_starting() {
                 turns.reset_after(STARTUP_INTERVAL);
             }

@@ -75,13 +75,16 @@ impl Metrics {
             let help = "Black box records that were dropped because the disk was too slow";
             registry.register("blackbox_lost_records", help, lost_records);
         }
-        // From 10 µs to 1.3 s.
+
+        // The buckets range from 10 µs to 1.3 s.
         let apply = Histogram::new(exponential_buckets(1e-5, 2.0, 18));
         let help = "Time to apply a batch of log entries to the state machine";
         registry.register("apply_seconds", help, apply.clone());
         let repaired_help = "Missing or corrupted chunks that were repaired";
         let applied =
             register(registry, "applied_entries", "Log entries applied to the state machine");
+
+        // A custom state machine does not export the metrics of the file store.
         let mut of_store = |name: &str, help: &str| {
             if has_files { register(registry, name, help) } else { Gauge::default() }
         };
@@ -223,6 +226,7 @@ impl Collector for ArchiveCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut gauge = |name, help, value: u64| encode_gauge(&mut encoder, name, help, value);
         gauge("archive_enabled", "1 if an archive is configured on this server", 1)?;
+
         let Some(status) = self.0.status() else { return Ok(()) };
         gauge(
             "archive_lag_seconds",
@@ -242,6 +246,7 @@ impl Collector for ArchiveCollector {
              deletion or a missing pack",
             is_failing.into(),
         )?;
+
         let Some(last) = status.last_point else { return Ok(()) };
         let age = self.1.now().as_secs().saturating_sub(last.time_ms as u64 / 1000);
         gauge(
@@ -306,9 +311,11 @@ fn encode_sample(encoder: &mut DescriptorEncoder<'_>, sample: &HealthSample) -> 
         ("log_bytes", "Size of the Raft log's files in bytes", sample.sizes.log_bytes),
         ("snapshot_bytes", "Size of the snapshot chunks in bytes", sample.sizes.chunk_bytes),
     ];
+
     for (name, help, value) in gauges {
         encode_gauge(encoder, name, help, value)?;
     }
+
     if let Some(free) = sample.disk.free_bytes {
         encode_gauge(
             encoder,
@@ -345,6 +352,7 @@ fn encode_peers(
 ) -> fmt::Result {
     let peers: Vec<_> =
         ids.into_iter().map(|id| (id, peers.stats(id).unwrap_or_default())).collect();
+
     let gauges: [Measure<Option<f64>>; 3] = [
         ("peer_connected", "1 if the server is connected to the peer, otherwise 0", |stats| {
             Some(f64::from(u8::from(stats.connected.is_some())))
@@ -364,6 +372,7 @@ fn encode_peers(
             }
         }
     }
+
     let counters: [Measure<u64>; 4] = [
         ("peer_received_bytes", "Bytes received from the peer", |stats| stats.bytes_in),
         ("peer_sent_bytes", "Bytes sent to the peer", |stats| stats.bytes_out),
@@ -379,5 +388,6 @@ fn encode_peers(
                 .encode_counter::<NoLabelSet, _, u64>(&value(stats), None)?;
         }
     }
+
     Ok(())
 }

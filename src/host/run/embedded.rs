@@ -46,8 +46,8 @@ pub fn spawn<T: Send + 'static>(
 }
 
 /// Runs a server in this environment, as tasks of the current actor system, until it fails or is
-/// `stopped`. `observe` gets the events of the server before any has happened. The other callbacks
-/// are those of [`spawn`].
+/// `stopped`. `observe` gets the server's event recorder before the first event. The other
+/// callbacks are those of [`spawn`].
 ///
 /// The callbacks and the future are trait objects, so that the server is compiled once, and not
 /// again for each caller and each type of state machine.
@@ -67,6 +67,8 @@ pub fn run_server<'a>(
             // The start can be cancelled, because it may wait minutes for a name to resolve.
             _ = &mut stopped => return Ok(()),
         };
+
+        // Report the current role, and then every change of it.
         if let Some(seen) = process.server.handle().observe().await {
             on_role(seen.raft.role, seen.raft.term, seen.raft.leader);
         }
@@ -76,6 +78,8 @@ pub fn run_server<'a>(
             }
         });
         on_start(Control::new(process.admin.clone()));
+
+        // Run until the server fails, or the program stops it.
         tokio::select! {
             biased;
             failure = process.run_until_failure(receivers, &|| {}) => {

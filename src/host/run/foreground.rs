@@ -33,6 +33,8 @@ async fn run_server(
     read: impl Fn() -> Result<Config, ConfigError>,
 ) -> Result<(), ServerError> {
     raise_file_limit();
+
+    // Start the server. Until that is done, a signal ends the process at once.
     let starting = exit_on_signal();
     // Signals are handled before certificates and tokens are read, so that no SIGHUP about a later
     // change of them is lost.
@@ -40,6 +42,8 @@ async fn run_server(
     let (process, receivers) =
         Process::start(Environment::system(), config, machine, &|_| {}).await?;
     drop(starting);
+
+    // Serve until a failure or a signal to stop, and keep systemd informed.
     let announce = async {
         process.announce().await;
         notify("READY=1");
@@ -63,6 +67,8 @@ async fn run_server(
         }
         signal = signals.wait_for_stop(|| process.reload(&read)) => signal,
     };
+
+    // Stop gracefully, unless a second signal arrives or the disk hangs.
     log::info!(signal; "stopping: received a signal");
     notify("STOPPING=1");
     let timeout = process.settings.shutdown_timeout + DISK_RESERVE;

@@ -126,11 +126,13 @@ impl<'a> Reachability<'a> {
         hosts
     }
 
-    /// Why other servers or clients would fail to reach this server. Proxies and forwarded ports
-    /// cannot be seen from here, so none of it is an error.
+    /// Returns the reasons why other servers or clients would fail to reach this server. They are
+    /// only warnings, because the server cannot see proxies and forwarded ports.
     pub(super) fn warnings(&self) -> Vec<String> {
         let Settings { id, listen, http, advertise, advertise_http, peers, .. } = self.settings;
         let mut warnings = Vec::new();
+
+        // Resolve all addresses. Each one that does not resolve is a warning.
         let mut look_up =
             |setting: &str, address: &str, how: fn(&dyn Network, &str) -> io::Result<_>| {
                 how(self.network, address).unwrap_or_else(|error| {
@@ -152,6 +154,8 @@ impl<'a> Reachability<'a> {
         if listening.iter().any(|one| serving.iter().any(|other| overlap(one, other))) {
             warnings.push(format!("`listen` and `http` need different ports, but both are {http}"));
         }
+
+        // If other servers are given an address of this host, the server must listen there.
         for (setting, told) in [("advertise", &advertised), ("peers", &in_peers)] {
             let is_deaf = |at: &SocketAddr| {
                 self.network.is_local(*at)
@@ -167,6 +171,8 @@ impl<'a> Reachability<'a> {
                 ));
             }
         }
+
+        // The addresses that others use must be reachable from their hosts.
         let for_servers = match &advertised {
             Some(advertised) => ("advertise", advertised),
             None => ("listen", &listening),

@@ -102,9 +102,9 @@ impl Archiving {
         (0..4).map(|part| self.key.mark(&format!("secret {purpose} {part}"))).collect()
     }
 
-    /// Tries the store, unless this server has used it with this URL and key before. An outage stops
-    /// only the bootstrap of a new cluster. A permanent error also stops a server whose URL or key is
-    /// new, because its operator has just made that mistake.
+    /// Checks the object store, unless this server has used it with this URL and key before. An
+    /// outage prevents only the bootstrap of a new cluster. A permanent error also stops a server
+    /// whose URL or key is new, because its operator has just made that mistake.
     pub(super) async fn check_once(
         &mut self,
         environment: &Environment,
@@ -118,6 +118,9 @@ impl Archiving {
         if record.as_ref() == Some(&self.record) {
             return Ok(());
         }
+
+        // `has_run` is true if the server has started before despite a failed check, or if the
+        // record has the format of release 0.1.1.
         let pending = format!("{} pending", self.record);
         let has_run = record.is_some_and(|it| it == pending || !it.starts_with(CHECKED_PREFIX));
         let checked = self.archive.check_within(CHECK_TIMEOUT, environment.new_uuid()).await;
@@ -125,6 +128,9 @@ impl Archiving {
             write_record(&file, &self.record);
             return Ok(());
         };
+
+        // During an outage, a server may start if it has data, is joining, or hears from a server
+        // that has entries. In these cases, it does not bootstrap a cluster.
         let is_outage = matches!(error, Error::Unavailable(_));
         let cluster = directory.identity().cluster;
         let may_start = has_run
@@ -138,6 +144,8 @@ impl Archiving {
         }
         // Finding: archive_behind, setup
         log::warn!("the archive check failed, but this server starts anyway: {error}");
+
+        // Leave the check to the archiver's thread, which repeats it until it succeeds.
         write_record(&file, &pending);
         self.progress.report_check(Some(error.to_string()));
         self.unchecked = Some(file);
@@ -163,7 +171,8 @@ impl Archiving {
         self.lost_chunks = Some(server.requests_for_chunks());
     }
 
-    /// Runs the archiver until the returned receiver is dropped. That completes if it has panicked.
+    /// Runs the archiver until the returned receiver is dropped. The receiver completes if the
+    /// archiver panics.
     pub(super) fn start(
         self,
         environment: &Environment,
@@ -171,16 +180,20 @@ impl Archiving {
         founding: Arc<Founding>,
     ) -> Result<oneshot::Receiver<()>, ServerError> {
         let cluster = admin.cluster;
+
+        // A custom state machine is archived through its export.
         let machine = admin.machine.zip(admin.machine_admin.clone()).map(|(name, machine)| {
             let server = admin.handle.clone();
             let export: Export =
                 Box::new(move || machine.export(&server, Consistency::Linearizable));
             (name.to_string(), export)
         });
+
         let archive = self.archive.clone();
         let random = environment.random.clone();
         let progress = self.progress.clone();
-        // The check creates the archive. Until then, a leader reports the error of the check.
+        // Repeat a check that failed at startup. The check creates the archive, and until it
+        // succeeds, a leader reports its error.
         let recheck = async move {
             if let Some(file) = self.unchecked {
                 while let Err(error) = archive.check(random()).await {
@@ -191,6 +204,8 @@ impl Archiving {
                 write_record(&file, &self.record);
             }
         };
+
+        // Fetch the chunks that this server has lost from the archive.
         let source = self.archive.clone();
         let server = admin.handle.clone();
         let progress = self.progress.clone();
@@ -199,6 +214,7 @@ impl Archiving {
                 source.repair(&server, &progress, requests).await;
             }
         };
+
         let archiver = Archiver {
             archive: self.archive,
             plan: self.plan,
@@ -211,6 +227,8 @@ impl Archiving {
             random: environment.random.clone(),
             progress: self.progress,
         };
+
+        // Run all three tasks away from the server's thread.
         let (mut alive, ended) = oneshot::channel();
         run_beside(environment, move || async move {
             tokio::select! {

@@ -18,13 +18,16 @@ use crate::error::ServerError;
 use crate::hosted::{Hosted, Services};
 
 impl Config {
-    /// Checks whether a server of this machine could start, and logs its warnings.
+    /// Checks whether a server with this state machine could start, and logs its warnings.
     ///
     /// # Errors
-    /// Why the server would not start.
+    /// The reason why the server would not start.
     pub fn check(&self, environment: &Environment, machine: &Hosted) -> Result<(), ServerError> {
         let settings = &self.settings;
         let files = &*environment.files;
+
+        // Find the cluster's ID. An existing data directory must belong to this server and this
+        // state machine.
         let expected = ExpectedIdentity { cluster: settings.cluster, server: Some(settings.id) };
         let cluster = match files.locate(&settings.data).identify(expected) {
             Ok(identity) => {
@@ -45,6 +48,8 @@ impl Config {
             Err(error) => return Err(error.into()),
         };
         warn_if_shared(files, &settings.data);
+
+        // The data directory and the audit log must be writable.
         if let Some(folder) = self.audit_log.as_ref().and_then(|it| it.parent())
             && !folder.as_os_str().is_empty()
             && folder != settings.data
@@ -67,6 +72,8 @@ impl Config {
                 return Err(ConfigError(why).into());
             }
         }
+
+        // Check the credentials, the addresses and the archive.
         let (credentials, services) = self.load_credentials(environment, machine, cluster)?;
         check_listeners(&*environment.network, self, &credentials, &*services)?;
         Archiving::load(environment, self, machine)?

@@ -105,8 +105,8 @@ pub(crate) const DISK_RESERVE: Duration = Duration::from_millis(1000);
 const FAST_START: Duration = Duration::from_secs(2);
 
 impl Process {
-    /// Starts the server, its connections and the HTTP API. `observe` gets the events of the server
-    /// before any has happened.
+    /// Starts the server, its connections and the HTTP API. `observe` gets the server's event
+    /// recorder before the first event.
     pub(crate) async fn start(
         environment: Environment,
         mut config: Config,
@@ -120,6 +120,7 @@ impl Process {
         let seed = environment.new_uuid().as_u64_pair().0;
         let own_machine = machine.own_name();
         let machine_admin = machine.admin.clone();
+
         if let Some(name) = own_machine.filter(|_| config.s3.is_some()) {
             let why = format!(
                 "`s3` serves files, but the custom state machine `{name}` has none: remove the \
@@ -127,11 +128,16 @@ impl Process {
             );
             return Err(ConfigError(why).into());
         }
+
+        // A sole initial member that has lost its data directory must not bootstrap a second
+        // cluster. If a server with entries contacts it, it joins instead.
         if let Some(name) = own_machine
             && sole_member::hears_from_cluster(&environment, &config, name).await?
         {
             config.founders.clear();
         }
+
+        // Create the data directory if it is missing, and open it.
         let mut archiving = Archiving::load(&environment, &config, &machine)?;
         let standalone = config.standalone.clone();
         let listen = async || {
@@ -159,6 +165,8 @@ impl Process {
             has_new_secret =
                 standalone.prepare(&environment, &config, &directory, derived_secret)?;
         }
+
+        // Load the credentials, the services and the audit log.
         let cluster = directory.identity().cluster;
         let watched = WatchedFiles::of(&environment, &config);
         let credentials = Credentials::load(files, &config, cluster)?;
@@ -171,6 +179,9 @@ impl Process {
             .as_ref()
             .map(|path| AuditLog::open(&environment, path, directory.path()))
             .transpose()?;
+
+        // Check the archive. If it refuses the start, a new S3 secret may come from a wrong key,
+        // and must not be kept.
         let name = machine.name();
         if let Some(archiving) = &mut archiving {
             let checked =
@@ -180,6 +191,8 @@ impl Process {
             }
             checked?;
         }
+
+        // Open the HTTP ports, and let the services use the archive before the replica starts.
         let (acceptor, http) = match listeners {
             Some(open) => open,
             None => listen().await?,
@@ -190,12 +203,16 @@ impl Process {
             let is_log_empty = bootstrap::is_empty(&directory);
             services.before_start(archiving.archive.clone(), identity, is_log_empty).await?;
         }
+
+        // Start the replica, which has no connections yet.
         let mut registry = Registry::with_prefix("jangada");
         let server =
             start_server(&environment, &settings, &directory, machine, seed, &mut registry)?;
         if let Some(archiving) = archiving.as_mut().filter(|_| own_machine.is_none()) {
             archiving.offer_repairs(&server.handle());
         }
+
+        // Subscribe to its events before the next `await` lets the actors run.
         observe(server.events());
         let levels = level::track(&server, &directory, own_machine.is_none());
         let clocks = own_machine
@@ -217,12 +234,16 @@ impl Process {
             removed.start_with(seen.raft.configured_at, seen.raft.configuration.members());
         }
 
+        // Configure the connections to the other servers.
         let own_http = advertised_http(&settings, &credentials, http.api[0]);
         let mut of_peers =
             peers_config(network, &settings, &directory, &credentials, own_machine.is_none());
         of_peers.advertise.http = Some(own_http.clone());
         of_peers.seed = seed;
         of_peers.listen.take_if(|_| standalone.as_ref().is_some_and(|it| !it.has_native_port));
+
+        // Build the chain of filters for incoming messages and calls. Each filter wraps the
+        // previous one, so a delivery passes the member gate first, and the pre-vote gate last.
         let later = bootstrap::later_replicas(&config, &directory);
         let timing = settings.timing;
         let inbound = PreVoteGate::guard(server.handle(), &directory, &later, timing);
@@ -253,19 +274,26 @@ impl Process {
             is_node: own_machine.is_some(),
         };
         let inbound = gate.guard(inbound);
+
+        // Open the native port, and connect to the other servers.
         let peers =
             Peers::start_with(Some(name), of_peers, levels, own_founding.clone(), inbound).await;
         if peers.is_err() {
-            // The state machine's thread must be done with the directory before that is unlocked.
+            // The state machine's thread must be done with the data directory before it is
+            // unlocked.
             server.end(DISK_RESERVE).await;
         }
         let peers = peers?;
-        // A node writes down all addresses, because its program may name fewer at the next start.
+
+        // Remember the addresses of the other servers. A node saves even the configured ones,
+        // because its program may name fewer at the next start.
         let configured =
             settings.peers.0.keys().copied().filter(|_| own_machine.is_none()).collect();
         let book =
             AddressBook::open(environment.clone(), directory.path(), peers.clone(), configured);
         actix_rt::spawn(book.clone().keep_saving());
+
+        // Start the tasks that need connections, and let the replica use the network.
         let relay = own_machine.map(|_| {
             let relay = Relay { handle: server.handle(), peers: peers.clone(), book: book.clone() };
             actix_rt::spawn(relay.clone().serve(orders));
@@ -285,6 +313,7 @@ impl Process {
         let own_peer = settings.advertise.clone().or(own_peer).unwrap_or_default();
         let links = Links { peers, http: own_http, peer: own_peer };
 
+        // Watch the certificates and tokens for changes.
         let warnings = Gauge::default();
         let help = "The number of warnings about certificates, tokens and addresses. The server's \
                     log has the details";
@@ -299,6 +328,8 @@ impl Process {
             links.peers.clone(),
             warnings,
         )?;
+
+        // Register the remaining metrics, and assemble the administrative service.
         services.register_metrics(&mut registry);
         let archive = archiving.as_ref().map(|it| it.progress.clone());
         if let Some(progress) = archive.clone() {
@@ -347,6 +378,8 @@ impl Process {
             initial_members: initial.map(|seen| initial_members(&seen.raft)),
             stopping: stops,
         });
+
+        // Start the archiver and the HTTP server, which both need that service.
         let archiver =
             archiving.map(|it| it.start(&environment, &admin, own_founding)).transpose()?;
         let stop_http = start_http(
@@ -358,6 +391,7 @@ impl Process {
             services.clone(),
         );
         let stop_http = stop_http.map_err(|error| listen_error(&settings.http, error))?;
+
         standalone.inspect(|it| it.record_settings(&environment, &directory));
         let process = Self {
             settings,
@@ -421,6 +455,8 @@ impl Process {
         let files = &*self.environment.files;
         let replicas_file = self.config.replicas_file.as_deref();
         let data = files.locate(self.directory.path());
+
+        // After each health sample, record the incidents that S3 and the connections have noticed.
         let on_sample = || {
             self.admin.incidents.note_s3(self.services.s3_totals());
             for duplicate in peers.take_duplicates() {
@@ -442,6 +478,7 @@ impl Process {
             on_sample,
             is_starting,
         );
+
         let members = || {
             self.health.with_latest(|it| {
                 (it.seen.raft.configured_at, it.seen.raft.configuration.members())
@@ -450,6 +487,8 @@ impl Process {
         let auditing = if_any(self.admin.audit_log.as_ref().map(async |log| {
             log.follow(self.services.change_feed(&handle).as_deref()).await;
         }));
+
+        // Run all tasks together. None of them ends while the server is healthy.
         let failure = tokio::select! {
             // The failure comes first, because it has the reason. The other tasks only notice that
             // the actors ended.
@@ -506,11 +545,13 @@ impl Process {
 
     /// Stops the server gracefully, within the configured shutdown timeout.
     pub(crate) async fn stop(self) -> Result<(), ServerError> {
-        // Ends open watches.
+        // End the open watches, and transfer the leadership while this server can still respond.
         self.stopping.send_replace(true);
         let shutdown_timeout = self.settings.shutdown_timeout;
         let began = Instant::now();
         self.server.step_down(shutdown_timeout.saturating_sub(SHUTDOWN_RESERVE)).await;
+
+        // Let the HTTP requests finish, but reserve time for the disk.
         let rest = shutdown_timeout.saturating_sub(began.elapsed() + DISK_RESERVE);
         if tokio::time::timeout(rest, self.stop_http).await.is_err() {
             // No finding: those requests were not acknowledged.
@@ -518,15 +559,20 @@ impl Process {
                 "some HTTP requests did not finish within `shutdown-timeout`, and were cut off"
             );
         }
+
         if let Some(log) = &self.admin.audit_log {
-            // The next start goes on with the changes that this leaves.
+            // The next start logs the changes that do not make it in time.
             let changes = self.services.change_feed(&self.server.handle());
             let _ = tokio::time::timeout(DISK_RESERVE / 2, log.catch_up(changes.as_deref())).await;
         }
+
+        // A file server takes a final snapshot, so that its next start does not depend on the log.
         if self.admin.machine.is_none() {
             let rest = shutdown_timeout.saturating_sub(began.elapsed() + DISK_RESERVE);
             _ = tokio::time::timeout(rest, cover_log(&self.server.handle())).await;
         }
+
+        // Stop the actors, save the remaining files, and close the data directory.
         self.server.end(DISK_RESERVE).await;
         self.book.save().await;
         _ = self.admin.open_incidents.save().await;

@@ -14,7 +14,8 @@ use jangada_net::{CallError, Delivery, Request, Role};
 use crate::hosted::Services;
 use crate::http::access::tokens::Tokens;
 
-/// Returns what passes deliveries on to `server`, with authors if it `has_files`.
+/// Returns a function that checks deliveries and passes them on to `server`. If the server
+/// `has_files`, the function also adds the author to each write.
 pub(super) fn guard(
     has_files: bool,
     tokens: Option<Arc<Tokens>>,
@@ -29,6 +30,9 @@ pub(super) fn guard(
             if !services.admits_native_clients() {
                 return caller.answer(Err(CallError::Unreachable));
             }
+
+            // Identify the author. The token is looked up for each call, because it may have been
+            // revoked since the handshake.
             let address = Some(*ip);
             let mut token = None;
             let author = match proof {
@@ -46,6 +50,8 @@ pub(super) fn guard(
                 }
                 Proof::Nothing => Author::new(Via::Native, "", address),
             };
+
+            // Refuse a token with a scope unless the state machine can enforce that scope.
             let scope = token.as_ref().and_then(|token| token.native_scope());
             if scope.is_some() && !(has_files && levels.current() >= FeatureLevel::SCOPES.get()) {
                 if let Some(left_out) = lock(&log_limiter).allow_new(format!("{ip} scope")) {
@@ -59,11 +65,13 @@ pub(super) fn guard(
                 // A new server may not have learned the level yet, so the client tries another.
                 return caller.answer(Err(CallError::Unreachable));
             }
+
+            // Add the author and the scope to the request.
             match &mut request {
                 Request::Write(payload) if has_files => {
                     *payload = author.attribute(std::mem::take(payload));
                 }
-                // The store refuses an empty query.
+                // Clients must not read the tokens. The store refuses an empty query.
                 Request::Read(query, _) if has_files && reads_tokens(query) => query.clear(),
                 _ => {}
             }

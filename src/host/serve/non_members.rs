@@ -102,7 +102,10 @@ impl MemberGate {
         self.health.with_latest(condition) == Some(true)
     }
 
+    /// Refuses a message or a call from a server that is not a member.
     fn refuse(&self, from: ServerId, delivery: Delivery, log_limiter: &Mutex<LogLimiter>) {
+        // A message is dropped. That deserves a warning only if this server may have missed that
+        // the sender was added again.
         let Delivery::Call { caller, request } = delivery else {
             if self.sample_shows(|it| self.may_have_missed_a_change(it))
                 && self.removed.contains(from)
@@ -117,11 +120,15 @@ impl MemberGate {
             }
             return;
         };
+
         let address = caller.origin().address;
         if let Some(left_out) = lock(log_limiter).allow_new(format!("{from} {address}")) {
             // Finding: not_member
             log::warn!(address:%, left_out; "refused a call from {from}, which is not a member");
         }
+
+        // A node's membership order is declined with a reason. Any other call fails as if this
+        // server were unreachable.
         let why = format!("{from} is not a member: make this call on a member");
         match Order::of(&request).filter(|_| self.is_node) {
             Some(it) if it.only_adds(from) => {

@@ -75,7 +75,8 @@ impl WatchedFiles {
         }
     }
 
-    /// Reloads what has changed, or everything if `asked`. Returns whether there is news.
+    /// Reloads the files that have changed, or all of them if `asked`. Returns whether there is
+    /// anything new to report.
     fn poll(
         &mut self,
         files: &dyn FileSystem,
@@ -84,6 +85,8 @@ impl WatchedFiles {
         asked: bool,
     ) -> bool {
         let Credentials { tls, https, tokens, s3 } = credentials;
+
+        // Collect the results in an array, so that every file is polled.
         let news = [
             self.tls.poll(asked, |_| {
                 let connected = peers.known().into_iter().filter(|id| peers.is_connected(*id));
@@ -160,8 +163,9 @@ impl Watched {
 }
 
 impl Reloader {
-    /// Logs the warnings about a server with this `advertised` HTTP address, and keeps their number
-    /// in `count`, together with that of the files that could not be reloaded.
+    /// Starts the thread that reloads the files, and logs the warnings about a server with this
+    /// `advertised` HTTP address. `count` is kept at the number of warnings plus the number of
+    /// files that could not be reloaded.
     pub(super) fn start(
         environment: &Environment,
         mut watched: WatchedFiles,
@@ -177,15 +181,19 @@ impl Reloader {
         let current = Arc::<Mutex<Vec<String>>>::default();
         let warnings = Arc::clone(&current);
         let mut of_services = Vec::new();
+
         let look = move |asked| {
             let before = std::mem::replace(&mut of_services, services.warnings());
             let is_news =
                 watched.poll(&*files, &credentials, &peers, asked) || before != of_services;
-            // The name of a new pod may not resolve for some seconds.
+
+            // Review the warnings after a change, and periodically. Early warnings are reviewed at
+            // every poll, because the name of a new pod may not resolve for some seconds.
             let is_settling = looks < LOOKS_PER_REVIEW && !logged.is_empty();
             if is_news || is_settling || looks.is_multiple_of(LOOKS_PER_REVIEW) {
                 let warnings = credentials.warnings(&*network, &settings, &advertised, &*services);
-                // A warning of an expiry names the days that are left, and so is logged daily.
+                // Log the new warnings. One about an expiry names the days that are left, and so is
+                // logged daily.
                 for warning in warnings.iter().filter(|it| asked || !logged.contains(*it)) {
                     // Finding: setup
                     log::warn!("{warning}");
@@ -197,6 +205,7 @@ impl Reloader {
             }
             looks += 1;
         };
+
         let started = environment.threads.repeat("jangada-reload", INTERVAL, Box::new(look));
         started
             .map(|trigger| Self { trigger, warnings })

@@ -88,6 +88,7 @@ pub(super) fn start_server(
     let black_box = start_recording(&*environment.files, settings, cluster, seed);
     let recording = black_box.as_ref().map(BlackBox::metrics);
     let counts = Metrics::new(registry, directory.metrics(), recording, has_files);
+
     let options = ReplicaOptions {
         id: settings.id,
         cluster,
@@ -107,13 +108,17 @@ pub(super) fn start_server(
     };
     let server = Replica::start_with_clock(options, environment.clock.clone());
     let server = server.map_err(|error| ConfigError(error.to_string()))?;
+
     if !has_files {
-        // Snapshots are paced only under the default policy. One that was set is followed exactly.
+        // Snapshots are paced only under the default policy. A configured policy is followed
+        // exactly.
         let usual = Settings::new(settings.id, &settings.data, None)?.snapshots;
         server.pace_snapshots(settings.snapshots == usual);
     }
     let machine = environment.files.native_path(&directory.path().join("machine"));
     server.host_machine(&machine, environment.threads.spawner());
+
+    // Feed the server's events to the log and the metrics.
     logging::log_events(server.events());
     counts.count_repairs(directory.corrected_bytes().len());
     counts.count_events(server.events());

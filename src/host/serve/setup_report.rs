@@ -14,7 +14,7 @@ use crate::config::Settings;
 use crate::environment::Environment;
 use crate::http::access::tokens::{Tokens, TokensExt};
 
-/// Returns the function that begins each checkup.
+/// Returns a function that creates a checkup, with only the fields about the setup filled in.
 pub(super) fn examiner(
     environment: Environment,
     settings: &Settings,
@@ -23,6 +23,7 @@ pub(super) fn examiner(
     warnings: Arc<Mutex<Vec<String>>>,
     clocks: Option<ClockFile>,
 ) -> Box<dyn Fn() -> Checkup + Send + Sync> {
+    // These shared settings cannot change while the server runs.
     let shortest = settings.timing.election_timeout_min;
     let longest = settings.timing.election_timeout_max;
     let mut fixed = vec![
@@ -31,6 +32,8 @@ pub(super) fn examiner(
         ("leases", settings.leases.to_string()),
     ];
     fixed.extend(shared);
+
+    // The credentials can be reloaded, so they are examined for each checkup.
     Box::new(move || {
         let tokens = (
             "tokens",

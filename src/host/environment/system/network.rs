@@ -87,6 +87,8 @@ impl Acceptor for TcpAcceptor {
             .max_concurrent_connections(workers.connections)
             .shutdown_timeout(workers.shutdown_timeout.as_secs().max(1))
             .disable_signals();
+
+        // Each worker builds its own service for each listener, with a signal for the shutdown.
         let stopping = server.graceful_shutdown_signal();
         for listener in self.0 {
             let address = listener.local_addr()?;
@@ -101,6 +103,8 @@ impl Acceptor for TcpAcceptor {
                 fn_service(prepare_socket).and_then(service(address, signal))
             })?;
         }
+
+        // Run the server in the background. The returned future stops it gracefully.
         let server = server.run();
         let handle = server.handle();
         actix_web::rt::spawn(async move {

@@ -42,6 +42,7 @@ impl AuthContext {
         operation: Option<&Operation>,
         shared: &Shared,
     ) -> Result<Self, Problem> {
+        // Find the token first, because some routes accept any host from a sender with a token.
         let shown = shared.config.tokens.as_ref().zip(bearer_token(request));
         let token = shown.and_then(|(tokens, token)| tokens.find(token));
         let takes_any_host = match operation.map_or(Hosts::Own, |it| it.hosts) {
@@ -49,11 +50,14 @@ impl AuthContext {
             Hosts::AnyWithToken => token.is_some(),
             Hosts::Own => false,
         };
-        // RFC 9110, section 7.4.
+
+        // An `https` URL must arrive over TLS (RFC 9110, section 7.4).
         if request.uri().scheme_str() == Some("https") && shared.config.tls.is_none() {
             let detail = "the request has an `https` URL, but arrived without TLS";
             return Err(Problem::new(Code::HostRefused, detail));
         }
+
+        // The host must be a name of this server, which defeats DNS rebinding.
         let host = request_host(request)?;
         if let Some(host) = host.filter(|_| !takes_any_host)
             && !host_name(host).is_some_and(|name| is_allowed_host(name, &shared.config))
@@ -65,6 +69,8 @@ impl AuthContext {
             );
             return Err(Problem::new(Code::HostRefused, detail));
         }
+
+        // A page from another origin must be listed in `http-origins`.
         let origin = request.headers().get(ORIGIN);
         let own = origin.is_some_and(|origin| is_same_origin(origin, host));
         let origin = origin.filter(|_| !own).cloned();
@@ -79,6 +85,7 @@ impl AuthContext {
             );
             return Err(Problem::new(Code::OriginRefused, detail));
         }
+
         Ok(Self { has_unknown_token: shown.is_some() && token.is_none(), token, origin })
     }
 

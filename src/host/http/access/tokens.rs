@@ -111,8 +111,8 @@ impl Tokens {
     /// Empty lines are ignored, and so is everything from a word that begins with `#`.
     ///
     /// # Errors
-    /// If a line is malformed, or two lines have the same name or the same token: which one, and
-    /// what is wrong with it.
+    /// If a line is malformed, or two lines have the same name or the same token. The error says
+    /// which line, and what is wrong with it.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut tokens: Vec<Arc<Token>> = Vec::new();
         for (line, text) in (1..).zip(text.lines()) {
@@ -121,6 +121,7 @@ impl Tokens {
             if words.is_empty() {
                 continue;
             }
+
             let wrong = |reason: String| {
                 format!(
                     "line {line} of the token file: {reason}; each line must be NAME ROLES HASH \
@@ -139,6 +140,7 @@ impl Tokens {
             }
             tokens.push(Arc::new(token));
         }
+
         Ok(Self(Mutex::new(Sources {
             accepted: tokens.clone(),
             file: tokens,
@@ -280,24 +282,30 @@ impl Token {
         self.is_withdrawn.load(Relaxed)
     }
 
+    /// Parses the words of one line of a token file.
     fn parse(words: &[&str]) -> Result<Self, String> {
         let [name, rest @ ..] = words else { return Err("it is empty".to_owned()) };
         if rest.len() < 2 {
             return Err(format!("it has {} words", words.len()));
         }
+
+        // The roles and the rate may contain spaces, so find the hash, which separates them.
         let hash = rest.iter().enumerate().find_map(|(at, word)| Some((at, Hash::parse(word)?)));
         let (at, hash) = hash.ok_or("the hash must begin with `blake3:` or `sha256:`")?;
         let roles = rest[..at].join(" ");
         let rate = rest[at + 1..].join(" ");
+
         let (roles, prefixes) = parse_roles(&roles)?;
         if role_list(&roles, prefixes.iter().map(String::as_str)).len() > MAX_ROLES_BYTES {
             return Err(format!("its roles and prefixes have more than {MAX_ROLES_BYTES} bytes"));
         }
         let scope = (!prefixes.is_empty()).then(|| Scope::join(prefixes)).transpose()?;
+
         let hash = hash.map_err(|error| format!("the hash is invalid: {error}"))?;
         if Hash::all_of("").contains(&hash) {
             return Err("the hash is that of an empty token".to_owned());
         }
+
         let rate = match rate.as_str() {
             "" => None,
             rate => {
@@ -308,6 +316,7 @@ impl Token {
                 Some(number.ok_or_else(|| format!("`{rate}` is not a rate"))?)
             }
         };
+
         let name = (*name).to_owned();
         let limiter = RateLimiter::default();
         let watches = Arc::new(Semaphore::new(MAX_WATCHES));

@@ -50,11 +50,15 @@ where
     if matches!(payload, Payload::None) {
         return Box::pin(ready(Ok(request)));
     }
+
+    // Start the handler with a body that records when it is first read.
     let demand = Rc::<Demand>::default();
     let lazy = LazyPayload { payload, demand: Rc::clone(&demand) };
     *request.payload() = Payload::Stream { payload: Box::pin(lazy) };
     let mut response = app.call(request);
+
     Box::pin(async move {
+        // Run the handler until it responds or asks for the body.
         let early = poll_fn(|context| match response.as_mut().poll(context) {
             Poll::Ready(answer) => Poll::Ready(Some(answer)),
             Poll::Pending if demand.is_wanted.get() => Poll::Ready(None),
@@ -64,11 +68,12 @@ where
             }
         })
         .await;
+
         match early {
             Some(Ok(mut answer)) => {
                 if !demand.is_wanted.get() {
-                    // The client need not send the body any more, but actix-http would take
-                    // whatever comes next for it.
+                    // The client need not send the body any more, but actix-http would mistake the
+                    // next input for that body.
                     answer.response_mut().head_mut().set_connection_type(ConnectionType::Close);
                 }
                 Err(Error::from(InternalError::from_response("", answer.into())))

@@ -203,12 +203,13 @@ impl Connection {
         self.writing.poll_expired(self.pace.deadline(since), context).map(|()| Err(too_slow()))
     }
 
-    /// Reads some input, if it may be passed on now.
+    /// Reads some input, if it may be passed on to actix-web now.
     fn poll_read_limited(
         &mut self,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        // Wait while the client reads no response, or while input for a later request is held back.
         let wanted = self.requests.wanted.get();
         let forwarded = mem::take(&mut self.forwarded_bytes);
         let is_early = wanted == 0 && self.requests.is_answering();
@@ -216,6 +217,9 @@ impl Connection {
             self.requests.blocked_reader.set(Some(context.waker().clone()));
             return Poll::Pending;
         }
+
+        // Limit how much is passed on in a row. The budget depends on how much of a body a handler
+        // is waiting for.
         let room = match wanted {
             0 => READ_BUDGET.saturating_sub(forwarded),
             1..=LARGE_BODY_BYTES => BODY_READ_BUDGET.saturating_sub(forwarded).min(wanted),
@@ -229,6 +233,8 @@ impl Connection {
         if room == 0 {
             return pause(context);
         }
+
+        // Take input that was held back before reading from the socket.
         let start = buffer.filled().len();
         if self.held.is_empty() {
             // Input is read even before its turn, to notice when the client closes its side.
@@ -239,6 +245,8 @@ impl Connection {
             let length = self.held.len().min(room as usize).min(buffer.remaining());
             buffer.put_slice(&self.held.split_to(length));
         }
+
+        // Outside a body, pass on the headers of at most one request, and hold back the rest.
         let input = &buffer.filled()[start..];
         let due = match wanted {
             // What was forwarded before may be a whole request, which has not begun yet.
@@ -253,6 +261,7 @@ impl Connection {
                 return pause(context);
             }
         }
+
         self.requests.wanted.set(wanted.saturating_sub(due as u64));
         self.forwarded_bytes = forwarded + due as u64;
         Poll::Ready(Ok(()))
@@ -435,12 +444,13 @@ impl AsyncRead for Connection {
         let this = self.get_mut();
         let before = buffer.filled().len();
         let read = this.poll_read_limited(context, buffer);
+
         if read.is_ready() {
             let bytes = buffer.filled().len() - before;
             if bytes > 0 {
                 if this.on_read(&buffer.filled()[before..]) {
-                    // actix-web takes this for the end of the input: it flushes, and closes the
-                    // connection.
+                    // The headers are too large. actix-web takes an empty read for the end of the
+                    // input, so it flushes and closes the connection.
                     buffer.set_filled(before);
                     let problem = if this.arriving.has_first_line {
                         Problem::new(Code::HeadersTooLarge, HEADERS_TOO_LARGE)
@@ -450,13 +460,16 @@ impl AsyncRead for Connection {
                     this.refuse_with(&problem);
                 }
             } else if this.requests.is_watch.get() {
+                // A watch lasts until the client closes the connection, so end it now.
                 return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
             } else {
                 this.requests.has_ended.set(true);
             }
             return read;
         }
-        // While the client takes a response, its pace alone decides.
+
+        // No input is available, so enforce the deadline. While a response is blocked, only the
+        // pace at which the client reads it counts.
         match this.requests.deadline.get().filter(|_| this.blocked.is_none()) {
             Some(deadline) => {
                 this.reading.poll_expired(deadline, context).map(|()| Err(too_slow()))

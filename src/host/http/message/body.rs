@@ -77,6 +77,8 @@ impl Body {
         limits: &Limits,
         limit: u64,
     ) -> Result<Self, Problem> {
+        // Refuse each kind of body that would be stored as something other than what its sender
+        // meant.
         let headers = request.headers();
         let mut encodings = headers.get_all(CONTENT_ENCODING);
         if encodings.any(|encoding| !encoding.as_bytes().eq_ignore_ascii_case(b"identity")) {
@@ -84,6 +86,7 @@ impl Body {
                           without `Content-Encoding`";
             return Err(Problem::new(Code::BadHeader, detail));
         }
+
         // The type `x-www-form-urlencoded` is accepted, because curl declares it for any data.
         let is_form = |kind: &[u8]| kind.to_ascii_lowercase().starts_with(b"multipart/form-data");
         if headers.get_all(CONTENT_TYPE).any(|kind| is_form(kind.as_bytes())) {
@@ -91,7 +94,9 @@ impl Body {
                           itself as the body (with curl, `-T FILE` instead of `-F`)";
             return Err(Problem::new(Code::FormRefused, detail));
         }
-        // `curl -C -` resumes an upload this way: the rest would replace the whole file.
+
+        // `curl -C -` resumes an upload with `Content-Range`. The rest of the file would then
+        // replace the whole file.
         let mut is_partial = headers.contains_key(CONTENT_RANGE);
         if is_on(Bug::RangeReplacesFile) {
             is_partial = false;
@@ -101,6 +106,7 @@ impl Body {
                           file, append, or use a multipart upload";
             return Err(Problem::new(Code::BadHeader, detail));
         }
+
         let mut body = Self::raw(request, payload, limits);
         body.limits.body = limit;
         Ok(body)
@@ -178,13 +184,16 @@ impl Body {
         self.length == Some(self.consumed())
     }
 
-    /// Reads the next `most` bytes, or all that are left; none at the end.
+    /// Reads the next `most` bytes, or all that are left. The result is empty at the end of the
+    /// body.
     ///
     /// # Errors
     /// If the body is too large, too slow, or incomplete.
     pub async fn chunk(&mut self, most: usize) -> Result<Bytes, Problem> {
         let mut whole = BytesMut::new();
         loop {
+            // Use the bytes that have arrived already. If they fill the chunk alone, they are not
+            // copied.
             let room = most - whole.len();
             if self.rest.len() >= room || self.rest.is_empty() {
                 let part = self.rest.split_to(room.min(self.rest.len()));
@@ -201,7 +210,9 @@ impl Body {
             if whole.len() == most {
                 return Ok(whole.freeze());
             }
-            // What was received is kept, so that the body can still be hashed.
+
+            // Wait for more. After an error, what was received is kept, so that the body can still
+            // be hashed.
             let keep = |rest: &Bytes| [&whole[..], rest].concat().into();
             match self.next_part().await.inspect_err(|_| self.rest = keep(&self.rest))? {
                 Some(part) if whole.is_empty() && self.length == Some(self.read) => {
@@ -235,20 +246,22 @@ impl Body {
         self.read - self.rest.len() as u64
     }
 
-    /// Waits for the next piece, of any size; `None` at the end.
+    /// Waits for the next part of the body, of any size. Returns `None` at the end.
     pub async fn next_part(&mut self) -> Result<Option<Bytes>, Problem> {
         // With `Upgrade: websocket`, actix-web does not end the body at the announced length.
         if self.has_ended || self.read > 0 && self.length == Some(self.read) {
             return Ok(None);
         }
+
+        // Wait for data, but no longer than the client may stay silent.
         let silence = self.limits.silence;
         let payload = &mut self.payload;
         let requests = &self.requests;
         let left = self.length.map_or(u64::MAX, |length| length - self.read);
         let next = poll_fn(|context| {
             let next = Pin::new(&mut *payload).poll_next(context);
-            // The body is let in only now that it is needed: actix-web buffers 128 KiB, and
-            // thousands of uploads may wait for memory.
+            // The connection reads the body only now that it is needed, because actix-web buffers
+            // 128 KiB, and thousands of uploads may be waiting for memory.
             if let (Poll::Pending, Some(requests)) = (&next, requests) {
                 requests.read_body(left);
             }
@@ -267,6 +280,8 @@ impl Body {
                 return Err(Problem::new(Code::TooSlow, detail));
             }
         };
+
+        // Enforce the size limit.
         self.read += part.len() as u64;
         let limit = self.length.unwrap_or(self.limits.body);
         if self.read > limit {
@@ -276,6 +291,8 @@ impl Body {
         if let (Some(length), Some(requests)) = (self.length, &self.requests) {
             requests.limit_body(length - self.read);
         }
+
+        // Enforce the minimum rate, after a grace period.
         let slow = self.began.elapsed().saturating_sub(silence);
         if too_slow(self.read, slow, self.limits.min_bytes_per_second) {
             let min_bytes_per_second = self.limits.min_bytes_per_second;

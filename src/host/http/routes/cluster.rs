@@ -264,6 +264,7 @@ impl Worker {
         connection: HttpConnection,
         host: &str,
     ) -> Result<HttpResponse, Box<dyn Error>> {
+        // Forward the sender's token, so that the other server authorizes the request itself.
         let target = request.uri().path_and_query().map_or("/", |target| target.as_str());
         let mut forwarded = http::Request::post(target)
             .header(http::header::HOST, host)
@@ -275,6 +276,7 @@ impl Worker {
                 forwarded = forwarded.header(name, value.as_bytes());
             }
         }
+
         let (head, mut answer) = connection.send(forwarded.body(body)?).await?.into_parts();
         let mut body = Vec::new();
         while let Some(bytes) = answer.next().await? {
@@ -283,6 +285,7 @@ impl Worker {
                 return Err(format!("its response has more than {MAX_SMALL_BODY} bytes").into());
             }
         }
+
         let mut response = HttpResponse::build(StatusCode::from_u16(head.status.as_u16())?);
         for name in [CONTENT_TYPE, RETRY_AFTER] {
             if let Some(value) = head.headers.get(name.as_str()) {

@@ -77,8 +77,9 @@ impl Worker {
         self.respond(request, operation, handle).await
     }
 
-    /// Checks a request against its `operation`, lets `handle` answer it, and adds what every
-    /// response has. If routing has failed, there is no operation, and `handle` must return why.
+    /// Checks a request against its `operation`, lets `handle` respond to it, and adds the headers
+    /// that every response has. If routing has failed, there is no operation, and `handle` must
+    /// return the reason.
     pub async fn respond(
         &self,
         request: &HttpRequest,
@@ -86,9 +87,11 @@ impl Worker {
         handle: impl AsyncFnOnce(&AuthContext) -> Result<HttpResponse, Problem>,
     ) -> HttpResponse {
         let began = Instant::now();
-        // If the client disconnects, this future is dropped.
+        // This is a guard because the future is dropped if the client disconnects.
         let _in_flight = self.shared.begin(request);
         let label = operation.map_or("none", |operation| operation.name);
+
+        // Identify the sender, and begin the audit record of an administrative request.
         let auth = AuthContext::from_request(request, operation, &self.shared);
         let origin = auth.as_ref().ok().and_then(|auth| auth.origin.clone());
         let mut act = auth
@@ -96,6 +99,8 @@ impl Worker {
             .ok()
             .zip(operation)
             .and_then(|(auth, it)| self.begin_act(request, it, auth));
+
+        // Run the handler, and note whether the request got as far as that.
         let mut is_authorized = false;
         let handle = async |auth: &AuthContext| {
             is_authorized = true;
@@ -113,6 +118,8 @@ impl Worker {
         if let Some(act) = &mut act {
             act.status = Some(response.status().as_u16());
         }
+
+        // Only an authorized request to a route with a role may learn the members' addresses.
         if request.headers().contains_key(SERVERS)
             && is_authorized
             && operation.is_some_and(|it| it.role.is_some())
@@ -124,6 +131,7 @@ impl Worker {
         if let Some(founding) = self.founding_header() {
             response.headers_mut().insert(FOUNDING, founding);
         }
+
         self.shared.close_if_needed(request, &mut response);
         self.shared.metrics.record(label, response.status().as_u16(), began.elapsed());
         match *request.method() {
@@ -132,6 +140,7 @@ impl Worker {
         }
     }
 
+    /// Checks the sender's rights, the limits and the parameters of a request, then calls `handle`.
     async fn check_and_handle(
         &self,
         request: &HttpRequest,
@@ -142,11 +151,15 @@ impl Worker {
         let Some(operation) = operation else { return handle(auth).await };
         auth.authorize(operation, &self.shared)
             .inspect_err(|_| auth.log_refusal(request, &self.shared))?;
+
+        // Handlers need the token to apply its scope, and to name the author of a change.
         if let Some(token) =
             auth.token.as_ref().filter(|it| operation.method != "GET" || it.scope().is_some())
         {
             request.extensions_mut().insert(Arc::clone(token));
         }
+
+        // Monitoring is exempt from the limits, so that it works on an overloaded server.
         let _permit;
         if !operation.is_monitoring {
             auth.check_rate(&self.shared)?;
@@ -159,6 +172,7 @@ impl Worker {
                 return Err(Problem::new(Code::BadHeader, detail));
             }
         }
+
         operation.check_query(request.query_string())?;
         handle(auth).await
     }
