@@ -68,6 +68,7 @@ impl<M: AnyMachine> Node<M> {
         given: GivenSettings,
         arguments: Arguments<M::State>,
     ) -> Result<Self, NodeError> {
+        // Check the settings and the state machine before anything starts.
         let id = given.id;
         let name = check_name(M::NAME)?;
         let (config, only_loopback) = given.into_config()?;
@@ -76,14 +77,17 @@ impl<M: AnyMachine> Node<M> {
         let data = &config.settings.data;
         let is_new = environment.files.locate(&data.join("log")).metadata().is_err();
         check_types::<M>(is_new && config.founders.contains(&id))?;
-        // A node with data reports this when it opens its state machine, which the start waits for.
+        // A node with data reports invalid migrations when it opens its state machine, which this
+        // function waits for.
         if is_new {
             M::check_migrations().map_err(|error| NodeError::Start(error.to_string()))?;
         }
+
         let (proof, make) = Proof::new::<M>(&environment, data, arguments);
         let operator = Operator::new(M::NAME, environment.clone(), proof.clone());
         let machine = Hosted::new(name, make).with_admin(operator.clone());
 
+        // The server reports its leader, its start and its end through channels.
         let (leads, leader) = watch::channel(None);
         let on_role = move |_, _, leader| _ = leads.send_replace(leader);
         let (serves, started) = oneshot::channel();
@@ -94,6 +98,8 @@ impl<M: AnyMachine> Node<M> {
             let has_served = has_served.clone();
             move |control| has_served.store(serves.send(control).is_ok(), Relaxed)
         };
+
+        // If the state has diverged, its recorded hashes must not refuse the correct binary later.
         let ended = proof.clone();
         let on_end = move |result: Result<(), ServerError>| {
             if let Err(ServerError::Storage { error, .. }) = &result
@@ -105,6 +111,8 @@ impl<M: AnyMachine> Node<M> {
                 if has_served.load(Relaxed) { NodeError::of_failure } else { NodeError::of_start };
             ends.send_replace(Some(result.map_err(word)));
         };
+
+        // Run the server on its own thread, or as a local task if the environment has no threads.
         let stop = if environment.threads.spawner().is_some() {
             let spawned = spawn(environment, config, machine, on_role, on_start, on_end);
             spawned.map_err(NodeError::of_start)?.0
@@ -116,6 +124,8 @@ impl<M: AnyMachine> Node<M> {
             tokio::task::spawn_local(async move { on_end(run.await) });
             stop
         };
+
+        // Wait until the server has started, and the state machine has accepted the data directory.
         let control = started.await;
         let loaded = tokio::select! {
             biased;
@@ -126,6 +136,7 @@ impl<M: AnyMachine> Node<M> {
             let error = end.error().await;
             return Err(loaded.err().map_or(error, NodeError::Start));
         };
+
         start_proof_tasks::<M>(proof, control.handle());
         operator.start_import_cleanup(control.handle());
 

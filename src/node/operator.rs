@@ -73,7 +73,8 @@ impl Operator {
         });
     }
 
-    /// Returns the last entry of a durable snapshot that covers all that the server has applied.
+    /// Waits for a durable snapshot that covers everything the server has applied, and returns the
+    /// index of its last entry.
     pub(crate) fn snapshot(
         &self,
         server: &ReplicaHandle,
@@ -82,17 +83,21 @@ impl Operator {
         let proof = self.proof.clone();
         beside(server, async move |server| {
             let deadline = Instant::now() + TIMEOUT;
-            // The leader may have answered the caller's last command before this node has applied
-            // it.
+            // Catch up first, because the leader may have replied to the caller's last command
+            // before this node has applied it.
             let _ = timeout(CATCH_UP_WITHIN, catch_up(&server, machine, Consistency::Linearizable))
                 .await;
             let applied = server.observe().await?.applied;
+
             let mut failed = None;
             loop {
                 let latest = server.observe().await?.raft.snapshot;
                 if latest >= applied {
                     return Some(Ok(latest.0));
                 }
+
+                // Give up if a snapshot has failed since this call began. After the deadline, also
+                // give up if something is known to block the snapshot.
                 let (count, reason) = proof.failed_snapshots();
                 if count > *failed.get_or_insert(count) {
                     return Some(Err(Missed::Refused(reason)));
@@ -105,6 +110,7 @@ impl Operator {
                         "there is no snapshot yet: {why}"
                     ))));
                 }
+
                 // Ask each time, because the server ignores the request while it takes an earlier
                 // snapshot.
                 server.take_snapshot();
@@ -218,6 +224,7 @@ async fn import(
     replace: bool,
     now: Duration,
 ) -> Result<Restored, ImportError> {
+    // Reassemble the frames of the backup. The first one is its description.
     let mut reader = FrameReader::default();
     let mut next = async || {
         let unusable = |why| format!("the backup cannot be used: {why}");
@@ -232,10 +239,12 @@ async fn import(
         }
     };
     let description = next().await.map_err(ImportError::Refused)?.unwrap_or_default();
-    // A node that is behind may not know all members.
+
+    // Catch up first, because a node that lags may not know all members.
     let caught_up = catch_up(server, machine, Consistency::Linearizable).await;
     caught_up
         .map_err(|why| ImportError::Refused(format!("{} cannot import now: {why}", server.id())))?;
+
     let members = async || {
         server.observe().await.map(|it| it.raft.configuration.members()).unwrap_or_default()
     };

@@ -39,7 +39,7 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// Asks all members. Call it on the server's thread.
+    /// Asks all members for their versions. Call it on the server's thread.
     pub(crate) async fn of(handle: &ReplicaHandle) -> Option<Self> {
         let members = handle.observe().await?.raft.configuration.members().into_iter();
         let question = |id| {
@@ -54,6 +54,8 @@ impl Versions {
             edition: None,
             editions: BTreeMap::new(),
         };
+
+        // Collecting the tasks starts them all before the first is awaited.
         let mut binaries = Vec::new();
         let mut replaced = Vec::new();
         for (id, asking) in members.map(question).collect::<Vec<_>>() {
@@ -73,6 +75,8 @@ impl Versions {
             });
             versions.members.insert(id, known);
         }
+
+        // A member is outdated if another member has upgraded from its binary.
         binaries.retain(|(_, binary)| replaced.contains(binary));
         versions.outdated = binaries.into_iter().map(|(id, _)| id).collect();
         Some(versions)
@@ -108,15 +112,16 @@ impl Versions {
     }
 }
 
-/// Puts a version in force, after the newest edition that all members support. Call it on the
-/// server's thread. Returns `None` if the server ends.
+/// Raises the cluster to `version`, after raising it to the newest edition that all members
+/// support. Call it on the server's thread. Returns `None` if the server stops.
 ///
-/// A member that goes back between the question and the entry stops at that entry, and says why.
+/// A member that is rolled back between the check and the entry stops at that entry, and says why.
 pub(crate) async fn raise(
     handle: &ReplicaHandle,
     machine: &str,
     version: u32,
 ) -> Option<Result<(), Missed>> {
+    // Wait for members that are still starting, unless another member already rules out the raise.
     let deadline = Instant::now() + TIMEOUT;
     let mut versions = Versions::of(handle).await?;
     let is_starting = |it: &Versions| {
@@ -128,6 +133,9 @@ pub(crate) async fn raise(
         sleep(ASK_EVERY).await;
         versions = Versions::of(handle).await?;
     }
+
+    // If the version is active already, only the edition may need raising. Otherwise every member
+    // must support the version.
     let in_force = versions.in_force;
     let obstacles = versions.obstacles(version).join(", ");
     if in_force >= version {
@@ -141,10 +149,12 @@ pub(crate) async fn raise(
              here"
         ))));
     }
+
     if let Err(missed) = raise_edition(handle, machine, &versions).await {
         return Some(Err(missed));
     }
-    // Each version has its own entry, so that a migration that fails cancels only its own version.
+
+    // Each version has its own entry, so that a failed migration cancels only its own version.
     let client = handle.client_for(machine);
     for next in in_force + 1..=version {
         let missed = match client.repeat(Request::Write(wire::raise(next)), None, TIMEOUT).await {

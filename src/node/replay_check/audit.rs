@@ -1,8 +1,10 @@
-//! The *audit* compares the records of the nodes' `DiskMachine`s. Servers compare only replies all
-//! the time, so they would not notice a column with `DEFAULT CURRENT_TIMESTAMP`, or a corrupted row.
+//! The *audit* compares the records of the nodes' `DiskMachine`s. The continuous comparison among
+//! servers covers only replies, so it would not notice a column with `DEFAULT CURRENT_TIMESTAMP`,
+//! or a corrupted row.
 //!
-//! The leader logs an entry, at which every node commits and begins to hash its export. Nodes learn
-//! each other's hashes from the polls of [`rollout`](super::rollout), and each judges itself.
+//! The leader logs an entry, at which every node commits and begins to hash its export. This is
+//! called a *scan*. Nodes learn each other's hashes from the polls of [`rollout`](super::rollout),
+//! and each node decides whether its own records are wrong.
 //!
 //! A scan takes at most half of the state machine's thread while it runs. The pause between two
 //! scans is a multiple of their duration, so scans take about 1 % of that thread's time, and 10 %
@@ -26,11 +28,13 @@ use super::state_report::{Question, Scan, ask};
 use super::{NEW_RULE, Proof};
 
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// The least pause between two audits, and the same as a multiple of the last one's duration: if
-/// commands were applied, and if a node has restarted or the binaries differ.
+/// The minimum pause between two audits, as a duration and as a multiple of the last scan's
+/// duration. The usual pause applies if commands were applied, and the urgent one if a node has
+/// restarted or the binaries differ.
 const USUAL_PAUSE: (Duration, u32) = (Duration::from_secs(10), 50);
 const URGENT_PAUSE: (Duration, u32) = (Duration::from_secs(2), 4);
-/// The pause if nothing has changed, in which only the disk can have.
+/// The pause between two audits if no command was applied, so that only the disk can have changed
+/// the records.
 const IDLE_PAUSE: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// What the threads of a node share about the audit.
@@ -60,8 +64,8 @@ enum Verdict {
     Disputed(Vec<ServerId>),
 }
 
-/// Judges the hash `own` by the `others`. A node does not yield to nodes that have all replaced
-/// its binary, because they yield to it instead.
+/// Compares this node's hash, `own`, with those of the `others`. A node is not outvoted by nodes
+/// that have all replaced its binary with a newer one, because they yield to it instead.
 fn judge(
     own: u64,
     others: &BTreeMap<ServerId, u64>,
@@ -72,10 +76,14 @@ fn judge(
     let those = |test: &dyn Fn(ServerId, u64) -> bool| -> Vec<_> {
         others.iter().filter(|(id, hash)| test(**id, **hash)).map(|(id, _)| *id).collect()
     };
+
+    // Nodes with the previous binary take precedence over a majority.
     let elders = those(&|id, _| is_elder(id));
     if !elders.is_empty() && elders.iter().all(|id| others[id] != own) {
         return Verdict::Refuted(elders);
     }
+
+    // Otherwise the majority decides. Find the largest group that agrees on another hash.
     let differing = those(&|id, hash| hash != own && !is_successor(id));
     let camps = differing.iter().map(|it| those(&|_, hash| hash == others[it]));
     match camps.max_by_key(Vec::len) {
@@ -93,6 +101,9 @@ pub(super) async fn audit(proof: Arc<Proof>, handle: ReplicaHandle, machine: &'s
     let mut took = Duration::ZERO;
     loop {
         sleep(LOOK_EVERY).await;
+
+        // Run a scan in steps. Each step is followed by an equally long pause, which leaves half of
+        // the state machine's thread to clients.
         let began = Instant::now();
         while lock(&proof.audit.own).is_running {
             let step = Instant::now();
@@ -103,6 +114,8 @@ pub(super) async fn audit(proof: Arc<Proof>, handle: ReplicaHandle, machine: &'s
             took = began.elapsed();
             sleep(step.elapsed()).await;
         }
+
+        // Compare the results. The leader also starts the next audit when it is due.
         let Some(seen) = handle.observe().await else { return };
         let cluster = &seen.raft.configuration;
         let leader = seen.raft.leader;
@@ -115,7 +128,7 @@ pub(super) async fn audit(proof: Arc<Proof>, handle: ReplicaHandle, machine: &'s
     }
 }
 
-/// Whether an audit is due, this long after one that `took` this long.
+/// Returns whether an audit is due, given the time `since` the last scan and how long it `took`.
 fn is_due(proof: &Proof, since: Duration, took: Duration) -> bool {
     let own = *lock(&proof.audit.own);
     let others = lock(&proof.audit.others);
@@ -132,6 +145,8 @@ fn is_due(proof: &Proof, since: Duration, took: Duration) -> bool {
             || since >= IDLE_PAUSE)
 }
 
+/// Compares this node's latest scan with those of the other voters. Depending on the verdict, this
+/// stops the node, or sets or clears the warning that makes it unready.
 fn compare(
     proof: &Proof,
     handle: &ReplicaHandle,
@@ -140,6 +155,8 @@ fn compare(
     leader: Option<ServerId>,
 ) {
     let Proof { audit, rollout, .. } = proof;
+
+    // Only finished scans of the same entry can be compared.
     let Scan { index, hash: own, is_running: false } = *lock(&audit.own) else { return };
     let mut others = lock(&audit.others).clone();
     others.retain(|_, it| it.index == index);
@@ -148,12 +165,15 @@ fn compare(
     }
     let others: BTreeMap<_, _> =
         others.into_iter().filter_map(|(id, it)| Some((id, it.hash?))).collect();
+
     let warn = |warning: String| {
         if lock(&audit.warning).replace(warning.clone()).as_ref() != Some(&warning) {
             // Finding: not_ready
             log::error!(server = handle.id().0; "{warning}");
         }
     };
+
+    // If this node's scan has failed while others have succeeded, suspect its database.
     let Some(own) = own else {
         let error = lock(&audit.scan_error).clone().filter(|_| !others.is_empty());
         return {
@@ -166,6 +186,9 @@ fn compare(
             }
         };
     };
+
+    // A node that is known to be wrong stops. Without a majority, a node only warns, and only if it
+    // differs from the leader.
     let differ = |ids: &[ServerId]| {
         let ids = ServerId::comma_separated(ids);
         format!("after entry {index}, the records of `{machine}` differ from those of {ids}")
@@ -198,6 +221,8 @@ fn compare(
         }
         Verdict::Agrees | Verdict::Disputed(_) => return *lock(&audit.warning) = None,
     };
+
+    // The state machine's thread finds the failure in `check_state`, and stops the node.
     audit.failure.get_or_init(|| failure);
     handle.request_state_check();
 }

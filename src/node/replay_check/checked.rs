@@ -47,6 +47,9 @@ impl<M: AnyMachine> MachineOpener for Opener<M> {
         let records = Records::<M>::load(&self.factory.controls, &self.proof);
         self.proof.loaded.send_replace(Some(records.as_ref().map(drop).map_err(String::clone)));
         let records = records?;
+
+        // A new binary asks for a rebuild, so that its records can be compared with the stored
+        // ones.
         let mut factory = self.factory.clone();
         factory.rebuilds = !records.expected.is_empty()
             && records
@@ -94,7 +97,7 @@ impl<M: AnyMachine> Checked<M> {
         Ok(())
     }
 
-    /// Hashes some more records for the audit.
+    /// Continues the audit's scan by one step, and publishes its progress.
     fn scan(&self) {
         let step = self.inner.continue_scan();
         let audit = &self.records.proof.audit;
@@ -104,6 +107,7 @@ impl<M: AnyMachine> Checked<M> {
         own.hash = step.and_then(Result::ok).flatten();
     }
 
+    /// Resets the replay check after the state was opened or restored at `index`.
     fn restored(&mut self, index: Index) -> Result<(), String> {
         let records = &mut self.records;
         records.at = index.0;
@@ -113,8 +117,8 @@ impl<M: AnyMachine> Checked<M> {
         self.advance(index.0)
     }
 
-    /// Returns the mark of the state. It has the hash of the whole if that `is_needed`, or there is
-    /// time.
+    /// Returns the mark of the current state. It includes the hash of the whole state if that
+    /// `is_needed`, or if the time budget allows it.
     fn mark(&mut self, is_needed: bool) -> Mark {
         let Records { marker, proof, at, .. } = &mut self.records;
         let mark = marker.mark(&*self.inner, *at, is_needed);
@@ -122,13 +126,15 @@ impl<M: AnyMachine> Checked<M> {
         mark
     }
 
-    /// Follows the state to this entry. If the gate is open, this records the hash. Otherwise it
-    /// compares the hash, and opens the gate once the proof is complete.
+    /// Handles the state after the entry `applied`. If the gate is open, this records the state's
+    /// hash. Otherwise it compares the hash, and opens the gate once the proof is complete.
     fn advance(&mut self, applied: u64) -> Result<(), String> {
         if self.is_open() {
             self.record(false);
             return Ok(());
         }
+
+        // Compare the state with the expected hashes, and a rebuilt database with the stored one.
         let has_enough = self.records.take_evidence()?;
         self.compare(applied)?;
         let awaited = match self.inner.compare_rebuild(Index(applied))? {
@@ -138,6 +144,8 @@ impl<M: AnyMachine> Checked<M> {
             Rebuild::Awaits(index) => Some(index.0),
             Rebuild::Done => None,
         };
+
+        // The gate stays closed until the replay has reached every entry with something to compare.
         if let Some(last) = self.records.expected.keys().last().copied().max(awaited) {
             return self.records.check_reachable(last);
         }
@@ -148,8 +156,8 @@ impl<M: AnyMachine> Checked<M> {
         Ok(())
     }
 
-    /// Compares the state with the marks that it has reached. Those before its last command were
-    /// passed by a snapshot, or have come too late.
+    /// Compares the state with the expected marks up to the entry `applied`. Marks from before the
+    /// last command are dropped: a snapshot has skipped them, or they arrived too late.
     fn compare(&mut self, applied: u64) -> Result<(), String> {
         while let Some(next) = self.records.expected.first_entry().filter(|it| *it.key() <= applied)
         {
@@ -157,6 +165,8 @@ impl<M: AnyMachine> Checked<M> {
                 if expected.index < self.records.at {
                     continue;
                 }
+
+                // Whatever it costs, hash the whole state for the last mark that has such a hash.
                 let mut later = self.records.expected.values().flatten();
                 let is_last = expected.whole.is_some() && !later.any(|(it, _)| it.whole.is_some());
                 let own = self.mark(is_last);
@@ -171,7 +181,7 @@ impl<M: AnyMachine> Checked<M> {
         Ok(())
     }
 
-    /// Brings the directory up to date with a proven state.
+    /// Records a verified state in the journal, and updates the description of the program.
     fn record(&mut self, needs_whole: bool) {
         let mark = self.mark(needs_whole);
         let records = &mut self.records;
@@ -188,6 +198,7 @@ impl<M: AnyMachine> Checked<M> {
                 );
             }
         }
+
         records.proof.rollout.applied(mark);
         if !records.proof.is_open() || records.are_types_outdated() {
             records.write_program();
@@ -200,6 +211,8 @@ impl<M: AnyMachine> Checked<M> {
 
     fn state_report(&self, question: Question) -> StateReport {
         let Records { controls, proof, journal, program, types, at, marker, .. } = &self.records;
+
+        // Only questions about the state need marks.
         let marks = match question {
             Question::Version => Vec::new(),
             Question::Scan => {
@@ -216,6 +229,7 @@ impl<M: AnyMachine> Checked<M> {
                 noted.or_else(current).into_iter().collect()
             }
         };
+
         StateReport {
             version: M::VERSION,
             in_force: controls.effective_version(),
@@ -232,7 +246,7 @@ impl<M: AnyMachine> Checked<M> {
     }
 }
 
-/// Runs a part of an export, and reports its error or panic.
+/// Runs one step of an export, and reports an error or a panic as a failed snapshot.
 fn exporting<T>(proof: &Proof, work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
     let done = catch_unwind(AssertUnwindSafe(work));
     let done =
@@ -251,6 +265,7 @@ impl<M: AnyMachine> OpenMachine for Checked<M> {
             lock(&self.records.proof.inquiry).is_state_as_stored = false;
             self.records.last_entry = Some(entry.clone());
         }
+
         let Records { controls, commands, expected, .. } = &mut self.records;
         controls.skips.set_applied_before(!expected.is_empty());
         commands.look_at_entry(entry);
@@ -258,6 +273,8 @@ impl<M: AnyMachine> OpenMachine for Checked<M> {
         let outcome = self.inner.apply(index, entry)?;
         self.records.proof.applying.store(0, Relaxed);
         self.records.at = index.0;
+
+        // An audit entry starts a scan, except during the replay.
         if M::IS_ON_DISK && *entry == wire::AUDIT && self.is_open() {
             self.inner.begin_scan(index)?;
             *lock(&self.records.proof.audit.own) =
@@ -267,6 +284,7 @@ impl<M: AnyMachine> OpenMachine for Checked<M> {
     }
 
     fn check_state(&mut self, applied: Index) -> Result<(), String> {
+        // Stop the node if the rollout or the audit has found its state to be wrong.
         if let Some((index, elder)) = self.records.proof.rollout.refuted.get() {
             self.inner.mark_diverged();
             return Err(format!(
@@ -279,6 +297,8 @@ impl<M: AnyMachine> OpenMachine for Checked<M> {
             self.inner.mark_diverged();
             return Err(failure.clone());
         }
+
+        // Continue the proof, or bring the journal and the program's description up to date.
         let is_complete = !self.records.proof.is_incomplete.load(SeqCst);
         let is_checked = self.is_open() && is_complete && !self.records.are_types_outdated();
         if self.records.is_importing || is_checked {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use jangada_raft::{Index, ServerId};
 
-/// How to change a rule.
+/// The advice on how to change a rule safely, which ends several error messages.
 pub(crate) const NEW_RULE: &str = "To change how commands are applied, increase the state \
      machine's `VERSION`, and use the new rule only when `Context::version` has reached \
      that version";
@@ -21,8 +21,8 @@ pub(super) struct HashSource {
     pub(super) is_same_program: bool,
 }
 
-/// Returns the error for a `DiskMachine` that was rebuilt up to this entry with other records.
-/// `folder` is that of the journal.
+/// Returns the error for a `DiskMachine` whose records differ after it was rebuilt up to `index`.
+/// `folder` is the directory of the journal.
 pub(super) fn other_records(machine: &str, index: Index, folder: &Path) -> String {
     format!(
         "this binary would change the past of `{machine}` by replaying the log: after entry \
@@ -53,6 +53,8 @@ impl fmt::Display for Difference {
         let HashSource { node, version, is_same_program } = self.hash_source;
         let commands = self.commands.as_ref().map(|it| format!(" ({it})")).unwrap_or_default();
         let who = node.map_or("this node".to_owned(), |id| id.to_string());
+
+        // Say what differs, and where.
         write!(
             f,
             "this binary would change the past of `{machine}` by replaying the log: after entry \
@@ -62,6 +64,8 @@ impl fmt::Display for Difference {
         if first < index {
             write!(f, " The cause may be any entry from {first} on.")?;
         }
+
+        // Name the likely causes. If the binary is new, advise a rollback first.
         f.write_str(" No data was changed, and no request was served")?;
         match node {
             _ if is_same_program => f.write_str(". The binary has not changed, so")?,
@@ -76,6 +80,8 @@ impl fmt::Display for Difference {
         if self.has_skips {
             f.write_str(", or the file `skip` leaves out a command that was acknowledged")?;
         }
+
+        // Say how to continue without this check.
         match node {
             None => write!(
                 f,

@@ -1,5 +1,5 @@
-//! An [`Inquiry`] collects what other nodes say about their states, and decides when that is enough
-//! evidence to verify this node's replay. It is a plain value, without clock or disk.
+//! An [`Inquiry`] collects the other nodes' reports about their states, and decides when they are
+//! enough evidence to verify this node's replay. It uses neither a clock nor the disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -62,6 +62,8 @@ pub(super) struct View {
 }
 
 impl Inquiry {
+    /// Starts the inquiry with the report from this node's data directory. If the binary has not
+    /// changed, the node's own journal is all the evidence that it needs.
     pub(super) fn begin(&mut self, own: StateReport, is_same_program: bool) {
         self.has_enough = is_same_program;
         self.is_released = is_same_program;
@@ -71,19 +73,20 @@ impl Inquiry {
         self.found_end = is_same_program.then_some(Index(0));
     }
 
-    /// The last command in the journal.
+    /// Returns the index of the last command in the journal, or 0.
     pub(super) fn journal_end(&self) -> Index {
         let marks = self.own.iter().flat_map(|own| &own.marks);
         Index(marks.map(|mark| mark.index).max().unwrap_or(0))
     }
 
+    /// Returns the last entry that the state machine may apply for now.
     pub(super) fn applies_up_to(&self) -> Index {
         if self.is_released { Index(u64::MAX) } else { self.journal_end() }
     }
 
-    /// Whether stale queries may be answered before the proof. A node that starts without a
-    /// majority can replay nothing. But a state that the same program has stored needs no proof,
-    /// and is all that a stale query asks for.
+    /// Returns whether stale queries may be answered before the proof is complete. A node that
+    /// starts without a quorum cannot replay its log. But a state that the same binary has stored
+    /// needs no proof, and is enough for a stale query.
     pub(super) fn admits_stale_reads(&self) -> bool {
         self.is_state_as_stored && self.is_leaderless
     }
@@ -92,6 +95,7 @@ impl Inquiry {
         !self.has_enough
     }
 
+    /// Records another node's response. One report from a verified node is enough evidence.
     pub(super) fn on_answer(&mut self, from: ServerId, answer: Answer) {
         match answer {
             _ if self.has_enough => {}
@@ -107,7 +111,8 @@ impl Inquiry {
         }
     }
 
-    /// Takes a hash that a node has sent for the comparison of states.
+    /// Records a hash that a node has sent for the routine comparison of states. It is evidence if
+    /// the node runs release 0.1.0, and the hash covers everything that was acknowledged.
     pub(super) fn on_old_hash(&mut self, from: ServerId, index: Index, running: u64) {
         let covers_all = self.old.get(&from).is_some_and(|it| index >= self.journal_end().max(*it));
         if covers_all && !self.has_enough {
@@ -116,11 +121,13 @@ impl Inquiry {
         }
     }
 
-    /// Decides whether those who have not answered can know more.
+    /// Decides whether verification must wait for the voters that have not responded.
     pub(super) fn consider(&mut self, view: &View) {
         let Some(own) = &self.own else { return };
         let leads = view.leader == Some(view.own);
-        // An old node has a leader if it answers, and is evidence if it is that leader.
+
+        // Find the voters that are still awaited. A node of release 0.1.0 responds only if it has a
+        // leader. If that leader runs the old release too, its hash is the evidence to wait for.
         let follows_new =
             view.leader.is_some_and(|id| id == view.own || self.answered.contains(&id));
         let is_done = |id: &ServerId| {
@@ -129,30 +136,40 @@ impl Inquiry {
                 || follows_new && self.old.contains_key(id)
         };
         self.awaited = view.voters.iter().copied().filter(|id| !is_done(id)).collect();
+
         self.found_end = Some(self.found_end.unwrap_or(view.last).min(view.last));
         self.end_of_log = self.end_of_log.or(view.applied_all);
         self.is_leaderless = view.is_leaderless;
+
+        // The evidence is complete if all voters have responded, and either some journal has a hash
+        // or this node leads. It is also complete if this node leads, and has applied its whole log
+        // or has waited long enough without a journal.
         let has_heard_all = self.awaited.is_empty() && !view.voters.is_empty();
         self.has_enough |= has_heard_all && (self.has_marks || leads)
             || view.applied_all.is_some()
             || leads && view.has_waited && own.types.is_none();
     }
 
-    /// Returns the evidence that is new, and whether it is complete.
+    /// Returns the evidence that has arrived since the last call, and whether the evidence is
+    /// complete.
     pub(super) fn take(&mut self) -> (Vec<(ServerId, Evidence)>, bool) {
         (std::mem::take(&mut self.unread), self.has_enough)
     }
 
+    /// Returns whether the replay has reached the end of the log that this binary found at its
+    /// start.
     pub(super) fn has_replayed(&self, applied: u64) -> bool {
         self.found_end.is_some_and(|end| applied >= end.0)
     }
 
-    /// Lets the machine apply commands beyond the journal, once it has taken all the evidence.
+    /// Lets the state machine apply commands beyond the journal. Call this once it has taken all
+    /// the evidence.
     pub(super) fn release(&mut self) {
         self.is_released = true;
     }
 
-    /// Says what the node waits for. `folder` is that of its journal.
+    /// Explains to an operator what the node is waiting for. `folder` is the directory of its
+    /// journal.
     pub(super) fn reason(&self, folder: &Path) -> String {
         let has_program = self.own.as_ref().is_some_and(|own| own.types.is_some());
         if self.has_enough || self.awaited.is_empty() {

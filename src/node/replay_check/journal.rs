@@ -3,8 +3,8 @@
 //!
 //! The file is a ring of 32,768 slots, and the entry at index `i` has slot `i % 32768`. A slot is
 //! four little-endian 64-bit numbers: the index, the running hash, the hash of the whole state or
-//! else 0, and a checksum of these three. The checksum detects torn writes, and a slot that is
-//! corrupted only counts as empty.
+//! else 0, and a checksum of these three. The checksum detects torn writes, and a corrupted slot
+//! counts as empty.
 //!
 //! A slot is written before the node replies to the command, so the slot survives `kill -9`. The
 //! file is fsynced once a second, so after a power failure only the other nodes may be able to
@@ -19,9 +19,9 @@ use serde::{Deserialize, Serialize};
 
 /// The name of the journal's file, which ends with the number of its format.
 const FILE: &str = "hashes-1";
-/// `salvage` leaves this file, with the index of the last entry that it has saved.
+/// `salvage` leaves this file, which contains the index of the last entry that it has saved.
 const SALVAGED: &str = "salvaged";
-/// That file has this name from the first start until `Context::index` has jumped.
+/// The file `salvaged` has this name from the first start until `Context::index` has jumped.
 const RENUMBER: &str = "renumber-1";
 const SLOTS: u64 = 1 << 15;
 const SLOT_BYTES: usize = 32;
@@ -41,7 +41,7 @@ pub(super) struct Mark {
 pub(super) struct Journal(Box<dyn VolumeFile>);
 
 impl Journal {
-    /// Opens or creates the journal in a folder, and returns its marks by their indexes.
+    /// Opens or creates the journal in `folder`, and returns it with its marks, by index.
     pub(super) fn open(folder: &DataPath) -> io::Result<(Self, BTreeMap<u64, Mark>)> {
         let path = folder.join(FILE);
         let mut bytes = Vec::new();
@@ -52,9 +52,11 @@ impl Journal {
             opened => opened?,
         };
         file.read_at(0, FILE_BYTES, &mut bytes)?;
-        // All its space is taken now, so that a disk that fills up later costs no mark. On a disk
-        // that is full already, each write will say so.
+
+        // Allocate the whole file now, so that no mark is lost if the disk fills up later. If the
+        // disk is full already, the write of a mark reports that.
         let _ = file.write_at(bytes.len() as u64, &vec![0; FILE_BYTES - bytes.len()]);
+
         let marks = bytes.as_chunks().0.iter().filter_map(Mark::decode);
         Ok((Self(file), marks.map(|mark| (mark.index, mark)).collect()))
     }
@@ -70,7 +72,7 @@ impl Journal {
         Mark::decode(slot.first_chunk()?).filter(|mark| mark.index == index)
     }
 
-    /// Drops the marks of all entries after this one, durably.
+    /// Durably drops the marks of all entries after `last`.
     pub(super) fn truncate(folder: &DataPath, last: u64) -> io::Result<()> {
         let (Self(file), marks) = Self::open(folder)?;
         for index in marks.into_keys().filter(|index| *index > last) {
@@ -79,8 +81,9 @@ impl Journal {
         file.sync_data()
     }
 
-    /// Drops the marks of the entries that a salvage has lost, if the folder comes from one. Returns
-    /// the last entry that it has saved, until [`forget_salvage`](Self::forget_salvage).
+    /// If the data directory comes from a salvage, drops the marks of the entries that were lost.
+    /// Returns the last entry that the salvage has saved, until
+    /// [`forget_salvage`](Self::forget_salvage) is called.
     pub(super) fn finish_salvage(folder: &DataPath) -> io::Result<Option<u64>> {
         let read = |name| match folder.join(name).read_to_string() {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
@@ -96,7 +99,7 @@ impl Journal {
         read(RENUMBER)
     }
 
-    /// Records that `Context::index` has jumped. If this fails, it only jumps again.
+    /// Records that `Context::index` has jumped. A failure is harmless: the index then jumps again.
     pub(super) fn forget_salvage(folder: &DataPath) {
         let _ = folder.join(RENUMBER).remove_file();
     }
@@ -112,7 +115,7 @@ fn offset_of(index: u64) -> u64 {
 }
 
 impl Mark {
-    /// Whether two marks of one entry show that the states differ.
+    /// Returns whether two marks of the same entry show that the states differ.
     pub(super) fn contradicts(&self, other: &Self) -> bool {
         self.running != other.running
             || self.whole.zip(other.whole).is_some_and(|(own, it)| own != it)

@@ -21,9 +21,18 @@
 //!
 //! The proof has limits. The whole state is hashed for at most 2% of the time, so after `kill -9` a
 //! change that no reply shows may go unnoticed in the last commands. A small `DiskMachine` is
-//! rebuilt, and its records are compared as of its last commit; after that commit, and in a large
-//! one, only the replies are, until the next audit. A node without a leader can replay nothing; if its binary is the same as
-//! before, it answers stale queries from its snapshot after 2 s.
+//! rebuilt, and its records are compared as of its last commit. After that commit, and in a large
+//! `DiskMachine`, only the replies are compared until the next audit. A node without a leader
+//! cannot replay its log; if its binary has not changed, it answers stale queries from its snapshot
+//! after 2 s.
+//!
+//! The comments in this module use these terms:
+//!
+//! - A *program* is a binary together with its type of state machine.
+//! - A *mark* holds the hashes of the state after one entry.
+//! - The *gate* keeps a node from serving clients. It opens when the proof is complete, and the
+//!   node is then *proven*, or *verified*.
+//! - An *elder* is a node that still runs the binary that this node has replaced.
 //!
 //! | file | contents |
 //! |---|---|
@@ -106,7 +115,8 @@ pub(crate) struct Proof {
 }
 
 impl Proof {
-    /// Returns the proof of the node with this directory, and what makes its state machine.
+    /// Returns the proof of the node with the data directory `data`, and a function that creates
+    /// the node's state machine.
     pub(crate) fn new<M: AnyMachine>(
         environment: &Environment,
         data: &Path,
@@ -127,11 +137,16 @@ impl Proof {
             is_export_failing: AtomicBool::new(false),
             loaded: watch::Sender::default(),
         });
+
+        // The state machine gets its threads, random numbers and temporary files from the
+        // environment.
         let mut factory = MachineFactory::<M>::new(arguments);
         let files = environment.files.clone();
         factory.spawner = environment.threads.spawner();
         factory.random = Some(environment.random.clone());
         factory.temporary_files = Arc::new(move |beside| files.temporary_file(beside));
+
+        // Wrap the state machine in the replay check when it is opened.
         let controls = factory.controls.clone();
         proof.rollout.controls.get_or_init(|| controls.clone());
         let opener = Arc::new(checked::Opener::new(factory, proof.clone()));
@@ -142,18 +157,18 @@ impl Proof {
         self.environment.files.locate(&self.data.join(FOLDER))
     }
 
-    /// Waits until the directory has been read.
+    /// Waits until the state machine's thread has read the data directory.
     ///
     /// # Errors
-    /// Why this program must not use it.
+    /// The reason why this binary must not use the data directory.
     pub(crate) async fn loaded(&self) -> Result<(), String> {
         let mut loaded = self.loaded.subscribe();
         loaded.wait_for(Option::is_some).await.ok().and_then(|it| it.clone()).unwrap_or(Ok(()))
     }
 
-    /// Drops the hashes that this program has noted, because its state differs from the others':
-    /// they would refuse the program that is right. Whichever starts next counts as new, and must
-    /// ask the other nodes.
+    /// Drops the hashes that this binary has recorded, because its state differs from that of the
+    /// other nodes. Those hashes would make the node refuse the correct binary. Whichever binary
+    /// starts next counts as new, and must ask the other nodes for evidence.
     pub(crate) fn discard(&self) {
         let folder = self.folder();
         let forget = |it| Program { fingerprint: None, skips: Vec::new(), ..it };
@@ -169,17 +184,18 @@ impl Proof {
         }
     }
 
-    /// Whether its machine has failed because its state differs from that of another node.
+    /// Returns whether the state machine has failed because its state differs from an elder's.
     pub(crate) fn is_refuted(&self) -> bool {
         self.rollout.refuted.get().is_some()
     }
 
-    /// Returns how many snapshots have failed, and why the last one has.
+    /// Returns the number of failed snapshots, and the reason for the last failure.
     pub(crate) fn failed_snapshots(&self) -> (u64, String) {
         lock(&self.failed_snapshots).clone()
     }
 
-    /// Reports that the state cannot be exported, which does not stop the node.
+    /// Reports that the state cannot be exported, and returns the reason with advice. The node
+    /// keeps running.
     fn note_failed_snapshot(&self, reason: &str) -> String {
         let reason = format!(
             "{reason}. The node keeps serving, but its log grows until a snapshot succeeds. If \

@@ -1,6 +1,6 @@
-//! The file `applied/program-1.json` describes the binary that has last served from a data
-//! directory. From it, a starting binary learns whether it is new there, and whether its types can
-//! read the data.
+//! The file `applied/program-1.json` describes the binary that last served from a data directory.
+//! It tells a starting binary whether it is new to that directory, and whether its types can read
+//! the data.
 
 use std::any::type_name;
 use std::io;
@@ -52,7 +52,7 @@ pub(super) struct Fallback {
 }
 
 impl Program {
-    /// Returns `None` if the folder names no program.
+    /// Reads the description in `folder`. Returns `None` if there is none.
     pub(super) fn read(folder: &DataPath) -> Result<Option<Self>, String> {
         let path = folder.join(FILE);
         let read = path.read_to_string().and_then(|text| Ok(serde_json::from_str(&text)?));
@@ -68,10 +68,10 @@ impl Program {
         }
     }
 
-    /// Returns the predecessor of the program with this fingerprint, which starts in the directory
-    /// now.
+    /// Returns the fingerprint of the predecessor of the program that is starting now, whose own
+    /// fingerprint is `own`.
     pub(super) fn predecessor_of(&self, own: Option<&String>) -> Option<String> {
-        // A program that has come back has no predecessor. Otherwise two nodes could each take the
+        // After a rollback, a program has no predecessor. Otherwise two nodes could each take the
         // other's program for the previous one.
         let has_come_back = self.predecessor.as_ref() == own;
         let last = self.fingerprint.as_ref().filter(|last| Some(*last) != own);
@@ -83,7 +83,7 @@ impl Program {
     }
 }
 
-/// Returns the fingerprint of this program.
+/// Returns the fingerprint of this program: a hash of its executable and the type name of `M`.
 pub(super) fn fingerprint<M>(environment: &Environment) -> Option<String> {
     let executable = environment.files.executable_hash()?;
     Some(blake3::keyed_hash(executable.as_bytes(), type_name::<M>().as_bytes()).to_string())
@@ -103,8 +103,8 @@ impl Types {
         Self { in_force, version, shapes, fallback }
     }
 
-    /// Returns the types as the next program finds them. The program that wrote them becomes the
-    /// one to go back to, unless its version was never put in force.
+    /// Returns the types as the next program sees them. The program that wrote them becomes the
+    /// target of a rollback, unless its version never took effect.
     pub(super) fn for_a_successor(mut self) -> Self {
         if self.fallback.version == self.version {
             self.fallback.command = self.shapes.command().clone();
@@ -112,7 +112,8 @@ impl Types {
         self
     }
 
-    /// Checks that `M` reads what was written with these types. `source` says where that is.
+    /// Checks that `M` can read data that was written with these types. `source` tells the reader
+    /// of the error where that data is.
     pub(super) fn check<M: AnyMachine>(&self, source: &str) -> Result<(), String> {
         check_version::<M>(self.in_force)?;
         self.shapes.check_read_by::<M>(self.in_force).map_err(|difference| {

@@ -1,5 +1,5 @@
-//! [`Records`] is what a node knows about its earlier states and binaries: from its directory, and
-//! from the evidence of other nodes.
+//! [`Records`] is what a node knows about its earlier states and binaries, from its data directory
+//! and from the evidence of other nodes.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -52,12 +52,14 @@ pub(super) struct Records<M> {
 }
 
 impl<M: AnyMachine> Records<M> {
-    /// Reads the directory, and refuses a program whose types do not fit.
+    /// Reads the data directory, and refuses a program whose types cannot read the data.
     pub(super) fn load(controls: &Arc<Controls>, proof: &Arc<Proof>) -> Result<Self, String> {
         let folder = proof.folder();
         let skip_file = proof.data.join(skip_file::FILE);
         controls.skips.add(&skip_file::read(&*proof.environment.files, &skip_file)?);
         controls.skips.set_file(skip_file);
+
+        // Check the program's own types.
         if !M::CHECKS_TYPES {
             // No finding: the program has chosen to run without this check.
             log::warn!(
@@ -76,6 +78,8 @@ impl<M: AnyMachine> Records<M> {
                 M::VERSION
             ));
         }
+
+        // Compare the program with the one that last served here, before anything is written.
         let program = Program::read(&folder)?;
         let fingerprint = fingerprint::<M>(&proof.environment);
         let is_same_program = fingerprint.is_some()
@@ -88,6 +92,7 @@ impl<M: AnyMachine> Records<M> {
             controls.skips.add(&program.skips);
         }
 
+        // Open the journal, without the marks of entries that a salvage has lost.
         let prepared = folder.ensure_dir().and_then(|()| Journal::finish_salvage(&folder));
         for last in prepared.iter().flatten() {
             controls.renumber_after(Index(*last));
@@ -98,6 +103,8 @@ impl<M: AnyMachine> Records<M> {
             Err(error) if matches!(error.kind(), StorageFull | QuotaExceeded) => Default::default(),
             Err(error) => return Err(format!("cannot use {}: {error}", folder.path().display())),
         };
+
+        // Until the proof is complete, other nodes get this report about the data directory.
         let last_whole = marks.values().rfind(|mark| mark.whole.is_some());
         let migrations = M::migration_hashes();
         let own = StateReport {
@@ -113,6 +120,8 @@ impl<M: AnyMachine> Records<M> {
             skips: controls.skips.all(),
             scan: None,
         };
+
+        // Tell the rollout and the inquiry which program this is.
         let predecessor = program.as_ref().and_then(|it| it.predecessor_of(fingerprint.as_ref()));
         proof.rollout.fingerprints.get_or_init(|| (fingerprint, predecessor));
         let first_edition = program.as_ref().map_or(M::EDITION, |it| it.first_edition.unwrap_or(1));
@@ -122,6 +131,7 @@ impl<M: AnyMachine> Records<M> {
             proof.rollout.begin();
         }
         lock(&proof.inquiry).begin(own, is_same_program);
+
         let mut records = Self {
             controls: controls.clone(),
             proof: proof.clone(),
@@ -140,6 +150,8 @@ impl<M: AnyMachine> Records<M> {
             marker: Marker::new(),
             machine: PhantomData,
         };
+
+        // The replay must reproduce every mark in the journal.
         let version = types.as_ref().map_or(1, |types| types.version);
         records.expect(marks.into_values(), HashSource { node: None, version, is_same_program });
         if let Some(types) = types {
@@ -148,7 +160,7 @@ impl<M: AnyMachine> Records<M> {
         Ok(records)
     }
 
-    /// Takes what other nodes have said. Returns whether that is all.
+    /// Takes the new evidence from other nodes. Returns whether the evidence is complete.
     pub(super) fn take_evidence(&mut self) -> Result<bool, String> {
         let (evidence, has_enough) = lock(&self.proof.inquiry).take();
         for (from, evidence) in evidence {
@@ -164,6 +176,7 @@ impl<M: AnyMachine> Records<M> {
         Ok(has_enough)
     }
 
+    /// Checks the types in another node's report, and adopts its skipped commands and its marks.
     fn take_report(&mut self, from: ServerId, report: StateReport) -> Result<(), String> {
         let is_same_program =
             report.is_proven && report.fingerprint == fingerprint::<M>(&self.proof.environment);
@@ -177,20 +190,23 @@ impl<M: AnyMachine> Records<M> {
         Ok(())
     }
 
+    /// Adds marks that the replay must reproduce.
     fn expect(&mut self, marks: impl IntoIterator<Item = Mark>, hash_source: HashSource) {
         for mark in marks {
             self.expected.entry(mark.index).or_default().push((mark, hash_source));
         }
     }
 
-    /// Takes the types that the directory or another node has, which fit this program.
+    /// Adopts the types from the data directory or another node, which this program can read.
     fn adopt(&mut self, types: Types, is_same_program: bool) {
         let types = if is_same_program { types } else { types.for_a_successor() };
         for example in &types.shapes.examples {
             _ = self.controls.examples.add(example);
         }
         self.commands = self.controls.examples.in_commands::<M>();
-        // The earliest program at the latest version in force has the fewest commands.
+
+        // Keep the types with the latest version in force. Among those, prefer the earliest
+        // fallback program, because it knows the fewest commands.
         let rank = |it: &Types| (it.in_force, Reverse(it.fallback.version));
         if self.types.as_ref().is_none_or(|own| rank(&types) > rank(own)) {
             self.controls.succeed(types.fallback.version, &types.fallback.command);
@@ -198,7 +214,7 @@ impl<M: AnyMachine> Records<M> {
         }
     }
 
-    /// Fails if the state can never get to this entry.
+    /// Fails if the log ends before the entry `last`, so that the replay can never reach it.
     pub(super) fn check_reachable(&self, last: u64) -> Result<(), String> {
         match lock(&self.proof.inquiry).end_of_log {
             Some(end) if end.0 < last => Err(format!(
@@ -211,12 +227,15 @@ impl<M: AnyMachine> Records<M> {
         }
     }
 
+    /// Returns whether the version in force, the examples or the skipped commands have changed
+    /// since the types were recorded.
     pub(super) fn are_types_outdated(&self) -> bool {
         let now = (self.controls.version(), self.controls.examples.count());
         self.types.as_ref().is_none_or(|it| (it.in_force, it.shapes.examples.len()) != now)
             || self.program.as_ref().is_some_and(|it| it.skips.len() != self.controls.skips.count())
     }
 
+    /// Writes the description of this program to the data directory, if it has changed.
     pub(super) fn write_program(&mut self) {
         let Self { controls, proof, .. } = self;
         let mut types = Types::of::<M>(
@@ -224,13 +243,16 @@ impl<M: AnyMachine> Records<M> {
             controls.examples.all(),
             self.types.as_ref().map(|it| it.fallback.clone()),
         );
-        // A program that cannot trace its types leaves the known ones for the next that can.
+
+        // A program that cannot trace its types keeps the known shapes, for the next program that
+        // can.
         if let Some(known) =
             self.types.take().filter(|it| !M::CHECKS_TYPES && it.in_force == types.in_force)
         {
             let examples = std::mem::replace(&mut types.shapes, known.shapes).examples;
             types.shapes.examples = examples;
         }
+
         let (fingerprint, predecessor) =
             proof.rollout.fingerprints.get().cloned().unwrap_or_default();
         let first_edition = proof.rollout.first_edition.get().copied().filter(|it| *it > 1);
@@ -245,6 +267,7 @@ impl<M: AnyMachine> Records<M> {
             types: types.clone(),
             first_edition,
         };
+
         if self.program.as_ref() != Some(&program)
             && let Err(error) = program.write(&proof.folder())
         {

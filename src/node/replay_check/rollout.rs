@@ -5,11 +5,11 @@
 //! does. Servers normally compare their states a few heartbeats after the leader has replied, which
 //! is too late. So while binaries differ, a leader holds each reply back until a majority of the
 //! voters has the same hash. If an *elder* responds, its hash must match too. An elder is a node
-//! that still runs the leader's previous binary. That takes two more round trips, and no write to a
-//! disk.
+//! that still runs the leader's previous binary. This confirmation takes two more round trips, and
+//! no disk write.
 //!
 //! If the hashes differ, the upgraded node stops. It does not stop for an elder that has been
-//! unreachable, because clients may have got the new binary's replies meanwhile.
+//! unreachable, because clients may have received the new binary's replies meanwhile.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
@@ -31,14 +31,15 @@ use super::Proof;
 use super::journal::Mark;
 use super::state_report::{Answer, Question, ask};
 
-/// How often the voters are asked for their programs, and how long one may take to answer. They are
-/// asked ten times as often while one is unknown or differs, and at once when one asks for
-/// evidence.
+/// How often the voters are asked which program they run, and how long each may take to respond.
+/// They are asked ten times as often while a program is unknown or differs, and at once when a node
+/// asks for evidence.
 const POLL_EVERY: Duration = Duration::from_secs(1);
 const POLL_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long a reply that a majority has confirmed waits for an elder. Later replies then do not.
+/// How long a reply that a majority has confirmed waits for an elder. After a timeout, later
+/// replies do not wait.
 const ELDER_TIMEOUT: Duration = Duration::from_secs(2);
-/// The least pause between two polls, and between two attempts to confirm an entry.
+/// The minimum pause between two polls, and between two attempts to confirm an entry.
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// What a node knows of the programs of the others.
@@ -97,7 +98,7 @@ impl Rollout {
         Index(if self.is_uniform.load(SeqCst) { u64::MAX } else { self.confirmed.load(SeqCst) })
     }
 
-    /// Notes that a node has asked for evidence, and so has another program than before.
+    /// Notes that a node has asked for evidence, which shows that its program has changed.
     pub(super) fn expect_a_new_program(&self, id: ServerId) {
         let others = &mut *lock(&self.others);
         others.insert(id, Relation::Other);
@@ -105,7 +106,7 @@ impl Rollout {
         self.has_news.notify_one();
     }
 
-    /// Notes the state after a command.
+    /// Notes the mark of the state after a command.
     pub(super) fn applied(&self, mark: Mark) {
         *lock(&self.latest) = Some(mark);
         if !self.is_uniform.load(SeqCst) {
@@ -113,13 +114,13 @@ impl Rollout {
         }
     }
 
-    /// Whether this node is wrong if its state differs from that of another.
+    /// Returns whether this node counts as wrong if its state differs from that of the node `id`.
     pub(super) fn yields_to(&self, id: ServerId) -> bool {
         self.is(id, Relation::OldRelease)
             || self.is(id, Relation::Predecessor) && self.elders() == Elders::InStep
     }
 
-    /// Whether a node has replaced the binary that this one runs.
+    /// Returns whether the node `id` has upgraded from the binary that this node runs.
     pub(super) fn is_successor(&self, id: ServerId) -> bool {
         self.is(id, Relation::Successor)
     }
@@ -141,7 +142,8 @@ impl Rollout {
         *lock(&self.elders)
     }
 
-    /// Notes that an elder has agreed. `asked` is how the elders stood when it was asked.
+    /// Notes that an elder has reported the same hash. `asked` is the state of the elders when the
+    /// question was sent; if that has changed since, the response is ignored.
     fn note_agreement(&self, asked: Elders) {
         let elders = &mut *lock(&self.elders);
         if *elders == asked {
@@ -149,7 +151,8 @@ impl Rollout {
         }
     }
 
-    /// Stops this node if it yields to the one that has another hash. Returns whether it does.
+    /// Handles a different hash from the node `other`. If this node yields to that one, it stops,
+    /// and the result is true.
     fn note_difference(&self, index: u64, other: ServerId, handle: &ReplicaHandle) -> bool {
         let yields = self.yields_to(other);
         if yields {
@@ -159,7 +162,7 @@ impl Rollout {
         yields
     }
 
-    /// Whether a node still runs the program that this one has replaced.
+    /// Returns whether another node still runs the program that this node has replaced.
     fn has_elder(&self) -> bool {
         !self.is_uniform.load(SeqCst)
             && lock(&self.others).values().any(|it| *it == Relation::Predecessor)
@@ -181,11 +184,12 @@ impl Rollout {
     }
 }
 
-/// Keeps track of the programs of the voters, and of their scans.
+/// Polls the voters for their programs and their scans, until the server stops.
 pub(super) async fn follow_programs(proof: Arc<Proof>, handle: ReplicaHandle) {
     let rollout = &proof.rollout;
     let mut editions = BTreeMap::new();
     while let Some(seen) = handle.observe().await {
+        // Ask all other voters at once.
         let voters = seen.raft.configuration.voters();
         let mut asking = JoinSet::new();
         for id in voters.iter().copied().filter(|id| *id != handle.id()) {
@@ -198,10 +202,12 @@ pub(super) async fn follow_programs(proof: Arc<Proof>, handle: ReplicaHandle) {
         let mut elders = Vec::new();
         let mut scans = BTreeMap::new();
         while let Some(Ok((id, answer))) = asking.join_next().await {
-            // A voter that does not answer keeps its last known program, with which it may come
-            // back.
+            // A voter that does not respond keeps its last known program, because it may come back
+            // with that program.
             if let Ok(Some(answer)) = answer {
                 lock(&rollout.others).insert(id, rollout.relation_to(&answer));
+
+                // Record which program each voter runs.
                 elders.extend(rollout.is(id, Relation::Predecessor).then_some(id));
                 if let Answer::StateReport(it) = answer {
                     editions.insert(id, it.editions.supported);
@@ -210,6 +216,8 @@ pub(super) async fn follow_programs(proof: Arc<Proof>, handle: ReplicaHandle) {
             }
         }
         *lock(&proof.audit.others) = scans;
+
+        // Decide whether the binaries differ, in which case replies need confirmation.
         let (has_changed, is_complete) = {
             let others = &mut *lock(&rollout.others);
             others.retain(|id, _| voters.contains(id));
@@ -222,6 +230,8 @@ pub(super) async fn follow_programs(proof: Arc<Proof>, handle: ReplicaHandle) {
             rollout.has_applied.notify_one();
             handle.request_state_check();
         }
+
+        // Tell the state machine whether there is an elder, and which editions the voters support.
         editions.retain(|id, _| voters.contains(id));
         if let Some(controls) = rollout.controls.get() {
             controls.set_elder(rollout.has_elder());
@@ -229,6 +239,8 @@ pub(super) async fn follow_programs(proof: Arc<Proof>, handle: ReplicaHandle) {
             let others = voters.iter().filter(|id| **id != handle.id());
             controls.set_editions_of_voters(others.filter_map(edition_of));
         }
+
+        // Once this node is verified, compare its state with an elder's, preferably the leader's.
         match (seen.raft.leader.filter(|_| was_open), elders.first()) {
             (None, _) => {}
             (Some(leader), _) if rollout.is(leader, Relation::Predecessor) => {
@@ -237,19 +249,20 @@ pub(super) async fn follow_programs(proof: Arc<Proof>, handle: ReplicaHandle) {
             (Some(leader), Some(elder)) => {
                 compare_with(*elder, leader == handle.id(), rollout, &handle).await;
             }
-            // A leader knows by itself when it replies without an elder.
+            // A leader notices in `is_confirmed` when it replies without an elder.
             (Some(leader), None) if leader == handle.id() && rollout.has_elder() => {}
             (Some(_), None) => *lock(&rollout.elders) = Elders::Away,
         }
+
         sleep(PAUSE).await;
         let wait = if is_complete { POLL_EVERY } else { POLL_EVERY / 10 };
         let _ = timeout(wait, rollout.has_news.notified()).await;
     }
 }
 
-/// Compares the state with that of an elder. A difference counts if one of the two leads. The
-/// comparison among servers would notice one that no reply shows only many commands later, when
-/// this node may have put it into a snapshot.
+/// Compares this node's state with that of an elder. A difference counts only if one of the two is
+/// the leader. The routine comparison among servers would notice a difference that no reply shows
+/// only many commands later, when this node may have written it to a snapshot.
 async fn compare_with(elder: ServerId, one_leads: bool, rollout: &Rollout, handle: &ReplicaHandle) {
     let (Some(own), elders) = (*lock(&rollout.latest), rollout.elders()) else { return };
     let answer = timeout(POLL_TIMEOUT, ask(handle, elder, Question::Hash(own.index))).await;
@@ -260,7 +273,8 @@ async fn compare_with(elder: ServerId, one_leads: bool, rollout: &Rollout, handl
     }
 }
 
-/// Returns whether a node that was asked for the hash of an entry has this one, if it knows.
+/// Returns whether the hash in a node's response matches `own`, or `None` if the node cannot tell.
+/// A node of release 0.1.0 counts as agreeing.
 fn agrees(answer: &Answer, own: Mark) -> Option<bool> {
     match answer {
         Answer::Old(_) => Some(true),
@@ -269,11 +283,13 @@ fn agrees(answer: &Answer, own: Mark) -> Option<bool> {
     }
 }
 
-/// Has the voters confirm the entries that this node has answered as their leader, or is about to.
+/// Asks the voters to confirm the entries that this node has applied as the leader, so that their
+/// replies can be sent.
 pub(super) async fn confirm_replies(proof: Arc<Proof>, handle: ReplicaHandle) {
     let rollout = &proof.rollout;
     let own = handle.id();
-    // The replies of a leader that has been replaced are still confirmed, and sent.
+    // `awaited` keeps its value when this node loses the leadership, so that its pending replies
+    // are still confirmed and sent.
     let mut awaited = 0;
     loop {
         let latest = *lock(&rollout.latest);
@@ -284,6 +300,7 @@ pub(super) async fn confirm_replies(proof: Arc<Proof>, handle: ReplicaHandle) {
             rollout.has_applied.notified().await;
             continue;
         };
+
         let Some(seen) = handle.observe().await else { return };
         if is_confirmed(mark, &seen.raft.configuration, rollout, &handle).await {
             rollout.confirmed.store(mark.index, SeqCst);
@@ -294,7 +311,8 @@ pub(super) async fn confirm_replies(proof: Arc<Proof>, handle: ReplicaHandle) {
     }
 }
 
-/// Asks the voters once for their hash of an entry. Returns whether its reply may be sent.
+/// Asks the voters once for their hash after an entry. Returns whether the entry's reply may be
+/// sent.
 async fn is_confirmed(
     mark: Mark,
     cluster: &Configuration,
@@ -308,6 +326,9 @@ async fn is_confirmed(
         let handle = handle.clone();
         asking.spawn_local(async move { (id, ask(&handle, id, Question::Hash(mark.index)).await) });
     }
+
+    // Collect responses until a quorum agrees. Then wait for an elder until the deadline, unless
+    // the elders are already considered away.
     let is_elder = |id: &ServerId| rollout.is(*id, Relation::Predecessor);
     let mut silent = cluster.voters();
     let mut agree = vec![own];
@@ -333,6 +354,9 @@ async fn is_confirmed(
             None => {}
         }
     }
+
+    // One agreeing elder is enough. Otherwise a differing elder may stop this node, and if only the
+    // quorum has agreed, later replies no longer wait for the elders.
     let has_majority = cluster.reached_by_quorum(|id| agree.contains(&id));
     if agree.iter().any(is_elder) {
         rollout.note_agreement(elders);

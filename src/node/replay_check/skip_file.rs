@@ -8,16 +8,17 @@ use jangada_host::internal::FileSystem;
 use jangada_machine::internal::Skip;
 
 pub(super) const FILE: &str = "skip";
-/// The most bytes of the file: some 3,000 lines.
+/// The maximum size of the file, which is about 3,000 lines.
 const MAX_BYTES: u64 = 64 << 10;
 
-/// Reads the file, if there is one. It has a command on each line, and comments after `#`.
+/// Reads the file, if it exists. Each line names one command, and `#` begins a comment.
 pub(super) fn read(files: &dyn FileSystem, path: &Path) -> Result<Vec<Skip>, String> {
     if files.locate(path).metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
         return Ok(Vec::new());
     }
     let text = files.read_text(path, MAX_BYTES);
     let text = text.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+
     let lines = text.lines().map(|line| jangada_text::trim(line.split('#').next().unwrap_or(line)));
     let parse = |(number, line): (usize, &str)| {
         line.trim_matches(['`', '"', '\'']).parse().map_err(|()| {

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::journal::Mark;
 use super::program::Types;
 
-/// How long a node may take to answer. It may have to finish a snapshot, and then hash its state.
+/// How long a node may take to respond. It may have to finish a snapshot, and then hash its state.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -109,7 +109,7 @@ impl StateReport {
     }
 }
 
-/// Asks a node, which may be this one. Returns `None` if it does not answer.
+/// Sends a question to a node, which may be this one. Returns `None` if the node does not respond.
 pub(crate) async fn ask(
     handle: &ReplicaHandle,
     node: ServerId,
@@ -123,6 +123,8 @@ pub(crate) async fn ask(
     let proposer = handle.proposer(node);
     let response =
         tokio::time::timeout(TIMEOUT, proposer.query(query, consistency)).await.ok()?.ok()?;
+
+    // A node of release 0.1.0 does not know the question, and responds with an ordinary outcome.
     match Outcome::parse(&response.answer) {
         Some(_) => Some(Answer::Old(response.index)),
         None => serde_json::from_slice(&response.answer).ok().map(Answer::StateReport),

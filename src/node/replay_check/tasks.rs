@@ -24,23 +24,24 @@ use super::journal::Journal;
 use super::rollout::{confirm_replies, follow_programs};
 use super::state_report::{Answer, Question, ask};
 
-/// The pause between two looks at the server, and between two questions to a node.
+/// The pause between two observations of the server, and between two questions to a node.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 const ASK_EVERY: Duration = Duration::from_millis(25);
-/// The pause after proposing an empty entry to a leader of the old release, which sends the hash of
-/// a new entry after two heartbeats.
+/// The pause after proposing an empty entry to a leader of release 0.1.0, which sends the hash of a
+/// new entry after two heartbeats.
 const EMPTY_ENTRY_EVERY: Duration = Duration::from_millis(250);
 /// How long a leader without a journal waits for the other voters.
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// After this time without a leader, a node no longer expects one soon.
 const LEADERLESS_AFTER: Duration = Duration::from_secs(2);
-/// After this time, a node logs what it waits for.
+/// After this time, a node logs what it is waiting for.
 const WARN_AFTER: Duration = Duration::from_secs(5);
-/// How often the hash of the whole state is added if it is missing, and the journal is synced.
+/// How often a missing hash of the whole state is added to the journal, and how often the journal
+/// is fsynced.
 const COMPLETE_EVERY: Duration = Duration::from_millis(100);
 const SYNC_EVERY: Duration = Duration::from_secs(1);
-/// A node is not ready while its state machine takes longer than this to answer a trivial query. It
-/// notices that within twice the time.
+/// A node is not ready while its state machine takes longer than this to answer a trivial query.
+/// The node notices such a stall within twice this time.
 pub(super) const STALLED_AFTER: Duration = Duration::from_secs(3);
 
 /// Starts the tasks of the proof, which end with the server's thread.
@@ -54,6 +55,7 @@ pub(crate) fn start_proof_tasks<M: AnyMachine>(proof: Arc<Proof>, handle: &Repli
         if M::IS_ON_DISK {
             spawn_local(audit(proof.clone(), own.clone(), M::NAME));
         }
+
         spawn_local(async move {
             prove(&proof, &own).await;
             loop {
@@ -66,6 +68,7 @@ pub(crate) fn start_proof_tasks<M: AnyMachine>(proof: Arc<Proof>, handle: &Repli
     });
 }
 
+/// Drives the proof until the gate opens or the server stops.
 async fn prove(proof: &Arc<Proof>, handle: &ReplicaHandle) {
     let id = handle.id();
     let mut asked = BTreeSet::new();
@@ -75,16 +78,22 @@ async fn prove(proof: &Arc<Proof>, handle: &ReplicaHandle) {
     while !proof.is_open()
         && let Some(Observation { raft, applied, catching_up }) = handle.observe().await
     {
+        // Track since when this node has been the leader, and when it last knew of a leader.
         let now = Instant::now();
         let voters = raft.configuration.voters();
         let last = raft.last_log;
         let leads = raft.role == RoleKind::Leader;
         follows_until = if leads { follows_until } else { now };
         led_until = if raft.leader.is_some() { now } else { led_until };
+
+        // Start one task for each voter and for the leader, which asks that node for evidence.
         for peer in voters.iter().chain(&raft.leader).filter(|it| **it != id && asked.insert(**it))
         {
             spawn_local(question(proof.clone(), handle.clone(), *peer));
         }
+
+        // Let the inquiry decide whether the evidence is complete, and the state machine act on
+        // that.
         let has_all = leads && last.term == raft.term && applied == last.index && !catching_up;
         let applied_all = has_all.then_some(applied);
         let has_waited = now >= follows_until + TIMEOUT;
@@ -99,17 +108,19 @@ async fn prove(proof: &Arc<Proof>, handle: &ReplicaHandle) {
         };
         lock(&proof.inquiry).consider(&view);
         handle.request_state_check();
+
         if raft.leader.is_some() && warning.take_if(|due| *due <= now).is_some() {
             // Finding: not_ready
             log::warn!(server = id.0; "{id} does not serve yet: {}", proof.reason());
         }
         sleep(LOOK_EVERY).await;
     }
-    // A gate that has opened holds nothing back any more.
+
+    // Now that the gate is open, let the server resume whatever it has held back.
     handle.request_state_check();
 }
 
-/// Asks one node until there is enough evidence.
+/// Asks one node for its state until there is enough evidence.
 async fn question(proof: Arc<Proof>, handle: ReplicaHandle, peer: ServerId) {
     while lock(&proof.inquiry).needs_evidence() {
         let answer = ask(&handle, peer, Question::State(handle.id())).await;
@@ -126,19 +137,22 @@ async fn question(proof: Arc<Proof>, handle: ReplicaHandle, peer: ServerId) {
     }
 }
 
+/// Fsyncs the journal periodically, if it has changed.
 async fn keep_durable(proof: Arc<Proof>) {
     loop {
         sleep(SYNC_EVERY).await;
         if proof.is_unsynced.swap(false, SeqCst) {
             let folder = proof.folder();
-            // A disk that fails here fails for the log, too, which stops the node.
+            // The error is ignored: a disk that fails here fails for the log too, which stops the
+            // node.
             let sync = move || drop(Journal::sync(&folder));
             proof.environment.threads.run_blocking(Box::new(sync)).await;
         }
     }
 }
 
-/// Sends a query to the state machine's thread, where it waits as those of clients do.
+/// Detects a stalled state machine by sending it a trivial query, which waits in the same queue as
+/// the queries of clients.
 async fn detect_stalls(proof: Arc<Proof>, handle: ReplicaHandle) {
     let id = handle.id();
     loop {
@@ -154,7 +168,8 @@ async fn detect_stalls(proof: Arc<Proof>, handle: ReplicaHandle) {
             // Finding: not_ready
             log::warn!(server = id.0; "{warning}");
         }
-        // The server may give up on a query. Only an answer shows that the thread serves again.
+
+        // The server may give up on a query. Only an answer shows that the thread is serving again.
         let mut is_answered = answer.await.is_ok();
         while !is_answered {
             sleep(ASK_EVERY).await;

@@ -9,9 +9,9 @@ use tokio::time::Instant;
 
 use super::journal::Mark;
 
-/// Hashes for the journal take at most one of this many parts of the time, over this period.
+/// Hashing for the journal takes at most 1/N of the time, averaged over the given period.
 const JOURNAL_SHARE: (u32, Duration) = (50, Duration::from_secs(1));
-/// Hashes for other nodes take at most one of this many parts.
+/// Hashing for other nodes takes at most 1/N of the time.
 const REPORT_SHARE: u32 = 10;
 
 /// Makes the marks of a state.
@@ -29,32 +29,34 @@ impl Marker {
         Self { latest: Cell::new(None), for_journal: now, for_report: Cell::new(now) }
     }
 
-    /// Whether the whole state has been hashed after this entry.
+    /// Returns whether the whole state has been hashed after the entry `index`.
     pub(super) fn covers(&self, index: u64) -> bool {
         self.latest.get().is_some_and(|mark| mark.index == index)
     }
 
-    /// Returns the mark of the state after an entry, without spending time on it.
+    /// Returns the mark of the state after an entry, without hashing the whole state for it.
     pub(super) fn at_hand(&self, machine: &dyn OpenMachine, index: u64) -> Mark {
         let latest = self.latest.get().filter(|mark| mark.index == index);
         latest.unwrap_or_else(|| Mark { index, running: machine.state_hash(), whole: None })
     }
 
-    /// Returns the mark of the state after an entry. It has the hash of the whole state if that
-    /// `is_needed`, or if there is time.
+    /// Returns the mark of the state after an entry. It includes the hash of the whole state if
+    /// that `is_needed`, or if the time budget allows it.
     pub(super) fn mark(&mut self, machine: &dyn OpenMachine, index: u64, is_needed: bool) -> Mark {
         let began = Instant::now();
         let (parts, period) = JOURNAL_SHARE;
         if is_needed || began >= self.for_journal {
             self.hash(machine, index);
+
+            // Charge the time to the budget, which saves up unused time for at most one period.
             let spent = began.checked_sub(period).unwrap_or(began).max(self.for_journal);
             self.for_journal = spent + began.elapsed() * parts;
         }
         self.at_hand(machine, index)
     }
 
-    /// Returns marks for another node. If that has given up waiting for a slow hash and asks again,
-    /// it gets the same hash at once.
+    /// Returns the marks to report to another node. If that node has given up waiting for a slow
+    /// hash and asks again, it gets the same hash at once.
     pub(super) fn state_report(&self, machine: &dyn OpenMachine, index: u64) -> Vec<Mark> {
         let began = Instant::now();
         if began >= self.for_report.get() {

@@ -1,5 +1,5 @@
-//! This module checks what an application has told its builder, and turns that into the settings of
-//! a server. Its errors name the builder's methods.
+//! This module validates what an application has passed to its builder, and turns it into the
+//! settings of a server. Its errors name the builder's methods.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -32,18 +32,21 @@ pub(crate) struct GivenSettings {
 }
 
 impl GivenSettings {
-    /// Returns the settings, and whether they hold only as long as all nodes are on loopback.
+    /// Returns the configuration, and whether it is allowed only while all nodes are on loopback.
     pub(crate) fn into_config(self) -> Result<(Config, bool), NodeError> {
         let mut layers = self.layers()?;
+
+        // Without TLS, a node may use only loopback addresses, unless `insecure` is set.
         let has_tls = ["tls", "tls-ca", "tls-cert"].iter().any(|it| layers.given(it).is_some());
         let only_loopback = !has_tls && layers.given("insecure") != Some("true");
         if only_loopback {
             layers.set_default("insecure", "true");
         }
-        // Tokens do not cross a network in plain text, if there is a certificate.
+        // If there is a certificate, tokens must not cross a network in plain text.
         if has_tls && layers.given("http").is_some_and(|admin| !is_loopback(admin)) {
             layers.set_default("https", "true");
         }
+
         let mut config = layers.config()?;
         let settings = &mut config.settings;
         settings.data = self.data;
@@ -51,6 +54,8 @@ impl GivenSettings {
         let asked = asked.map(|(name, uuid)| uuid.map(|uuid| (name, uuid))).transpose()?;
         let named = asked.or(settings.cluster.map(|uuid| ("`cluster`", uuid)));
         settings.cluster = Some(cluster_of(named, settings.tls.as_ref())?);
+
+        // Refuse to expose an unprotected port to the network.
         if only_loopback {
             let mut all = settings.peers.0.values().chain([&settings.listen]);
             all.try_for_each(|address| check_loopback(address))?;
@@ -63,6 +68,8 @@ impl GivenSettings {
                 settings.http
             )));
         }
+
+        // The node must either join a cluster or bootstrap one.
         if self.join.is_some() {
             config.founders.clear();
         } else if config.founders.is_empty() && config.replicas_file.is_none() {
@@ -79,6 +86,8 @@ impl GivenSettings {
     fn layers(&self) -> Result<Layers, NodeError> {
         let id = check_id(self.id)?;
         let mut given = self.settings.clone();
+
+        // Translate the lists of nodes into the settings `founders` and `peers`.
         let founders = check_nodes(self.members.iter().flatten())?;
         if self.members.is_some() && self.join.is_none() && !founders.contains_key(&id) {
             return Err(Invalid(format!(
@@ -101,6 +110,7 @@ impl GivenSettings {
         given.insert("id".to_owned(), id.0.to_string());
         given.insert("data".to_owned(), self.data.display().to_string());
 
+        // Add the defaults that differ from those of a file server.
         let mut layers = Layers::of_program(&given, self.file.as_deref())?;
         if let Some(own) = own {
             layers.set_default("listen", &own);
@@ -111,7 +121,8 @@ impl GivenSettings {
         if layers.effective("listen").is_some_and(is_any_port) {
             layers.set_default("http", "127.0.0.1:0");
         }
-        // The port is for operators alone, and the files that a process may open are the program's.
+        // Only operators use the admin port, and the limit on open files is shared with the
+        // application.
         layers.set_default("http-workers", "1");
         layers.set_default("http-connections", "64");
         Ok(layers)

@@ -152,12 +152,15 @@ pub(super) fn check_schema(db: &Connection) -> Result<Result<(), SqlError>> {
     if db.prepare("SELECT 1 FROM sqlite_temp_schema")?.exists([])? {
         return Ok(Err(SqlError::rejected(TEMPORARY)));
     }
+
     let empty = Connection::open_in_memory()?;
     functions::install(&empty, false)?;
     for Object { kind, name, sql, .. } in catalog::objects(db)? {
+        // Reject what edition 1 does not support.
         let is_table = kind == Kind::Table;
         let upper = sql.to_ascii_uppercase();
-        // Such a constraint would be checked when the node commits, which is long after the reply.
+        // A deferred foreign key would be checked when the node commits, which is long after the
+        // reply.
         if ["DEFERRABLE", "INITIALLY", "DEFERRED"].iter().all(|word| upper.contains(word)) {
             return Ok(Err(SqlError::rejected(format!(
                 "`{name}` has a deferred foreign key, which is not supported: remove `DEFERRABLE \
@@ -174,6 +177,8 @@ pub(super) fn check_schema(db: &Connection) -> Result<Result<(), SqlError>> {
                 format!("`{name}` has more than {MAX_COLUMNS} columns with its rowid: split it");
             return Ok(Err(SqlError::rejected(why)));
         }
+
+        // Create the object and compute its virtual columns, as a restore from a snapshot would.
         let instead =
             "Instead of a date function in an index or a generated column, use an ordinary column";
         let restored = empty.execute_batch(&sql).map_err(|error| (error, instead)).and_then(|()| {

@@ -75,7 +75,8 @@ pub(super) fn install(db: &Connection, are_pure: bool) -> Result<Arc<Mutex<Sourc
     let flags = FunctionFlags::SQLITE_UTF8 | FunctionFlags::SQLITE_INNOCUOUS;
 
     let own = sources.clone();
-    // SQLite never returns the least number, so that `abs(random())` cannot overflow.
+    // Like SQLite's own, this function never returns `i64::MIN`, so that `abs(random())` cannot
+    // overflow.
     db.create_scalar_function("random", 0, flags, move |_| {
         Ok(lock(&own).draw().cast_signed().max(-i64::MAX))
     })?;
@@ -84,6 +85,8 @@ pub(super) fn install(db: &Connection, are_pure: bool) -> Result<Arc<Mutex<Sourc
         lock(&own).blob(call.get::<f64>(0)? as i64)
     })?;
 
+    // Replace the functions whose results may differ between nodes. The authorizer cannot reject
+    // them all, because it does not see a column's `DEFAULT`.
     for name in OF_THE_CONNECTION {
         db.create_scalar_function(name, -1, flags, move |_| Err::<i64, _>(differs(name)))?;
     }
@@ -99,7 +102,8 @@ pub(super) fn install(db: &Connection, are_pure: bool) -> Result<Arc<Mutex<Sourc
     }
 
     if !has_strict_printf() {
-        // The other connection has no lower limit, so this one sees the whole result.
+        // This version of SQLite returns `NULL` for a result that exceeds the limit on values. The
+        // second connection has no lowered limit, so this one sees the whole result.
         for name in ["printf", "format"] {
             let own = sources.clone();
             let flags = flags | FunctionFlags::SQLITE_DETERMINISTIC;

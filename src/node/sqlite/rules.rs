@@ -140,6 +140,7 @@ impl Rules {
         let was_moving_root_page = std::mem::take(&mut self.is_moving_root_page);
 
         let why = match action {
+            // SQLite itself reads `rootpage` right after it updates it, which must be allowed.
             Update { table_name, column_name } if is_root_page(table_name, column_name) => {
                 self.is_moving_root_page = true;
                 return None;
@@ -169,9 +170,9 @@ impl Rules {
                      field `{function_name}` of the transaction's result, or `RETURNING`"
                 )
             }
-            // FTS5 asks whether another connection has written, which none can.
+            // FTS5 uses this pragma to ask whether another connection has written, which none can.
             Pragma { pragma_name: "data_version", .. } => return Some(Ok(Authorization::Ignore)),
-            // A migration checks its foreign keys at its end, whatever it asks for.
+            // A migration checks its foreign keys at its end, regardless of these pragmas.
             Pragma { pragma_name, .. }
                 if self.purpose == Purpose::Migration
                     && has(&["foreign_keys", "defer_foreign_keys"], pragma_name) =>

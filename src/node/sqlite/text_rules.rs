@@ -1,5 +1,5 @@
-//! These rules judge the text of a statement, in edition 2. They cover what SQLite does not tell the
-//! [rules](super::rules) for actions, or tells them in a misleading form.
+//! These rules check the text of a statement, in edition 2. They cover what SQLite does not report
+//! to the [rules](super::rules) for actions, or reports in a misleading form.
 
 use std::collections::BTreeSet;
 
@@ -75,7 +75,8 @@ pub(super) fn check_write(sql: &str, search_tables: &[String]) -> Result<(), Str
         ));
     }
 
-    // In any other join, SQLite reports the column, or takes it as the operand of a search.
+    // Only a `FULL` join can hide a search table's column in `USING`. In any other join, SQLite
+    // reports the column, or takes it as the operand of a search.
     if search_tables.is_empty() || !has("FULL") {
         return Ok(());
     }
@@ -98,8 +99,9 @@ pub(super) fn hidden_column(table: &str) -> String {
     )
 }
 
-/// Returns the SQL with `NULL` in each place where FTS5 itself takes such a hidden column, if it has
-/// any. If that SQL still reads the column, the original may reveal its value.
+/// Returns the SQL with `NULL` wherever FTS5 itself consumes the hidden column of a search table,
+/// or `None` if there is no such place. If that SQL still reads the column, the original may reveal
+/// its value.
 pub(super) fn without_searches(sql: &str, search_tables: &[String]) -> Option<String> {
     let is_search = |it: Token<'_>| it.is("MATCH") || it.is_any(&SEARCH_FUNCTIONS);
     if search_tables.is_empty() || !tokens(sql).any(is_search) {
@@ -111,11 +113,13 @@ pub(super) fn without_searches(sql: &str, search_tables: &[String]) -> Option<St
     let mut copied = 0;
     for (place, pair) in all.windows(2).enumerate() {
         let [column, next] = pair else { continue };
+        // Include the qualifiers of the name, as in `main.table.column`.
         let mut start = place;
         while start >= 2 && all[start - 1].is(".") {
             start -= 2;
         }
 
+        // FTS5 consumes the column before `MATCH`, and as the first argument of its functions.
         let is_first_argument = matches!(&all[..start], [.., function, open]
             if function.is_any(&SEARCH_FUNCTIONS) && open.is("(") && next.is_any(&[",", ")"]));
         let replaced = all[start].through(column);

@@ -1,5 +1,5 @@
-//! A [`Grammar`] draws SQL by expanding templates, in which `<rule>` stands for one of the
-//! alternatives of that rule. An alternative that is listed twice is twice as likely.
+//! A [`Grammar`] generates random SQL by expanding templates, in which `<rule>` stands for one of
+//! the alternatives of that rule. An alternative that is listed twice is twice as likely.
 //!
 //! | placeholder | meaning |
 //! |---|---|
@@ -338,6 +338,7 @@ impl<'a> Grammar<'a> {
             "hazard" if self.is_first_edition => "SELECT 1".to_owned(),
             "long" | "deferral" | "page" | "duplicates" if self.is_first_edition => String::new(),
             "long" => "x".repeat(self.pick(&[70_000, 140_000]).unwrap()),
+            // At the maximum depth, always take the first alternative, so that the expansion ends.
             rule if depth >= MAX_DEPTH => self.expand(alternatives(rule)[0], depth),
             rule => {
                 let alternative = self.pick(alternatives(rule)).unwrap();

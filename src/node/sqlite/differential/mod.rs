@@ -112,6 +112,7 @@ fn shrink(mut actions: Vec<Action>, mut failure: String) -> (Vec<Action>, String
             .is_some()
     };
 
+    // Remove ranges of actions, from long to short.
     for length in [32, 8, 2, 1, 1] {
         let mut start = 0;
         while start < actions.len() {
@@ -126,6 +127,7 @@ fn shrink(mut actions: Vec<Action>, mut failure: String) -> (Vec<Action>, String
         }
     }
 
+    // Make each remaining action as small as possible.
     for place in 0..actions.len() {
         while smaller(&actions[place]).into_iter().any(|action| {
             let mut candidate = actions.clone();

@@ -49,13 +49,16 @@ impl<S: Schema> SqliteMachine<S> {
         answer(result)
     }
 
+    /// Prepares a long query on a connection of its own, and returns the function that runs it.
     pub(super) fn begin_long_query(
         &self,
         statement: Statement,
     ) -> DiskResult<impl FnOnce() -> DiskResult<Answer> + Send + use<S>> {
-        // Readers that overlap would keep the WAL from ever starting over.
+        // Overlapping readers would keep the WAL from ever being reset. So while checkpoints are
+        // behind, a new reader must wait for the others.
         let store = self.store()?;
         let must_wait = store.checkpointer.is_behind() && Arc::strong_count(&self.readers) > 1;
+
         let session = match self.version {
             0 => with_schema(S::MIGRATIONS)?,
             _ => Session::new(store.reader()?)?,
@@ -63,6 +66,8 @@ impl<S: Schema> SqliteMachine<S> {
         session.sources().set_query(self.next_random());
         let limit = timeout_of(&statement);
         let deadline = Some(Instant::now() + limit);
+
+        // The clone of `readers` counts this query as a reader until it has finished.
         let admitted = (!must_wait).then(|| (session, self.readers.clone()));
         Ok(move || match admitted {
             Some((session, _reader)) => {

@@ -127,9 +127,9 @@ impl Store {
             matches!((&step.work, step.edition), (Work::Transaction(_), Edition::Second));
         let memory = is_limited.then_some(self.transaction_bytes);
 
-        // A cached statement counts its instructions from where its last run has ended, and a cached
-        // page takes no new memory. Both differ between nodes, so only an attempt without any cache
-        // may decide against a step.
+        // Try with half of the budget first, and then without caches. A cached statement counts its
+        // instructions from where its last run ended, and a cached page takes no new memory. Both
+        // differ between nodes, so only an attempt without caches may reject a step.
         let half = memory.map(|bytes| bytes / 2);
         let mut reply = self.attempt(&step, budget(instructions / 2), half, Effect::Kept)?;
         if reply.as_ref().is_err_and(|it| it.is_interrupt() || is_limited && it.needs_memory()) {
@@ -143,6 +143,7 @@ impl Store {
             reply = self.attempt(&step, budget(instructions), memory, Effect::Kept)?;
         }
 
+        // Remember a successful step, in case SQLite rolls back the open transaction.
         match &mut reply {
             Ok(_) => self.uncommitted.push(step),
             Err(error) if error.is_interrupt() => {
@@ -156,8 +157,8 @@ impl Store {
         Ok(reply)
     }
 
-    /// Runs a step atomically, with so many bytes of `memory`. The reply to a step that is kept is
-    /// the same on all nodes.
+    /// Runs a step atomically, with at most `memory` bytes. The reply to a step that is kept is the
+    /// same on all nodes.
     pub(super) fn attempt(
         &self,
         step: &Step,
@@ -174,14 +175,17 @@ impl Store {
             None => step.run(&self.session, budget),
         };
 
+        // Keep the step's effect, or roll it back.
         match &reply {
             Ok(_) if is_kept => {}
             Err(error) if error.is_corruption() => {
                 return self.recover_from_corruption(error).map(|()| reply);
             }
+            // An error that other nodes may not get must not become the reply to an entry.
             Err(error) if is_kept && !error.is_same_on_all_nodes() => {
                 return Err(error.clone().into());
             }
+            // SQLite has rolled back the whole transaction, so the earlier steps must run again.
             _ if self.session.db.is_autocommit() => return self.recover().map(|()| reply),
             _ => {
                 self.session.own("ROLLBACK TO step")?;

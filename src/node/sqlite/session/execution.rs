@@ -35,7 +35,8 @@ impl Session {
             return fetch(&mut prepared, statement, bytes_left);
         }
 
-        // FTS5 writes its pending terms at a savepoint. They must not count as this statement's.
+        // FTS5 writes its pending terms at a savepoint. Flush them now, so that they do not count
+        // as changes of this statement.
         if statement.required_changes().is_some()
             && self.with_rules(|it| !it.search_tables.is_empty())
         {

@@ -188,7 +188,8 @@ impl Session {
         edition: Edition,
         budget: Budget,
     ) -> Result<Vec<Rows>, SqlError> {
-        // SQLite compares a literal with the limit only the first time that it runs a statement.
+        // SQLite compares a literal with the limit only the first time that it runs a statement. So
+        // drop the cached statements if the limit is lower now.
         let value_bytes = budget.value_bytes.unwrap_or(MAX_VALUE_BYTES);
         if edition == Edition::Second && value_bytes < self.cached_value_bytes.get() {
             self.forget_transactions().map_err(SqlError::of)?;
@@ -213,7 +214,8 @@ impl Session {
             }
         });
 
-        // That first time also counts if the literal was too long.
+        // A statement that has failed for a too long literal would not be checked again either, so
+        // make the next write drop the cached statements.
         if done.is_err() {
             self.cached_value_bytes.set(usize::MAX);
         }
@@ -267,6 +269,7 @@ impl Session {
         }
     }
 
+    /// Runs `work` under the rules of `edition` and within `budget`.
     fn supervised<T>(
         &self,
         edition: Edition,
@@ -279,7 +282,8 @@ impl Session {
         *lock(&self.supervisor) =
             Some(Supervision { budget, rules, unknown_tables, rejection: None });
 
-        // The limit applies only now, because the checkpoint may be larger.
+        // Limit the size of values only during the work, because the node's checkpoint may be
+        // larger.
         let limit = |bytes| {
             self.db.set_limit(Limit::SQLITE_LIMIT_LENGTH, bytes).checked().map_err(SqlError::of)
         };
@@ -288,11 +292,13 @@ impl Session {
         let supervision = lock(&self.supervisor).take().expect("invariant: it was set above");
         limit(i32::MAX)?;
 
-        // A cached statement would not tell the rules again what it does with the schema.
+        // Do not cache a statement that uses the schema: the rules would not see its actions again.
         let access = supervision.rules.access;
         if access != Access::Data {
             self.db.flush_prepared_statement_cache();
         }
+
+        // An error that is local to this node takes precedence over a rejection by the rules.
         let done = match (done, supervision.rejection) {
             (Err(error), _) if !error.is_same_on_all_nodes() => return Err(error),
             (_, Some(rejection)) => return Err(rejection),
