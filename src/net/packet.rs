@@ -196,6 +196,7 @@ impl Frame {
         let (head, rest) =
             postcard::take_from_bytes(bytes).map_err(|_| PacketError::Header(bytes.len()))?;
         let payload = || bytes.slice_ref(rest);
+
         let packet = match head {
             Header::Ping(number) => return all_consumed(rest, Frame::Ping(number)),
             Header::Pong(number) => return all_consumed(rest, Frame::Pong(number)),
@@ -227,6 +228,7 @@ impl Frame {
 }
 
 impl Packet {
+    /// Encodes the packet up to its last payload, and returns that payload without copying it.
     fn encode_front(&self, out: &mut Vec<u8>) -> &[u8] {
         let mut rest: &[u8] = &[];
         match self {

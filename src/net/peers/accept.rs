@@ -214,9 +214,12 @@ async fn handshake(
         Security::Tls(tls) => tls.accept(stream).await.map_err(AcceptError::Tls)?,
         Security::Insecure => (stream, None),
     };
+
+    // Read the greeting.
     let mut frames = FrameReader::new(MAX_HANDSHAKE_FRAME);
     let greeting = match frames.read_frame(&mut stream).await {
-        // The first bytes of most other protocols are too large for the length of a greeting.
+        // The first bytes of most other protocols decode to a length that is too large for a
+        // greeting.
         Err(error) if is_too_large(&error) => {
             if frames.is_http() {
                 answer_http(&mut stream).await?;
@@ -225,10 +228,12 @@ async fn handshake(
         }
         greeting => greeting?.ok_or(AcceptError::Closed)?,
     };
+
     let (hello, version, other) = match Hello::decode_with_appendix(&greeting) {
         Ok(hello) => hello,
         Err(error) => {
-            // An end that speaks another protocol would not understand a reply.
+            // Reply only to a version mismatch. An end that speaks another protocol would not
+            // understand a reply.
             if let HandshakeError::Version { .. } = error {
                 let oldest = OLDEST_VERSION;
                 let latest = WIRE_VERSION;
@@ -237,9 +242,12 @@ async fn handshake(
             return Err(error.into());
         }
     };
+
+    // Decide whether to admit the sender.
     let own = shared.machines.claim();
     let admission = admit(shared, hello, own, &other, address, certificate.as_ref());
-    // The reply has only those optional fields that the other end has shown that it understands.
+
+    // Reply with only those optional fields that the other end is known to understand.
     let claim = if other.claim == Claim::Nothing { Claim::Nothing } else { own };
     let appendix = |claim, status| Appendix { level: NEWEST_LEVEL, claim, status };
     match &admission {
@@ -261,7 +269,8 @@ async fn handshake(
                 appendix(Claim::Nothing, FoundingStatus::clone(&shared.founding.status()));
             reply(&mut stream, &Err(why.refusal(shared.config.cluster)), Some(appendix)).await?;
         }
-        // Of the refusals that release 0.1.0 (2026-12-25) can decode, this one tells it what to do.
+        // Of the refusals that release 0.1.0 (2026-12-25) can decode, this is the one that tells
+        // its operator what to do.
         Err(AcceptError::LevelTooLow { why, .. }) => {
             let oldest = why.current as u16;
             let latest = NEWEST_LEVEL as u16;
@@ -270,6 +279,7 @@ async fn handshake(
         Err(AcceptError::Refused { why, .. }) => refuse(&mut stream, why.clone()).await?,
         Err(_) => {}
     }
+
     Ok((admission?, stream, frames))
 }
 
@@ -336,6 +346,8 @@ fn admit(
         let admitted = own.and_then(|own| founding.admit(server, own, status.clone()));
         admitted.map_err(|why| AcceptError::Founding { from: hello.from.clone(), why })
     };
+
+    // The greeting must be meant for this cluster and this server.
     if hello.cluster != config.cluster {
         return refused(ConnectionRefused::Cluster(config.cluster));
     }
@@ -347,8 +359,10 @@ fn admit(
     {
         return refused(ConnectionRefused::Server(own));
     }
+
     match hello.from {
         Role::Server(id) => {
+            // A server must prove its ID, and be compatible with this one.
             if let Security::Tls(tls) = &config.security
                 && !tls.is_for(certificate, &hello.from)
             {
@@ -364,6 +378,8 @@ fn admit(
             let level = shared.levels.admit(other.level);
             let level = level.map_err(|why| AcceptError::LevelTooLow { from: id, why })?;
             let founding = Some(compare_foundings(Some(id))?);
+
+            // Register the server only after these checks.
             let Some(peer) = shared.peer_or_insert(id) else {
                 return refused(ConnectionRefused::Full);
             };
@@ -378,6 +394,9 @@ fn admit(
             if hello.lane != Lane::Bulk {
                 return refused(ConnectionRefused::Lane);
             }
+
+            // A client proves its identity with a certificate or a token. Without TLS, it needs a
+            // token only if the server checks tokens.
             let proven = match (&config.security, &config.token_check) {
                 (Security::Tls(tls), _) => tls.is_for(certificate, &hello.from),
                 (Security::Insecure, token_check) => token_check.is_none(),
@@ -388,6 +407,8 @@ fn admit(
             if !proven && !hello.token.as_deref().is_some_and(admits) {
                 return refused(ConnectionRefused::Token);
             }
+
+            // A client is compared only on what it has claimed or announced.
             if other.claim != Claim::Any {
                 compare_machines(None)?;
             }
@@ -418,7 +439,9 @@ async fn run_connection(
     outbox.open();
     let counters =
         peer.as_ref().map(|peer| peer.incoming(lane).counters.clone()).unwrap_or_default();
-    // If a server connects again, its older connection is dead and only has not timed out yet.
+
+    // If a server connects again, close its older connection, which is dead but has not timed out
+    // yet.
     let (end, ended) = oneshot::channel();
     if let Some(peer) = &peer
         && let Some(before) = lock(&peer.incoming(lane).close).replace(end)
@@ -426,6 +449,7 @@ async fn run_connection(
         // Fails if the older connection has ended by now.
         let _ = before.send(Some(address));
     }
+
     let large_frames = peer.is_none().then(|| shared.large_frames.clone());
     let load = peer.as_ref().map(|peer| peer.load.clone()).unwrap_or_default();
     let connection = Connection {
@@ -438,6 +462,8 @@ async fn run_connection(
         founding,
         large_frames,
     };
+
+    // Record how the other end has proven its identity, which is passed on with each call.
     let proof = match (token.filter(|_| peer.is_none()), &shared.config.security) {
         (Some(token), _) => Proof::Token(token),
         (None, Security::Tls(_)) => Proof::Certificate,
@@ -446,14 +472,17 @@ async fn run_connection(
     let from =
         Arc::new(Origin { role: from, address: address.ip(), proof, is_expelled: false.into() });
     let take = |packet| handle_packet(shared, &from, &outbox, packet);
+
+    // Serve the connection until it breaks or is replaced. It is also closed when this server first
+    // names its state machine, so that a new handshake compares the names.
     let began = Instant::now();
     let broken = tokio::select! {
         biased;
         () = shared.machines.named_since(claim) => ConnectionError::Named,
         broken = connection.run(KEEPALIVE_TIMEOUT, take) => broken,
         Ok(successor) = ended => {
-            // A server reconnects only after its connection has timed out. A successor that comes
-            // sooner may be another process.
+            // A server reconnects only after its connection has timed out. A new connection that
+            // comes sooner may be from another process with the same ID.
             if let (Some(peer), Some(successor)) = (&peer, successor)
                 && began.elapsed() < KEEPALIVE_TIMEOUT
                 && lock(&peer.duplicate).note_superseded(Instant::now())
@@ -464,6 +493,7 @@ async fn run_connection(
             ConnectionError::Superseded
         }
     };
+
     outbox.close();
     broken
 }

@@ -190,6 +190,8 @@ impl Connection {
 /// The loops below end only with an error.
 type LoopResult = Result<std::convert::Infallible, ConnectionError>;
 
+/// Reads frames and passes their packets to `take`. Only the connections of clients have
+/// `large_frames`, which limits how many large frames they may send at a time.
 async fn read_loop(
     mut reader: ReadHalf<Box<dyn ByteStream>>,
     mut frames: FrameReader,
@@ -200,12 +202,14 @@ async fn read_loop(
     mut take: impl FnMut(Packet) -> Result<(), ConnectionError>,
 ) -> LoopResult {
     frames.set_limit(MAX_FRAME);
-    // The slot for a large frame, and when that must be complete.
+    // The permit for a large frame, and the deadline by which that frame must be complete.
     let mut slot = None;
     let mut watch = FrameWatch::default();
     let founding = activity.founding.as_ref();
     let mut told_level = None;
+
     loop {
+        // Handle the complete frames in the buffer.
         while let Some(bytes) = frames.next_frame()? {
             slot = None;
             watch.frame_ended();
@@ -215,7 +219,9 @@ async fn read_loop(
             if large_frames.is_some() && !Frame::may_be_from_client(&bytes) {
                 return Err(ConnectionError::Forbidden("a client may only send calls"));
             }
+
             match Frame::decode(&bytes)? {
+                // Some pings are not keepalives, but carry a report or a feature level.
                 Frame::Ping(number) if activity.load.take_notice(number) => {}
                 Frame::Ping(number) => {
                     match activity.level.as_ref().and_then(|it| it.announced_by(number)) {
@@ -238,17 +244,23 @@ async fn read_loop(
                     } else if let Packet::Call { number, .. } = packet {
                         outbox.push_answer(number, Err(CallError::Unreachable));
                     }
+
+                    // Stop reading calls while too many responses are outstanding.
                     if is_call && !outbox.begin_call() {
                         activity.pause(outbox.wait_for_room()).await;
                     }
                 }
             }
         }
+
+        // While a frame is arriving slowly, tell the other end that the link is busy, not down.
         if frames.pending_bytes() > 0
             && let Some(notice) = watch.frame_continues(&activity.load, activity.round_trip())
         {
             outbox.notice(notice);
         }
+
+        // A client needs a permit for a large frame, which bounds the memory of all clients.
         if let Some(slots) = large_frames
             && slot.is_none()
             && frames.pending_bytes() >= LARGE_FRAME
@@ -257,6 +269,8 @@ async fn read_loop(
             let permit = permit.expect("invariant: the semaphore is never closed");
             slot = Some((permit, Instant::now() + LARGE_FRAME_TIMEOUT));
         }
+
+        // Read more input.
         let filled = match &slot {
             Some((_, end)) => timeout_at(*end, frames.fill(&mut reader))
                 .await
@@ -284,12 +298,15 @@ async fn write_loop(
     let mut buffer = Vec::new();
     loop {
         outbox.next_batch(&mut batch).await;
-        // Check the founding status and the feature level only after taking the batch: either may
-        // have changed just before its last frame was queued.
+
+        // Check the bootstrap status and the feature level only after taking the batch: either may
+        // have changed just before the batch's last frame was queued.
         if let Some(status) = activity.founding.as_ref().map_or(Ok(None), LinkFounding::notice)? {
             write_frame(&mut buffer, |out| out.extend(status));
         }
         let notice = activity.level.as_ref().map_or(Ok(None), LinkLevel::notice)?;
+
+        // Gather the frames in one buffer, but write large payloads without copying them.
         for frame in notice.map(Frame::Ping).into_iter().chain(batch.drain(..)) {
             let rest = write_frame_front(&mut buffer, |out| frame.encode_front(out));
             if rest.len() < MIN_UNCOPIED {
@@ -299,6 +316,7 @@ async fn write_loop(
                 buffer.clear();
             }
         }
+
         write_all(&mut writer, &buffer[..], counters, activity).await?;
         writer.flush().await?;
         buffer.clear();

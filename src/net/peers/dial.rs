@@ -79,14 +79,17 @@ pub(super) async fn keep_connected(shared: Arc<Shared>, peer: Arc<Peer>, lane: L
     let mut backoff = Backoff::new(shared.config.max_backoff, seed);
     let mut limiter = LogLimiter::default();
     let mut last_error = String::new();
-    // The last connection was closed by the other end, or failed, and there was none since.
+    // Whether the last connection was closed by the other end or failed, and there has been none
+    // since.
     let mut closed_by_peer = false;
+
     loop {
         let retry_now = &peer.lane(lane).retry_now;
         let Some(address) = lock(&peer.address).clone() else {
             retry_now.notified().await;
             continue;
         };
+
         let claim = shared.machines.claim();
         let dialed = dial(&shared, &peer, lane, &address, claim).await;
         *lock(&peer.lane(lane).refusal) = dialed.as_ref().err().and_then(DialError::refusal);
@@ -112,6 +115,9 @@ pub(super) async fn keep_connected(shared: Arc<Shared>, peer: Arc<Peer>, lane: L
             }
             Err(error) => {
                 shared.try_other_address(&peer, &address);
+
+                // If the connection was closed and the port now refuses connections, the peer's
+                // process has probably ended. Report that without waiting for a timeout.
                 if let DialError::Connect(error) = &error
                     && std::mem::take(&mut closed_by_peer)
                     && lane == Lane::Consensus
@@ -119,6 +125,7 @@ pub(super) async fn keep_connected(shared: Arc<Shared>, peer: Arc<Peer>, lane: L
                 {
                     (shared.inbound)(Delivery::Gone { from: peer.id });
                 }
+
                 // A repeated error is logged once.
                 let error = error.to_string();
                 if error != last_error
@@ -133,6 +140,8 @@ pub(super) async fn keep_connected(shared: Arc<Shared>, peer: Arc<Peer>, lane: L
                 }
             }
         }
+
+        // Back off, unless something triggers an earlier attempt.
         tokio::select! {
             biased;
             () = tokio::time::sleep(backoff.next_delay()) => {}
@@ -170,34 +179,43 @@ async fn handshake(
         Security::Tls(tls) => tls.connect(stream, peer.id).await.map_err(DialError::Tls)?,
         Security::Insecure => stream,
     };
+
+    // Send the greeting.
     let mut greeting = Vec::new();
     let told = shared.founding.status();
     let own = Some(Appendix { level: NEWEST_LEVEL, claim, status: FoundingStatus::clone(&told) });
     write_frame(&mut greeting, |out| shared.hello(peer.id, lane).encode_with(own, out));
     stream.write_all(&greeting).await?;
     stream.flush().await?;
+
+    // Read the reply.
     let mut frames = FrameReader::new(MAX_HANDSHAKE_FRAME);
     let reply = match frames.read_frame(&mut stream).await {
-        // The first bytes of most other protocols, such as those of HTTP or of a TLS alert, are too
-        // large for the length of a reply.
+        // The first bytes of most other protocols, such as those of HTTP or of a TLS alert, decode
+        // to a length that is too large for a reply.
         Err(error) if is_too_large(&error) => return Err(HandshakeError::UnknownProtocol.into()),
         reply => reply?.ok_or(DialError::Closed)?,
     };
     let (reply, Appendix { level: understands, claim: other, status }) =
         decode_reply_with_appendix(&reply)?;
-    // A refusal carries a founding status only if the founding is its reason.
+
+    // Turn a refusal into a precise error where possible. A refusal carries a bootstrap status only
+    // if that status is its reason.
     if reply.is_err() && status.stage != Stage::Unannounced {
         shared.founding.compare(Some(peer.id), &status)?;
     }
-    // A refusal carries the name of a state machine only if the machine is its reason.
+    // Likewise, it carries the name of a state machine only if the state machine is its reason.
     if reply.is_ok() || other != Claim::Nothing {
         shared.machines.admit(claim, Some(peer.id), other.name())?;
     }
     reply.map_err(DialError::Refused)?;
+
+    // The peer has accepted. Check its feature level and its bootstrap status on this end too.
     shared.levels.remember(peer.id, understands);
     let is_server = matches!(shared.config.role, Role::Server(_));
     let level = is_server.then(|| shared.levels.admit(understands)).transpose()?;
     let founding = Some(shared.founding.admit(Some(peer.id), told, status)?);
+
     let outgoing = peer.lane(lane);
     let outbox = outgoing.outbox.clone();
     let counters = outgoing.counters.clone();
@@ -217,15 +235,20 @@ async fn run_connection(
     let outgoing = peer.lane(lane);
     let from = peer.id;
     let deliver = |number, answer| (shared.inbound)(Delivery::Answer { from, number, answer });
+
+    // Mark the lane as connected, so that it accepts packets.
     *lock(&outgoing.connected_since) = Some(Instant::now());
     outgoing.counters.connected();
     outgoing.outbox.open();
     if lane == Lane::Consensus {
         shared.send_peer_addresses(peer);
     }
+
+    // Deliver responses until the connection breaks or becomes obsolete.
     let take = |packet| match packet {
         Packet::Answer { number, answer } => {
-            // An answer that nobody waits for may belong to a call of an earlier connection.
+            // Ignore a response that no call is waiting for. It may belong to a call of an earlier
+            // connection.
             if outgoing.outbox.complete_call(number) {
                 deliver(number, answer);
             }
@@ -247,6 +270,8 @@ async fn run_connection(
         broken = connection.run(KEEPALIVE_TIMEOUT, take) => broken,
         broken = moved => broken,
     };
+
+    // Fail the calls that are still queued or unanswered.
     *lock(&outgoing.connected_since) = None;
     outgoing.counters.disconnected();
     for (number, error) in outgoing.outbox.close() {

@@ -462,7 +462,7 @@ pub impl Peers {
     }
 
     /// [Starts](Peers::start_for) the connections of a server that keeps its feature level and its
-    /// founding on a disk.
+    /// bootstrap state on a disk.
     async fn start_with(
         machine: Option<MachineName>,
         mut config: PeersConfig,
@@ -470,6 +470,7 @@ pub impl Peers {
         founding: Arc<Founding>,
         inbound: impl Fn(Delivery) + Send + Sync + 'static,
     ) -> Result<Peers, PeersError> {
+        // Listen first, because the advertised address defaults to the one that was bound.
         let mut listener = None;
         if let Some(address) = &config.listen {
             let error = |error| PeersError::Listen { address: address.clone(), error };
@@ -479,6 +480,7 @@ pub impl Peers {
         if config.advertise.peers.is_none() {
             config.advertise.peers = local.map(|address| address.to_string());
         }
+
         let known = config.peers.clone();
         let shared = Arc::new(Shared {
             clients: Arc::new(Semaphore::new(MAX_CLIENTS)),
@@ -498,6 +500,8 @@ pub impl Peers {
             date: Mutex::default(),
             answer_memory: Arc::new(Semaphore::new(MAX_CLIENT_ANSWER_BYTES)),
         });
+
+        // Start accepting connections, and connect to the known servers.
         let listener =
             listener.map(|listener| tokio::spawn(accept::accept_loop(shared.clone(), listener)));
         let guard = Arc::new(CloseGuard { shared: shared.clone(), listener: Mutex::new(listener) });

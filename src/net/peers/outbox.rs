@@ -255,10 +255,12 @@ impl Outbox {
         }
     }
 
+    /// Moves the next frames to send into `batch`. Returns whether there are any.
     fn try_next_batch(&self, batch: &mut Vec<Frame>) -> bool {
         let queue = &mut *lock(&self.queue);
-        // These reports go before the keepalive ping. An older server takes them for ordinary pings,
-        // and answers only the last of several.
+
+        // These reports go before the keepalive ping. An older server takes them for ordinary
+        // pings, and answers only the last of several.
         if !std::mem::replace(&mut queue.has_sent_date, true) {
             batch.extend(queue.date.map(Frame::Ping));
         }
@@ -268,6 +270,8 @@ impl Outbox {
         batch.extend(queue.ping.take().map(Frame::Ping));
         batch.extend(queue.notice.take().map(Frame::Ping));
         batch.extend(queue.pong.take().map(Frame::Pong));
+
+        // Messages take precedence over calls and responses.
         let mut bytes = 0;
         while bytes < BATCH_BYTES
             && let Some((packet, size)) = queue.messages.pop()
@@ -275,6 +279,7 @@ impl Outbox {
             bytes += size;
             batch.push(Frame::Packet(packet));
         }
+
         let full = !queue.has_room();
         while bytes < BATCH_BYTES
             && let Some((packet, size)) = queue.calls.pop()
@@ -286,6 +291,8 @@ impl Outbox {
             }
             batch.push(Frame::Packet(packet));
         }
+
+        // Wake the reader if it was waiting for space in the queue.
         queue.release_permits();
         if full && queue.has_room() {
             self.room.notify_one();

@@ -36,8 +36,8 @@ struct Link {
 const EXPIRY_WARNING_DAYS: i64 = 30;
 
 impl Chain {
-    /// Finds the issuers among the certificates that are sent along, and among the `trusted` ones
-    /// of the file `trusted_path`.
+    /// Builds the chain of `identity`. It looks for the issuers among the certificates that are
+    /// sent along, and among the `trusted` ones from the file `trusted_path`.
     pub(super) fn new(
         identity: &Identity,
         (trusted_path, trusted): (&str, &[CertificateDer<'_>]),
@@ -50,6 +50,8 @@ impl Chain {
         let own = Link::new(path, &last);
         let mut issuers = Vec::new();
         let mut flaws = Vec::new();
+
+        // Check the process's own certificate.
         if last.is_ca() {
             flaws.push(format!(
                 "{path} is a CA certificate, which `jangada` and other clients refuse from a \
@@ -61,6 +63,8 @@ impl Chain {
                 "{path} lacks the key usage digitalSignature, so some clients refuse it"
             ));
         }
+
+        // Follow the issuers up to a trusted or self-signed certificate.
         let sent = sent.iter().filter_map(|it| Some((false, parse(it)?)));
         let trusted = trusted.iter().filter_map(|it| Some((true, parse(it)?)));
         let candidates: Vec<_> = sent.chain(trusted).collect();
@@ -72,6 +76,7 @@ impl Chain {
             };
             let signers = candidates.iter().filter(|(_, it)| has_signed(it, &last));
             let Some((is_trusted, issuer)) = signers.max_by_key(merit) else { break };
+
             let link = Link::new(if *is_trusted { trusted_path } else { path }, issuer);
             let usage = issuer.key_usage().ok().flatten();
             if !issuer.is_ca() || usage.is_some_and(|it| !it.value.key_cert_sign()) {
@@ -87,6 +92,7 @@ impl Chain {
                 break;
             }
         }
+
         if issuers.is_empty() && identity.certificates.len() > 1 {
             flaws.push(format!(
                 "the first certificate in {path} was not signed by any of those that follow it: \

@@ -302,12 +302,16 @@ impl Current {
         let LoadedFiles { authorities, identity } = loaded.clone();
         let trusted = files::text(&files.authority);
         let unusable = |error| TlsError::Unusable { path: trusted.clone(), error };
+
+        // Both directions trust only the configured CAs.
         let mut roots = RootCertStore::empty();
         for authority in &authorities {
             roots.add(authority.clone()).map_err(unusable)?;
         }
         let roots = Arc::new(roots);
         let provider = Arc::new(ring::default_provider());
+
+        // A client without a certificate needs no more than a way to verify servers.
         let no_verifier =
             |error: VerifierBuilderError| unusable(rustls::Error::General(error.to_string()));
         let verifier = WebPkiServerVerifier::builder_with_provider(roots.clone(), provider.clone())
@@ -321,14 +325,20 @@ impl Current {
             let connector = connector(client.with_no_client_auth());
             return Ok(Self { connector, acceptor: None, identity: None, loaded });
         };
+
+        // Accept clients without a certificate, which may have a token instead.
         let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider.clone())
             .allow_unauthenticated()
             .build()
             .map_err(no_verifier)?;
         let verifier = Arc::new(ShortChains(verifier));
+
+        // Check the process's own certificate now, so that a wrong one fails with advice.
         let chain = Chain::new(&identity, (&trusted, &authorities), now)?;
         check_identity(&identity, &chain, &*verifier, &*of_servers, cluster, role, now)?;
         let certified = Certified::new(&identity, chain)?;
+
+        // Present that certificate in both directions, and disable session resumption.
         let Identity { path, certificates, key, .. } = identity;
         let unusable = |error| TlsError::Unusable { path: path.clone(), error };
         let client = client.with_client_auth_cert(certificates.clone(), key.clone_key());
@@ -363,7 +373,8 @@ fn connector(mut client: ClientConfig) -> TlsConnector {
     TlsConnector::from(Arc::new(client))
 }
 
-/// Verifies the process's own certificate as others will: a wrong one fails here, with advice.
+/// Verifies the process's own certificate as other processes will, so that a wrong one fails here,
+/// with advice.
 fn check_identity(
     identity: &Identity,
     chain: &Chain,
@@ -385,10 +396,12 @@ fn check_identity(
         let outdated = is_outdated(&error).then(|| chain.outdated(now, Some(make()))).flatten();
         outdated.unwrap_or_else(|| TlsError::Unusable { path: path(), error })
     };
+
     of_clients.verify_client_cert(first, between, now).map_err(explain)?;
     let lacks = |name| TlsError::Name { path: path(), name, make: make() };
     check_name(first, role, cluster).map_err(lacks)?;
-    // A server is at both ends of connections, and a chain may allow only one of the two.
+
+    // A server is at both ends of connections, and a chain may allow only one of the two uses.
     if let (Role::Server(_), Ok(name)) = (role, certificate_name(role, cluster).try_into()) {
         of_servers.verify_server_cert(first, between, &name, &[], now).map_err(explain)?;
     }

@@ -84,8 +84,8 @@ impl Agreement {
         self.sign_next_charter()
     }
 
-    /// Whether this message may be delivered to Raft. Its sender's status must not conflict with
-    /// this server's. A message that is refused counts as lost.
+    /// Returns whether this message may be delivered to Raft. Its sender's status must not conflict
+    /// with this server's. A refused message counts as lost.
     pub(super) fn may_deliver(
         &mut self,
         from: ServerId,
@@ -95,11 +95,11 @@ impl Agreement {
         let is_open = self.own.is_open();
         Ok(match message {
             _ if self.own.stage == Stage::Unannounced => true,
-            // Pre-votes and refusals bind nobody. By them, Raft finds out whether the cluster
-            // exists.
+            // Pre-votes and refusals are not binding, and Raft needs them to find out whether the
+            // cluster exists.
             Message::RequestVote(request) if request.pre_vote => {
-                // A full disk may have kept this server from signing, and no status need ever
-                // change again. That failure has been reported already.
+                // Retry signing here: a full disk may have prevented it, and there may be no
+                // further status change to trigger it. The failure has been reported already.
                 _ = self.sign_next_charter();
                 true
             }
@@ -107,6 +107,8 @@ impl Agreement {
             // With enough granted pre-votes, a server votes for itself, so it needs a charter
             // first.
             Message::RequestVoteReply(reply) if reply.pre_vote => self.own.charter.is_some(),
+            // In the first election, votes pass only between servers that have signed the same
+            // charter.
             Message::RequestVote(request) if request.last_log == Position::default() => {
                 let may_vote = self.own.founds_with(sender);
                 self.has_voted |= may_vote;
@@ -116,6 +118,7 @@ impl Agreement {
                 self.own.founds_with(sender) && self.count_vote(from, reply.term)
             }
             Message::RequestVoteReply(_) if sender.is_open() => self.own.founds_with(sender),
+            // These messages show that the cluster exists, so the sender's final charter applies.
             Message::RequestVote(_) | Message::AppendEntries(_) | Message::InstallSnapshot(_) => {
                 self.adopt_final_charter(sender)?
             }

@@ -102,12 +102,13 @@ struct Ends {
 }
 
 impl Founding {
-    /// Creates the founding of a server with a disk. `empty` is the server's state if its log has
-    /// no entries. `persist` durably stores a record, and `record` is the last one that it stored.
+    /// Creates the bootstrap state of a server with a disk. `empty` is the server's Raft state if
+    /// its log has no entries. `persist` durably stores a record, and `record` is the last one that
+    /// it stored.
     ///
-    /// Before the first is stored, `record` is `new` for a founder, and `salvaged` for the only
-    /// server of a cluster that begins with a log. It is missing for all others, and in the
-    /// directories of older releases.
+    /// Before the first record is stored, `record` is `new` for an initial member, and `salvaged`
+    /// for the only server of a cluster that begins with a log. It is missing for all other
+    /// servers, and in the data directories of older releases.
     ///
     /// # Errors
     /// If the record is not valid, or cannot be written.
@@ -118,15 +119,17 @@ impl Founding {
         new_uuid: impl FnOnce() -> Uuid,
         mut persist: impl FnMut(&str) -> Result<(), String> + Send + 'static,
     ) -> Result<Arc<Self>, FoundingError> {
+        // Find out whether this server still has to take part in the bootstrap.
         let founders = match (record, empty) {
             (Some("salvaged"), _) => vec![server],
             (_, Some(state)) => state.snapshot.configuration.voters(),
             (_, None) => Vec::new(),
         };
         let founds = founders.contains(&server);
+
         let (disk, charter) = match record {
-            // The disk's number is drawn only now, because a directory that never ran may have been
-            // copied.
+            // The disk's ID is generated only now, because a data directory that has never run may
+            // have been copied.
             Some("new" | "salvaged") => (founds.then(new_uuid), None),
             Some(text) => {
                 let Record { disk, charter } = text.parse().or(Err(FoundingError::Unreadable))?;
@@ -134,6 +137,9 @@ impl Founding {
             }
             None => (founds.then_some(OLD_DISK), None),
         };
+
+        // An initial member starts with an open status, and keeps a stored charter only if that
+        // names its disk. For any other server, the status is final if its log has entries.
         let own = if founds {
             let charter = charter.filter(|it| disk.is_some_and(|disk| it.names(disk)));
             FoundingStatus { disk, charter, stage: Stage::Open }
@@ -146,6 +152,7 @@ impl Founding {
                 stage: Stage::Final,
             }
         };
+
         let mut agreement = Agreement::new(own, Box::new(move |it| persist(&it.to_string())));
         if founds {
             let has_voted = empty.is_some_and(|state| !state.recovering);
