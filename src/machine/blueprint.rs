@@ -81,6 +81,8 @@ impl Blueprint {
             if let Some((earlier, shapes)) = earlier {
                 factory.controls.succeed(earlier.version(), shapes.command());
             }
+
+            // After an upgrade, the observer is called only once this version is active.
             let controls = factory.controls.clone();
             factory.observer = observer.clone().map(|observer| -> Observer<M::State> {
                 Arc::new(move |state| {
@@ -91,6 +93,7 @@ impl Blueprint {
             });
             M::build(factory)
         });
+
         Self(Arc::new(Parts {
             name: M::NAME,
             version: M::VERSION,

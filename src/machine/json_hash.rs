@@ -13,13 +13,16 @@ pub(crate) fn hash(text: &[u8]) -> Option<u64> {
     if !matches!(text.first(), Some(b'{' | b'[')) {
         return None;
     }
+
     // For each open bracket: the bracket, the hash before it, and the sum of its finished members.
     let mut open: Vec<(u8, u64, u64)> = Vec::new();
     let mut hash = 0;
     let mut start = 0;
     let mut bytes = text.iter().copied().enumerate();
+
     while let Some((at, byte)) = bytes.next() {
         match (byte, open.last()) {
+            // Skip over a string, in which brackets and commas mean nothing.
             (b'"', _) => loop {
                 match bytes.next()?.1 {
                     b'"' => break,
@@ -32,6 +35,8 @@ pub(crate) fn hash(text: &[u8]) -> Option<u64> {
                 hash = 0;
                 start = at + 1;
             }
+            // A member or an array ends. The hashes of an object's members are added, which makes
+            // their order irrelevant. An array is hashed as a single member.
             (b',' | b'}', Some((b'{', ..))) | (b']', Some((b'[', ..))) => {
                 let (bracket, before, sum) = open.pop()?;
                 let member = mix(hash, checksum::of(text[start..at].trim_ascii()));
@@ -47,6 +52,7 @@ pub(crate) fn hash(text: &[u8]) -> Option<u64> {
             _ => {}
         }
     }
+
     (open.is_empty() && start == text.len()).then(|| mix(hash, text.len() as u64))
 }
 

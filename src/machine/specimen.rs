@@ -28,7 +28,7 @@ pub enum Input<'a> {
     Raise(u32),
 }
 
-/// Returns the inputs of a log from its first entry on. Requests that were retried count once.
+/// Returns the inputs of a log, from its first entry on. A request that was retried counts once.
 pub fn inputs<'a>(log: impl Iterator<Item = (Index, &'a [u8])>) -> Vec<(Index, Input<'a>)> {
     let mut sessions = SessionTable::default();
     let mut inputs = Vec::new();
@@ -37,6 +37,7 @@ pub fn inputs<'a>(log: impl Iterator<Item = (Index, &'a [u8])>) -> Vec<(Index, I
         if let Some(time) = wire::time_of(entry) {
             add(Input::Time(time));
         }
+
         match Message::parse(entry) {
             Some(Message::Open { founds_at, .. }) => {
                 let version = founds_at.filter(|_| sessions.is_empty());
@@ -117,11 +118,12 @@ impl<M: AnyMachine> Specimen<M> {
         self.calls
     }
 
-    /// Does what a server does with an input. Returns the reply to a command.
+    /// Processes an input as a server would. Returns the reply if the input is a command.
     pub fn take(&mut self, index: Index, input: Input<'_>) -> DiskResult<Option<M::Reply>> {
         let Self { housed: (state, _), context, calls } = self;
         context.index = index;
         context.place = 0;
+
         match input {
             Input::Found(version) => context.setting.version = version,
             Input::Time(time) => {
@@ -138,6 +140,7 @@ impl<M: AnyMachine> Specimen<M> {
                 return M::call_apply(state, decode(command)?, context).map(Some);
             }
             Input::Raise(version) => {
+                // Migrate one version at a time, and stop at the first migration that refuses.
                 while context.version() < version {
                     let before = context.setting;
                     context.setting.version = context.version() + 1;

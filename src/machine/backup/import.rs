@@ -1,6 +1,6 @@
 //! Any server can import a backup into its cluster. This module is the sending side: it has every
 //! member examine the backup, proposes the state in parts, and proposes the final entry once all
-//! members are ready. It also lets a leader abandon an import whose sender has gone.
+//! members are ready. It also lets a leader abandon an import whose sender has disappeared.
 
 use std::time::Duration;
 
@@ -47,9 +47,9 @@ pub enum ImportError {
     Unknown(String),
 }
 
-/// Imports a backup into the cluster of the state machine with this name. `next` returns the parts
-/// of its state, of at most 1 MiB each, and `None` only if all of them were intact. `now` is the
-/// time since the Unix epoch.
+/// Imports a backup into the cluster of the state machine named `machine`. `next` returns the parts
+/// of the backup's state, of at most 1 MiB each, and `None` only if all of them were intact. `now`
+/// is the time since the Unix epoch.
 pub async fn import(
     (servers, machine): (&StateMachineClient, &str),
     members: impl AsyncFn() -> Vec<ServerId>,
@@ -57,11 +57,14 @@ pub async fn import(
     now: Duration,
     next: impl AsyncFnMut() -> Result<Option<Bytes>, String>,
 ) -> Result<Imported, ImportError> {
+    // Every member must accept the backup before anything is written to the log.
     let question = Question::Examine { description: description.clone(), replace };
     for question in [question, Question::Renumbers] {
         examine(servers, members().await, &question).await.map_err(ImportError::Refused)?;
     }
     let description = Description::for_import(&description, now).map_err(ImportError::Refused)?;
+
+    // Send the state, and wait until every member has built it.
     let id = open_session(servers, machine).await.map_err(ImportError::Refused)?;
     let mut sender = Sender { servers, id, length: 0 };
     let prepared = async {
@@ -72,12 +75,14 @@ pub async fn import(
         }
         Ok(())
     };
+
+    // Finish the import, or abandon it if it was refused.
     let finished = match prepared.await {
         Ok(()) => sender.finish().await,
         Err(why) => Err(ImportError::Refused(why)),
     };
     if matches!(finished, Err(ImportError::Refused(_))) {
-        // If this fails, a leader does it later.
+        // If this fails, a leader abandons the import later.
         let _ = sender.send(Step::Abandon, Duration::from_secs(2)).await;
     }
     finished

@@ -316,6 +316,8 @@ impl<R: Replaceable> Portable<R> {
                 answer(&Ok(progress.map(|it| (it.id, it.last_entry))))
             }
             Question::BeginExport => {
+                // Drop any earlier export, and commit first, so that the new one has all applied
+                // entries.
                 self.backup.take();
                 if let Some(index) = self.uncommitted.get() {
                     self.save(Checkpoint { index, fingerprint: None })?;
@@ -330,6 +332,7 @@ impl<R: Replaceable> Portable<R> {
                 }
             }),
             Question::Describe(description) => answer(&self.describe(&description)),
+            // Understanding this question is the answer: release 0.1.1 does not.
             Question::Renumbers => answer(&Ok(())),
             Question::EndExport => {
                 self.backup.take();

@@ -130,8 +130,8 @@ impl Call {
 }
 
 impl Inbox {
-    /// Returns the driver, for this thread. It runs until the handle is dropped, or until there is
-    /// a call after the server `has_ended`.
+    /// Returns the driver's future, which must run on this thread. It runs until the handle is
+    /// dropped, or until a call arrives after the server `has_ended`.
     pub(super) fn drive(
         mut self,
         client: SessionClient,
@@ -141,10 +141,13 @@ impl Inbox {
         let (unsent, entries, held_bytes) = Default::default();
         let waiters = Waiters::new(client.clone(), Box::new(has_ended));
         let driver = Rc::new(Driver { client, waiters, unsent, entries, held_bytes });
+
         async move {
             let mut calls = Vec::new();
             let mut next_look = Instant::now();
             loop {
+                // Receive calls only while there is memory for them. While commands are waiting to
+                // be sent, wake up regularly to expire them.
                 let has_space = driver.held_bytes.get() < MAX_HELD_BYTES;
                 let received = self.calls.recv_many(&mut calls, MAX_QUEUED);
                 let is_open = if has_space && driver.unsent.borrow().is_empty() {
@@ -160,11 +163,14 @@ impl Inbox {
                         count = received, if has_space => count > 0,
                     }
                 };
+
                 if !is_open || driver.waiters.has_ended() {
                     break;
                 }
                 driver.take(&mut calls);
             }
+
+            // Fail the commands that were never sent, and the calls that are still in the channel.
             self.calls.close();
             while self.calls.recv_many(&mut calls, MAX_QUEUED).await > 0 {}
             let unsent = driver.unsent.take().into_iter().map(|(_, call)| call);
@@ -176,11 +182,13 @@ impl Inbox {
 }
 
 impl Driver {
+    /// Starts each call, or queues it if it is a command.
     fn take(self: &Rc<Self>, calls: &mut Vec<Call>) {
         let now = Instant::now();
         for call in calls.drain(..) {
             match call.kind {
-                // Waiters do not count as held: they would keep out the command that they wait for.
+                // Waiters do not count towards the held bytes, or they could keep out the command
+                // that they are waiting for.
                 Kind::Wait(topic, server, seen) => self.waiters.add(call, topic, server, seen),
                 Kind::Sleep => drop(spawn_local(call.sleep())),
                 Kind::Now => drop(spawn_local(self.clone().read_index(call))),
@@ -199,6 +207,8 @@ impl Driver {
                 }
             }
         }
+
+        // Send the queued commands in batches, with a limited number of entries in flight.
         while self.entries.get() < MAX_ENTRIES
             && let Some(batch) = self.next_batch()
         {

@@ -102,7 +102,7 @@ impl SessionClient {
         Ok(self.read(None, consistency, None, self.shared.timeout.get()).await?.index)
     }
 
-    /// Proposes commands as one entry. Those without a result were not applied.
+    /// Proposes commands as one entry. Commands without a result were not applied.
     pub(super) async fn request<'a>(
         &self,
         commands: impl Iterator<Item = &'a [u8]> + Clone,
@@ -111,6 +111,7 @@ impl SessionClient {
         let began = Instant::now();
         let mut left = timeout;
         loop {
+            // Take an idle session, or open a new one.
             let idle = self.shared.idle.borrow_mut().pop();
             let Session { id, serial } = match idle {
                 Some(session) => session,
@@ -120,6 +121,9 @@ impl SessionClient {
                     opened
                 }
             };
+
+            // Send the request. Its retries have the same serial number, so it is applied at most
+            // once.
             let session = Session { id, serial: serial + 1 };
             let entry = wire::request(id, session.serial, commands.clone().map(Item::Value));
             let (answered, maybe_applied) =
@@ -130,6 +134,9 @@ impl SessionClient {
                 // reject it once they have seen the next serial number.
                 self.shared.idle.borrow_mut().push(session);
             }
+
+            // After an expired session, try again in another one, but only if no attempt can have
+            // been applied.
             return match outcome {
                 Ok(Some(Outcome::Done { index, .. })) => {
                     answered.map(|it| Done { index, outcome: it.answer }).map_err(Error::NotDone)

@@ -130,12 +130,15 @@ impl<D: DiskMachine> Open<D> {
     ) -> Result<Self, String> {
         let path = &directory.path().to_owned();
         let advised = |it| format!("{it}. {ADVICE}");
+
+        // Discard a state that was never committed as a whole.
         if !directory.is_complete() {
             directory.clear().map_err(failed::<D, _>("clear its state", path))?;
         }
         let state = open_state(&factory, &directory.state());
         let state = state.map_err(failed::<D, _>("open its state", path));
         let state = if directory.is_complete() { state.map_err(advised)? } else { state? };
+
         let mut open = Self {
             scan: RefCell::default(),
             instance: Instance::new(state, factory),
@@ -147,6 +150,8 @@ impl<D: DiskMachine> Open<D> {
             at: Index(0),
             original: None,
         };
+
+        // Resume from the checkpoint.
         if open.directory.is_complete() {
             let saved = open.instance.state.checkpoint();
             match saved.map_err(failed::<D, _>("read its checkpoint", path)).map_err(advised)? {

@@ -120,7 +120,9 @@ impl<M: AnyMachine> Instance<M> {
         Ok(self.calls)
     }
 
+    /// Applies one entry, and writes its outcome to `self.outcome`.
     fn interpret(&mut self, index: Index, entry: &[u8]) -> Result<(), Stop> {
+        // Handle what the leader has added to the message: a minimum index, and the time.
         let message = wire::split_index(entry).map_or(entry, |(least, message)| {
             self.renumber(least);
             message
@@ -128,8 +130,10 @@ impl<M: AnyMachine> Instance<M> {
         if let Some(time) = wire::time_of(message) {
             self.advance(time, entry).map_err(Stop::Failed)?;
         }
+
         let outcome = match Message::parse(message) {
             Some(Message::Request { session, serial, commands }) => {
+                // A repeated request is not executed again.
                 if self.sessions.admit(index, session, serial, &mut self.outcome) {
                     self.execute(commands, entry)?;
                     self.sessions.record(session, serial, &self.outcome);
@@ -144,6 +148,7 @@ impl<M: AnyMachine> Instance<M> {
                 return Ok(());
             }
             Some(Message::Open { machine, founds_at }) if machine == M::NAME.as_bytes() => {
+                // The cluster's first session sets the initial version and edition.
                 if let Some(version) = founds_at.filter(|_| self.sessions.is_empty()) {
                     check_version::<M>(version).map_err(Stop::Foreign)?;
                     self.context.setting.version = self.context.version().max(version);
@@ -167,6 +172,7 @@ impl<M: AnyMachine> Instance<M> {
             }
             Some(Message::Query { .. }) | None => Outcome::NotUnderstood,
         };
+
         outcome.put(&mut self.outcome);
         Ok(())
     }

@@ -170,18 +170,23 @@ impl Controls {
         *lock(&self.commit_began) = is_committing.then(Instant::now);
     }
 
-    /// Strikes from a request what some server may be unable to read. So all of them refuse the
-    /// same commands, whichever version they run.
+    /// Blanks out the parts of an entry that some server may be unable to read, so that all servers
+    /// refuse the same commands, whichever version they run. Returns `None` if the entry can stay
+    /// as it is.
     fn strike_unreadable(&self, entry: &Bytes, message: Message<'_>) -> Option<Bytes> {
+        // While a server may run the previous binary, commands must also fit that binary's shape.
         let earlier = (self.version() < self.newest || self.has_elder.load(Relaxed))
             .then(|| lock(&self.earlier));
         let earlier = earlier.as_deref().and_then(Option::as_ref);
-        // A leader that has not replayed its log yet knows only a lower version than is in force.
+        // A leader that has not replayed its log yet may know only a lower version than the active
+        // one.
         let earlier = earlier.filter(|(version, _)| self.version() <= *version);
         let is_known = |command| earlier.is_none_or(|(_, shape)| !shape.lacks_variant_of(command));
         let is_readable =
             |item| matches!(item, Item::Value(it) if (self.is_readable)(it) && is_known(it));
+
         match message {
+            // Only the leader may add a time or an index.
             _ if wire::time_of(entry).is_some() || wire::split_index(entry).is_some() => {
                 Some(Bytes::new())
             }
@@ -203,6 +208,7 @@ impl Controls {
                 let edition = self.common_edition.load(Relaxed).max(self.edition.load(Relaxed));
                 Some(if edition > 1 { wire::with_edition(edition, &entry) } else { entry })
             }
+            // Only the leader may choose the initial version.
             Message::Open { founds_at: Some(_), .. } => Some(Bytes::new()),
             Message::Raise(version) if version > self.newest => Some(Bytes::new()),
             _ => None,

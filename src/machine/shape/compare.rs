@@ -95,15 +95,18 @@ impl Shape {
 impl Comparison<'_> {
     /// Compares two parts. `place` locates them for an error, as in "the field `id` of `Job`".
     fn parts(&mut self, new: &Part, old: &Part, place: &str) -> Result<(), Difference> {
+        // Compare each pair of types only once, which also ends the recursion of recursive types.
         if let (Part::Type(new), Part::Type(old)) = (new, old)
             && !self.seen.insert((*new, *old))
         {
             return Ok(());
         }
+
         let (own, name) = self.new.resolve(new);
         let (earlier, _) = self.old.resolve(old);
         let owner = name.map_or_else(|| place.to_owned(), |name| format!("`{name}`"));
         let within = |what| format!("{what} of {owner}");
+
         match (own, earlier) {
             (Part::Unknown, _) | (_, Part::Unknown) => Ok(()),
             (Part::Plain(new), Part::Plain(old)) if new == old => Ok(()),
