@@ -171,8 +171,8 @@ pub(crate) fn check_listeners(
     let advertised = advertised_http(settings, credentials, addresses[0]);
     let mut warnings = credentials.warnings(network, settings, &advertised, services);
     warnings.extend(s3.as_ref().and_then(|s3| unusable_for_s3(network, settings, &s3.address)));
-    // Finding: setup
     for warning in &warnings {
+        // Finding: setup
         log::warn!("{warning}");
     }
     Ok(())

@@ -210,8 +210,8 @@ impl Tls {
     }
 
     fn warn(&self) {
-        // Finding: certificate_ends
         for warning in &self.warnings() {
+            // Finding: certificate_ends
             log::warn!("{warning}");
         }
     }
