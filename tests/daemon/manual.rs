@@ -67,7 +67,8 @@ const RUN: [&str; 19] = [
     CLIENTS,
 ];
 /// How the other blocks begin, and why they are not run.
-const NOT_RUN: [(&str, &str); 4] = [
+const NOT_RUN: [(&str, &str); 5] = [
+    ("upstream ", "tests/manual/run.py runs it"),
     ("id = 1\n", "tests/manual/run.py checks it"),
     ("dpkg -i ", "tests/packages.sh runs it"),
     ("tar -xzf ", "tests/packages.sh runs it"),

@@ -62,7 +62,7 @@ def test_the_programs_work_and_fail_over():
 def test_the_load_balancer_keeps_signatures_and_fails_over():
     environment = start_local_cluster("--s3")
     paths = "".join(f"{kind}_temp_path {kind};" for kind in ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"])
-    (shown,) = blocks("load-balancer.md", "nginx")
+    (shown,) = blocks("setup.md", "nginx")
     main = "user root; daemon off; master_process off; pid nginx.pid; events {}"
     Path("nginx.conf").write_text(f"{main} http {{ access_log off; {paths} {shown} }}")
     start('nginx -e nginx.log -c nginx.conf -p "$PWD"')
