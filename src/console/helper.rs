@@ -90,7 +90,6 @@ fn paths(partial: &str) -> Vec<Pair> {
             let hidden = found.starts_with('.') && !name.starts_with('.');
             if hidden || !found.starts_with(name) {
                 return None;
-
             }
             // Follows links, as opening the file will.
             let is_directory = fs::metadata(entry.path()).is_ok_and(|about| about.is_dir());
