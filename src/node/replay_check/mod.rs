@@ -176,7 +176,7 @@ impl Proof {
         let last = program.as_ref().map_or(0, |it| it.proven_up_to);
         let written = program.map_or(Ok(()), |program| program.write(&folder));
         if let Err(error) = written.and_then(|()| Journal::truncate(&folder, last)) {
-            // No finding: the journal only takes more space.
+            // No finding: the node is stopping, so `doctor` reports it as down.
             log::warn!(
                 "cannot truncate the journal of state hashes in {}: {error}",
                 folder.path().display()
