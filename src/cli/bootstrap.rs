@@ -126,7 +126,8 @@ pub(crate) fn init(arguments: &Init) -> Outcome {
 pub(crate) fn join_cluster(arguments: &Join) -> Outcome {
     let Join { server: ServerArguments { id, data }, cluster, damaged } = arguments;
     let identity = Identity { cluster: *cluster, server: *id };
-    let made = if damaged { rejoin(data, &identity) } else { join(data, &identity).map(|()| None) };
+    let made =
+        if *damaged { rejoin(data, &identity) } else { join(data, &identity).map(|()| None) };
     finish(
         "join",
         made.map(|aside| {

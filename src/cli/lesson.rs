@@ -86,7 +86,7 @@ pub(super) fn find(name: &str) -> Result<Lesson, super::Failure> {
     };
     lesson.try_setup().map_err(invalid)?;
     if Lesson::named(name).is_err() {
-        for doubt in jangada_console::internal::doubts_about(&lesson).iter() {
+        for doubt in &jangada_console::internal::doubts_about(&lesson) {
             print_error(doubt);
         }
     }

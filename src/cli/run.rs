@@ -104,7 +104,7 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     if arguments.cluster.is_some() {
         for (path, scenario) in &scenarios {
             let found = unsupported_lines(scenario, path);
-            for line in found.iter() {
+            for line in &found {
                 print_error(line);
             }
             all_valid &= found.is_empty();

@@ -123,7 +123,7 @@ pub(crate) fn serve(Arguments { check, given }: Arguments) -> Outcome {
     let served = config.map_err(ServerError::Config).and_then(|(config, warnings)| {
         start_logging(&config.settings.log, config.settings.log_format);
         print_panics_after_log();
-        for warning in warnings.iter() {
+        for warning in &warnings {
             log::warn!("{warning}");
         }
         warn_of_misspelled_variables();

@@ -96,7 +96,7 @@ fn subject(arguments: &Arguments) -> Result<Subject, super::Failure> {
         files if arguments.exam || files.iter().any(|file| is_lesson(file)) => {
             let subject = Subject::lessons(files, arguments.exam).map_err(invalid)?;
             // Loading a lesson prints what seems wrong with it.
-            for file in files.iter() {
+            for file in files {
                 _ = super::lesson::find(&file.to_string_lossy());
             }
             Ok(subject)

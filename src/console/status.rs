@@ -379,7 +379,7 @@ mod tests {
     #[test]
     fn columns_that_processes_do_not_report_are_left_out() {
         let mut cluster = cluster();
-        for server in cluster.servers.iter_mut() {
+        for server in &mut cluster.servers {
             server.timer = None;
         }
         let text = status(&cluster, 130, Paint::PLAIN);

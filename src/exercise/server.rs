@@ -84,10 +84,11 @@ impl Server {
 
         let Err(Breach { mut rule, what, design }) = judged else {
             // A flood is safe, so the relaxed check only drops the excess, as a real network would.
-            if self.referee.is_flooding() && matches!(event, Event::Message { .. }) {
-                if let Some(answer) = &mut exchange.answer {
-                    answer.send.clear();
-                }
+            if self.referee.is_flooding()
+                && matches!(event, Event::Message { .. })
+                && let Some(answer) = &mut exchange.answer
+            {
+                answer.send.clear();
             }
             return exchange;
         };

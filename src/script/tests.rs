@@ -824,7 +824,7 @@ fn completion_candidates_parse() {
     ] {
         let candidates = completions(before);
         assert!(!candidates.is_empty(), "{before}");
-        for word in candidates.iter() {
+        for word in &candidates {
             drop(parsed(&format!("{before}{word}{after}")));
         }
     }

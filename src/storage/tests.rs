@@ -299,7 +299,7 @@ impl<D: DiskHarness> Run<D> {
         self.terms = vec![term];
         self.arrived.retain(|(_, id)| self.storage.has_chunk(id));
         self.durable = ChunkWrite(0);
-        for (write, _) in self.arrived.iter_mut() {
+        for (write, _) in &mut self.arrived {
             *write = ChunkWrite(0);
         }
     }
@@ -334,8 +334,8 @@ fn simulated_disk_keeps_durable_writes() {
         }
         run.disk.apply_fault(DiskFault::Mend);
         run.end(true);
-        torn = torn + run.torn;
-        failed = failed + run.failed;
+        torn += run.torn;
+        failed += run.failed;
         snapshots += usize::from(run.storage.snapshot().is_some_and(|it| !it.chunks.is_empty()));
         // TRAPS 73, 45: any corruption is noticed.
         let faults = [DiskFault::Flip, DiskFault::Lose, DiskFault::Misdirect, DiskFault::Destroy];

@@ -52,7 +52,7 @@ fn an_interrupted_put_sends_only_what_is_missing_or_changed() {
         if part.is_some() && line.contains("/racing?part=4") {
             fs::OpenOptions::new().write(true).open(&changed).unwrap().write_all(b"!").unwrap();
         }
-        for part in part {
+        if let Some(part) = part {
             sent.send(part).unwrap();
         }
         client.write_all(&answer_of(&real, request)).unwrap();

@@ -372,7 +372,7 @@ fn a_watch_that_is_ended_goes_on_at_another_server() {
     let mut watched = false;
     let stopping = server(move |client, _| {
         if std::mem::replace(&mut watched, true) {
-            refuse(client, 500, "internal")
+            refuse(client, 500, "internal");
         } else {
             respond(client, &format!("{WATCH}\r\n{founding}"), "");
         }

@@ -232,9 +232,9 @@ fn a_token_that_may_only_write_stores_and_renames_folders() {
     let behind = http(&cluster, 1);
     let writer = server(move |client, request| {
         if request.starts_with(b"GET") {
-            refuse(client, 403, "forbidden")
+            refuse(client, 403, "forbidden");
         } else {
-            drop(client.write_all(&answer_of(&behind, request)))
+            drop(client.write_all(&answer_of(&behind, request)));
         }
     });
     for (command, code) in [

@@ -52,7 +52,7 @@ fn grow(rng: &mut ChaCha8Rng, top: &Path, folder: &str) -> Vec<String> {
         }
         // A path is of the same kind in all trees: rsync replaces a folder by a file even if that
         // is excluded.
-        if depth < 3 && (number + depth) % 3 == 0 {
+        if depth < 3 && (number + depth).is_multiple_of(3) {
             paths.push(format!("{folder}{name}/"));
             paths.extend(grow(rng, top, &format!("{folder}{name}/")));
         } else {

@@ -161,9 +161,9 @@ fn a_restore_ends_if_the_cluster_takes_no_file() {
     let behind = http(&place.cluster, 1);
     let read_only = server(move |client, request| {
         if request.starts_with(b"GET") {
-            drop(client.write_all(&answer_of(&behind, request)))
+            drop(client.write_all(&answer_of(&behind, request)));
         } else {
-            refuse(client, 403, "forbidden")
+            refuse(client, 403, "forbidden");
         }
     });
     let ran = jangada(&place, &read_only, "restore saved -o json");

@@ -105,7 +105,7 @@ fn only_what_is_surely_gone_is_deleted() {
     let broken = server(move |client, request| {
         let request = String::from_utf8_lossy(request).replace("limit=500", "limit=1");
         if request.contains("after=d%2F") {
-            refuse(client, 500, "internal")
+            refuse(client, 500, "internal");
         } else {
             std::io::Write::write_all(client, &answer_of(&real, request.as_bytes())).unwrap();
         }

@@ -186,9 +186,9 @@ fn check_reads_the_certificates() {
             run(&["init", "--id", "1", "--data", &data, "--voters", "1", "--cluster", &of_it]);
         assert_eq!(code, 0);
         if of == cluster {
-            assert_eq!(check(&["--tls", &certs]).0, 0)
+            assert_eq!(check(&["--tls", &certs]).0, 0);
         } else {
-            refused(&["--tls", &certs], &format!("is not for server1.{of}.jangada"))
+            refused(&["--tls", &certs], &format!("is not for server1.{of}.jangada"));
         }
     }
     let _ = fs::remove_dir_all(&data);

@@ -117,7 +117,7 @@ fn operators_have_their_commands() {
     let files = web.ask(&json!({ "op": "files", "server": 2 }));
     assert!(files["error"].to_string().contains("the state machine `bank`"), "{files}");
 
-    for node in nodes.iter() {
+    for node in &nodes {
         node.stop_blocking().unwrap();
     }
     let [one, two, three, trace] =

@@ -130,7 +130,7 @@ fn token_roles_limit_what_is_allowed() {
             let reads = who == "watcher" && ["reader", "boss"].contains(&token);
             let may = token == who || reads || (token == "boss" && who == "reader");
             if may {
-                drop(answer.good())
+                drop(answer.good());
             } else {
                 assert_eq!(answer.problem(), "forbidden", "{token} {method} {target}");
                 assert!(answer.json()["detail"].as_str().unwrap().contains(token));

@@ -228,14 +228,14 @@ fn eventsource_and_httpx_sse_miss_nothing() {
     let wait_for = |text| followers.each_ref().map(|follower| follower.wait_for(text));
     // While they are stopped, they cannot come back before the change.
     let while_away = |cluster: &mut Cluster, signal, name: &str| {
-        for follower in followers.iter() {
+        for follower in &followers {
             send_signal(follower.0.id(), "STOP");
         }
         cluster.signal(1, signal);
         cluster.wait(1);
         cluster.serve(1, &[]);
         ask(cluster, 1, "PUT", &format!("/v1/files/{name}"), &[], b"x").good();
-        for follower in followers.iter() {
+        for follower in &followers {
             send_signal(follower.0.id(), "CONT");
         }
     };

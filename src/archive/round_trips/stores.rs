@@ -310,7 +310,7 @@ impl Trial {
             Err(error) => assert_is_named(&error.to_string()),
             Ok(verdict) if fault.name().is_some() && !verdict.faults.is_empty() => {
                 assert!(verdict.has_only_store_errors(), "{case}: {verdict:?}");
-                for fault in verdict.faults.iter() {
+                for fault in &verdict.faults {
                     assert_is_named(fault);
                 }
             }

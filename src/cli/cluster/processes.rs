@@ -139,7 +139,7 @@ pub(super) fn up(dir: &Path, shape: Shape, program: &Path, next_steps: &str) -> 
             while is_claimed() {
                 // This collects the exit status of servers that have ended, which would otherwise
                 // stay as zombies.
-                for process in all.iter_mut() {
+                for process in &mut all {
                     _ = process.own_pid();
                 }
                 sleep(IDLE_INTERVAL).await;

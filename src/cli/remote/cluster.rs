@@ -230,7 +230,7 @@ impl ClientCommand for Status {
                 print_error(&format!("jangada: warning: {warning}"));
             }
             let troubles = troubles(&answers, current, &silent);
-            for trouble in troubles.iter() {
+            for trouble in &troubles {
                 screen.say(trouble);
             }
             return if troubles.is_empty() {

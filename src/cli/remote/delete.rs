@@ -74,13 +74,13 @@ impl Rm {
         // deleted after the folder's contents.
         let (locks, files): (Vec<_>, Vec<_>) =
             found.values().rev().partition(|it| it.ttl_ms.is_some());
-        for lock in locks.iter() {
+        for lock in &locks {
             report.skip(lock.file.name.as_bytes(), &Reason::TimeToLive);
         }
         delete_listed(client, &files, "", &report).await;
         let deleted = report.finish();
         if !screen.is_json() {
-            for note in notes.iter() {
+            for note in &notes {
                 screen.say(note);
             }
         }
@@ -172,7 +172,7 @@ async fn in_one_step(client: &Client, names: &[String]) -> Option<Vec<Result<u64
         Ok(done) => done,
     };
     let outcome = |(name, deleted): (&String, &bool)| {
-        if deleted {
+        if *deleted {
             Ok(done.index)
         } else {
             Err(absent(format!("no file is named `{}`", name.escape_debug())))

@@ -106,7 +106,7 @@ impl Console {
 
 #[track_caller]
 fn assert_has(text: &str, parts: &[&str]) {
-    for part in parts.iter() {
+    for part in parts {
         assert!(text.contains(part), "`{part}` is not in:\n{text}");
     }
 }

@@ -108,9 +108,9 @@ mod tests {
             for method in ["GET", "HEAD", "PUT", "POST", "DELETE"] {
                 let found = parse(method, &format!("/v1/files/a/{action}"));
                 if takes.contains(&method) {
-                    assert!(found.is_ok(), "{method} {action}")
+                    assert!(found.is_ok(), "{method} {action}");
                 } else {
-                    assert_eq!(found, Err(Code::MethodNotAllowed), "{method} {action}")
+                    assert_eq!(found, Err(Code::MethodNotAllowed), "{method} {action}");
                 }
             }
         }

@@ -53,7 +53,7 @@ mod tests {
     fn values_whose_checksums_collide_stay_apart() {
         let mut originals = Originals::default();
         let mut values = ["one", "other", "one"].map(Rc::new);
-        for value in values.iter_mut() {
+        for value in &mut values {
             originals.share(value, 7, PartialEq::eq);
         }
         assert!(Rc::ptr_eq(&values[0], &values[2]));

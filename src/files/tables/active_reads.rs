@@ -171,9 +171,9 @@ mod tests {
             snapshot(&mut harness, &chunk_store, 1);
             let rest = read(&harness, 90_000);
             if begins {
-                assert_eq!(rest.unwrap(), &plain()[90_000..90_010])
+                assert_eq!(rest.unwrap(), &plain()[90_000..90_010]);
             } else {
-                assert_eq!(rest, Err(Refusal::Gone { uuid: uuid(1) }))
+                assert_eq!(rest, Err(Refusal::Gone { uuid: uuid(1) }));
             }
         }
     }

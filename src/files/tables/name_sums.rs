@@ -214,7 +214,7 @@ mod tests {
                 .inspect(|_| visits.update(|it| it + 1))
         };
         let mut sums = NameSums::default();
-        for file in files.iter() {
+        for file in &files {
             sums.add(file);
         }
         sums.balance(files_from);

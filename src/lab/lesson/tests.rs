@@ -181,7 +181,7 @@ fn what_was_called_solved_passes_whatever_follows() {
     ] {
         let mut student = Student::at(name);
         student.solves();
-        for line in afterwards.iter() {
+        for line in afterwards {
             _ = student.types(line).unwrap();
         }
         assert!(student.types("check").unwrap().contains("Solved. The goal does not hold at"));

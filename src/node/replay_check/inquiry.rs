@@ -263,7 +263,7 @@ mod tests {
         let mut inquiry = Inquiry::default();
         let empty = StateReport { marks: Vec::new(), ..report(0, false) };
         inquiry.begin(empty.clone(), false);
-        for id in S[2..].iter() {
+        for id in &S[2..] {
             inquiry.on_answer(*id, Answer::StateReport(empty.clone().into()));
         }
         assert!(!is_complete(&mut inquiry, 2));

@@ -19,7 +19,7 @@ fn copy_folder(from: &Path, to: &Path) {
     fs::create_dir(to).unwrap();
     for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
         if entry.path().is_dir() {
-            copy_folder(&entry.path(), &to.join(entry.file_name()))
+            copy_folder(&entry.path(), &to.join(entry.file_name()));
         } else {
             _ = fs::copy(entry.path(), to.join(entry.file_name())).unwrap();
         }
@@ -35,7 +35,7 @@ fn a_command_that_returns_an_error_on_every_node_can_be_skipped() {
     assert_eq!(patient(leader).propose(Edit::Fail), Err(Error::Unknown));
     let why = failure(leader);
     assert_has(&why, &["no such column", "the command \"Fail\"", "If every node stops"]);
-    for node in nodes.iter() {
+    for node in &nodes {
         _ = node.stop_blocking();
     }
     for id in 1..=3 {
@@ -169,7 +169,7 @@ fn a_snapshot_that_a_new_binary_cannot_import_needs_only_a_rollback() {
 fn a_version_is_raised_only_when_a_deploy_is_complete() {
     let mut trio = Trio::new();
     let old = [1, 2, 3].map(|id| trio.start::<Tables<0>>(id));
-    for node in old.iter() {
+    for node in &old {
         catch_up(node, &old[0]);
     }
     let [one, two, three] = old.map(|old| trio.replace::<_, Tables<0, 2>>(&old));
@@ -189,7 +189,7 @@ fn an_import_succeeds_once_every_member_runs_and_has_the_version_of_the_backup()
     assert_serves(&newer, &[]);
     wait(newer.export(&backup)).unwrap();
     let old = [1, 2, 3].map(|id| trio.start::<Tables<0>>(id));
-    for node in old.iter() {
+    for node in &old {
         catch_up(node, &old[0]);
     }
     let why = wait(old[0].import(&backup)).unwrap_err().to_string();
@@ -307,13 +307,13 @@ fn new_binaries_stop_waiting_for_a_lost_voter() {
     let mut trio = Trio::new();
     let old = [1, 2, 3].map(|id| trio.start::<Jobs<1000>>(id));
     assert_eq!(patient(&old[0]).propose(5), Ok(true));
-    for node in old.iter() {
+    for node in &old {
         catch_up(node, &old[0]);
     }
     // The others log a command that the first one has not applied.
     old[0].stop_blocking().unwrap();
     assert_eq!(patient(&old[1]).propose(6), Ok(true));
-    for node in old[1..].iter() {
+    for node in &old[1..] {
         node.stop_blocking().unwrap();
     }
     fs::remove_dir_all(trio.0.path("2/applied")).unwrap();
@@ -330,7 +330,7 @@ fn a_node_whose_replay_differs_copies_the_state_from_a_snapshot() {
     let mut trio = Trio::new();
     let old = [1, 2, 3].map(|id| trio.start::<Jobs<1000>>(id));
     assert_eq!(patient(&old[0]).propose(99), Ok(true));
-    for node in old.iter() {
+    for node in &old {
         catch_up(node, &old[0]);
     }
     old[2].stop_blocking().unwrap();
@@ -339,7 +339,7 @@ fn a_node_whose_replay_differs_copies_the_state_from_a_snapshot() {
         &failure(&trio.start::<Jobs<5>>(3)),
         &["run `jangada snapshot`", "empty data directory"],
     );
-    for node in old[..2].iter() {
+    for node in &old[..2] {
         _ = wait(node.snapshot()).unwrap();
     }
     fs::remove_dir_all(trio.0.path("3")).unwrap();

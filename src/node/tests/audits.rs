@@ -49,7 +49,7 @@ fn trio_with(edit: Edit) -> (Trio, [Node<Tables<0>>; 3]) {
     let mut trio = Trio::new();
     let nodes = [1, 2, 3].map(|id| trio.start(id));
     patient(&nodes[0]).propose(edit).unwrap();
-    for node in nodes.iter() {
+    for node in &nodes {
         _ = wait(node.snapshot()).unwrap();
     }
     (trio, nodes)
@@ -72,7 +72,7 @@ fn a_node_whose_snapshot_has_the_corrupted_row_copies_the_state_of_the_others() 
     assert_has(&failure(&nodes[2]), &["differ from those of S1, S2", "Restart"]);
     let again = failure(&trio.start::<Tables<0>>(3));
     assert_has(&again, &["If it fails again, run `jangada snapshot`", "empty data directory"]);
-    for node in nodes[..2].iter() {
+    for node in &nodes[..2] {
         _ = wait(node.snapshot()).unwrap();
     }
     fs::remove_dir_all(trio.0.path("3")).unwrap();

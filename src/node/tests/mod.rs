@@ -156,7 +156,7 @@ fn a_client_of_addresses_outlives_the_leader_and_the_data_all_nodes() {
     assert_eq!(wait(leader.wait_for_leader()), Err(NodeError::Stopped));
     assert_eq!(wait(leader.remove_member(1)), Err(NodeError::Stopped));
 
-    for node in nodes.iter() {
+    for node in &nodes {
         node.stop_blocking().unwrap();
     }
     assert_eq!(client(&site.start([1, 2, 3])[0]).query(()), Ok(7));
@@ -261,7 +261,7 @@ fn lost_disks_found_no_second_cluster() {
     let site = Site::new();
     let nodes = site.start([1, 2, 3]);
     assert_eq!(client(&nodes[0]).propose(5), Ok(5));
-    for node in nodes.iter() {
+    for node in &nodes {
         node.stop_blocking().unwrap();
     }
     for lost in ["1", "2"] {
@@ -283,7 +283,7 @@ fn a_sole_founder_that_has_lost_its_disk_hears_that_the_cluster_has_grown() {
     let one = founder.clone().start_blocking().unwrap();
     assert_eq!(client(&one).propose(5), Ok(5));
     let others = [2, 3].map(|id| site.join::<Bank>(id, &[&one]));
-    for node in others.iter() {
+    for node in &others {
         wait(one.add_member(node.id(), node.address())).unwrap();
     }
     one.stop_blocking().unwrap();
@@ -302,7 +302,7 @@ fn a_node_without_a_majority_answers_only_stale_queries() {
     assert_eq!((client(&one).propose(5), client(&one).query(())), (Ok(5), Ok(5)));
     wait(one.transfer_leadership(1)).unwrap();
     assert_eq!(client(&one).query(()), Ok(5));
-    for node in [&two, &three].iter() {
+    for node in [&two, &three] {
         node.stop_blocking().unwrap();
     }
     assert!(client(&one).with_timeout(Duration::from_millis(200)).query(()).is_err());

@@ -76,7 +76,7 @@ fn a_command_that_panics_is_named_and_can_be_left_out_on_all_nodes() {
 
     // Both remember it without the file.
     fs::remove_file(file).unwrap();
-    for node in [&new, &node].iter() {
+    for node in [&new, &node] {
         node.stop_blocking().unwrap();
     }
     let node = site.alone::<Shares>().start_blocking().unwrap();

@@ -92,7 +92,7 @@ fn cluster() -> (Trio, [Node<Counters>; 3], BlockingClient<Counters>) {
     let remote = connect(trio.0.name(), nodes.iter().map(|it| (it.id(), it.address())));
     let remote = remote.blocking().unwrap().with_timeout(TIMEOUT);
     remote.propose(()).unwrap();
-    for node in nodes.iter() {
+    for node in &nodes {
         assert_eq!(patient(node).query(Ask::Count), Ok(1));
     }
     (trio, nodes, remote)

@@ -33,11 +33,11 @@ fn followers_stop_if_a_migration_gives_each_node_another_state() {
     let mut trio = Trio::new();
     let old = [1, 2, 3].map(|id| trio.start::<Drawn<1>>(id));
     patient(&old[0]).propose(()).unwrap();
-    for node in old.iter() {
+    for node in &old {
         node.stop_blocking().unwrap();
     }
     let new = [1, 2, 3].map(|id| trio.start::<Drawn<2>>(id));
-    for node in new.iter() {
+    for node in &new {
         catch_up(node, &new[0]);
     }
     let failed = wait(async {
@@ -162,15 +162,15 @@ fn the_same_program_without_a_majority_answers_stale_queries_from_its_snapshot()
     let mut trio = Trio::new();
     let nodes = [1, 2, 3].map(|id| trio.start::<Jobs<1000>>(id));
     assert_eq!(patient(&nodes[0]).propose(1), Ok(true));
-    for other in nodes.iter() {
+    for other in &nodes {
         catch_up(&nodes[0], other);
     }
     wait(nodes[0].snapshot()).unwrap();
     assert_eq!(patient(&nodes[0]).propose(2), Ok(true));
-    for other in nodes.iter() {
+    for other in &nodes {
         catch_up(&nodes[0], other);
     }
-    for node in nodes.iter() {
+    for node in &nodes {
         node.stop_blocking().unwrap();
     }
     let alone = trio.start::<Jobs<1000>>(1);

@@ -227,7 +227,7 @@ fn a_database_file_is_migrated_by_its_import_and_a_refused_one_changes_nothing()
 
     let mut trio = Trio::new();
     let nodes = [1, 2, 3].map(|id| trio.start::<Sqlite<Three>>(id));
-    for node in nodes.iter() {
+    for node in &nodes {
         until(|| unready(node).is_none());
     }
     assert_has(

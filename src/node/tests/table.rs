@@ -154,7 +154,7 @@ pub(super) fn assert_serves<const FEE: u64, const V: u32>(
 pub(super) fn site_with(rows: &[u64]) -> Site {
     let site = Site::new();
     let node = sole::<Tables<0>>(&site);
-    for row in rows.iter() {
+    for row in rows {
         upgrades::patient(&node).propose(Edit::Add(*row)).unwrap();
     }
     node.stop_blocking().unwrap();

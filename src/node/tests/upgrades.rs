@@ -195,23 +195,23 @@ fn a_majority_waits_for_the_only_node_that_knows_what_was_acknowledged() {
     let old = [1, 2, 3].map(|id| trio.start::<Jobs<1000>>(id));
     assert_eq!(patient(&old[0]).propose(1), Ok(true));
     assert_eq!(patient(&old[0]).query(()), Ok(1));
-    for node in old.iter() {
-        for other in old.iter() {
+    for node in &old {
+        for other in &old {
             catch_up(node, other);
         }
     }
     let before = [2, 3].map(|id| (id, fs::read(journal(&trio.0, id)).unwrap()));
     assert_eq!(patient(&old[0]).propose(99), Ok(true));
-    for node in old.iter() {
-        for other in old.iter() {
+    for node in &old {
+        for other in &old {
             catch_up(node, other);
         }
     }
-    for node in old.iter() {
+    for node in &old {
         node.stop_blocking().unwrap();
     }
     // As if all were killed when only S1 had applied the command.
-    for (id, bytes) in before.iter() {
+    for (id, bytes) in &before {
         fs::write(journal(&trio.0, *id), bytes).unwrap();
     }
 
@@ -267,7 +267,7 @@ fn a_leader_acknowledges_nothing_that_a_majority_of_new_programs_would_undo() {
     one.stop_blocking().unwrap();
     let again = [2, 3].map(|id| trio.start::<Jobs<5>>(id));
     until(|| unready(&again[0]).expect("it is ready").contains("waits to hear from S1"));
-    for node in again.iter() {
+    for node in &again {
         node.stop_blocking().unwrap();
     }
     let back = [1, 2, 3].map(|id| trio.start::<Jobs<1000>>(id));
@@ -564,8 +564,8 @@ impl Machine for Second {
                 self.names.push('x');
             }
             SecondCommand::Add(number) => {
-                self.sum = self.sum + number.min(5);
-                *self.count = *self.count + 1;
+                self.sum += number.min(5);
+                *self.count += 1;
             }
             SecondCommand::Reset => self.sum = 0,
         }

@@ -380,7 +380,7 @@ mod tests {
     fn replicating(matched: u64, sent: &[u64]) -> Progress {
         let mut progress = Progress::new(ServerId(2), Index(matched));
         progress.on_matched(Index(matched));
-        for last in sent.iter() {
+        for last in sent {
             progress.on_sent(message(*last));
         }
         progress

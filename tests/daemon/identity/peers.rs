@@ -111,9 +111,9 @@ fn an_unnamed_bank_joins_an_old_one_but_no_old_file_store() {
         new.peers.set_address(S1, old.address());
         until("it leads", || old.handle.cluster_view().leader);
         if is_bank {
-            old.deposit()
+            old.deposit();
         } else {
-            old.write("notes.txt")
+            old.write("notes.txt");
         }
         let last = old.seen().raft.last_log.index;
         let add = ChangeRequest { change: Change::AddLearner(S2), expected: None };

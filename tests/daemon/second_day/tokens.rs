@@ -142,7 +142,7 @@ fn a_server_that_has_missed_a_revocation_neither_writes_nor_reads_for_the_token(
     for id in 1..=2 {
         site.start(id, id, "");
     }
-    for command in commands.iter() {
+    for command in &commands {
         drop(command.wait_for("has been revoked"));
     }
 

@@ -246,10 +246,10 @@ impl ClientCommand for Verify {
         let verdict = verdict?;
 
         // Report each problem on its own line.
-        for fault in verdict.faults.iter() {
+        for fault in &verdict.faults {
             print_error(&format!("jangada: {fault}"));
         }
-        for warning in verdict.warnings.iter() {
+        for warning in &verdict.warnings {
             screen.say(format_args!("jangada: warning: {warning}"));
         }
         for name in &verdict.damaged_files {

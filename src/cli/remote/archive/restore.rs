@@ -196,10 +196,12 @@ impl Restore {
             failed.iter().map(|(name, error)| json!({ "name": name, "error": error.to_string() }));
         let errors = Vec::from_iter(errors);
         if self.rules.dry_run {
-            dry_run(screen, &written, present, Vec::new(), json!({ "failed": errors }))?
+            dry_run(screen, &written, present, &[], json!({ "failed": errors }))?;
         } else {
-            screen
-                .show(&json!({ "stored": stored, "present": present, "failed": errors }), message)?
+            screen.show(
+                &json!({ "stored": stored, "present": present, "failed": errors }),
+                message,
+            )?;
         }
 
         // Exit with the failures' code if they all have the same one.
@@ -230,7 +232,7 @@ impl Restore {
         }
         if self.to.is_some() && self.rules.dry_run {
             let written = [(&*path.to_string_lossy(), path.exists())];
-            return dry_run(screen, &written, 0, Vec::new(), json!({}));
+            return dry_run(screen, &written, 0, &[], json!({}));
         }
 
         std::fs::create_dir_all(&dir).map_err(failed)?;

@@ -27,7 +27,7 @@ pub(super) fn verification(
 ) -> Result<(), Failure> {
     let Verification { backup, damaged, doubt, .. } = found;
     print_failures(damaged);
-    for doubt in doubt.iter() {
+    for doubt in doubt {
         warn(format!("{what}: {doubt}"));
     }
     if let Some(why) = backup.staleness() {
@@ -77,7 +77,7 @@ pub(super) fn require_complete(backup: &Backup) -> Result<(), Failure> {
 /// Reports what a restore has done to keys, tokens and limits, and returns the failure with which
 /// to end.
 pub(super) fn credentials(done: &RestoredCredentials) -> Result<(), Failure> {
-    for effect in done.effects.iter() {
+    for effect in &done.effects {
         print_error(effect);
     }
     for FailedFile { name, error, .. } in &done.refused {
@@ -119,7 +119,7 @@ pub(super) fn plan(screen: &Screen, plan: &RestorePlan<'_>) -> Result<(), Failur
     written.sort_unstable();
     let buckets = Vec::from_iter(plan.changed_buckets().map(|(name, _)| name));
 
-    for doubt in doubts.iter() {
+    for doubt in doubts {
         warn(doubt);
     }
     print_failures(failed);
@@ -139,7 +139,7 @@ pub(super) fn plan(screen: &Screen, plan: &RestorePlan<'_>) -> Result<(), Failur
         "credentials": plan.credential_effects(), "rules": plan.effects, "doubts": doubts,
         "obstacles": plan.obstacles,
     });
-    dry_run(screen, &written, *present, lines, more)?;
+    dry_run(screen, &written, *present, &lines, more)?;
 
     plan.require_no_obstacle()?;
     outcome(&plan.report)?;
@@ -154,7 +154,7 @@ pub(in crate::cli) fn dry_run(
     screen: &Screen,
     written: &[(&str, bool)],
     present: usize,
-    lines: Vec<String>,
+    lines: &[String],
     mut more: Value,
 ) -> Result<(), Failure> {
     let names =
@@ -180,14 +180,14 @@ pub(in crate::cli) fn dry_run(
 
 pub(super) fn restore(screen: &Screen, report: &RestoreReport) -> Result<(), Failure> {
     let RestoreReport { stored, present, failed, not_tried, skipped_markers, .. } = report;
-    for doubt in report.doubts.iter() {
+    for doubt in &report.doubts {
         warn(doubt);
     }
 
     // Warn of what the restored files lack, grouped by what is missing, and say why.
     let mut lacking = BTreeMap::<_, Vec<_>>::new();
     for loss in &report.losses {
-        for what in loss.lacks.iter() {
+        for what in &loss.lacks {
             lacking.entry(*what).or_default().push(&loss.name);
         }
     }

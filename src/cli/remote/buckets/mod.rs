@@ -133,7 +133,7 @@ impl Set {
                 )?);
             }
         };
-        for line in describe(&bucket).iter() {
+        for line in &describe(&bucket) {
             screen.say(line);
         }
 

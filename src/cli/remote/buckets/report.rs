@@ -212,9 +212,9 @@ pub(super) fn public(settings: &BucketSettings) -> String {
         Vec::from_iter(settings.public_read.iter().map(|prefix| selection("files", prefix)));
     all.extend(settings.public_acls.then(|| "files with the ACL public-read".to_owned()));
     if settings.lets_everybody_list("") {
-        all.push(selection("names", ""))
+        all.push(selection("names", ""));
     } else {
-        all.extend(settings.public_list.iter().map(|prefix| selection("names", prefix)))
+        all.extend(settings.public_list.iter().map(|prefix| selection("names", prefix)));
     }
     if all.is_empty() { "nothing".to_owned() } else { all.join(", ") }
 }

@@ -152,11 +152,11 @@ async fn a_snapshot_does_not_wait_long_for_a_server_that_hangs() {
 async fn status_and_snapshot_ask_all_servers_at_the_same_time() {
     let client = client(&[Busy(SHORT); 3], LONG);
     let began = Instant::now();
-    for (_, result) in client.statuses().await.iter() {
+    for (_, result) in &client.statuses().await {
         assert_arrived(result);
     }
     assert_eq!(began.elapsed(), SHORT);
-    for (_, result) in client.snapshots().await.iter() {
+    for (_, result) in &client.snapshots().await {
         assert_arrived(result);
     }
     assert_eq!(began.elapsed(), 2 * SHORT);

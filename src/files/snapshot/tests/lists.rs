@@ -118,8 +118,8 @@ fn replacing_a_small_file_costs_little_however_many_there_are() {
         harness.delete(&name).unwrap();
         harness.create(1 + number, &name, b"new").unwrap();
         let cost = disk.take_snapshot(&mut harness.store);
-        sum.handed_out = sum.handed_out + cost.handed_out;
-        sum.written = sum.written + cost.written;
+        sum.handed_out += cost.handed_out;
+        sum.written += cost.written;
     }
     assert!(sum.handed_out / 20 < first.handed_out / 5, "{sum:?} after {first:?}");
     // Each has the last block, the session and the lists above them, too.

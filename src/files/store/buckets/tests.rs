@@ -133,7 +133,7 @@ fn everybody_sees_only_what_the_settings_name() {
     let mut harness =
         with(BucketSettings { public_read, public_list, ..BucketSettings::default() });
     let names = ["b/read/a", "b/reader", "b/list/a", "b/acl", "bb/read/a"];
-    for name in names.iter() {
+    for name in &names {
         harness.write(name, 1);
     }
     harness.run_timed(Command::SetAcl { file: "b/acl".to_owned(), is_public: true }, b"").unwrap();
@@ -205,7 +205,7 @@ fn a_sweep_reaches_every_file_and_upload_but_spares_locks_and_records() {
         harness.write(&format!("b/{number}"), 0);
         harness.begin("b/upload");
     }
-    for name in ["b/", "b-2/a"].iter() {
+    for name in ["b/", "b-2/a"] {
         harness.write(name, 0);
     }
     harness.run_timed(acquire(1 << 100, "b/lock"), b"").unwrap();
@@ -253,7 +253,7 @@ fn folders_are_measured_in_pages_and_follow_every_change() {
     for number in 0..3000 {
         harness.write(&format!("b/in/{}/{number}", 100 + number % 150), 2);
     }
-    for name in ["b/in/", "b/in/loose", "b/other"].iter() {
+    for name in ["b/in/", "b/in/loose", "b/other"] {
         harness.write(name, 0);
     }
     harness.append("b/in/100/0", b"123").unwrap();

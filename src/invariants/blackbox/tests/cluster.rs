@@ -111,9 +111,9 @@ impl TestCluster {
         let log = std::mem::take(&mut server.log);
         let vote = server.vote;
         if with_all {
-            self.begin(id, log, vote)
+            self.begin(id, log, vote);
         } else {
-            self.begin(id, Vec::new(), (Term(0), None))
+            self.begin(id, Vec::new(), (Term(0), None));
         }
     }
 

@@ -361,7 +361,7 @@ fn assert_readable(golden: &[u8], links_watched: bool) {
     assert_eq!(kinds(|it| matches!(it, Record::End)), 1);
     // The records that are encoded by hand are equal to those of postcard.
     let mut again = Vec::new();
-    for record in records.iter() {
+    for record in &records {
         encode::record(&mut again, record);
     }
     assert!(records_of(golden) == again, "the same bytes again");

@@ -161,7 +161,7 @@ impl World {
         };
         match passed {
             Ok(message) => {
-                for message in message {
+                if let Some(message) = message {
                     self.step(at, from, message);
                 }
             }

@@ -361,9 +361,9 @@ fn trap_34_server_with_lost_disk_does_not_vote() {
         assert_eq!(cluster.applied(S1), ["x"]);
         cluster.crash(S1);
         if reinitialized {
-            cluster.bootstrap_again(S3, &Configuration::new([S1, S2, S3]))
+            cluster.bootstrap_again(S3, &Configuration::new([S1, S2, S3]));
         } else {
-            cluster.join(S3)
+            cluster.join(S3);
         }
         cluster.heal();
         cluster.campaign(S2);

@@ -368,8 +368,8 @@ fn trap_74_killed_processes_keep_durable_writes() {
         }
         run.disk.apply_fault(DiskFault::Mend);
         run.end(true);
-        torn = torn + run.torn;
-        failed = failed + run.failed;
+        torn += run.torn;
+        failed += run.failed;
         reused += run.disk.model.0.borrow().reused;
     }
     assert!(torn > 10 && failed > 60 && reused > 10, "{torn} {failed} {reused}");

@@ -478,7 +478,7 @@ fn trap_73_damaged_header_is_reported_in_its_own_segment() {
         // The checksum, the salt, a sector.
         for harmed in [0..2, 36..38, 0..512] {
             let mut bytes = sound.clone();
-            for byte in bytes[harmed.clone()].iter_mut() {
+            for byte in &mut bytes[harmed.clone()] {
                 *byte ^= 0x5a;
             }
             fs::write(&place, bytes).unwrap();

@@ -50,7 +50,7 @@ pub(super) fn extend(log: &mut Log, count: u64) {
 }
 
 pub(super) fn save(log: &mut Log, index: u64, texts: &[&str]) {
-    for text in texts.iter() {
+    for text in texts {
         put(log, text);
     }
     log.flush(ms(0));
@@ -233,7 +233,7 @@ fn trap_60_interrupted_snapshot_transfer_resumes() {
     assert_eq!(put(&mut log, "arrived"), ChunkWrite(0), "nothing to wait for");
     let many: Vec<String> = (0..40).map(|number| format!("{number:060}")).collect();
     let texts: Vec<&str> = many.iter().map(String::as_str).collect();
-    for text in texts.iter() {
+    for text in &texts {
         put(&mut log, text);
         log.flush(ms(0));
     }
@@ -517,7 +517,7 @@ fn large_snapshot_record_does_not_exceed_backlog() {
     extend(&mut log, 20);
     let texts: Vec<_> = (0..200).map(|number| format!("chunk {number}")).collect();
     let texts: Vec<_> = texts.iter().map(String::as_str).collect();
-    for text in texts.iter() {
+    for text in &texts {
         put(&mut log, text);
         log.flush(ms(0));
     }

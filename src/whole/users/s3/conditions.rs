@@ -39,7 +39,7 @@ impl Conditions {
         to: &mut Request,
     ) -> Self {
         let mut generate = |chance, by_etag, by_time| {
-            let version = rng.chance(chance).then(|| Version::generate(rng, now))?;
+            let version = rng.chance(chance).then(|| Version::random(rng, now))?;
             let (name, value) = match &version {
                 Version::Any => (by_etag, "*".to_owned()),
                 Version::Etag(etag) if rng.chance(0.2) => (by_etag, format!("\"0\", {etag}")),

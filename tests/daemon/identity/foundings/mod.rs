@@ -22,7 +22,7 @@ const TWICE: &str = "the cluster was bootstrapped twice";
 /// Stops these servers, and makes them founders with empty disks.
 fn found_again(cluster: &mut Cluster, ids: &[u64], voters: &str) {
     init_again(cluster, ids, voters);
-    for id in ids.iter() {
+    for id in ids {
         cluster.serve(*id, &[]);
     }
     cluster.leader();
@@ -144,7 +144,7 @@ fn a_sole_founder_that_begins_again_is_kept_apart_and_so_is_who_joins() {
     cluster.post_until_accepted("they are added", 1, "/v1/cluster/members", &voters);
     until("the change is over", || (cluster.status(1)?["changing"] == false).then_some(()));
     put(&cluster, 1, "old");
-    for id in [2, 3].iter() {
+    for id in &[2, 3] {
         until("it has it", || names(&cluster, *id).pop().map(drop));
     }
     for id in 1..=3 {
@@ -152,7 +152,7 @@ fn a_sole_founder_that_begins_again_is_kept_apart_and_so_is_who_joins() {
     }
     found_again(&mut cluster, &[1], "1");
     put(&cluster, 1, "new");
-    for id in [2, 3].iter() {
+    for id in &[2, 3] {
         cluster.serve(*id, &[]);
     }
     await_refusal(&cluster, 1);
