@@ -387,6 +387,8 @@ fn a_released_client_restores_the_missing_data_but_makes_no_empty_backup() {
 
     // The release can read the archive only while the cluster stays at its feature level.
     drop(it.host.spawn(&it.serve.replacen("jangada", &released.to_string(), 1), "]}"));
+    // The release generates a random secret, which the manual tells the operator to save.
+    it.host.run("cp data/s3-secret saved");
     let key = it.unmount_after_use();
     let _empty = it.start();
     it.host.expect_missing_data();
