@@ -1,6 +1,6 @@
 //! A [`Process`] is one running server: its data directory, its actors, its connections and its
-//! HTTP server. This module starts these parts in order, runs their background tasks, and stops
-//! them.
+//! HTTP server. `start.rs` starts these parts in order. This module runs their background tasks,
+//! and stops them.
 
 mod addresses;
 pub(crate) mod archive;
@@ -14,6 +14,7 @@ mod reload;
 mod replica;
 mod setup_report;
 mod sole_member;
+mod start;
 #[cfg(test)]
 mod tests;
 
@@ -21,49 +22,31 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use addresses::to_listen_at;
-use archive::Archiving;
 use clocks::ClockFile;
-use credentials::Credentials;
 use jangada_client::internal::api::{Incident, IncidentKind};
-use jangada_engine::internal::prelude::*;
-use jangada_engine::{Recorder, Replica};
+use jangada_engine::Replica;
+use jangada_net::BoxFuture;
 use jangada_net::internal::prelude::*;
-use jangada_net::{BoxFuture, Peers};
 use jangada_raft::ServerId;
 use jangada_storage::DataDir;
-use jangada_storage::internal::prelude::*;
-use listeners::{advertised_http, listen_error, listen_for_http, peers_config, start_http};
-use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
-use reload::{Reloader, WatchedFiles};
-use replica::{cover_log, open_directory, start_server, watch_failures};
+use reload::Reloader;
+use replica::cover_log;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use crate::admin::jobs::{self, Job, run_jobs};
-use crate::admin::why::initial_members;
-use crate::admin::{AdminService, Links};
-use crate::bootstrap;
-use crate::bootstrap::{PreVoteGate, level};
-use crate::config::standalone::{STANDALONE_SECRET, Standalone};
+use crate::admin::AdminService;
+use crate::admin::jobs::{Job, run_jobs};
 use crate::config::{Config, ConfigError, Settings};
 use crate::environment::Environment;
 use crate::error::{ServerError, unexpected_end};
-use crate::hosted::{Hosted, Services};
+use crate::hosted::Services;
 use crate::http::admin::Admin;
 use crate::http::server::HttpAddresses;
 use crate::members::address_book::AddressBook;
-use crate::members::peer_state::{self, PeerState};
-use crate::members::relay::{self, Relay};
 use crate::members::removed::RemovedServers;
 use crate::members::{replicas, stale_peers};
-use crate::monitoring::audit::AuditLog;
 use crate::monitoring::health::{HealthMonitor, STARTUP_INTERVAL};
-use crate::monitoring::incidents::Incidents;
 use crate::monitoring::logging;
-use crate::monitoring::metrics::{ArchiveCollector, StateCollector};
-use crate::monitoring::open_incidents::OpenIncidents;
 use crate::monitoring::output::QueuedOutput;
 
 /// A running server, with everything that belongs to it.
@@ -105,314 +88,6 @@ pub(crate) const DISK_RESERVE: Duration = Duration::from_millis(1000);
 const FAST_START: Duration = Duration::from_secs(2);
 
 impl Process {
-    /// Starts the server, its connections and the HTTP API. `observe` gets the server's event
-    /// recorder before the first event.
-    pub(crate) async fn start(
-        environment: Environment,
-        mut config: Config,
-        machine: Hosted,
-        observe: &dyn Fn(&Recorder),
-    ) -> Result<(Self, Receivers), ServerError> {
-        let settings = config.settings.clone();
-        let files = &*environment.files;
-        let network = &*environment.network;
-        let began = Instant::now();
-        let seed = environment.new_uuid().as_u64_pair().0;
-        let own_machine = machine.own_name();
-        let machine_admin = machine.admin.clone();
-
-        if let Some(name) = own_machine.filter(|_| config.s3.is_some()) {
-            let why = format!(
-                "`s3` serves files, but the custom state machine `{name}` has none: remove the \
-                 setting"
-            );
-            return Err(ConfigError(why).into());
-        }
-
-        // A sole initial member that has lost its data directory must not bootstrap a second
-        // cluster. If a server with entries contacts it, it joins instead.
-        if let Some(name) = own_machine
-            && sole_member::hears_from_cluster(&environment, &config, name).await?
-        {
-            config.founders.clear();
-        }
-
-        // Create the data directory if it is missing, and open it.
-        let mut archiving = Archiving::load(&environment, &config, &machine)?;
-        let standalone = config.standalone.clone();
-        let listen = async || {
-            to_listen_at(network, &settings.listen).await?;
-            let api = to_listen_at(network, &settings.http).await?;
-            let s3 = match &config.s3 {
-                Some(s3) => to_listen_at(network, &s3.address).await?,
-                None => Vec::new(),
-            };
-            listen_for_http(network, &config, HttpAddresses { api, s3 })
-        };
-        let mut listeners = None;
-        if standalone.is_none() {
-            bootstrap::create_if_missing(files, &config)?;
-        } else if let Some(cluster) = Standalone::cluster_to_create(&environment, &settings)? {
-            // A mistake in the settings must leave no directory behind.
-            config.load_credentials(&environment, &machine, Some(cluster))?;
-            listeners = Some(listen().await?);
-            Standalone::create(&environment, &settings, cluster)?;
-        }
-        let directory = open_directory(files, &settings, machine.name(), seed)?;
-        let mut has_new_secret = false;
-        if let Some(standalone) = &standalone {
-            let derived_secret = archiving.as_ref().map(|it| it.derive_secret(STANDALONE_SECRET));
-            has_new_secret =
-                standalone.prepare(&environment, &config, &directory, derived_secret)?;
-        }
-
-        // Load the credentials, the services and the audit log.
-        let cluster = directory.identity().cluster;
-        let watched = WatchedFiles::of(&environment, &config);
-        let credentials = Credentials::load(files, &config, cluster)?;
-        let tokens = credentials.tokens.clone();
-        let s3_tls = credentials.s3.clone();
-        let services =
-            (machine.load_services)(&environment, &config, directory.path(), tokens, s3_tls)?;
-        let audit_log = config
-            .audit_log
-            .as_ref()
-            .map(|path| AuditLog::open(&environment, path, directory.path()))
-            .transpose()?;
-
-        // Check the archive. If it refuses the start, a new S3 secret may come from a wrong key,
-        // and must not be kept.
-        let name = machine.name();
-        if let Some(archiving) = &mut archiving {
-            let checked =
-                archiving.check_once(&environment, &config, &credentials, &directory, name).await;
-            if checked.is_err() && has_new_secret {
-                Standalone::discard_secret(&environment, &directory);
-            }
-            checked?;
-        }
-
-        // Open the HTTP ports, and let the services use the archive before the replica starts.
-        let (acceptor, http) = match listeners {
-            Some(open) => open,
-            None => listen().await?,
-        };
-        let own_founding = bootstrap::of_directory(&environment, &directory)?;
-        if let Some(archiving) = &archiving {
-            let identity = archive::identity(cluster, own_founding.clone());
-            let is_log_empty = bootstrap::is_empty(&directory);
-            services.before_start(archiving.archive.clone(), identity, is_log_empty).await?;
-        }
-
-        // Start the replica, which has no connections yet.
-        let mut registry = Registry::with_prefix("jangada");
-        let server =
-            start_server(&environment, &settings, &directory, machine, seed, &mut registry)?;
-        if let Some(archiving) = archiving.as_mut().filter(|_| own_machine.is_none()) {
-            archiving.offer_repairs(&server.handle());
-        }
-
-        // Subscribe to its events before the next `await` lets the actors run.
-        observe(server.events());
-        let levels = level::track(&server, &directory, own_machine.is_none());
-        let clocks = own_machine
-            .is_none()
-            .then(|| ClockFile::open(&environment, directory.path(), &server, &mut registry));
-        let incidents = Incidents::watch(server.events());
-        let open_incidents = OpenIncidents::open(&environment, directory.path());
-        open_incidents.watch(server.events());
-        if !directory.corrected_bytes().is_empty() {
-            incidents.note_repair();
-            open_incidents.record(Incident::new(IncidentKind::DiskLosesData, settings.id.0));
-        }
-        let removed = RemovedServers::open(environment.clone(), directory.path(), server.events());
-        let failed = watch_failures(server.events(), &directory);
-        let handle = server.handle();
-        directory.on_progress(move || handle.wake());
-        let initial = server.handle().observe().await;
-        if let Some(seen) = &initial {
-            removed.start_with(seen.raft.configured_at, seen.raft.configuration.members());
-        }
-
-        // Configure the connections to the other servers.
-        let own_http = advertised_http(&settings, &credentials, http.api[0]);
-        let mut of_peers =
-            peers_config(network, &settings, &directory, &credentials, own_machine.is_none());
-        of_peers.advertise.http = Some(own_http.clone());
-        of_peers.seed = seed;
-        of_peers.listen.take_if(|_| standalone.as_ref().is_some_and(|it| !it.has_native_port));
-
-        // Build the chain of filters for incoming messages and calls. Each filter wraps the
-        // previous one, so a delivery passes the member gate first, and the pre-vote gate last.
-        let later = bootstrap::later_replicas(&config, &directory);
-        let timing = settings.timing;
-        let inbound = PreVoteGate::guard(server.handle(), &directory, &later, timing);
-        let inbound = native_clients::guard(
-            own_machine.is_none(),
-            credentials.tokens.clone(),
-            levels.clone(),
-            services.clone(),
-            inbound,
-        );
-        let (inbound, orders) = relay::intercept(own_machine.is_some(), inbound);
-        let own_state = clocks.clone().map(|clocks| {
-            let has_archive = archiving.is_some();
-            let services = services.clone();
-            move || PeerState {
-                clocks: clocks.encode(),
-                has_its_data: has_archive && services.admits_native_clients(),
-            }
-        });
-        let inbound = peer_state::intercept(own_state, inbound);
-        let health = HealthMonitor::default();
-        let gate = non_members::MemberGate {
-            server: server.handle(),
-            health: health.clone(),
-            removed: removed.clone(),
-            timing,
-            is_open: settings.tls.is_none() || config.replicas_file.is_some(),
-            is_node: own_machine.is_some(),
-        };
-        let inbound = gate.guard(inbound);
-
-        // Open the native port, and connect to the other servers.
-        let peers =
-            Peers::start_with(Some(name), of_peers, levels, own_founding.clone(), inbound).await;
-        if peers.is_err() {
-            // The state machine's thread must be done with the data directory before it is
-            // unlocked.
-            server.end(DISK_RESERVE).await;
-        }
-        let peers = peers?;
-
-        // Remember the addresses of the other servers. A node saves even the configured ones,
-        // because its program may name fewer at the next start.
-        let configured =
-            settings.peers.0.keys().copied().filter(|_| own_machine.is_none()).collect();
-        let book =
-            AddressBook::open(environment.clone(), directory.path(), peers.clone(), configured);
-        actix_rt::spawn(book.clone().keep_saving());
-
-        // Start the tasks that need connections, and let the replica use the network.
-        let relay = own_machine.map(|_| {
-            let relay = Relay { handle: server.handle(), peers: peers.clone(), book: book.clone() };
-            actix_rt::spawn(relay.clone().serve(orders));
-            relay
-        });
-        if !later.is_empty() {
-            let handle = server.handle();
-            let peers = peers.clone();
-            actix_rt::spawn(bootstrap::ask_whether_empty(later, handle, peers, timing));
-        }
-        server.connect(Arc::new(peers.clone()));
-        if standalone.is_some() {
-            // There is no leader to wait for.
-            server.campaign();
-        }
-        let own_peer = peers.local_address().map(|address| address.to_string());
-        let own_peer = settings.advertise.clone().or(own_peer).unwrap_or_default();
-        let links = Links { peers, http: own_http, peer: own_peer };
-
-        // Watch the certificates and tokens for changes.
-        let warnings = Gauge::default();
-        let help = "The number of warnings about certificates, tokens and addresses. The server's \
-                    log has the details";
-        registry.register("setup_warnings", help, warnings.clone());
-        let own = (settings.clone(), links.http.clone());
-        let reloader = Reloader::start(
-            &environment,
-            watched,
-            credentials.clone(),
-            services.clone(),
-            own,
-            links.peers.clone(),
-            warnings,
-        )?;
-
-        // Register the remaining metrics, and assemble the administrative service.
-        services.register_metrics(&mut registry);
-        let archive = archiving.as_ref().map(|it| it.progress.clone());
-        if let Some(progress) = archive.clone() {
-            registry.register_collector(Box::new(ArchiveCollector(progress, environment.clone())));
-        }
-        let mut shared_settings = services.shared_settings();
-        shared_settings
-            .push(("archive", archiving.as_ref().map_or("off", |it| &it.shared).to_owned()));
-        registry.register_collector(Box::new(StateCollector {
-            health: health.clone(),
-            peers: links.peers.clone(),
-            valid_until: {
-                let credentials = credentials.clone();
-                Box::new(move || credentials.valid_until())
-            },
-        }));
-        let (job_sender, jobs) = mpsc::channel(jobs::MAX_WAITING);
-        let (stopping, stops) = watch::channel(false);
-        let admin = Arc::new(AdminService {
-            cluster,
-            handle: server.handle(),
-            machine: own_machine,
-            machine_admin,
-            relay,
-            registry,
-            audit_log,
-            archive,
-            archive_reader: archiving.as_ref().map(|it| it.archive.clone()),
-            services: services.clone(),
-            examine_setup: setup_report::examiner(
-                environment.clone(),
-                &settings,
-                credentials.clone(),
-                shared_settings,
-                reloader.warnings.clone(),
-                clocks.clone(),
-            ),
-            links,
-            health: health.clone(),
-            incidents,
-            open_incidents,
-            began,
-            chaos: settings.chaos,
-            is_standalone: standalone.is_some(),
-            jobs: job_sender,
-            initial_members: initial.map(|seen| initial_members(&seen.raft)),
-            stopping: stops,
-        });
-
-        // Start the archiver and the HTTP server, which both need that service.
-        let archiver =
-            archiving.map(|it| it.start(&environment, &admin, own_founding)).transpose()?;
-        let stop_http = start_http(
-            &environment,
-            &settings,
-            (acceptor, http.clone()),
-            &credentials,
-            admin.clone(),
-            services.clone(),
-        );
-        let stop_http = stop_http.map_err(|error| listen_error(&settings.http, error))?;
-
-        standalone.inspect(|it| it.record_settings(&environment, &directory));
-        let process = Self {
-            settings,
-            directory,
-            server,
-            admin,
-            http,
-            stop_http,
-            environment,
-            services,
-            config,
-            book,
-            removed,
-            clocks,
-            reloader,
-            health,
-            stopping,
-        };
-        Ok((process, Receivers { failed, jobs, archiver }))
-    }
-
     /// Announces that the server serves, with a line of JSON on standard output. A standalone
     /// server depends on no other, so it first waits until it is ready, which takes its background
     /// tasks.

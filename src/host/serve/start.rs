@@ -1,0 +1,520 @@
+//! Starts a [`Process`] in four stages, each of which needs the result of the one before:
+//!
+//! 1. [`Setup`] opens the data directory and the HTTP ports, and loads the credentials.
+//! 2. [`Actors`] are the replica and whatever watches its events.
+//! 3. [`Connections`] link the replica with the other servers.
+//! 4. The administrative service, the archiver and the HTTP server complete the process.
+
+use std::sync::Arc;
+
+use jangada_client::internal::api::{Incident, IncidentKind};
+use jangada_engine::internal::prelude::*;
+use jangada_engine::{Recorder, Replica, TraceEvent};
+use jangada_net::internal::prelude::*;
+use jangada_net::internal::{Founding, Levels};
+use jangada_net::{Delivery, Peers};
+use jangada_raft::{MachineName, ServerId};
+use jangada_storage::DataDir;
+use jangada_storage::internal::prelude::*;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
+
+use super::addresses::to_listen_at;
+use super::archive::{self, Archiving};
+use super::clocks::ClockFile;
+use super::credentials::Credentials;
+use super::listeners::{advertised_http, listen_error, listen_for_http, peers_config, start_http};
+use super::non_members::MemberGate;
+use super::reload::{Reloader, WatchedFiles};
+use super::replica::{open_directory, start_server, watch_failures};
+use super::{DISK_RESERVE, Process, Receivers, native_clients, setup_report, sole_member};
+use crate::admin::why::initial_members;
+use crate::admin::{AdminService, Links, jobs};
+use crate::bootstrap::{self, PreVoteGate, level};
+use crate::config::standalone::{STANDALONE_SECRET, Standalone};
+use crate::config::{Config, ConfigError};
+use crate::environment::Environment;
+use crate::environment::network::{Acceptor, Network};
+use crate::error::ServerError;
+use crate::hosted::{Hosted, Services};
+use crate::http::admin::MachineAdmin;
+use crate::http::server::HttpAddresses;
+use crate::members::address_book::AddressBook;
+use crate::members::peer_state::{self, PeerState};
+use crate::members::relay::{self, Relay, RelayedCall};
+use crate::members::removed::RemovedServers;
+use crate::monitoring::audit::AuditLog;
+use crate::monitoring::health::HealthMonitor;
+use crate::monitoring::incidents::Incidents;
+use crate::monitoring::metrics::{ArchiveCollector, StateCollector};
+use crate::monitoring::open_incidents::OpenIncidents;
+
+/// What a server needs before its actors start.
+struct Setup {
+    environment: Environment,
+    config: Config,
+    began: Instant,
+    seed: u64,
+    machine: MachineName,
+    /// The same name, unless the machine is the file store.
+    own_machine: Option<MachineName>,
+    machine_admin: Option<Arc<dyn MachineAdmin>>,
+    archiving: Option<Archiving>,
+    watched: WatchedFiles,
+    credentials: Credentials,
+    services: Arc<dyn Services>,
+    audit_log: Option<AuditLog>,
+    acceptor: Box<dyn Acceptor>,
+    http: HttpAddresses,
+    bootstrap: Arc<Founding>,
+    /// This field is dropped last, so that the directory stays locked while others use its files.
+    directory: DataDir,
+}
+
+/// The running replica, and what follows its events.
+struct Actors {
+    levels: Arc<Levels>,
+    clocks: Option<ClockFile>,
+    incidents: Incidents,
+    open_incidents: OpenIncidents,
+    removed: RemovedServers,
+    health: HealthMonitor,
+    failed: oneshot::Receiver<ServerError>,
+    initial_members: Option<TraceEvent>,
+    server: Replica,
+    registry: Registry,
+}
+
+/// The connections to the other servers.
+struct Connections {
+    links: Links,
+    book: AddressBook,
+    relay: Option<Relay>,
+}
+
+impl Process {
+    /// Starts the server, its connections and the HTTP API. `observe` gets the server's event
+    /// recorder before the first event.
+    pub(crate) async fn start(
+        environment: Environment,
+        config: Config,
+        machine: Hosted,
+        observe: &dyn Fn(&Recorder),
+    ) -> Result<(Self, Receivers), ServerError> {
+        let mut setup = Setup::prepare(environment, config, &machine).await?;
+        let actors = Actors::start(&mut setup, machine, observe).await?;
+        let connections = Connections::open(&setup, &actors).await?;
+        serve(setup, actors, connections)
+    }
+}
+
+impl Setup {
+    /// Opens the data directory, which it creates if it is missing, and checks the settings.
+    async fn prepare(
+        environment: Environment,
+        mut config: Config,
+        machine: &Hosted,
+    ) -> Result<Self, ServerError> {
+        let files = &*environment.files;
+        let network = &*environment.network;
+        let began = Instant::now();
+        let seed = environment.new_uuid().as_u64_pair().0;
+        let name = machine.name();
+        let own_machine = machine.own_name();
+
+        if own_machine.is_some() && config.s3.is_some() {
+            let why = format!(
+                "`s3` serves files, but the custom state machine `{name}` has none: remove the \
+                 setting"
+            );
+            return Err(ConfigError(why).into());
+        }
+
+        // A sole initial member that has lost its data directory must not bootstrap a second
+        // cluster. If a server with entries contacts it, it joins instead.
+        if own_machine.is_some()
+            && sole_member::hears_from_cluster(&environment, &config, name).await?
+        {
+            config.founders.clear();
+        }
+
+        // Create the data directory if it is missing, and open it.
+        let settings = &config.settings;
+        let mut archiving = Archiving::load(&environment, &config, machine)?;
+        let mut listeners = None;
+        if config.standalone.is_none() {
+            bootstrap::create_if_missing(files, &config)?;
+        } else if let Some(cluster) = Standalone::cluster_to_create(&environment, settings)? {
+            // A mistake in the settings must leave no directory behind.
+            config.load_credentials(&environment, machine, Some(cluster))?;
+            listeners = Some(open_http_ports(network, &config).await?);
+            Standalone::create(&environment, settings, cluster)?;
+        }
+        let directory = open_directory(files, settings, name, seed)?;
+        let mut has_new_secret = false;
+        if let Some(standalone) = &config.standalone {
+            let derived_secret = archiving.as_ref().map(|it| it.derive_secret(STANDALONE_SECRET));
+            has_new_secret =
+                standalone.prepare(&environment, &config, &directory, derived_secret)?;
+        }
+
+        // Load the credentials, the services and the audit log.
+        let cluster = directory.identity().cluster;
+        let watched = WatchedFiles::of(&environment, &config);
+        let credentials = Credentials::load(files, &config, cluster)?;
+        let tokens = credentials.tokens.clone();
+        let s3_tls = credentials.s3.clone();
+        let services =
+            (machine.load_services)(&environment, &config, directory.path(), tokens, s3_tls)?;
+        let audit_log = match &config.audit_log {
+            Some(path) => Some(AuditLog::open(&environment, path, directory.path())?),
+            None => None,
+        };
+
+        // Check the archive. If it refuses the start, a new S3 secret may come from a wrong key,
+        // and must not be kept.
+        if let Some(archiving) = &mut archiving {
+            let checked =
+                archiving.check_once(&environment, &config, &credentials, &directory, name).await;
+            if checked.is_err() && has_new_secret {
+                Standalone::discard_secret(&environment, &directory);
+            }
+            checked?;
+        }
+
+        // Open the HTTP ports, and let the services use the archive before the replica starts.
+        let (acceptor, http) = match listeners {
+            Some(open) => open,
+            None => open_http_ports(network, &config).await?,
+        };
+        let bootstrap = bootstrap::of_directory(&environment, &directory)?;
+        if let Some(archiving) = &archiving {
+            let identity = archive::identity(cluster, bootstrap.clone());
+            let is_log_empty = bootstrap::is_empty(&directory);
+            services.before_start(archiving.archive.clone(), identity, is_log_empty).await?;
+        }
+
+        Ok(Self {
+            environment,
+            config,
+            began,
+            seed,
+            machine: name,
+            own_machine,
+            machine_admin: machine.admin.clone(),
+            archiving,
+            watched,
+            credentials,
+            services,
+            audit_log,
+            acceptor,
+            http,
+            bootstrap,
+            directory,
+        })
+    }
+
+    /// Whether the state machine is the file store.
+    fn has_files(&self) -> bool {
+        self.own_machine.is_none()
+    }
+}
+
+/// Listens on the ports of the HTTP API and of S3.
+async fn open_http_ports(
+    network: &dyn Network,
+    config: &Config,
+) -> Result<(Box<dyn Acceptor>, HttpAddresses), ServerError> {
+    // The native port is opened later, but a mistake in its address should show now.
+    to_listen_at(network, &config.settings.listen).await?;
+
+    let api = to_listen_at(network, &config.settings.http).await?;
+    let s3 = match &config.s3 {
+        Some(s3) => to_listen_at(network, &s3.address).await?,
+        None => Vec::new(),
+    };
+    listen_for_http(network, config, HttpAddresses { api, s3 })
+}
+
+impl Actors {
+    /// Starts the replica, which has no connections yet.
+    async fn start(
+        setup: &mut Setup,
+        machine: Hosted,
+        observe: &dyn Fn(&Recorder),
+    ) -> Result<Self, ServerError> {
+        let has_files = setup.has_files();
+        let environment = &setup.environment;
+        let directory = &setup.directory;
+        let settings = &setup.config.settings;
+
+        let mut registry = Registry::with_prefix("jangada");
+        let server =
+            start_server(environment, settings, directory, machine, setup.seed, &mut registry)?;
+        if has_files && let Some(archiving) = &mut setup.archiving {
+            archiving.offer_repairs(&server.handle());
+        }
+
+        // Subscribe to its events before the next `await` lets the actors run.
+        observe(server.events());
+        let levels = level::track(&server, directory, has_files);
+        let clocks = has_files
+            .then(|| ClockFile::open(environment, directory.path(), &server, &mut registry));
+        let incidents = Incidents::watch(server.events());
+        let open_incidents = OpenIncidents::open(environment, directory.path());
+        open_incidents.watch(server.events());
+        if !directory.corrected_bytes().is_empty() {
+            incidents.note_repair();
+            open_incidents.record(Incident::new(IncidentKind::DiskLosesData, settings.id.0));
+        }
+        let removed = RemovedServers::open(environment.clone(), directory.path(), server.events());
+        let failed = watch_failures(server.events(), directory);
+        let handle = server.handle();
+        directory.on_progress(move || handle.wake());
+
+        // Later removals are found by comparison with the members that the server starts with.
+        let initial = server.handle().observe().await;
+        if let Some(seen) = &initial {
+            removed.start_with(seen.raft.configured_at, seen.raft.configuration.members());
+        }
+
+        Ok(Self {
+            levels,
+            clocks,
+            incidents,
+            open_incidents,
+            removed,
+            health: HealthMonitor::default(),
+            failed,
+            initial_members: initial.map(|seen| initial_members(&seen.raft)),
+            server,
+            registry,
+        })
+    }
+}
+
+impl Connections {
+    /// Opens the native port, and connects the replica to the other servers.
+    async fn open(setup: &Setup, actors: &Actors) -> Result<Self, ServerError> {
+        let Setup { environment, config, credentials, directory, .. } = setup;
+        let settings = &config.settings;
+        let server = &actors.server;
+
+        let own_http = advertised_http(settings, credentials, setup.http.api[0]);
+        let network = &*environment.network;
+        let mut of_peers =
+            peers_config(network, settings, directory, credentials, setup.has_files());
+        of_peers.advertise.http = Some(own_http.clone());
+        of_peers.seed = setup.seed;
+        if config.standalone.as_ref().is_some_and(|it| !it.has_native_port) {
+            of_peers.listen = None;
+        }
+
+        // If the port cannot be opened, the state machine's thread must be done with the data
+        // directory before that is unlocked.
+        let later = bootstrap::later_replicas(config, directory);
+        let (inbound, orders) = inbound_filters(setup, actors, &later);
+        let levels = actors.levels.clone();
+        let bootstrap = setup.bootstrap.clone();
+        let peers =
+            Peers::start_with(Some(setup.machine), of_peers, levels, bootstrap, inbound).await;
+        if peers.is_err() {
+            server.end(DISK_RESERVE).await;
+        }
+        let peers = peers?;
+
+        // Remember the addresses of the other servers. A node saves even the configured ones,
+        // because its program may name fewer at the next start.
+        let configured = settings.peers.0.keys().copied().filter(|_| setup.has_files()).collect();
+        let book =
+            AddressBook::open(environment.clone(), directory.path(), peers.clone(), configured);
+        actix_rt::spawn(book.clone().keep_saving());
+
+        // Start the tasks that need connections, and let the replica use the network.
+        let relay = (!setup.has_files()).then(|| Relay {
+            handle: server.handle(),
+            peers: peers.clone(),
+            book: book.clone(),
+        });
+        if let Some(relay) = &relay {
+            actix_rt::spawn(relay.clone().serve(orders));
+        }
+        if !later.is_empty() {
+            let handle = server.handle();
+            let peers = peers.clone();
+            actix_rt::spawn(bootstrap::ask_whether_empty(later, handle, peers, settings.timing));
+        }
+        server.connect(Arc::new(peers.clone()));
+        if config.standalone.is_some() {
+            // There is no leader to wait for.
+            server.campaign();
+        }
+
+        let own_peer = peers.local_address().map(|address| address.to_string());
+        let own_peer = settings.advertise.clone().or(own_peer).unwrap_or_default();
+        let links = Links { peers, http: own_http, peer: own_peer };
+        Ok(Self { links, book, relay })
+    }
+}
+
+/// Builds the chain of filters for incoming messages and calls, and returns it with the calls that
+/// it diverts to the relay. Each filter wraps the previous one, so a delivery passes the member gate
+/// first, and the pre-vote gate last.
+fn inbound_filters(
+    setup: &Setup,
+    actors: &Actors,
+    later: &[ServerId],
+) -> (impl Fn(Delivery) + Send + Sync + use<>, mpsc::Receiver<RelayedCall>) {
+    let Setup { config, services, .. } = setup;
+    let timing = config.settings.timing;
+
+    let inbound = PreVoteGate::guard(actors.server.handle(), &setup.directory, later, timing);
+    let inbound = native_clients::guard(
+        setup.has_files(),
+        setup.credentials.tokens.clone(),
+        actors.levels.clone(),
+        services.clone(),
+        inbound,
+    );
+    let (inbound, orders) = relay::intercept(!setup.has_files(), inbound);
+
+    let own_state = actors.clocks.clone().map(|clocks| {
+        let has_archive = setup.archiving.is_some();
+        let services = services.clone();
+        move || PeerState {
+            clocks: clocks.encode(),
+            has_its_data: has_archive && services.admits_native_clients(),
+        }
+    });
+    let inbound = peer_state::intercept(own_state, inbound);
+
+    let gate = MemberGate {
+        server: actors.server.handle(),
+        health: actors.health.clone(),
+        removed: actors.removed.clone(),
+        timing,
+        is_open: config.settings.tls.is_none() || config.replicas_file.is_some(),
+        is_node: !setup.has_files(),
+    };
+    (gate.guard(inbound), orders)
+}
+
+/// Starts the parts that face the operator and the HTTP clients, and assembles the process.
+fn serve(
+    setup: Setup,
+    actors: Actors,
+    connections: Connections,
+) -> Result<(Process, Receivers), ServerError> {
+    let Setup { environment, config, credentials, services, archiving, directory, .. } = setup;
+    let Actors { server, mut registry, clocks, health, .. } = actors;
+    let Connections { links, book, relay } = connections;
+    let settings = config.settings.clone();
+
+    // Watch the certificates and tokens for changes.
+    let warnings = Gauge::default();
+    let help = "The number of warnings about certificates, tokens and addresses. The server's log \
+                has the details";
+    registry.register("setup_warnings", help, warnings.clone());
+    let reloader = Reloader::start(
+        &environment,
+        setup.watched,
+        credentials.clone(),
+        services.clone(),
+        (settings.clone(), links.http.clone()),
+        links.peers.clone(),
+        warnings,
+    )?;
+
+    // Register the remaining metrics.
+    services.register_metrics(&mut registry);
+    let archive = archiving.as_ref().map(|it| it.progress.clone());
+    if let Some(progress) = archive.clone() {
+        registry.register_collector(Box::new(ArchiveCollector(progress, environment.clone())));
+    }
+    let certificates = credentials.clone();
+    registry.register_collector(Box::new(StateCollector {
+        health: health.clone(),
+        peers: links.peers.clone(),
+        valid_until: Box::new(move || certificates.valid_until()),
+    }));
+
+    // A checkup has the settings that must be the same on all servers.
+    let mut shared_settings = services.shared_settings();
+    let shared_archive = archiving.as_ref().map_or("off", |it| &it.shared);
+    shared_settings.push(("archive", shared_archive.to_owned()));
+    let examine_setup = setup_report::examiner(
+        environment.clone(),
+        &settings,
+        credentials.clone(),
+        shared_settings,
+        reloader.warnings.clone(),
+        clocks.clone(),
+    );
+
+    let (job_sender, jobs) = mpsc::channel(jobs::MAX_WAITING);
+    let (stopping, stops) = watch::channel(false);
+    let admin = Arc::new(AdminService {
+        cluster: directory.identity().cluster,
+        handle: server.handle(),
+        machine: setup.own_machine,
+        machine_admin: setup.machine_admin,
+        relay,
+        registry,
+        audit_log: setup.audit_log,
+        archive,
+        archive_reader: archiving.as_ref().map(|it| it.archive.clone()),
+        services: services.clone(),
+        examine_setup,
+        links,
+        health: health.clone(),
+        incidents: actors.incidents,
+        open_incidents: actors.open_incidents,
+        began: setup.began,
+        chaos: settings.chaos,
+        is_standalone: config.standalone.is_some(),
+        jobs: job_sender,
+        initial_members: actors.initial_members,
+        stopping: stops,
+    });
+
+    // Start the archiver and the HTTP server, which both need that service.
+    let archiver = match archiving {
+        Some(archiving) => Some(archiving.start(&environment, &admin, setup.bootstrap)?),
+        None => None,
+    };
+    let stop_http = start_http(
+        &environment,
+        &settings,
+        (setup.acceptor, setup.http.clone()),
+        &credentials,
+        admin.clone(),
+        services.clone(),
+    );
+    let stop_http = stop_http.map_err(|error| listen_error(&settings.http, error))?;
+
+    // Only settings that have worked are remembered for the next start.
+    if let Some(standalone) = &config.standalone {
+        standalone.record_settings(&environment, &directory);
+    }
+
+    let process = Process {
+        settings,
+        directory,
+        server,
+        admin,
+        http: setup.http,
+        stop_http,
+        environment,
+        services,
+        config,
+        book,
+        removed: actors.removed,
+        clocks,
+        reloader,
+        health,
+        stopping,
+    };
+    Ok((process, Receivers { failed: actors.failed, jobs, archiver }))
+}
