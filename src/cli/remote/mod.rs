@@ -23,6 +23,7 @@ mod ready;
 mod recursive;
 mod report;
 mod screen;
+mod status;
 mod sync;
 mod tag;
 pub(super) mod tokens;
@@ -90,7 +91,7 @@ pub(crate) enum Remote {
     /// Keep an ephemeral file while this command runs, for service discovery.
     Announce(WithOptions<lock::Announce>),
     /// Show the state of the servers; fails if a member is down or its disk is full.
-    Status(WithOptions<cluster::Status>),
+    Status(WithOptions<status::Status>),
     /// Diagnose current and upcoming problems, and suggest fixes; fails if it finds any.
     Doctor(WithOptions<doctor::Doctor>),
     /// Check that servers are ready, at their HTTP or S3 port; needs no token.

@@ -1,0 +1,394 @@
+//! `jangada status` shows the servers of a running cluster, and their problems.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use clap::Args;
+use jangada::actors::Consistency;
+use jangada::client::{Client, Error, Member};
+use jangada::files::{ByteSize, FeatureLevel, escape_control};
+use jangada_client::internal::api::{ArchiveStatus, Checkup, ClusterLevel, DATA_MISSING};
+use jangada_client::internal::prelude::*;
+use serde_json::{Value, json};
+
+use super::failure::{Failure, UNAVAILABLE, code_of};
+use super::{ClientCommand, Screen, buckets, print_error, print_result};
+
+/// After this time, a server that was restarted is connected to the others again: an attempt takes
+/// up to 3 s.
+const SETTLING_SECONDS: u64 = 10;
+
+#[derive(Args)]
+pub(crate) struct Status {}
+
+/// What the servers report besides their status.
+struct Details {
+    /// The warning of a server that has started without its data.
+    missing_data: Option<String>,
+    has_archive: bool,
+    /// The status of the archive, and the time of the leader that has reported it.
+    archive: Option<(ArchiveStatus, i64)>,
+    /// The free space of each server.
+    free_bytes: BTreeMap<u64, u64>,
+    /// What is public in each bucket.
+    public: Result<BTreeMap<String, String>, Error>,
+}
+
+/// The output of the command, which is built one endpoint at a time.
+#[derive(Default)]
+struct Overview {
+    rows: Vec<Vec<String>>,
+    /// The same as JSON.
+    entries: Vec<Value>,
+    /// Whether some server runs a custom state machine.
+    has_machines: bool,
+    /// The members that were asked and did not respond.
+    silent: BTreeSet<u64>,
+    /// The exit code for the first endpoint that has failed.
+    failed: Option<u8>,
+}
+
+impl ClientCommand for Status {
+    /// Shows the status of every server that answers, and lists those that should but do not.
+    async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
+        let (all, levels, checkups) =
+            tokio::join!(client.statuses(), client.levels(), client.checkups());
+        let answers: Vec<_> = all.iter().filter_map(|(_, status)| status.as_ref().ok()).collect();
+        let levels: Vec<_> = levels.into_iter().map(|(_, level)| level.ok()).collect();
+        let checkups: Vec<_> = checkups.into_iter().filter_map(|(_, it)| it.ok()).collect();
+        let is_led = answers.iter().any(|it| it.leader.is_some());
+        let details = Details::gather(client, &checkups, &levels, is_led).await;
+        let current = current_members(&answers);
+
+        // A default endpoint may have no server, or belong to another program.
+        let is_worth_reporting = |address: &str, error: &Error| {
+            let mut members = answers.iter().flat_map(|it| &it.members);
+            let refuses_token = matches!(error.code(), "unauthorized" | "forbidden");
+            !screen.uses_default_endpoints()
+                || members.any(|member| is_at(member, address))
+                || refuses_token && answers.is_empty()
+        };
+        let mut overview = Overview::default();
+        for ((endpoint, status), level) in all.iter().zip(levels) {
+            let address = endpoint.to_string();
+            match status {
+                Ok(status) => overview.add_server(address, status, level, current, &details),
+                Err(error) if is_worth_reporting(&address, error) => {
+                    screen.say(format!("{address}: {error}"));
+                    overview.add_failure(address, error, current);
+                }
+                Err(_) => {}
+            }
+        }
+
+        // Members that were added later may be missing from the endpoints. Only a request
+        // would show whether they speak HTTPS, so their addresses have no scheme.
+        for member in current.iter().filter(|it| answers.iter().all(|status| status.id != it.id)) {
+            let was_asked = all.iter().any(|(endpoint, _)| is_at(member, &endpoint.to_string()));
+            if !was_asked && let Some(address) = member.http.clone() {
+                let row = row_without_status(format!("S{}", member.id), "not asked", address);
+                overview.rows.push(row);
+            }
+        }
+        overview.print(screen, &details)?;
+
+        if answers.is_empty() {
+            if screen.uses_default_endpoints() && overview.failed.is_none() {
+                screen.say(
+                    "jangada: no server responds at http://127.0.0.1:3001 to 3005, the default \
+                     endpoints: start a cluster with `jangada cluster up`, or set --endpoints or \
+                     JANGADA_ENDPOINTS",
+                );
+            }
+            return Err(Failure::AlreadyReported(overview.failed.unwrap_or(UNAVAILABLE)));
+        }
+
+        // The cluster's problems decide the exit code. Missing data is only a warning, because a
+        // script that restores the data first waits for `status` to succeed.
+        if let Some(warning) = &details.missing_data {
+            print_error(&format!("jangada: warning: {warning}"));
+        }
+        let troubles = troubles(&answers, current, &overview.silent);
+        for trouble in &troubles {
+            screen.say(trouble);
+        }
+        if troubles.is_empty() { Ok(()) } else { Err(Failure::AlreadyReported(UNAVAILABLE)) }
+    }
+}
+
+impl Details {
+    /// Takes the details from the checkups, and asks the cluster for the rest.
+    async fn gather(
+        client: &Client,
+        checkups: &[Checkup],
+        levels: &[Option<ClusterLevel>],
+        is_led: bool,
+    ) -> Self {
+        let mut warnings = checkups.iter().flat_map(|it| &it.warnings);
+        let missing_data = warnings.find(|it| it.starts_with(DATA_MISSING)).cloned();
+        let free_bytes =
+            checkups.iter().filter_map(|it| Some((it.status.id, it.disk.free_bytes?))).collect();
+
+        // If no endpoint reports the archive, ask the leader, which may not be among them.
+        let mut settings = checkups.iter().filter_map(|it| it.shared_settings.get("archive"));
+        let has_archive = settings.any(|it| it != "off");
+        let mut leader = None;
+        if has_archive && checkups.iter().all(|it| it.archive.is_none()) {
+            leader = client.checkup_of_leader().await.unwrap_or_default();
+        }
+        let archivers = checkups.iter().chain(&leader).filter(|it| it.archive.is_some());
+        let archiver = archivers.max_by_key(|it| it.status.term);
+        let archive = archiver.and_then(|it| Some((it.archive.clone()?, it.clock_ms)));
+
+        // Look up the public buckets. Without a leader, only a stale read can succeed.
+        let has_settings = levels
+            .iter()
+            .flatten()
+            .any(|it| it.machine.is_none() && it.level >= FeatureLevel::BUCKET_SETTINGS.get());
+        let consistency = if is_led { Consistency::Linearizable } else { Consistency::Stale };
+        let public = if has_settings && missing_data.is_none() {
+            buckets::public_buckets(client, consistency).await
+        } else {
+            Ok(BTreeMap::new())
+        };
+
+        Self { missing_data, has_archive, archive, free_bytes, public }
+    }
+}
+
+impl Overview {
+    /// Adds a server that has responded.
+    fn add_server(
+        &mut self,
+        address: String,
+        status: &jangada::client::Status,
+        level: Option<ClusterLevel>,
+        current: &[Member],
+        details: &Details,
+    ) {
+        let number = level.as_ref().map(|it| it.level);
+        let mut entry = json!({ "endpoint": address, "status": status, "level": number });
+        match &details.public {
+            Ok(public) if public.is_empty() => {}
+            Ok(public) => entry["public"] = json!(public),
+            Err(error) => entry["public_error"] = error.to_string().into(),
+        }
+
+        // Feature levels do not apply to a custom state machine, so show its name.
+        let mut runs = number.map(|number| number.to_string());
+        if let Some(name) = level.and_then(|it| it.machine) {
+            runs = Some(name.escape_debug().to_string());
+            entry["machine"] = name.into();
+            self.has_machines = true;
+        }
+
+        let free = details.free_bytes.get(&status.id).copied();
+        entry["free_bytes"] = free.into();
+        if let Some((archive, _)) = &details.archive {
+            entry["archive"] = json!(archive);
+        }
+        self.rows.push(status_row(status, current, runs, free, address));
+        self.entries.push(entry);
+    }
+
+    /// Adds an endpoint that has refused the request, or has not responded.
+    fn add_failure(&mut self, address: String, error: &Error, current: &[Member]) {
+        let id = current.iter().find(|it| is_at(it, &address)).map(|it| it.id);
+        let refuses = matches!(error, Error::Refused(_));
+        if !refuses {
+            self.silent.extend(id);
+        }
+        self.failed.get_or_insert(code_of(error));
+
+        let role = if refuses { "refuses" } else { "no answer" };
+        let server = id.map_or_else(|| "-".to_owned(), |id| format!("S{id}"));
+        self.entries.push(json!({ "endpoint": address, "error": error.to_string() }));
+        self.rows.push(row_without_status(server, role, address));
+    }
+
+    /// Prints the JSON, or the table with the details below it.
+    fn print(&self, screen: &Screen, details: &Details) -> Result<(), Failure> {
+        if screen.is_json() {
+            screen.print_json(&self.entries)?;
+            return Ok(());
+        }
+        if self.rows.is_empty() {
+            return Ok(());
+        }
+
+        let titles = ["SERVER", "ROLE", "TERM", "LEADER", "COMMITTED", "APPLIED", "SNAPSHOT"];
+        let runs = if self.has_machines { "MACHINE" } else { "LEVEL" };
+        let titles = [&titles[..], &[runs, "UP", "FREE", "ADDRESS"]].concat();
+        screen.print_table(&titles, self.rows.clone())?;
+
+        if let Some((archive, clock_ms)) = &details.archive {
+            print_result(super::archive::status_line(archive, *clock_ms).as_bytes())?;
+        } else if details.has_archive {
+            print_result(b"archive: no leader keeps it; see `jangada doctor`\n")?;
+        }
+
+        match &details.public {
+            Ok(public) => {
+                for (bucket, what) in public {
+                    let bucket = escape_control(bucket);
+                    let what = escape_control(what);
+                    print_result(format!("public in the bucket {bucket}: {what}\n").as_bytes())?;
+                }
+            }
+            Err(error) => screen.say(format!("cannot determine which buckets are public: {error}")),
+        }
+        Ok(())
+    }
+}
+
+/// Returns the members of the cluster. A server that was removed while it was down still believes
+/// that it is a member, and knows no leader. So this prefers the configuration of the latest term,
+/// with a leader, from the leader itself.
+fn current_members<'a>(answers: &[&'a jangada::client::Status]) -> &'a [Member] {
+    let latest =
+        answers.iter().max_by_key(|it| (it.term, it.leader.is_some(), it.leader == Some(it.id)));
+    latest.map_or(&[], |it| &it.members)
+}
+
+/// Whether this is the URL of the member's HTTP server.
+fn is_at(member: &Member, url: &str) -> bool {
+    member.http.as_ref().is_some_and(|http| url.ends_with(&format!("//{http}")))
+}
+
+/// The table row of a server that answers. It `runs` this machine, or files at this level.
+fn status_row(
+    status: &jangada::client::Status,
+    current: &[Member],
+    runs: Option<String>,
+    free: Option<u64>,
+    address: String,
+) -> Vec<String> {
+    let leader = status.leader.map_or_else(|| "-".to_owned(), |it| format!("S{it}"));
+    let numbers = [status.commit_index, status.last_applied, status.snapshot_index];
+    let gone = !current.is_empty() && current.iter().all(|member| member.id != status.id);
+    let role = if gone { "no member" } else { status.role.as_str() };
+    let mut row = vec![format!("S{}", status.id), role.to_owned()];
+    row.extend([status.term.to_string(), leader]);
+    row.extend(numbers.map(|number| number.to_string()));
+    row.push(runs.unwrap_or_else(|| "-".to_owned()));
+    let free = free.map_or_else(|| "-".to_owned(), |free| ByteSize(free).to_string());
+    row.extend([format!("{} s", status.uptime_seconds), free, address]);
+    row
+}
+
+/// The table row of a server that has not answered.
+fn row_without_status(server: String, role: &str, address: String) -> Vec<String> {
+    let mut row = vec![server, role.to_owned()];
+    row.extend(std::iter::repeat_n("-".to_owned(), 8));
+    row.push(address);
+    row
+}
+
+/// Lists the problems of the cluster, as far as the servers that answered know them. `silent` are
+/// the members that were asked and did not answer.
+fn troubles(
+    answers: &[&jangada::client::Status],
+    current: &[Member],
+    silent: &BTreeSet<u64>,
+) -> Vec<String> {
+    let mut troubles = Vec::new();
+
+    // Usually both servers of a pair report the same refusal: print it once.
+    let mut pairs = BTreeSet::new();
+    for status in answers {
+        for member in &status.members {
+            let one = status.id;
+            let other = member.id;
+            if let Some(why) = &member.refusal
+                && pairs.insert((one.min(other), one.max(other)))
+            {
+                troubles.push(format!("S{one} has no connection to S{other}: {why}"));
+            }
+        }
+    }
+
+    for status in answers.iter().filter(|status| status.disk_full) {
+        let id = status.id;
+        troubles.push(format!("the disk of S{id} is full: delete files, or enlarge it"));
+    }
+
+    // Find the members that are unreachable. A refused connection counts as contact, since it was
+    // reported above.
+    let reaches = |status: &jangada::client::Status, id: u64| {
+        let mut members = status.members.iter();
+        members.any(|member| member.id == id && (member.connected || member.refusal.is_some()))
+    };
+    let is_settled = |status: &&jangada::client::Status| status.uptime_seconds >= SETTLING_SECONDS;
+    for id in current.iter().map(|member| member.id) {
+        // Every server is connected to itself, which says nothing about the others.
+        let (own, others): (Vec<&_>, Vec<&_>) =
+            answers.iter().copied().partition(|status| status.id == id);
+        let is_reached = others.iter().any(|status| reaches(status, id));
+        if own.is_empty() && !is_reached {
+            troubles.push(format!("S{id} is down, or cut off from all servers that respond"));
+        } else if silent.contains(&id) {
+            // The server may have begun to hang a moment ago.
+            troubles.push(format!(
+                "S{id} does not respond to this client, although other servers reach it"
+            ));
+        } else if !is_reached && own.iter().any(is_settled) && others.iter().any(is_settled) {
+            troubles.push(format!(
+                "S{id} responds, but is cut off from all other servers that respond"
+            ));
+        }
+    }
+
+    if answers.iter().all(|it| it.leader.is_none()) {
+        troubles.push("there is no leader".to_owned());
+    }
+    troubles
+}
+
+#[cfg(test)]
+mod tests {
+    use jangada::client::Membership;
+
+    use super::*;
+
+    fn member(id: u64, connected: bool) -> Member {
+        Member {
+            id,
+            membership: Membership::Voter,
+            priority: 1,
+            http: Some("db:3001".to_owned()),
+            peer: None,
+            connected,
+            refusal: None,
+            round_trip_micros: None,
+            progress: None,
+        }
+    }
+
+    #[test]
+    fn a_member_is_not_at_an_address_that_only_ends_like_its_own() {
+        let member = member(1, true);
+        assert!(is_at(&member, "http://db:3001"));
+        assert!(!is_at(&member, "http://old-db:3001"));
+    }
+
+    /// S3 answers its clients, but has no connection to S1 and S2.
+    #[test]
+    fn a_member_that_no_other_reaches_is_reported_except_after_a_restart() {
+        let status = |id: u64, uptime_seconds| jangada::client::Status {
+            id,
+            leader: Some(1),
+            members: (1..=3).map(|other| member(other, (id == 3) == (other == 3))).collect(),
+            uptime_seconds,
+            ..Default::default()
+        };
+        let found = |[first, second, third]: [u64; 3]| {
+            let answers = [status(1, first), status(2, second), status(3, third)];
+            troubles(&answers.each_ref(), &answers[0].members, &BTreeSet::new())
+        };
+        assert_eq!(
+            found([60; 3]),
+            ["S3 responds, but is cut off from all other servers that respond"]
+        );
+        assert!(found([60, 60, 1]).is_empty());
+        assert!(found([1, 1, 60]).is_empty());
+    }
+}
