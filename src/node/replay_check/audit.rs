@@ -175,16 +175,17 @@ fn compare(
 
     // If this node's scan has failed while others have succeeded, suspect its database.
     let Some(own) = own else {
-        let error = lock(&audit.scan_error).clone().filter(|_| !others.is_empty());
-        return {
-            if let Some(error) = error {
-                warn(format!(
-                    "{error}. Other nodes can read all their records, so this database may be \
+        let error = lock(&audit.scan_error).clone();
+        if let Some(error) = error
+            && !others.is_empty()
+        {
+            warn(format!(
+                "{error}. Other nodes can read all their records, so this database may be \
                  corrupted. Stop the node, move `machine/` out of its data directory, and restart \
                  it, so that it builds another"
-                ));
-            }
-        };
+            ));
+        }
+        return;
     };
 
     // A node that is known to be wrong stops. Without a majority, a node only warns, and only if it
@@ -219,7 +220,10 @@ fn compare(
             };
             return warn(format!("{}, and no majority agrees. {advice}", differ(&ids)));
         }
-        Verdict::Agrees | Verdict::Disputed(_) => return *lock(&audit.warning) = None,
+        Verdict::Agrees | Verdict::Disputed(_) => {
+            *lock(&audit.warning) = None;
+            return;
+        }
     };
 
     // The state machine's thread finds the failure in `check_state`, and stops the node.

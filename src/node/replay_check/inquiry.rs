@@ -10,32 +10,32 @@ use jangada_raft::{Index, ServerId};
 use super::journal::Mark;
 use super::state_report::{Answer, StateReport};
 
-/// What a node that is not proven yet knows.
+/// What a node knows while it verifies its replay.
 #[derive(Default)]
 pub(super) struct Inquiry {
-    /// What its directory says; `None` until that has been read.
+    /// The report from the node's own data directory; `None` until that has been read.
     pub(super) own: Option<StateReport>,
-    /// Whether it is the same program as before, and has replayed nothing yet.
+    /// Whether the node runs the same program as before, and has replayed nothing yet.
     pub(super) is_state_as_stored: bool,
-    /// Whether it has had no leader for so long that no replay is to be expected soon.
+    /// Whether the node has had no leader for so long that the replay is unlikely to start soon.
     is_leaderless: bool,
-    /// Whether its own journal or that of another node has a hash.
+    /// Whether this node's journal or that of another node has a hash.
     has_marks: bool,
     /// Whether no more evidence is needed.
     has_enough: bool,
-    /// Whether the commands beyond the journal may be applied: the evidence has been taken, too.
+    /// Whether the state machine has taken all evidence, and may apply commands beyond the journal.
     is_released: bool,
     /// Evidence that the machine's thread has not taken yet.
     unread: Vec<(ServerId, Evidence)>,
     answered: BTreeSet<ServerId>,
-    /// The nodes of release 0.1.0 (2026-12-26), and an entry that covers all that was acknowledged
-    /// before they answered.
+    /// The nodes of release 0.1.0 (2026-12-26), each with a log index that covers every write
+    /// acknowledged before its response.
     old: BTreeMap<ServerId, Index>,
     /// The voters that have not answered.
     awaited: Vec<ServerId>,
-    /// The end of the log that the program has found. It must have got there before the directory
-    /// names it: one that cannot read the snapshot or an entry would otherwise lock out the one
-    /// that can.
+    /// The end of the log when this program started. The data directory records the program only
+    /// after it has replayed that far. Otherwise, a program that cannot read the snapshot or an
+    /// entry would lock out the previous one, which can.
     found_end: Option<Index>,
     /// The end of the log, if the node has applied all of it as the leader.
     pub(super) end_of_log: Option<Index>,
@@ -51,13 +51,13 @@ pub(super) struct View {
     pub(super) own: ServerId,
     pub(super) voters: Vec<ServerId>,
     pub(super) leader: Option<ServerId>,
-    /// The end of its log.
+    /// The end of the server's log.
     pub(super) last: Index,
-    /// The end of its log, if it leads and its machine has applied all of it.
+    /// The same index, if the server leads and its state machine has applied the whole log.
     pub(super) applied_all: Option<Index>,
-    /// Whether the voters that run have had time to answer since it began to lead.
+    /// Whether the running voters have had time to respond since this server became the leader.
     pub(super) has_waited: bool,
-    /// Whether it has known no leader for longer than an election takes.
+    /// Whether the server has known no leader for longer than an election takes.
     pub(super) is_leaderless: bool,
 }
 

@@ -12,6 +12,7 @@ use jangada_machine::AnyMachine;
 use jangada_machine::internal::{Collector, Controls, Shapes, describe_entry};
 use jangada_net::internal::lock;
 use jangada_raft::{Index, ServerId};
+use jangada_storage::internal::DataPath;
 
 use super::difference::{Difference, HashSource};
 use super::inquiry::Evidence;
@@ -21,14 +22,14 @@ use super::state_report::{Editions, StateReport};
 use super::whole_hash::Marker;
 use super::{Proof, skip_file};
 
-/// All that outlasts a state which is replaced.
+/// The part of the replay check that survives when a snapshot replaces the state.
 pub(super) struct Records<M> {
     pub(super) controls: Arc<Controls>,
     pub(super) proof: Arc<Proof>,
     pub(super) journal: Option<Journal>,
-    /// What the directory says, and the types that the cluster is known to have, which may be
-    /// newer.
+    /// The program that last served here, according to the data directory.
     pub(super) program: Option<Program>,
+    /// The types that the cluster is known to have, which may be newer than that program's.
     pub(super) types: Option<Types>,
     /// The hashes of this binary's migrations, which other nodes ask for all the time.
     pub(super) migrations: Vec<u64>,
@@ -40,7 +41,7 @@ pub(super) struct Records<M> {
     pub(super) at: u64,
     /// The last entry that was applied. It is kept only while the gate is closed.
     pub(super) last_entry: Option<Bytes>,
-    /// The last entry after which the whole state was as expected.
+    /// The last entry after which the hash of the whole state matched its mark.
     pub(super) same_until: u64,
     pub(super) is_importing: bool,
     /// Whether the state is wrong, so that it must be neither committed nor recorded.
@@ -59,25 +60,7 @@ impl<M: AnyMachine> Records<M> {
         controls.skips.add(&skip_file::read(&*proof.environment.files, &skip_file)?);
         controls.skips.set_file(skip_file);
 
-        // Check the program's own types.
-        if !M::CHECKS_TYPES {
-            // No finding: the program has chosen to run without this check.
-            log::warn!(
-                "incompatible changes to the types of `{}` will not be detected: set its \
-                 `CHECKS_TYPES` to true (the default is false in a binary built with `panic = \
-                 \"abort\"`)",
-                M::NAME
-            );
-        }
-        if Shapes::of::<M>(M::VERSION) != Shapes::of::<M>(u32::MAX) {
-            return Err(format!(
-                "a `Since` or a `Before` in the state of `{}` names a version above the state \
-                 machine's `VERSION`, which is {}: increase `VERSION`, or correct the version of \
-                 the field",
-                M::NAME,
-                M::VERSION
-            ));
-        }
+        check_own_types::<M>()?;
 
         // Compare the program with the one that last served here, before anything is written.
         let program = Program::read(&folder)?;
@@ -86,23 +69,14 @@ impl<M: AnyMachine> Records<M> {
             && program.as_ref().is_some_and(|it| it.fingerprint == fingerprint);
         let types = program.as_ref().map(|it| it.types.clone());
         let source = format!("in {}", proof.data.display());
-        let checked = types.iter().try_for_each(|types| types.check::<M>(&source));
-        checked.map_err(|why| format!("{why}. Nothing was changed"))?;
+        if let Some(types) = &types {
+            types.check::<M>(&source).map_err(|why| format!("{why}. Nothing was changed"))?;
+        }
         if let Some(program) = &program {
             controls.skips.add(&program.skips);
         }
 
-        // Open the journal, without the marks of entries that a salvage has lost.
-        let prepared = folder.ensure_dir().and_then(|()| Journal::finish_salvage(&folder));
-        for last in prepared.iter().flatten() {
-            controls.renumber_after(Index(*last));
-        }
-        let (journal, marks) = match prepared.and_then(|_| Journal::open(&folder)) {
-            Ok((journal, marks)) => (Some(journal), marks),
-            // A node must start on a full disk.
-            Err(error) if matches!(error.kind(), StorageFull | QuotaExceeded) => Default::default(),
-            Err(error) => return Err(format!("cannot use {}: {error}", folder.path().display())),
-        };
+        let (journal, marks) = open_journal(&folder, controls)?;
 
         // Until the proof is complete, other nodes get this report about the data directory.
         let last_whole = marks.values().rfind(|mark| mark.whole.is_some());
@@ -288,5 +262,47 @@ impl<M: AnyMachine> Records<M> {
             has_skips: !self.controls.skips.all().is_empty(),
             folder: self.proof.folder().path().to_owned(),
         }
+    }
+}
+
+/// Checks what the program's types show by themselves, without any stored data.
+fn check_own_types<M: AnyMachine>() -> Result<(), String> {
+    if !M::CHECKS_TYPES {
+        // No finding: the program has chosen to run without this check.
+        log::warn!(
+            "incompatible changes to the types of `{}` will not be detected: set its \
+                 `CHECKS_TYPES` to true (the default is false in a binary built with `panic = \
+                 \"abort\"`)",
+            M::NAME
+        );
+    }
+
+    if Shapes::of::<M>(M::VERSION) != Shapes::of::<M>(u32::MAX) {
+        return Err(format!(
+            "a `Since` or a `Before` in the state of `{}` names a version above the state \
+                 machine's `VERSION`, which is {}: increase `VERSION`, or correct the version of \
+                 the field",
+            M::NAME,
+            M::VERSION
+        ));
+    }
+    Ok(())
+}
+
+/// Opens the journal, and returns it with its marks, except those of entries that a salvage has
+/// lost. On a full disk there is no journal, because a node must start there too.
+fn open_journal(
+    folder: &DataPath,
+    controls: &Controls,
+) -> Result<(Option<Journal>, BTreeMap<u64, Mark>), String> {
+    let prepared = folder.ensure_dir().and_then(|()| Journal::finish_salvage(folder));
+    if let Ok(Some(last)) = prepared {
+        controls.renumber_after(Index(last));
+    }
+
+    match prepared.and_then(|_| Journal::open(folder)) {
+        Ok((journal, marks)) => Ok((Some(journal), marks)),
+        Err(error) if matches!(error.kind(), StorageFull | QuotaExceeded) => Ok(Default::default()),
+        Err(error) => Err(format!("cannot use {}: {error}", folder.path().display())),
     }
 }

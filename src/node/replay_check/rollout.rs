@@ -42,7 +42,7 @@ const ELDER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The minimum pause between two polls, and between two attempts to confirm an entry.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// What a node knows of the programs of the others.
+/// What a node knows about the programs that the other voters run.
 #[derive(Default)]
 pub(super) struct Rollout {
     /// The fingerprints of this program, and of the one that it has replaced.
@@ -54,35 +54,39 @@ pub(super) struct Rollout {
     elders: Mutex<Elders>,
     /// Whether no voter was last seen with another program.
     is_uniform: AtomicBool,
+    /// Starts the next poll early.
     has_news: Notify,
-    /// The hashes after the last applied command. `confirmed` is the last entry that a majority has
-    /// confirmed.
+    /// The hashes after the last applied command.
     latest: Mutex<Option<Mark>>,
+    /// Wakes the task that confirms replies.
     has_applied: Notify,
+    /// The last entry that a majority has confirmed.
     confirmed: AtomicU64,
     /// An entry for which an elder has another hash, if this node is the one to stop.
     pub(super) refuted: OnceLock<(u64, ServerId)>,
 }
 
+/// How the program of another node relates to this node's.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Relation {
     Same,
-    /// It runs the program that this node has replaced.
+    /// The node runs the program that this node has replaced.
     Predecessor,
-    /// It has replaced the program that this node runs.
+    /// The node has replaced the program that this node runs.
     Successor,
-    /// It is of release 0.1.0 (2026-12-26), and cannot confirm anything.
+    /// The node runs release 0.1.0 (2026-12-26), and cannot confirm anything.
     OldRelease,
     Other,
 }
 
-/// Whether the elders have all replies that clients have got.
+/// Whether an elder has confirmed every reply that clients have received.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 enum Elders {
-    /// Replies are sent without them.
+    /// Replies are sent without waiting for an elder.
     #[default]
     Away,
-    /// One has agreed again, so replies wait for them. Some may have been sent while it was asked.
+    /// An elder has agreed again, so replies wait for the elders. Some replies may have been sent
+    /// while that elder was asked.
     Back,
     InStep,
 }
@@ -168,6 +172,24 @@ impl Rollout {
             && lock(&self.others).values().any(|it| *it == Relation::Predecessor)
     }
 
+    /// Decides whether the binaries of the voters differ, in which case replies need confirmation.
+    /// Returns whether the binaries of all voters are known, and none differs.
+    fn update_uniformity(&self, voters: &[ServerId], handle: &ReplicaHandle) -> bool {
+        let mut others = lock(&self.others);
+        others.retain(|id, _| voters.contains(id));
+        let is_uniform =
+            others.values().all(|it| matches!(it, Relation::Same | Relation::OldRelease));
+        let knows_all = others.len() + 1 >= voters.len();
+        let was_uniform = self.is_uniform.swap(is_uniform, SeqCst);
+        drop(others);
+
+        if is_uniform != was_uniform {
+            self.has_applied.notify_one();
+            handle.request_state_check();
+        }
+        is_uniform && knows_all
+    }
+
     fn relation_to(&self, answer: &Answer) -> Relation {
         let (own, predecessor) = self.fingerprints.get().cloned().unwrap_or_default();
         match answer {
@@ -189,47 +211,10 @@ pub(super) async fn follow_programs(proof: Arc<Proof>, handle: ReplicaHandle) {
     let rollout = &proof.rollout;
     let mut editions = BTreeMap::new();
     while let Some(seen) = handle.observe().await {
-        // Ask all other voters at once.
         let voters = seen.raft.configuration.voters();
-        let mut asking = JoinSet::new();
-        for id in voters.iter().copied().filter(|id| *id != handle.id()) {
-            let handle = handle.clone();
-            asking.spawn_local(async move {
-                (id, timeout(POLL_TIMEOUT, ask(&handle, id, Question::Version)).await)
-            });
-        }
         let was_open = proof.is_open();
-        let mut elders = Vec::new();
-        let mut scans = BTreeMap::new();
-        while let Some(Ok((id, answer))) = asking.join_next().await {
-            // A voter that does not respond keeps its last known program, because it may come back
-            // with that program.
-            if let Ok(Some(answer)) = answer {
-                lock(&rollout.others).insert(id, rollout.relation_to(&answer));
-
-                // Record which program each voter runs.
-                elders.extend(rollout.is(id, Relation::Predecessor).then_some(id));
-                if let Answer::StateReport(it) = answer {
-                    editions.insert(id, it.editions.supported);
-                    scans.extend(it.scan.map(|scan| (id, scan)));
-                }
-            }
-        }
-        *lock(&proof.audit.others) = scans;
-
-        // Decide whether the binaries differ, in which case replies need confirmation.
-        let (has_changed, is_complete) = {
-            let others = &mut *lock(&rollout.others);
-            others.retain(|id, _| voters.contains(id));
-            let differ =
-                others.values().any(|it| !matches!(it, Relation::Same | Relation::OldRelease));
-            let is_complete = !differ && others.len() + 1 >= voters.len();
-            (rollout.is_uniform.swap(!differ, SeqCst) == differ, is_complete)
-        };
-        if has_changed {
-            rollout.has_applied.notify_one();
-            handle.request_state_check();
-        }
+        let elders = poll_voters(&proof, &handle, &voters, &mut editions).await;
+        let is_complete = rollout.update_uniformity(&voters, &handle);
 
         // Tell the state machine whether there is an elder, and which editions the voters support.
         editions.retain(|id, _| voters.contains(id));
@@ -241,23 +226,60 @@ pub(super) async fn follow_programs(proof: Arc<Proof>, handle: ReplicaHandle) {
         }
 
         // Once this node is verified, compare its state with an elder's, preferably the leader's.
-        match (seen.raft.leader.filter(|_| was_open), elders.first()) {
-            (None, _) => {}
-            (Some(leader), _) if rollout.is(leader, Relation::Predecessor) => {
+        if was_open && let Some(leader) = seen.raft.leader {
+            let leads = leader == handle.id();
+            if rollout.is(leader, Relation::Predecessor) {
                 compare_with(leader, true, rollout, &handle).await;
+            } else if let Some(elder) = elders.first() {
+                compare_with(*elder, leads, rollout, &handle).await;
+            } else if !(leads && rollout.has_elder()) {
+                // A leader notices a silent elder in `is_confirmed`, when it replies without one.
+                *lock(&rollout.elders) = Elders::Away;
             }
-            (Some(leader), Some(elder)) => {
-                compare_with(*elder, leader == handle.id(), rollout, &handle).await;
-            }
-            // A leader notices in `is_confirmed` when it replies without an elder.
-            (Some(leader), None) if leader == handle.id() && rollout.has_elder() => {}
-            (Some(_), None) => *lock(&rollout.elders) = Elders::Away,
         }
 
         sleep(PAUSE).await;
         let wait = if is_complete { POLL_EVERY } else { POLL_EVERY / 10 };
         let _ = timeout(wait, rollout.has_news.notified()).await;
     }
+}
+
+/// Asks all other voters at once, and records their programs, editions and scans. Returns the
+/// elders that have responded.
+async fn poll_voters(
+    proof: &Proof,
+    handle: &ReplicaHandle,
+    voters: &[ServerId],
+    editions: &mut BTreeMap<ServerId, u32>,
+) -> Vec<ServerId> {
+    let mut asking = JoinSet::new();
+    for id in voters.iter().copied().filter(|id| *id != handle.id()) {
+        let handle = handle.clone();
+        asking.spawn_local(async move {
+            (id, timeout(POLL_TIMEOUT, ask(&handle, id, Question::Version)).await)
+        });
+    }
+
+    let mut elders = Vec::new();
+    let mut scans = BTreeMap::new();
+    while let Some(Ok((id, answer))) = asking.join_next().await {
+        // A voter that does not respond keeps its last known program, because it may come back
+        // with that program.
+        let Ok(Some(answer)) = answer else { continue };
+
+        let relation = proof.rollout.relation_to(&answer);
+        lock(&proof.rollout.others).insert(id, relation);
+        if relation == Relation::Predecessor {
+            elders.push(id);
+        }
+        if let Answer::StateReport(report) = answer {
+            editions.insert(id, report.editions.supported);
+            scans.extend(report.scan.map(|scan| (id, scan)));
+        }
+    }
+
+    *lock(&proof.audit.others) = scans;
+    elders
 }
 
 /// Compares this node's state with that of an elder. A difference counts only if one of the two is
