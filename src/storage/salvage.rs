@@ -143,48 +143,11 @@ pub(super) fn copy_to_new_cluster<D: Disk>(
     tolerance: Tolerance,
 ) -> Result<Salvage, SalvageError> {
     let mut last = fresh.load().persistent.snapshot.last_included.index;
-    let mut lost_chunks = Vec::new();
 
     // Copy the snapshot. Its chunks must be durable before its record is written.
+    let mut lost_chunks = Vec::new();
     if let Some(snapshot) = old.snapshot() {
-        let mut walk = ChunkWalk::new(snapshot.chunks.clone());
-        let mut unflushed = 0;
-        let mut put = ChunkWrite(0);
-        while let Some(id) = walk.advance() {
-            // Copies of a file name the same chunks and lists again.
-            if fresh.has_chunk(&id) {
-                continue;
-            }
-
-            let bytes = match old.chunk(&id) {
-                Some(bytes) => bytes,
-                None => match old.chunk_error(id) {
-                    error @ StorageError::ChunkLost { .. }
-                        if is_list(&id) && tolerance == Tolerance::Chunks =>
-                    {
-                        return Err(SalvageError::NeedsChunk(error));
-                    }
-                    StorageError::ChunkLost { .. } => {
-                        lost_chunks.push(id);
-                        // An empty chunk does not match the hash, so it counts as corrupted on the
-                        // new disk too.
-                        Bytes::new()
-                    }
-                    error => return Err(error.into()),
-                },
-            };
-            if is_list(&id) {
-                walk.enter(&bytes, 0);
-            }
-
-            unflushed += bytes.len() as u64;
-            put = fresh.put_chunk(id, bytes);
-            if unflushed >= COPY_BATCH_BYTES {
-                flush_chunks(fresh, put)?;
-                unflushed = 0;
-            }
-        }
-        flush_chunks(fresh, put)?;
+        lost_chunks = copy_chunks(old, fresh, ChunkWalk::new(snapshot.chunks.clone()), tolerance)?;
         fresh.save_snapshot(snapshot, true);
     }
 
@@ -203,6 +166,51 @@ pub(super) fn copy_to_new_cluster<D: Disk>(
     let salvage = force_new_cluster(fresh, old_identity, new_cluster)?;
     flush_log(fresh)?;
     Ok(Salvage { lost_chunks, ..salvage })
+}
+
+/// Durably copies the chunks of a snapshot. Returns those that the old disk has lost.
+fn copy_chunks<D: Disk>(
+    old: &dyn Storage,
+    fresh: &mut SegmentLog<D>,
+    mut walk: ChunkWalk,
+    tolerance: Tolerance,
+) -> Result<Vec<ChunkId>, SalvageError> {
+    let mut lost_chunks = Vec::new();
+    let mut unflushed = 0;
+    let mut put = ChunkWrite(0);
+    while let Some(id) = walk.advance() {
+        // Copies of a file name the same chunks and lists again.
+        if fresh.has_chunk(&id) {
+            continue;
+        }
+
+        let bytes = match old.chunk(&id).ok_or_else(|| old.chunk_error(id)) {
+            Ok(bytes) => bytes,
+            Err(error @ StorageError::ChunkLost { .. }) => {
+                if is_list(&id) && tolerance == Tolerance::Chunks {
+                    return Err(SalvageError::NeedsChunk(error));
+                }
+                lost_chunks.push(id);
+                // An empty chunk does not match the hash, so it counts as corrupted on the new disk
+                // too.
+                Bytes::new()
+            }
+            Err(error) => return Err(error.into()),
+        };
+        if is_list(&id) {
+            walk.enter(&bytes, 0);
+        }
+
+        unflushed += bytes.len() as u64;
+        put = fresh.put_chunk(id, bytes);
+        if unflushed >= COPY_BATCH_BYTES {
+            flush_chunks(fresh, put)?;
+            unflushed = 0;
+        }
+    }
+
+    flush_chunks(fresh, put)?;
+    Ok(lost_chunks)
 }
 
 /// Waits until the chunks up to `put` are durable.

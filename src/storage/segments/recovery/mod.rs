@@ -454,19 +454,82 @@ struct Replay {
     log: MemoryLog,
     extents: Extents,
     payloads: PayloadIndex,
-    /// Whether entries were skipped that follow others which are gone.
+    /// Whether some entries were skipped because the entries before them are missing.
     gap: bool,
     written: u64,
     /// The last index of the last record of entries; an upper bound if that record was skipped.
     last_written: Option<Index>,
-    /// The corrupted records that were skipped, and whether no entries have followed the last.
+    /// The corrupted records that were skipped.
     skipped: Vec<(u64, Range<u64>)>,
+    /// Whether no entries have followed the last skipped record.
     is_after_skipped: bool,
     /// Whether a hole after the last snapshot may have had another one, or a vote.
     may_lack_snapshot: bool,
 }
 
 impl Replay {
+    fn starting_after(base: Position) -> Self {
+        Self {
+            vote: Vote { term: Term(0), voted_for: None, recovering: false },
+            snapshot: None,
+            in_log: Vec::new(),
+            payloads: PayloadIndex::default(),
+            extents: Extents::default(),
+            log: MemoryLog::starting_after(base),
+            gap: false,
+            written: 0,
+            last_written: None,
+            skipped: Vec::new(),
+            is_after_skipped: false,
+            may_lack_snapshot: false,
+        }
+    }
+
+    /// Replays the records one file at a time, to limit the memory that recovery needs. Returns the
+    /// segments, and where the log ends in them.
+    fn read_files(
+        &mut self,
+        files: &mut LogFiles,
+        unread: impl Iterator<Item = Result<LogFile, StorageError>>,
+        options: &Options,
+    ) -> Result<(Vec<SegmentFile>, LogEnd), StorageError> {
+        let mut segments = Vec::new();
+        let mut place = 0;
+        let mut end = files.start();
+        for file in unread {
+            let file = file?;
+            let passed = end.place;
+            segments.push(SegmentFile::of(&file));
+            files.files.push(file);
+            end = files.walk_from(end, |file, bytes, record| {
+                let FileId::Log(number) = file else { return false };
+                if record.kind == RecordKind::Header {
+                    place = segments.partition_point(|segment| segment.number < number);
+                    segments[place].header = Some(record.sequence);
+                }
+                // A segment that an older version filled to its end has no space for a link.
+                segments[place].wants_link &=
+                    record.end + LINK_BYTES <= segments[place].bytes as usize;
+                if let Some(hole) = files.hole_at(number, record) {
+                    self.skip(number, record, hole);
+                    return true;
+                }
+                self.visit(number, bytes, record)
+            })?;
+
+            // The files before the one in which the log now ends are not read again, so free their
+            // bytes.
+            for file in &mut files.files[passed..end.place] {
+                file.bytes = Bytes::new();
+            }
+            if !options.shares_payloads {
+                self.payloads = PayloadIndex::default();
+                self.log.evict_entries(self.log.last.index, options.cached_bytes);
+            }
+        }
+        Ok((segments, end))
+    }
+
     fn visit(&mut self, file: u64, bytes: &Bytes, record: &Record) -> bool {
         let understood = match record.kind {
             RecordKind::Header | RecordKind::SyncMark => return true,
@@ -540,55 +603,8 @@ fn recover_skipping(
 ) -> Result<RecoveredLog, StorageError> {
     let (mut files, unread) = LogFiles::list(disk, identity, true)?;
     files.skips = skips;
-    let mut state = Replay {
-        vote: Vote { term: Term(0), voted_for: None, recovering: false },
-        snapshot: None,
-        in_log: Vec::new(),
-        payloads: PayloadIndex::default(),
-        extents: Extents::default(),
-        log: MemoryLog::starting_after(files.beginning.base),
-        gap: false,
-        written: 0,
-        last_written: None,
-        skipped: Vec::new(),
-        is_after_skipped: false,
-        may_lack_snapshot: false,
-    };
-
-    // Replay the records one file at a time, to limit the memory that recovery needs.
-    let mut segments = Vec::new();
-    let mut place = 0;
-    let mut end = files.start();
-    for file in unread {
-        let file = file?;
-        let passed = end.place;
-        segments.push(SegmentFile::of(&file));
-        files.files.push(file);
-        end = files.walk_from(end, |file, bytes, record| {
-            let FileId::Log(number) = file else { return false };
-            if record.kind == RecordKind::Header {
-                place = segments.partition_point(|segment| segment.number < number);
-                segments[place].header = Some(record.sequence);
-            }
-            // A segment that an older version filled to its end has no space for a link.
-            segments[place].wants_link &= record.end + LINK_BYTES <= segments[place].bytes as usize;
-            if let Some(hole) = files.hole_at(number, record) {
-                state.skip(number, record, hole);
-                return true;
-            }
-            state.visit(number, bytes, record)
-        })?;
-
-        // The files before the one in which the log now ends are not read again, so free their
-        // bytes.
-        for file in &mut files.files[passed..end.place] {
-            file.bytes = Bytes::new();
-        }
-        if !options.shares_payloads {
-            state.payloads = PayloadIndex::default();
-            state.log.evict_entries(state.log.last.index, options.cached_bytes);
-        }
-    }
+    let mut state = Replay::starting_after(files.beginning.base);
+    let (mut segments, mut end) = state.read_files(&mut files, unread, options)?;
 
     // Refuse the log if its end is corrupted, or if it does not follow its snapshot without a gap.
     let torn = files.check_tail(end)?;
