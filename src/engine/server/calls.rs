@@ -35,6 +35,15 @@ pub(super) struct Proposals {
     replies: Vec<Reply>,
 }
 
+/// The reasons for refusing writes that are evaluated once for a whole batch of calls.
+#[derive(Clone, Copy)]
+struct WriteLoad {
+    /// Whether the disk lags too far behind, or the state machine is not ready for writes.
+    is_busy: bool,
+    /// Whether the disk is so full that only writes that free space are accepted.
+    accepts_only_cleanup: bool,
+}
+
 impl Server {
     /// Takes calls from the queue. Writes become one proposal; reads are passed on one by one, and
     /// the node confirms them together.
@@ -57,63 +66,38 @@ impl Server {
         let mut proposals = std::mem::take(&mut self.scratch.proposals);
         let Proposals { commands, sizes, replies } = &mut proposals;
 
-        // These reasons for refusing writes are evaluated once for the whole batch.
-        let accepts_only_cleanup = self.accepts_only_cleanup();
-        let last = self.node.last_log().index;
-        let lags = self.node.bytes_between(self.durable.last, last) > MAX_UNSYNCED;
-        // A closed gate refuses writes only on the leader. Other servers redirect the client.
-        let is_closed = self.shared.closed_gate().is_some() && self.node.role() == RoleKind::Leader;
+        let load = self.write_load();
         let mut date = None;
         let nameless = self.network.nameless_peers();
 
         // Start each read, and either refuse each write or add it to the proposal.
         for (place, Call { request, reply }) in calls.drain(..).enumerate() {
-            match request {
-                Request::Write(command) if command.len() > MAX_COMMAND => {
-                    self.refuse(reply, Refusal::TooLarge);
+            let command = match request {
+                Request::Write(command) => command,
+                Request::Read(query, consistency) => {
+                    self.read(query, consistency, reply, ctx);
+                    continue;
                 }
-                Request::Write(_)
-                    if lags
-                        || is_closed
-                        || self.unanswered_writes() + commands.len() >= MAX_PENDING =>
-                {
-                    self.refuse(reply, Refusal::Busy);
-                }
-                Request::Write(command) if accepts_only_cleanup && !self.makes_room(&command) => {
-                    self.refuse(reply, Refusal::DiskFull);
-                }
-                Request::Write(command)
-                    if self.lacks_space_for(command.len(), sizes) && !self.makes_room(&command) =>
-                {
-                    self.network.count_lack_of_space();
-                    self.refuse(reply, Refusal::DiskFull);
-                }
-                Request::Write(command)
-                    if accepts_only_cleanup && place >= removals && self.must_remove(&command) =>
-                {
-                    self.propose_if_it_removes(command, reply, ctx);
-                }
-                Request::Write(command)
-                    if nameless
-                        .as_ref()
-                        .is_some_and(|it| self.is_foreign_command(&command, it)) =>
-                {
-                    answer(reply, Err(CallError::Unreachable));
-                }
-                Request::Write(command) => {
-                    let mut now = || *date.get_or_insert_with(|| self.local.date(self.clock.now()));
-                    let command = self.admission.rewrite(command, &mut now);
-                    sizes.push(u32::try_from(command.len()).unwrap_or(u32::MAX));
-                    commands.push(command);
-                    replies.push(reply);
-                }
-                Request::Read(query, consistency) => self.read(query, consistency, reply, ctx),
+            };
+
+            if let Some(refusal) = self.refusal_of(&command, sizes, load) {
+                self.refuse(reply, refusal);
+            } else if load.accepts_only_cleanup && place >= removals && self.must_remove(&command) {
+                self.propose_if_it_removes(command, reply, ctx);
+            } else if nameless.as_ref().is_some_and(|it| self.is_foreign_command(&command, it)) {
+                answer(reply, Err(CallError::Unreachable));
+            } else {
+                let mut now = || *date.get_or_insert_with(|| self.local.date(self.clock.now()));
+                let command = self.admission.rewrite(command, &mut now);
+                sizes.push(u32::try_from(command.len()).unwrap_or(u32::MAX));
+                commands.push(command);
+                replies.push(reply);
             }
         }
         self.scratch.calls = calls;
 
         if !commands.is_empty() {
-            if accepts_only_cleanup {
+            if load.accepts_only_cleanup {
                 // The leader may have appended an entry of its own while the reads were handled.
                 let last = self.node.last_log().index;
                 self.disk_space.allow_reserve_until(Index(last.0 + commands.len() as u64));
@@ -124,6 +108,35 @@ impl Server {
             sizes.clear();
         }
         self.scratch.proposals = proposals;
+    }
+
+    fn write_load(&self) -> WriteLoad {
+        let accepts_only_cleanup = self.accepts_only_cleanup();
+        let last = self.node.last_log().index;
+        let lags = self.node.bytes_between(self.durable.last, last) > MAX_UNSYNCED;
+        // A closed gate refuses writes only on the leader. Other servers redirect the client.
+        let is_closed = self.shared.closed_gate().is_some() && self.node.role() == RoleKind::Leader;
+        WriteLoad { is_busy: lags || is_closed, accepts_only_cleanup }
+    }
+
+    /// Returns why a write cannot join a proposal whose commands have these `sizes`, if it cannot.
+    fn refusal_of(&self, command: &Bytes, sizes: &[u32], load: WriteLoad) -> Option<Refusal> {
+        if command.len() > MAX_COMMAND {
+            return Some(Refusal::TooLarge);
+        }
+        if load.is_busy || self.unanswered_writes() + sizes.len() >= MAX_PENDING {
+            return Some(Refusal::Busy);
+        }
+
+        // A command that frees space is accepted even on a full disk.
+        if load.accepts_only_cleanup && !self.makes_room(command) {
+            return Some(Refusal::DiskFull);
+        }
+        if self.lacks_space_for(command.len(), sizes) && !self.makes_room(command) {
+            self.network.count_lack_of_space();
+            return Some(Refusal::DiskFull);
+        }
+        None
     }
 
     /// Starts a read. Unless the read may be stale, the Raft node first determines which entry the
