@@ -118,15 +118,7 @@ impl FileApi {
 
         // Ranges are defined for `GET` alone (RFC 9110, section 14.2).
         let wanted = requested_range(request.headers()).filter(|_| with_body);
-        let (offset, most) = match wanted {
-            None => (0, u64::MAX),
-            Some(ByteRangeSpec::From(first)) => (first, u64::MAX),
-            Some(ByteRangeSpec::FromTo(first, last)) => {
-                (first, last.saturating_sub(first).saturating_add(1))
-            }
-            // Where a suffix begins depends on the size, which is not known yet.
-            Some(ByteRangeSpec::Last(_)) => (0, 0),
-        };
+        let (offset, most) = bounds_of(wanted.as_ref());
 
         // Fetch the first page together with the metadata, unless it may turn out not to be needed.
         let fetches = with_body && conditions.is_empty();
@@ -152,27 +144,15 @@ impl FileApi {
 
         // Decide which bytes to send, now that the size is known.
         let wanted = wanted.filter(|_| if_range_matches(request.headers(), version, date));
-        if is_on(Bug::EmptyFileHasNoSuffix) && size == 0 && wanted.is_some() {
-            return Err(Problem::range_not_satisfiable(size));
-        }
-        // A suffix of an empty file is the whole file (RFC 9110, section 14.1.2), which
-        // `Content-Range` cannot express.
-        let wanted = wanted.filter(|it| size > 0 || !matches!(it, ByteRangeSpec::Last(1..)));
-        let range = match &wanted {
-            None => 0..size,
-            Some(wanted) => {
-                let range = wanted.to_satisfiable_range(size);
-                let (first, last) = range.ok_or_else(|| Problem::range_not_satisfiable(size))?;
-                first..last + 1
-            }
-        };
+        let partial = satisfiable_range(wanted, size)?;
+        let range = partial.clone().unwrap_or(0..size);
 
         // Send blocks with hashes if the client accepts them and has no hash of the whole content
         // to verify the response with. Blocks state their range in `Content-Type`.
-        let is_hashed = wanted.is_none() && hash.is_some();
+        let is_hashed = partial.is_none() && hash.is_some();
         let blocks = (with_body && !is_hashed && accepts_blocks(request.headers()))
             .then(|| Blocks { range: range.clone(), size });
-        if wanted.is_some() && blocks.is_none() {
+        if partial.is_some() && blocks.is_none() {
             let first = range.start;
             let last = range.end - 1;
             response.status(StatusCode::PARTIAL_CONTENT);
@@ -484,6 +464,43 @@ pub(crate) fn page_size(limit: Option<u64>) -> Result<u64, Problem> {
 fn accepts_blocks(headers: &HeaderMap) -> bool {
     let lists = headers.get_all(ACCEPT).filter_map(|it| it.to_str().ok());
     lists.flat_map(|it| it.split(',')).any(|it| it.trim().eq_ignore_ascii_case(blocks::MEDIA_TYPE))
+}
+
+/// Returns where a range begins and how long it is at most, before the size of the file is known.
+fn bounds_of(wanted: Option<&ByteRangeSpec>) -> (u64, u64) {
+    match wanted {
+        None => (0, u64::MAX),
+        Some(&ByteRangeSpec::From(first)) => (first, u64::MAX),
+        Some(&ByteRangeSpec::FromTo(first, last)) => {
+            (first, last.saturating_sub(first).saturating_add(1))
+        }
+        // Where a suffix begins depends on the size.
+        Some(ByteRangeSpec::Last(_)) => (0, 0),
+    }
+}
+
+/// Returns the bytes that a range selects in a file of this size, or `None` if the response is the
+/// whole file.
+fn satisfiable_range(
+    wanted: Option<ByteRangeSpec>,
+    size: u64,
+) -> Result<Option<std::ops::Range<u64>>, Problem> {
+    let Some(wanted) = wanted else { return Ok(None) };
+
+    // A suffix of an empty file is the whole file (RFC 9110, section 14.1.2), which `Content-Range`
+    // cannot express.
+    let is_suffix = matches!(wanted, ByteRangeSpec::Last(1..));
+    if size == 0 && is_on(Bug::EmptyFileHasNoSuffix) {
+        return Err(Problem::range_not_satisfiable(size));
+    }
+    if size == 0 && is_suffix {
+        return Ok(None);
+    }
+
+    match wanted.to_satisfiable_range(size) {
+        Some((first, last)) => Ok(Some(first..last + 1)),
+        None => Err(Problem::range_not_satisfiable(size)),
+    }
 }
 
 /// The range of bytes that the client wants. Anything but a single one is ignored, as RFC 9110
