@@ -74,6 +74,16 @@ enum AcceptError {
     Founding { from: Role, why: OtherFounding },
 }
 
+/// The sender of a greeting, which is yet to be accepted or refused.
+struct Applicant<'a> {
+    hello: Hello,
+    appendix: &'a Appendix,
+    address: SocketAddr,
+    certificate: Option<&'a CertificateDer<'a>>,
+    /// What this end says about its state machine.
+    own_claim: Claim,
+}
+
 /// An accepted connection: who made it, and what for.
 struct Admission {
     hello: Hello,
@@ -245,7 +255,9 @@ async fn handshake(
 
     // Decide whether to admit the sender.
     let own = shared.machines.claim();
-    let admission = admit(shared, hello, own, &other, address, certificate.as_ref());
+    let certificate = certificate.as_ref();
+    let applicant = Applicant { hello, appendix: &other, address, certificate, own_claim: own };
+    let admission = admit(shared, applicant);
 
     // Reply with only those optional fields that the other end is known to understand.
     let claim = if other.claim == Claim::Nothing { Claim::Nothing } else { own };
@@ -325,100 +337,128 @@ async fn answer_http(stream: &mut Box<dyn ByteStream>) -> io::Result<()> {
 }
 
 /// Decides whether the sender of this greeting is accepted.
-fn admit(
-    shared: &Arc<Shared>,
-    mut hello: Hello,
-    claim: Claim,
-    other: &Appendix,
-    address: SocketAddr,
-    certificate: Option<&CertificateDer<'_>>,
-) -> Result<Admission, AcceptError> {
+fn admit(shared: &Arc<Shared>, applicant: Applicant<'_>) -> Result<Admission, AcceptError> {
     let config = &shared.config;
-    let refused = |why| Err(AcceptError::Refused { from: hello.from.clone(), why });
-    let compare_machines = |server| {
-        let admitted = shared.machines.admit(claim, server, other.claim.name());
-        admitted.map_err(|why| AcceptError::Machine { from: hello.from.clone(), why })
-    };
-    let compare_foundings = |server| {
-        let founding = &shared.founding;
-        let status = &other.status;
-        let own = founding.compare(server, status);
-        let admitted = own.and_then(|own| founding.admit(server, own, status.clone()));
-        admitted.map_err(|why| AcceptError::Founding { from: hello.from.clone(), why })
-    };
+    let hello = &applicant.hello;
 
     // The greeting must be meant for this cluster and this server.
     if hello.cluster != config.cluster {
-        return refused(ConnectionRefused::Cluster(config.cluster));
+        return Err(applicant.refusal(ConnectionRefused::Cluster(config.cluster)));
     }
     if hello.from == config.role {
-        return refused(ConnectionRefused::SameServer);
+        return Err(applicant.refusal(ConnectionRefused::SameServer));
     }
     if let Role::Server(own) = config.role
         && hello.to != own
     {
-        return refused(ConnectionRefused::Server(own));
+        return Err(applicant.refusal(ConnectionRefused::Server(own)));
     }
 
     match hello.from {
-        Role::Server(id) => {
-            // A server must prove its ID, and be compatible with this one.
-            if let Security::Tls(tls) = &config.security
-                && !tls.is_for(certificate, &hello.from)
-            {
-                let name = certificate_name(&hello.from, config.cluster);
-                return refused(ConnectionRefused::Certificate(name));
-            }
-            let own = &config.founders;
-            let others = &hello.founders;
-            if !own.is_empty() && !others.is_empty() && own != others {
-                return refused(ConnectionRefused::Founders(own.clone(), others.clone()));
-            }
-            compare_machines(Some(id))?;
-            let level = shared.levels.admit(other.level);
-            let level = level.map_err(|why| AcceptError::LevelTooLow { from: id, why })?;
-            let founding = Some(compare_foundings(Some(id))?);
+        Role::Server(id) => applicant.admit_as_server(shared, id),
+        Role::Client(_) => applicant.admit_as_client(shared),
+    }
+}
 
-            // Register the server only after these checks.
-            let Some(peer) = shared.peer_or_insert(id) else {
-                return refused(ConnectionRefused::Full);
-            };
-            shared.levels.remember(id, other.level);
-            let advertise = hello.advertise.clone().resolve_unspecified(address);
-            shared.update_advertised(&peer, advertise);
-            let peer = Some(peer);
-            let level = Some(level);
-            Ok(Admission { hello, claim, peer, level, founding, permit: None })
+impl Applicant<'_> {
+    /// A server must prove its ID, and be compatible with this one.
+    fn admit_as_server(self, shared: &Arc<Shared>, id: ServerId) -> Result<Admission, AcceptError> {
+        let config = &shared.config;
+        if let Security::Tls(tls) = &config.security
+            && !tls.is_for(self.certificate, &self.hello.from)
+        {
+            let name = certificate_name(&self.hello.from, config.cluster);
+            return Err(self.refusal(ConnectionRefused::Certificate(name)));
         }
-        Role::Client(_) => {
-            if hello.lane != Lane::Bulk {
-                return refused(ConnectionRefused::Lane);
-            }
 
-            // A client proves its identity with a certificate or a token. Without TLS, it needs a
-            // token only if the server checks tokens.
-            let proven = match (&config.security, &config.token_check) {
-                (Security::Tls(tls), _) => tls.is_for(certificate, &hello.from),
-                (Security::Insecure, token_check) => token_check.is_none(),
-            };
+        let own = &config.founders;
+        let others = &self.hello.founders;
+        if !own.is_empty() && !others.is_empty() && own != others {
+            return Err(self.refusal(ConnectionRefused::Founders(own.clone(), others.clone())));
+        }
+        self.compare_machines(shared, Some(id))?;
+        let level = shared.levels.admit(self.appendix.level);
+        let level = level.map_err(|why| AcceptError::LevelTooLow { from: id, why })?;
+        let founding = self.compare_foundings(shared, Some(id))?;
+
+        // Register the server only after these checks.
+        let Some(peer) = shared.peer_or_insert(id) else {
+            return Err(self.refusal(ConnectionRefused::Full));
+        };
+        shared.levels.remember(id, self.appendix.level);
+        let advertise = self.hello.advertise.clone().resolve_unspecified(self.address);
+        shared.update_advertised(&peer, advertise);
+
+        Ok(Admission {
+            hello: self.hello,
+            claim: self.own_claim,
+            peer: Some(peer),
+            level: Some(level),
+            founding: Some(founding),
+            permit: None,
+        })
+    }
+
+    /// A client proves its identity with a certificate or a token. Without TLS, it needs a token
+    /// only if the server checks tokens.
+    fn admit_as_client(mut self, shared: &Shared) -> Result<Admission, AcceptError> {
+        let config = &shared.config;
+        if self.hello.lane != Lane::Bulk {
+            return Err(self.refusal(ConnectionRefused::Lane));
+        }
+
+        let needs_no_token = match &config.security {
+            Security::Tls(tls) => tls.is_for(self.certificate, &self.hello.from),
+            Security::Insecure => config.token_check.is_none(),
+        };
+        let admits = |token| config.token_check.as_ref().is_some_and(|check| check(token));
+        if needs_no_token {
             // A token is kept only if the connection depends on it.
-            hello.token.take_if(|_| proven);
-            let admits = |token| config.token_check.as_ref().is_some_and(|check| check(token));
-            if !proven && !hello.token.as_deref().is_some_and(admits) {
-                return refused(ConnectionRefused::Token);
-            }
-
-            // A client is compared only on what it has claimed or announced.
-            if other.claim != Claim::Any {
-                compare_machines(None)?;
-            }
-            let has_announced = other.status.stage != Stage::Unannounced;
-            let founding = has_announced.then(|| compare_foundings(None)).transpose()?;
-            let Ok(permit) = shared.clients.clone().try_acquire_owned() else {
-                return refused(ConnectionRefused::Full);
-            };
-            Ok(Admission { hello, claim, peer: None, level: None, founding, permit: Some(permit) })
+            self.hello.token = None;
+        } else if !self.hello.token.as_deref().is_some_and(admits) {
+            return Err(self.refusal(ConnectionRefused::Token));
         }
+
+        // A client is compared only on what it has claimed or announced.
+        if self.appendix.claim != Claim::Any {
+            self.compare_machines(shared, None)?;
+        }
+        let mut founding = None;
+        if self.appendix.status.stage != Stage::Unannounced {
+            founding = Some(self.compare_foundings(shared, None)?);
+        }
+
+        let Ok(permit) = shared.clients.clone().try_acquire_owned() else {
+            return Err(self.refusal(ConnectionRefused::Full));
+        };
+        Ok(Admission {
+            hello: self.hello,
+            claim: self.own_claim,
+            peer: None,
+            level: None,
+            founding,
+            permit: Some(permit),
+        })
+    }
+
+    fn compare_machines(&self, shared: &Shared, id: Option<ServerId>) -> Result<(), AcceptError> {
+        let admitted = shared.machines.admit(self.own_claim, id, self.appendix.claim.name());
+        admitted.map_err(|why| AcceptError::Machine { from: self.hello.from.clone(), why })
+    }
+
+    fn compare_foundings(
+        &self,
+        shared: &Shared,
+        id: Option<ServerId>,
+    ) -> Result<LinkFounding, AcceptError> {
+        let status = &self.appendix.status;
+        let own = shared.founding.compare(id, status);
+        let admitted = own.and_then(|own| shared.founding.admit(id, own, status.clone()));
+        admitted.map_err(|why| AcceptError::Founding { from: self.hello.from.clone(), why })
+    }
+
+    fn refusal(&self, why: ConnectionRefused) -> AcceptError {
+        AcceptError::Refused { from: self.hello.from.clone(), why }
     }
 }
 
