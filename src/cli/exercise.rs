@@ -226,7 +226,7 @@ impl CheckArguments {
             let checked = match &self.scenario {
                 Some(OwnScenario { path, scenario, .. }) => {
                     Check::run_own(&program, mode, path, scenario).inspect(|failure| {
-                        for failure in failure {
+                        if let Some(failure) = failure {
                             found(stage, path, &failure.finding);
                         }
                     })
@@ -333,7 +333,7 @@ impl Show {
         let program = build(&self.dir)?;
         if self.trace {
             let finding = trace(&program, &scenario, self.mode(&text), print).map_err(failed)?;
-            for finding in &finding {
+            if let Some(finding) = &finding {
                 print(format_args!("\n{finding:#}\n"));
             }
             return Ok(exit_code(finding.is_none()));

@@ -360,7 +360,10 @@ pub(crate) fn put_result(result: &impl Serialize, bytes: &mut Vec<u8>) {
     bytes.push(0);
     let written = value::append(result, bytes).map(|()| bytes.len() - start - 1);
     let failure = match written {
-        Ok(length @ ..125) => return bytes[start] = 3 + length as u8,
+        Ok(length @ ..125) => {
+            bytes[start] = 3 + length as u8;
+            return;
+        }
         Ok(length @ ..=MAX_VALUE_BYTES) => {
             let mut head = Vec::new();
             put_number(3 + length as u64, &mut head);

@@ -348,7 +348,8 @@ impl RunLog {
             TraceKind::OrderIssued { ref order, .. } => return self.order(at, order),
             TraceKind::OrderRefused { .. } => return self.refusal(),
             TraceKind::Applied { index, .. } | TraceKind::Committed { index, .. } => {
-                return self.committed = self.committed.max(index);
+                self.committed = self.committed.max(index);
+                return;
             }
             TraceKind::Started { server, .. } => {
                 self.roles.insert(server, (RoleKind::Follower, Term(0)));

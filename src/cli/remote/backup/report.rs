@@ -27,7 +27,7 @@ pub(super) fn verification(
 ) -> Result<(), Failure> {
     let Verification { backup, damaged, doubt, .. } = found;
     print_failures(damaged);
-    for doubt in doubt {
+    if let Some(doubt) = doubt {
         warn(format!("{what}: {doubt}"));
     }
     if let Some(why) = backup.staleness() {
