@@ -99,7 +99,7 @@ pub(super) fn parse_server_id(text: &str) -> Result<ServerId, String> {
     }
 }
 
-/// Creates the data directory of a founding member.
+/// Creates the data directory of an initial member.
 pub(crate) fn init(arguments: &Init) -> Outcome {
     let Init { server: ServerArguments { id, data }, voters, cluster, if_missing } = arguments;
     let made = if *if_missing {

@@ -103,7 +103,7 @@ impl Watch<'_> {
     ///
     /// # Errors
     /// If no server is current within the timeout, or none has the next changes any more. If the
-    /// cluster has been founded again since the watch began, the code is `other_cluster`.
+    /// cluster has been bootstrapped again since the watch began, the code is `other_cluster`.
     pub async fn next(&mut self) -> Result<Change, Error> {
         loop {
             if let WatchEvent::Change(change) = self.next_event().await? {
@@ -112,8 +112,8 @@ impl Watch<'_> {
         }
     }
 
-    /// The id of the cluster's founding, once a server has answered. A cluster that an older
-    /// release has founded has none. Save it with a log index, for [`Client::of_founding`].
+    /// The bootstrap ID, once a server has answered. A cluster that an older
+    /// release has bootstrapped has none. Save it with a log index, for [`Client::of_founding`].
     pub fn founding(&self) -> Option<Uuid> {
         self.client.founding()
     }

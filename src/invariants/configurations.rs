@@ -8,7 +8,7 @@ use jangada_raft::{Configuration, Index, ServerId};
 
 use crate::entry_link::Link;
 
-/// A configuration with its index in the log; 0 for the founding configuration.
+/// A configuration with its index in the log; 0 for the initial configuration.
 pub(super) type IndexedConfiguration = (Index, Arc<Configuration>);
 
 /// All configurations that have ever been in a log, by index: three or four for each requested

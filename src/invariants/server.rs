@@ -34,7 +34,7 @@ pub(super) struct Server {
     pub(super) disk_harmed: bool,
     /// The disk has a snapshot that covers at least this index.
     pub(super) durable_snapshot: Index,
-    /// The configuration that it knows without any log entry: the founding one, or none.
+    /// The configuration that it knows without any log entry: the initial one, or none.
     founding: Arc<Configuration>,
     log: Vec<Link>,
     /// The disk has the log up to this index.

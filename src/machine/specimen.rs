@@ -39,8 +39,8 @@ pub fn inputs<'a>(log: impl Iterator<Item = (Index, &'a [u8])>) -> Vec<(Index, I
         }
 
         match Message::parse(entry) {
-            Some(Message::Open { founds_at, .. }) => {
-                let version = founds_at.filter(|_| sessions.is_empty());
+            Some(Message::Open { bootstraps_at, .. }) => {
+                let version = bootstraps_at.filter(|_| sessions.is_empty());
                 if let Some(version) = version {
                     add(Input::Found(version));
                 }

@@ -19,16 +19,16 @@ pub(crate) const OLD_DISK: Uuid = Uuid::nil();
 
 /// The founders that may take part in the first election, each with the random number that its disk
 /// has drawn. A charter of a later round replaces one that was not used. The empty charter is that
-/// of a cluster that an older release has founded.
+/// of a cluster that an older release has bootstrapped.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Charter {
     pub(crate) round: u32,
     pub(crate) disks: BTreeMap<ServerId, Uuid>,
 }
 
-/// What one end of a connection tells the other about its founding.
+/// What one end of a connection tells the other about its bootstrap.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct FoundingStatus {
+pub(crate) struct BootstrapStatus {
     /// The number of its disk, if it began as a founder with an empty log.
     pub(crate) disk: Option<Uuid>,
     pub(crate) charter: Option<Charter>,
@@ -48,8 +48,8 @@ pub(crate) enum Stage {
     Unannounced,
 }
 
-/// What a server keeps on its disk about its founding. As text, it is `DISK ROUND N=DISK,...`, with
-/// `-` for a disk without a number and for a charter without disks.
+/// What a server keeps on its disk about its bootstrap. As text, it is `DISK ROUND N=DISK,...`,
+/// with `-` for a disk without a number and for a charter without disks.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Record {
     pub(crate) disk: Option<Uuid>,
@@ -57,8 +57,9 @@ pub(crate) struct Record {
 }
 
 impl Charter {
-    /// The founding id: a random uuid, which changes if any of the disks is replaced. A cluster has
-    /// none if an older release took part in founding it, because that release could not keep it.
+    /// The bootstrap ID: a random uuid, which changes if any of the disks is replaced. A cluster
+    /// has none if an older release took part in bootstrapping it, because that release could not
+    /// keep it.
     pub(crate) fn id(&self) -> Option<Uuid> {
         let has_id = !self.disks.is_empty() && !self.names(OLD_DISK);
         let bits = self.disks.values().fold(0, |bits, disk| bits ^ disk.as_u128());
@@ -70,7 +71,7 @@ impl Charter {
     }
 }
 
-impl FoundingStatus {
+impl BootstrapStatus {
     /// The status that is assumed for a server that announces none.
     pub(crate) fn unannounced() -> Self {
         Self { disk: Some(OLD_DISK), charter: Some(Charter::default()), stage: Stage::Unannounced }
@@ -84,7 +85,7 @@ impl FoundingStatus {
         self.stage == Stage::Open
     }
 
-    /// Whether the two ends are of different foundings for good.
+    /// Whether the two ends are of different bootstraps for good.
     pub(crate) fn conflicts_with(&self, other: &Self) -> bool {
         if is_on(Bug::FoundingsMerge) {
             return false;
@@ -93,7 +94,7 @@ impl FoundingStatus {
     }
 
     /// Whether one of the two may vote for the other in the first election.
-    pub(crate) fn founds_with(&self, other: &Self) -> bool {
+    pub(crate) fn bootstraps_with(&self, other: &Self) -> bool {
         let (Some(own), Some(others)) = (&self.charter, &other.charter) else { return false };
         let is_named = |end: &Self| end.disk.is_some_and(|disk| own.names(disk));
         match own.id() {

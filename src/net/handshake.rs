@@ -29,7 +29,7 @@ use jangada_raft::{MachineName, ServerId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::charter::{FoundingStatus, Stage};
+use super::charter::{BootstrapStatus, Stage};
 use crate::version::WIRE_VERSION;
 
 const MAGIC: [u8; 8] = *b"jangada\0";
@@ -105,7 +105,7 @@ pub(super) struct Appendix {
     /// The newest feature level that the sender understands.
     pub(super) level: u32,
     pub(super) claim: Claim,
-    pub(super) status: FoundingStatus,
+    pub(super) status: BootstrapStatus,
 }
 
 /// The answer to a greeting.
@@ -243,7 +243,7 @@ impl Appendix {
             Ok("") => Claim::Any,
             Ok(name) => Claim::Machine(name.parse().map_err(|_| HandshakeError::Malformed)?),
         };
-        let status = postcard::from_bytes(rest).unwrap_or_else(|_| FoundingStatus::unannounced());
+        let status = postcard::from_bytes(rest).unwrap_or_else(|_| BootstrapStatus::unannounced());
         Ok(Self { level, claim, status })
     }
 }

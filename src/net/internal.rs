@@ -12,7 +12,7 @@ pub use crate::peers::caller::{Origin, Proof};
 pub use crate::peers::roster::{Roster, Ticket};
 #[cfg(feature = "tcp")]
 pub use crate::peers::{
-    Founding, FoundingError, Levels, LogLimiter, Machines, NEWEST_LEVEL, PeersExt,
+    Bootstrap, CharterError, Levels, LogLimiter, Machines, NEWEST_LEVEL, PeersExt,
 };
 #[cfg(feature = "tcp")]
 pub use crate::tls::authority::is_host;

@@ -44,7 +44,7 @@ pub struct Node<M: AnyMachine> {
     /// Whether it uses plain text, and nobody has said that this may leave the machine.
     only_loopback: bool,
     /// Whether it would found a cluster by itself if it lost its disk.
-    founds_alone: bool,
+    bootstraps_alone: bool,
 }
 
 /// How the node's thread has ended, once it has.
@@ -72,7 +72,7 @@ impl<M: AnyMachine> Node<M> {
         let id = given.id;
         let name = check_name(M::NAME)?;
         let (config, only_loopback) = given.into_config()?;
-        let founds_alone =
+        let bootstraps_alone =
             config.founders == [id] && config.settings.peers.0.keys().all(|peer| *peer == id);
         let data = &config.settings.data;
         let is_new = environment.files.locate(&data.join("log")).metadata().is_err();
@@ -143,7 +143,7 @@ impl<M: AnyMachine> Node<M> {
         let client = Client::of_replica(control.handle());
         let stop = Mutex::new(Some(stop));
         let node =
-            Self { control, client, operator, leader, end, stop, only_loopback, founds_alone };
+            Self { control, client, operator, leader, end, stop, only_loopback, bootstraps_alone };
         node.warn_if_grown();
         Ok(node)
     }
@@ -374,7 +374,7 @@ impl<M: AnyMachine> Node<M> {
     }
 
     fn warn_if_grown(&self) {
-        if self.founds_alone && self.control.handle().cluster_view().members.len() > 1 {
+        if self.bootstraps_alone && self.control.handle().cluster_view().members.len() > 1 {
             // No finding: a server cannot tell how the program will start it next time.
             log::warn!(
                 "{} bootstrapped the cluster alone, so it could bootstrap a second cluster if it \

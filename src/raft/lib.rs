@@ -18,7 +18,7 @@
 //! reading.
 //!
 //! Some identifiers differ from the paper's terms. A *campaign* is one server's attempt to win an
-//! election, a *handover* is a leadership transfer, and *founding* is bootstrapping a new cluster.
+//! election, and a *handover* is a leadership transfer. The *founders* are the initial members.
 //! A *round* is one numbered broadcast of heartbeats. The *base* of a log is the position just
 //! before its first entry.
 //!

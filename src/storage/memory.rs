@@ -67,7 +67,7 @@ enum Undo {
 }
 
 impl MemoryDisk {
-    /// Creates the disk of a new server, for a founding or a joining member.
+    /// Creates the disk of a new server, for an initial or a joining member.
     pub fn new(founding: &PersistentState) -> Self {
         let PersistentState { current_term: term, voted_for, recovering, .. } = *founding;
         let snapshot = Snapshot { meta: founding.snapshot.clone(), ..Snapshot::default() };

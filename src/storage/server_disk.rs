@@ -55,7 +55,7 @@ pub enum ServerDiskError {
 }
 
 impl ServerDisk {
-    /// Creates the disk of a new server, formatted for a founding or a joining member.
+    /// Creates the disk of a new server, formatted for an initial or a joining member.
     pub fn new(
         kind: DiskKind,
         identity: Identity,

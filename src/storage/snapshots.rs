@@ -47,7 +47,7 @@ impl Snapshots {
         }
     }
 
-    /// Returns what the log begins with: the latest snapshot, or the founding configuration.
+    /// Returns what the log begins with: the latest snapshot, or the initial configuration.
     pub(super) fn latest(&self) -> &Snapshot {
         let (_, snapshot) = self.kept.back().expect("invariant: one snapshot is always kept");
         snapshot

@@ -439,7 +439,7 @@ fn trap_45_only_lost_disk_is_reformatted() {
     assert_eq!(disk.sizes().snapshot, Position::default());
 }
 
-/// Servers whose cluster no longer exists may join the one founded in its place.
+/// Servers whose cluster no longer exists may join the one bootstrapped in its place.
 #[test]
 fn disk_of_old_cluster_is_reformatted_for_new_one() {
     for kind in [DiskKind::Memory, DiskKind::Simulated] {
@@ -450,7 +450,7 @@ fn disk_of_old_cluster_is_reformatted_for_new_one() {
     }
 }
 
-/// A single surviving server founds a cluster of its own with all its data.
+/// A single surviving server bootstraps a cluster of its own with all its data.
 #[test]
 fn salvage_makes_survivor_the_only_member() {
     for kind in [DiskKind::Memory, DiskKind::Simulated] {

@@ -93,7 +93,7 @@ pub(crate) const DISTURBANCES: &[Activity] = table! {
 pub(crate) const DISASTERS: &[Activity<Cluster>] = table! {
     "restore-anew", 1, disasters::restore_anew;
     "salvage", 2, salvage::salvage;
-    "found-again", 1, disasters::found_again;
+    "found-again", 1, disasters::bootstrap_again;
     "drill", 1, archive::drill::drill;
 };
 

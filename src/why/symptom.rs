@@ -109,7 +109,7 @@ pub struct Observation {
     pub run_log: RunLog,
     /// The servers at each of the [`Symptom::observation_times`].
     pub statuses: Vec<ClusterStatus>,
-    /// The number of servers that founded the cluster.
+    /// The number of servers that bootstrapped the cluster.
     pub servers: u64,
 }
 

@@ -128,7 +128,7 @@ impl Arguments {
         }
 
         // Bootstrap the cluster if necessary, and save the secrets that it does not have yet.
-        let folder = Folder::open_or_found(dir, Shape { s3: false, ..shape }, program)?;
+        let folder = Folder::open_or_bootstrap(dir, Shape { s3: false, ..shape }, program)?;
         let _alone = lock(dir)?;
         for (name, text) in files.iter().filter(|(name, _)| !dir.join(name).exists()) {
             replace(&dir.join(name), text)?;

@@ -66,7 +66,7 @@ impl Shape {
     }
 }
 
-/// A cluster that has been founded.
+/// A cluster that has been bootstrapped.
 pub(super) struct Folder {
     path: PathBuf,
     pub(super) servers: Vec<ServerFolder>,
@@ -102,13 +102,14 @@ impl Folder {
         }
     }
 
-    /// Founds the cluster unless there is one. Of several processes that do this at once, one does.
-    pub(super) fn open_or_found(path: &Path, shape: Shape, program: &Path) -> Result<Self> {
+    /// Bootstraps the cluster unless there is one. Of several processes that do this at once, one
+    /// does.
+    pub(super) fn open_or_bootstrap(path: &Path, shape: Shape, program: &Path) -> Result<Self> {
         if !Self::exists(path) {
             fs::create_dir_all(path).map_err(at(path))?;
             let _alone = lock(path)?;
             if !Self::exists(path) {
-                found(path, shape, program)?;
+                bootstrap(path, shape, program)?;
             }
         }
         let folder = Self::open(path, shape)?;
@@ -160,7 +161,7 @@ impl Folder {
     }
 
     /// The flags that a server needs beside its settings. These name the paths at which the cluster
-    /// was founded, but the folder may have been moved or copied since.
+    /// was bootstrapped, but the folder may have been moved or copied since.
     pub(super) fn flags(&self, server: &ServerFolder) -> BTreeMap<&'static str, String> {
         let mut paths = vec![("data", server.data())];
         let (tls, s3, archive) = read_settings(server)
@@ -254,8 +255,8 @@ pub(super) fn lock(path: &Path) -> Result<File> {
     file.lock().map(|()| file).map_err(at(path))
 }
 
-fn found(path: &Path, shape: Shape, program: &Path) -> Result {
-    remove_unfinished_founding(path)?;
+fn bootstrap(path: &Path, shape: Shape, program: &Path) -> Result {
+    remove_unfinished_bootstrap(path)?;
 
     // The ports are checked before anything is written, so that the user can still choose another
     // --port.
@@ -307,9 +308,9 @@ fn found(path: &Path, shape: Shape, program: &Path) -> Result {
     Ok(())
 }
 
-/// Removes what an interrupted founding has left: none of its servers has ever run. Fails if
+/// Removes what an interrupted bootstrap has left: none of its servers has ever run. Fails if
 /// anything else is in the way.
-fn remove_unfinished_founding(path: &Path) -> Result {
+fn remove_unfinished_bootstrap(path: &Path) -> Result {
     let was_interrupted = path.join(FOUNDING).exists();
     let parts = (1..=9).map(|number| number.to_string()).chain([TLS.to_owned()]);
     for part in parts.map(|name| path.join(name)).filter(|part| part.exists()) {

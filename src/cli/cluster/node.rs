@@ -25,7 +25,7 @@ pub(super) fn run(dir: &Path, shape: Shape, program: &Path, number: &str) -> Res
         let ids: Vec<_> = shape.numbers().map(|number| ServerId(number.into())).collect();
         position(number, &ids)?;
     }
-    let folder = Folder::open_or_found(dir, shape, program)?;
+    let folder = Folder::open_or_bootstrap(dir, shape, program)?;
     let config = folder.config(folder.server(number)?)?;
 
     // Role changes reach the loop below through a channel, so printing never blocks the server.

@@ -111,7 +111,7 @@ impl<'a> Process<'a> {
 /// Starts all servers, and stops them when a signal arrives. Also returns once `down` has stopped
 /// them.
 pub(super) fn up(dir: &Path, shape: Shape, program: &Path, next_steps: &str) -> Result {
-    let folder = Folder::open_or_found(dir, shape, program)?;
+    let folder = Folder::open_or_bootstrap(dir, shape, program)?;
     let claim = claim(&dir.join(UP))?;
     let is_claimed = || claim.metadata().is_ok_and(|file| file.nlink() > 0);
     let mut all: Vec<_> = folder.servers.iter().map(Process::new).collect();

@@ -150,7 +150,7 @@ impl Client {
             if credentials.is_some() { client.revocations().await? } else { Default::default() };
 
         let manifest = Manifest::new(index, saved, buckets, credentials, left_out, incomplete);
-        let manifest = manifest.with_scope(scope).with_founding(client.founding());
+        let manifest = manifest.with_scope(scope).with_bootstrap_id(client.founding());
         Ok(manifest.with_revocations(revocations))
     }
 

@@ -193,7 +193,7 @@ impl Manifest {
     }
 
     /// Records which cluster was saved, so that a restore can tell that it has revoked access since.
-    pub(super) fn with_founding(mut self, founding: Option<Uuid>) -> Self {
+    pub(super) fn with_bootstrap_id(mut self, founding: Option<Uuid>) -> Self {
         let grants_access =
             self.credentials().is_some_and(|it| !it.keys.is_empty()) || self.has_public_bucket();
         self.additions.founding = founding.filter(|_| grants_access).map(|it| it.to_string());

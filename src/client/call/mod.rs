@@ -98,7 +98,7 @@ pub struct Client {
     pub(super) page_size: usize,
     /// The lock that its changes depend on.
     pub(super) fence: Option<LockToken>,
-    /// The founding of the cluster that its answers must come from, if that matters.
+    /// The bootstrap of the cluster that its answers must come from, if that matters.
     founding: Option<bootstrap_id::Expected>,
     /// Whether its requests belong to a restore.
     is_restoring: bool,
@@ -253,8 +253,8 @@ impl Client {
     /// A client that uses only one server: the first that answers.
     pub(super) async fn pinned_to_one(&self) -> Result<Self, Error> {
         let first = self.call(Request::get("/v1/files?limit=1&consistency=stale")).await?;
-        // A server that has yet to join names no founding, and begins to at any moment.
-        let is_joining = bootstrap_id::is_before_founding(&first);
+        // A server that has yet to join names no bootstrap, and begins to at any moment.
+        let is_joining = bootstrap_id::is_before_bootstrap(&first);
         Ok(Self {
             founding: self.founding.clone().filter(|_| !is_joining),
             ..self.with_endpoints(&[first.endpoint])
@@ -455,7 +455,8 @@ impl Client {
 
         // Even an error response identifies the cluster, and may list its members.
         let mut answer = Answer::new(endpoint.clone(), response?, state.hash(), self.silence());
-        self.check_founding(&answer).map_err(|it| AttemptError::new(FailureKind::Permanent, it))?;
+        self.check_bootstrap_id(&answer)
+            .map_err(|it| AttemptError::new(FailureKind::Permanent, it))?;
         if let Some(members) = answer.header(SERVERS) {
             locked(&self.directory).learn(endpoint, members);
         }

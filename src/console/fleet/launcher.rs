@@ -41,7 +41,7 @@ impl ReservedPort {
     }
 }
 
-/// Creates the data directory of a founding server by running `PROGRAM init`, so that the directory
+/// Creates the data directory of an initial server by running `PROGRAM init`, so that the directory
 /// has the format of the program that will serve it. `voters` is a list such as `1,2,3`.
 pub fn init_server(
     program: &Path,

@@ -34,7 +34,7 @@ pub struct LocalClusterOptions {
     pub folder: PathBuf,
     /// The `jangada` program.
     pub program: PathBuf,
-    /// The number of founding members.
+    /// The number of initial members.
     pub servers: u64,
     /// The seed of the clients.
     pub seed: u64,

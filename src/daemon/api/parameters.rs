@@ -147,7 +147,7 @@ pub(crate) const FROM: Parameter = in_query(
     "Send only changes after this log index. By default, only new changes are sent.",
     Kind::Number,
 );
-pub(crate) const FOUNDING: Parameter = in_query(
+pub(crate) const BOOTSTRAP_ID: Parameter = in_query(
     "founding",
     "The bootstrap ID (`X-Jangada-Founding`) that was returned with the index. If the cluster has \
      been bootstrapped again since then, it refuses the watch.",

@@ -468,7 +468,7 @@ pub(super) static FILE_ROUTES: &[Route<Handler>] = &[
             role: Some(Role::Read),
             allows_scope: true,
             summary: "Streams file changes as server-sent events, whose IDs are log indexes",
-            parameters: &[FROM, FOUNDING, PREFIX, LAST_EVENT],
+            parameters: &[FROM, BOOTSTRAP_ID, PREFIX, LAST_EVENT],
             answers: &[(
                 "200",
                 "Changes are unnamed events, and `progress` events have an ID and empty data. The \

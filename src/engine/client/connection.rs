@@ -34,7 +34,7 @@ struct RemoteTransport {
 /// share its session ([`Limits::unacknowledged`](jangada_files::Limits::unacknowledged) changes
 /// under way at most), and from several clients.
 ///
-/// It stays with the founding of the cluster that answers it first. If the cluster is founded
+/// It stays with the bootstrap of the cluster that answers it first. If the cluster is bootstrapped
 /// again, its clients fail with [`NotDone::OtherCluster`]: open another connection.
 ///
 /// ```no_run
@@ -159,7 +159,7 @@ impl ClientTransport for RemoteTransport {
     }
 
     fn mismatch(&self, server: ServerId, wanted: Option<MachineName>) -> Option<NotDone> {
-        if self.peers.founding().has_refused(server) {
+        if self.peers.bootstrap().has_refused(server) {
             return Some(NotDone::OtherCluster { server });
         }
         let machines = self.peers.machines();

@@ -180,7 +180,7 @@ pub enum NotDone {
         /// The client's machine.
         wanted: MachineName,
     },
-    /// The cluster has been founded again since this client's connection got its first answer.
+    /// The cluster has been bootstrapped again since this client's connection got its first answer.
     /// Its sessions and log indexes would mean something else there.
     #[error(
         "{server} has a different bootstrap ID than the cluster that this client used before: the \

@@ -27,7 +27,7 @@ pub(crate) trait ClientTransport {
         None
     }
 
-    /// Returns an error if a server is known to be of another founding, or not to run the state
+    /// Returns an error if a server is known to be of another bootstrap, or not to run the state
     /// machine that a call is for: the `wanted` one, or else that of the transport.
     fn mismatch(&self, _server: ServerId, _wanted: Option<MachineName>) -> Option<NotDone> {
         None

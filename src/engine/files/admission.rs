@@ -32,7 +32,7 @@ pub(crate) struct FileAdmission {
     shared: SharedStatus,
     renewals: Renewals,
     bulk: BulkQueue,
-    /// The founding of the cluster, if it had one when the current batch began.
+    /// The bootstrap of the cluster, if it had one when the current batch began.
     founding: Option<Uuid>,
     /// Whether all servers understood commands with a time when the current batch began.
     adds_time: bool,
@@ -106,7 +106,8 @@ impl Admission for FileAdmission {
         if is_on(Bug::TokensIgnoreFounding) {
             return with_cluster(command, self.cluster);
         }
-        // Lock tokens name the founding, because a cluster that is founded again has the same uuid.
+        // Lock tokens name the bootstrap, because a cluster that is bootstrapped again has the same
+        // uuid.
         with_cluster(command, self.founding.unwrap_or(self.cluster))
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use jangada_net::Peers;
 use jangada_net::internal::FreeSpace;
 #[cfg(feature = "tcp")]
-use jangada_net::internal::{Founding, Machines, PeersExt};
+use jangada_net::internal::{Bootstrap, Machines, PeersExt};
 use jangada_net::{Attachment, Audit, CallError, Request};
 use jangada_raft::{Message, ServerId};
 
@@ -70,10 +70,10 @@ pub trait PeerTransport: Send + Sync {
         None
     }
 
-    /// Returns what keeps the servers of other foundings away, if there is such a thing.
+    /// Returns what keeps the servers of other bootstraps away, if there is such a thing.
     #[cfg(feature = "tcp")]
     #[doc(hidden)]
-    fn founding(&self) -> Option<&Founding> {
+    fn founding(&self) -> Option<&Bootstrap> {
         None
     }
 }
@@ -124,7 +124,7 @@ impl PeerTransport for Peers {
         Some(PeersExt::machines(self))
     }
 
-    fn founding(&self) -> Option<&Founding> {
-        Some(PeersExt::founding(self))
+    fn founding(&self) -> Option<&Bootstrap> {
+        Some(PeersExt::bootstrap(self))
     }
 }

@@ -210,7 +210,7 @@ impl Network {
     }
 
     /// Assigns a server to a new cluster, as its only member.
-    pub(crate) fn found_cluster(&self, id: ServerId, cluster: Uuid) {
+    pub(crate) fn bootstrap_cluster(&self, id: ServerId, cluster: Uuid) {
         self.set_cluster(id, cluster);
         let only = Arc::new(Configuration::new([id]));
         self.0.borrow_mut().members = Some((Index(0), only));

@@ -234,7 +234,7 @@ impl Supervisor {
         // Salvage creates a new data directory that contains only the log.
         host.machine.destroy();
         self.cluster = cluster;
-        self.network.found_cluster(id, cluster);
+        self.network.bootstrap_cluster(id, cluster);
         self.recorder.report(&Fact::Salvaged { server: id });
         self.recorder.record(EventKind::Salvaged { server: id, salvage });
         self.start_or_fail(id);

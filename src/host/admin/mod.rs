@@ -367,7 +367,7 @@ impl Admin for AdminService {
     }
 
     fn founding(&self) -> Option<Uuid> {
-        self.links.peers.founding().id()
+        self.links.peers.bootstrap().id()
     }
 
     fn leader(&self) -> Option<Leader> {
@@ -436,7 +436,7 @@ impl Admin for AdminService {
         // Servers with another bootstrap ID do not make this server unready either. But if they
         // outnumber the members, this server has probably bootstrapped the cluster again by
         // mistake, and clients should avoid it.
-        let refused = self.links.peers.founding().refused_servers();
+        let refused = self.links.peers.bootstrap().refused_servers();
         if !reasons.is_empty() || refused.len() > members.len() {
             reasons.extend(refused.iter().map(|(id, why)| format!("{id} is refused: {why}")));
         }

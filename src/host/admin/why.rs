@@ -109,7 +109,7 @@ fn parse_inquiry(question: &str) -> Result<AnyInquiry, Problem> {
 }
 
 /// The members that a server knows when it starts, as a line of its trace. There is no event for a
-/// configuration from a snapshot or from the founding of the cluster.
+/// configuration from a snapshot or from the bootstrap of the cluster.
 pub(crate) fn initial_members(raft: &Status) -> TraceEvent {
     let configuration = Arc::new(raft.configuration.clone());
     let kind = EventKind::Configured { server: raft.id, at: raft.configured_at, configuration };

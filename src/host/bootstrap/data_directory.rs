@@ -15,10 +15,11 @@ use super::{create_founder, existing};
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BootstrapError {
-    /// A founding member must be a voter.
+    /// An initial member must be a voter.
     #[error("{0} is an initial member, so it must be among the voters")]
     NotAmongVoters(ServerId),
-    /// The directory is missing, and founding the cluster might found it for the second time.
+    /// The directory is missing, and bootstrapping the cluster might bootstrap it for the second
+    /// time.
     #[error(
         "{0} is the only initial member, so it cannot tell a new cluster from a lost disk, and \
          could bootstrap the cluster a second time. For a new cluster, run `jangada init` once \
@@ -35,10 +36,10 @@ pub enum BootstrapError {
     Directory(#[from] DataDirError),
 }
 
-/// Creates the data directory of a founding member. All founding members need the same cluster uuid
+/// Creates the data directory of an initial member. All initial members need the same cluster uuid
 /// and the same voters: servers of different clusters refuse each other's connections. If this is
 /// repeated for a member that has lost its disk, it recovers from the others as if it joined,
-/// provided that a majority of the founding members still have their logs.
+/// provided that a majority of the initial members still have their logs.
 ///
 /// # Errors
 /// If there is a data directory already, or it cannot be written.
@@ -62,12 +63,12 @@ pub fn bootstrap_at(
 }
 
 /// Does what [`bootstrap`] does, unless the directory is this server's already, and so can run
-/// before each start. The server founds the cluster only if all voters have empty logs. Returns
+/// before each start. The server bootstraps the cluster only if all voters have empty logs. Returns
 /// the cluster, and whether the directory is new.
 ///
 /// # Errors
 /// If the directory is another server's or cannot be written, or if nothing could keep the server
-/// from founding an existing cluster again.
+/// from bootstrapping an existing cluster again.
 pub fn bootstrap_if_missing(
     data: &Path,
     server: ServerId,

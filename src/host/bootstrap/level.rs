@@ -44,7 +44,7 @@ pub(crate) fn track(server: &Replica, directory: &DataDir, has_files: bool) -> A
     }
 
     // A new cluster starts at the level that its data directory was created for.
-    if let Some(level) = directory.founding_level() {
+    if let Some(level) = directory.bootstrap_level() {
         let levels = levels.clone();
         let founders = directory.founders();
         server.events().watch(move |event| {

@@ -1,6 +1,6 @@
-//! Bootstrapping (*founding* in the code) is how a set of empty servers becomes a cluster. This
-//! module keeps it safe for servers that create their missing data directory without an operator,
-//! because of the setting `founders` or with `jangada init --if-missing`.
+//! Bootstrapping is how a set of empty servers becomes a cluster. This module keeps it safe for
+//! servers that create their missing data directory without an operator, because of
+//! the setting `founders` or with `jangada init --if-missing`.
 //!
 //! Such a server cannot distinguish its first start from a start after losing its disk: only the
 //! other servers know. The Raft core bootstraps a cluster if a majority of the initial members have
@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use jangada_engine::ReplicaHandle;
 use jangada_net::internal::prelude::*;
-use jangada_net::internal::{Founding, FoundingError, lock};
+use jangada_net::internal::{Bootstrap, CharterError, lock};
 use jangada_net::{Attachment, Delivery, Peers};
 use jangada_raft::{
     Configuration, Index, Message, PersistentState, Position, RequestVote, ServerId, Timing,
@@ -35,7 +35,7 @@ use crate::config::{Config, ConfigError, Settings};
 use crate::environment::{Environment, FileSystem};
 use crate::error::ServerError;
 
-/// How often it is checked whether the server has founded the cluster, or recovered.
+/// How often it is checked whether the server has bootstrapped the cluster, or recovered.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How often a server says what it waits for, and after how long at first.
 const REMINDER: Duration = Duration::from_secs(30);
@@ -79,7 +79,7 @@ pub(crate) fn existing(
 }
 
 /// Creates the data directory of one of the voters of a cluster that begins at feature level
-/// `level`. If the founding is to be `unanimous`, it takes all of them.
+/// `level`. If the bootstrap is to be `unanimous`, it takes all of them.
 pub(crate) fn create_founder(
     data: &DataPath,
     identity: &Identity,
@@ -112,30 +112,30 @@ pub(crate) fn is_empty(directory: &DataDir) -> bool {
     storage.snapshot().is_none() && storage.read(Index(0), Index(1), u64::MAX).is_empty()
 }
 
-/// Reads which founding of its cluster a server belongs to, before the server starts.
+/// Reads which bootstrap of its cluster a server belongs to, before the server starts.
 pub(crate) fn of_directory(
     environment: &Environment,
     directory: &DataDir,
-) -> Result<Arc<Founding>, ServerError> {
+) -> Result<Arc<Bootstrap>, ServerError> {
     let id = directory.identity().server;
     let write = directory.charter_writer();
     let keep = move |record: &str| write(record).map_err(|error| error.to_string());
     let storage = directory.storage();
     let empty = is_empty(directory).then(|| storage.load().persistent);
     // An older release may have served a salvaged directory since, and left the record as it was.
-    // That cluster has been founded without an id, and its other servers know none.
+    // That cluster has been bootstrapped without an id, and its other servers know none.
     let is_current = |term: &str| term.parse() == Ok(storage.load().persistent.current_term.0);
     let record = match directory.charter().and_then(|record| record.strip_prefix("salvaged ")) {
         Some(term) => is_current(term).then_some("salvaged"),
         None => directory.charter(),
     };
     let new_uuid = || environment.new_uuid();
-    Founding::of_server(id, empty.as_ref(), record, new_uuid, keep).map_err(|error| match error {
-        FoundingError::Unreadable => {
+    Bootstrap::of_server(id, empty.as_ref(), record, new_uuid, keep).map_err(|error| match error {
+        CharterError::Unreadable => {
             let path = directory.path().join("identity");
             DataDirError::Unreadable { path, what: "charter" }.into()
         }
-        FoundingError::Unrecorded(why) => {
+        CharterError::Unrecorded(why) => {
             ServerError::System { what: "to store the bootstrap ID", error: io::Error::other(why) }
         }
     })
@@ -143,7 +143,7 @@ pub(crate) fn of_directory(
 
 /// Returns the bootstrap ID in the charter of a server that has data, if the charter has one.
 pub fn bootstrap_id_in(server: ServerId, charter: Option<&str>) -> Option<Uuid> {
-    Founding::of_server(server, None, charter, Uuid::nil, |_| Ok(())).ok()?.id()
+    Bootstrap::of_server(server, None, charter, Uuid::nil, |_| Ok(())).ok()?.id()
 }
 
 /// Returns the replicas that are not founders. They may be the only ones that still have the data.
@@ -177,7 +177,7 @@ pub(crate) async fn ask_whether_empty(
 /// Holds back the pre-votes that a founder gets, until it has those of all other founders. None
 /// grants one to an empty log if it has entries itself. To the core, this is a slow network.
 pub(crate) struct PreVoteGate {
-    /// The other founders; none once the server has founded the cluster, or has recovered.
+    /// The other founders; none once the server has bootstrapped the cluster, or has recovered.
     others: Vec<ServerId>,
     /// The latest pre-vote of each, and when it came.
     granted: BTreeMap<ServerId, (Instant, Delivery)>,
@@ -186,7 +186,7 @@ pub(crate) struct PreVoteGate {
     /// For how long a pre-vote says that the log of its sender is empty.
     validity: Duration,
     /// Whether a server has shown that the cluster exists. It need not be a founder.
-    is_founded: bool,
+    is_bootstrapped: bool,
 }
 
 impl PreVoteGate {
@@ -217,7 +217,7 @@ impl PreVoteGate {
 
     fn new(others: Vec<ServerId>, later: &[ServerId], validity: Duration) -> Self {
         let later = later.iter().map(|id| (*id, None)).collect();
-        Self { others, granted: BTreeMap::new(), later, validity, is_founded: false }
+        Self { others, granted: BTreeMap::new(), later, validity, is_bootstrapped: false }
     }
 
     /// Takes a delivery, and returns those that the server is to get now.
@@ -225,13 +225,13 @@ impl PreVoteGate {
         let Delivery::Message { from, message, .. } = &delivery else { return vec![delivery] };
         match message {
             Message::RequestVote(request) if request.last_log > Position::default() => {
-                self.is_founded = true;
+                self.is_bootstrapped = true;
             }
             Message::RequestVoteReply(reply)
                 if reply.pre_vote && reply.vote.is_ok() && self.others.contains(from) =>
             {
                 self.granted.insert(*from, (now, delivery));
-                if self.is_founded || !self.have_all_granted(now) {
+                if self.is_bootstrapped || !self.have_all_granted(now) {
                     return Vec::new();
                 }
                 return std::mem::take(&mut self.granted).into_values().map(|it| it.1).collect();

@@ -107,8 +107,8 @@ pub trait Admin: Send + Sync + 'static {
         None
     }
 
-    /// The id of the cluster's founding, once the server knows it. A cluster that an older release
-    /// has founded has none.
+    /// The bootstrap ID, once the server knows it. A cluster that an older release
+    /// has bootstrapped has none.
     fn founding(&self) -> Option<Uuid> {
         None
     }

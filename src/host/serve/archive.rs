@@ -10,7 +10,7 @@ use jangada_archive::internal::{Archive, Archiver, Export, Key, Location, Plan, 
 use jangada_client::Error;
 use jangada_engine::internal::prelude::*;
 use jangada_engine::{Consistency, ReplicaHandle};
-use jangada_net::internal::Founding;
+use jangada_net::internal::Bootstrap;
 use jangada_raft::{ChunkId, MachineName};
 use jangada_storage::DataDir;
 use jangada_storage::internal::DataPath;
@@ -177,7 +177,7 @@ impl Archiving {
         self,
         environment: &Environment,
         admin: &AdminService,
-        founding: Arc<Founding>,
+        founding: Arc<Bootstrap>,
     ) -> Result<oneshot::Receiver<()>, ServerError> {
         let cluster = admin.cluster;
 
@@ -244,7 +244,7 @@ impl Archiving {
 /// Returns what tells the series of a cluster from all others, also from a later one's with its UUID.
 pub(super) fn identity(
     cluster: Uuid,
-    founding: Arc<Founding>,
+    founding: Arc<Bootstrap>,
 ) -> Box<dyn Fn() -> String + Send + Sync> {
     Box::new(move || series_identity(cluster, founding.id()))
 }

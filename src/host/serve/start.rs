@@ -11,7 +11,7 @@ use jangada_client::internal::api::{Incident, IncidentKind};
 use jangada_engine::internal::prelude::*;
 use jangada_engine::{Recorder, Replica, TraceEvent};
 use jangada_net::internal::prelude::*;
-use jangada_net::internal::{Founding, Levels};
+use jangada_net::internal::{Bootstrap, Levels};
 use jangada_net::{Delivery, Peers};
 use jangada_raft::{MachineName, ServerId};
 use jangada_storage::DataDir;
@@ -68,7 +68,7 @@ struct Setup {
     audit_log: Option<AuditLog>,
     acceptor: Box<dyn Acceptor>,
     http: HttpAddresses,
-    bootstrap: Arc<Founding>,
+    bootstrap: Arc<Bootstrap>,
     /// This field is dropped last, so that the directory stays locked while others use its files.
     directory: DataDir,
 }

@@ -56,14 +56,14 @@ fn a_failed_server_releases_its_disk_before_the_process_ends() {
 
 #[test]
 fn a_process_uses_the_environment_that_it_is_given() {
-    let [first, again, other] = [1, 1, 2].map(found_a_cluster);
+    let [first, again, other] = [1, 1, 2].map(bootstrap_a_cluster);
     assert_eq!(first, again);
     assert_ne!(first, other);
 }
 
 /// Runs a server in virtual time, in a [`Fake`] environment whose uuids end in this number. Returns
-/// the id of its founding.
-fn found_a_cluster(random: u64) -> Uuid {
+/// the bootstrap ID.
+fn bootstrap_a_cluster(random: u64) -> Uuid {
     let folder = tempfile::tempdir().unwrap();
     let fake = Fake::default();
     let environment = Environment {

@@ -51,7 +51,7 @@ pub struct Monitor {
 }
 
 impl Monitor {
-    /// Creates a monitor for a cluster with these founding members, all of which vote. None of them
+    /// Creates a monitor for a cluster with these initial members, all of which vote. None of them
     /// has started yet.
     pub fn new(servers: impl IntoIterator<Item = ServerId>) -> Self {
         Self { cluster: Cluster::new(Configuration::new(servers)), ..Self::default() }

@@ -11,10 +11,10 @@ use jangada_raft::ServerId;
 /// in any order, or never.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Bounds {
-    /// The number of founding members, all of which vote; their IDs start at 1.
+    /// The number of initial members, all of which vote; their IDs start at 1.
     pub servers: u64,
     /// The voters that an operator requests from a leader, once, at any time; if empty, there is no
-    /// membership change. Servers that are not founding members join with an empty disk. The total
+    /// membership change. Servers that are not initial members join with an empty disk. The total
     /// is limited to [`MOST_SERVERS`](Self::MOST_SERVERS).
     pub members: Vec<ServerId>,
     /// The last term that any server enters.

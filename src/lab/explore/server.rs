@@ -37,7 +37,7 @@ struct Disk {
     voted_for: Option<ServerId>,
     log: Vec<Entry>,
     staged: VecDeque<Write>,
-    /// The founding configuration; empty for a server that joins.
+    /// The initial configuration; empty for a server that joins.
     founding: Arc<Configuration>,
     recovering: bool,
 }
@@ -213,7 +213,7 @@ impl Setup {
         Server { id, node, log: disk.log.clone(), disk }
     }
 
-    /// A server in its initial state, as a founding member or as one that joins.
+    /// A server in its initial state, as an initial member or as one that joins.
     pub(crate) fn server(&self, id: ServerId) -> Server {
         let disk = if self.founding.is_voter(id) {
             Disk { founding: self.founding.clone(), ..Disk::default() }

@@ -121,7 +121,7 @@ impl<'a> Reference<'a> {
             return;
         };
         match Message::parse(entry) {
-            Some(Message::Raise(version) | Message::Open { founds_at: Some(version), .. })
+            Some(Message::Raise(version) | Message::Open { bootstraps_at: Some(version), .. })
                 if version > program.version() =>
             {
                 self.earlier = None;

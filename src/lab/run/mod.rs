@@ -739,7 +739,7 @@ pub impl<C: Cluster> Runner<C> {
         self.parse_and_execute(text).await
     }
 
-    /// Returns how many servers have founded the cluster.
+    /// Returns how many servers have bootstrapped the cluster.
     fn founders(&self) -> u64 {
         self.founders
     }

@@ -147,9 +147,9 @@ impl<M: AnyMachine> Instance<M> {
                 }
                 return Ok(());
             }
-            Some(Message::Open { machine, founds_at }) if machine == M::NAME.as_bytes() => {
+            Some(Message::Open { machine, bootstraps_at }) if machine == M::NAME.as_bytes() => {
                 // The cluster's first session sets the initial version and edition.
-                if let Some(version) = founds_at.filter(|_| self.sessions.is_empty()) {
+                if let Some(version) = bootstraps_at.filter(|_| self.sessions.is_empty()) {
                     check_version::<M>(version).map_err(Stop::Foreign)?;
                     self.context.setting.version = self.context.version().max(version);
                 }

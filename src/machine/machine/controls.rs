@@ -202,14 +202,14 @@ impl Controls {
                 Some(wire::request(session, serial, struck))
             }
             // A new cluster begins at the version of the first program that has run in it.
-            Message::Open { machine, founds_at: None } if self.is_new.load(Relaxed) => {
+            Message::Open { machine, bootstraps_at: None } if self.is_new.load(Relaxed) => {
                 let version = earlier.map_or(self.newest, |(version, _)| *version);
                 let entry = if version > 1 { wire::found(machine, version) } else { entry.clone() };
                 let edition = self.common_edition.load(Relaxed).max(self.edition.load(Relaxed));
                 Some(if edition > 1 { wire::with_edition(edition, &entry) } else { entry })
             }
             // Only the leader may choose the initial version.
-            Message::Open { founds_at: Some(_), .. } => Some(Bytes::new()),
+            Message::Open { bootstraps_at: Some(_), .. } => Some(Bytes::new()),
             Message::Raise(version) if version > self.newest => Some(Bytes::new()),
             _ => None,
         }

@@ -70,14 +70,14 @@ impl<M: Machine> Replicated<M> {
         Ok(self.instance.outcome())
     }
 
-    /// Resets the hash after the version was raised, or the cluster was founded at a version above
-    /// 1.
+    /// Resets the hash after the version was raised, or the cluster was bootstrapped at a version
+    /// above 1.
     #[cold]
-    fn begin_version(&mut self, is_founding: bool) {
+    fn begin_version(&mut self, is_bootstrap: bool) {
         // The hash is due at once, so that a migration which is not deterministic shows before a
         // snapshot.
         (self.hash, self.is_hash_current) = Default::default();
-        if is_founding {
+        if is_bootstrap {
             // The state may be from a snapshot of version 1, which lacks the `Since` fields.
             self.instance.state = initial_state(&self.instance.factory);
         }

@@ -70,7 +70,7 @@ pub enum Message<'a> {
         /// The name of the client's state machine.
         machine: &'a [u8],
         /// The version at which the cluster begins, if this is its first session.
-        founds_at: Option<u32>,
+        bootstraps_at: Option<u32>,
     },
     /// An entry with commands.
     Request {
@@ -141,7 +141,7 @@ impl<'a> Message<'a> {
         let version = || u32::try_from(first).ok();
         match (*format, kind) {
             (FORMAT, 0) => {
-                take_name(body).map(|(machine, _)| Self::Open { machine, founds_at: None })
+                take_name(body).map(|(machine, _)| Self::Open { machine, bootstraps_at: None })
             }
             (FORMAT, 1) => take_number(rest).map(|(serial, commands)| Self::Request {
                 session: first,
@@ -154,7 +154,7 @@ impl<'a> Message<'a> {
             (SECOND_FORMAT, 1) => Some(Self::Tick),
             (SECOND_FORMAT, 2) => version().map(Self::Raise),
             (SECOND_FORMAT, 3) => {
-                Some(Self::Open { machine: take_name(rest)?.0, founds_at: Some(version()?) })
+                Some(Self::Open { machine: take_name(rest)?.0, bootstraps_at: Some(version()?) })
             }
             _ => None,
         }

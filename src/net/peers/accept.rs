@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
-use super::bootstrap::{LinkFounding, OtherFounding};
+use super::bootstrap::{LinkBootstrap, OtherBootstrap};
 use super::caller::{Origin, Proof};
 use super::connection::{Connection, ConnectionError, KEEPALIVE_TIMEOUT};
 use super::level::{LevelTooLow, LinkLevel, NEWEST_LEVEL};
@@ -25,7 +25,7 @@ use super::machine::OtherMachine;
 use super::outbox::Outbox;
 use super::transport::Listener;
 use super::{CONNECT_TIMEOUT, Caller, Delivery, Peer, Security, Shared, lock};
-use crate::charter::{FoundingStatus, Stage};
+use crate::charter::{BootstrapStatus, Stage};
 use crate::frame::{FrameReader, MAX_HANDSHAKE_FRAME, is_too_large, write_frame};
 use crate::handshake::{
     Appendix, Claim, ConnectionRefused, FIRST_LEVEL, HandshakeError, Hello, Lane, OLDEST_VERSION,
@@ -71,7 +71,7 @@ enum AcceptError {
     #[error("{from} was refused: {why}")]
     Machine { from: Role, why: OtherMachine },
     #[error("{from} was refused: {why}")]
-    Founding { from: Role, why: OtherFounding },
+    Bootstrap { from: Role, why: OtherBootstrap },
 }
 
 /// The sender of a greeting, which is yet to be accepted or refused.
@@ -92,8 +92,8 @@ struct Admission {
     /// The server that connected.
     peer: Option<Arc<Peer>>,
     level: Option<LinkLevel>,
-    /// The founding at the other end; `None` for a client of an older release.
-    founding: Option<LinkFounding>,
+    /// The bootstrap at the other end; `None` for a client of an older release.
+    bootstrap: Option<LinkBootstrap>,
     /// Counts the client that connected towards the limit.
     permit: Option<OwnedSemaphorePermit>,
 }
@@ -263,22 +263,22 @@ async fn handshake(
     let claim = if other.claim == Claim::Nothing { Claim::Nothing } else { own };
     let appendix = |claim, status| Appendix { level: NEWEST_LEVEL, claim, status };
     match &admission {
-        Ok(Admission { peer, founding, .. }) => {
-            let founding = founding.as_ref().filter(|_| other.status.stage != Stage::Unannounced);
+        Ok(Admission { peer, bootstrap, .. }) => {
+            let bootstrap = bootstrap.as_ref().filter(|_| other.status.stage != Stage::Unannounced);
             let knows_levels = peer.is_some() && other.level > FIRST_LEVEL;
-            let knows_any = knows_levels || claim != Claim::Nothing || founding.is_some();
-            let status = founding.map_or_else(FoundingStatus::unannounced, LinkFounding::told);
+            let knows_any = knows_levels || claim != Claim::Nothing || bootstrap.is_some();
+            let status = bootstrap.map_or_else(BootstrapStatus::unannounced, LinkBootstrap::told);
             let appendix = knows_any.then(|| appendix(claim, status));
             reply(&mut stream, &Ok(Welcome { version }), appendix).await?;
         }
         Err(AcceptError::Machine { why, .. }) => {
             let named =
-                (claim != Claim::Nothing).then(|| appendix(claim, FoundingStatus::unannounced()));
+                (claim != Claim::Nothing).then(|| appendix(claim, BootstrapStatus::unannounced()));
             reply(&mut stream, &Err(why.refusal()), named).await?;
         }
-        Err(AcceptError::Founding { why, .. }) => {
+        Err(AcceptError::Bootstrap { why, .. }) => {
             let appendix =
-                appendix(Claim::Nothing, FoundingStatus::clone(&shared.founding.status()));
+                appendix(Claim::Nothing, BootstrapStatus::clone(&shared.bootstrap.status()));
             reply(&mut stream, &Err(why.refusal(shared.config.cluster)), Some(appendix)).await?;
         }
         // Of the refusals that release 0.1.0 (2026-12-25) can decode, this is the one that tells
@@ -379,7 +379,7 @@ impl Applicant<'_> {
         self.compare_machines(shared, Some(id))?;
         let level = shared.levels.admit(self.appendix.level);
         let level = level.map_err(|why| AcceptError::LevelTooLow { from: id, why })?;
-        let founding = self.compare_foundings(shared, Some(id))?;
+        let bootstrap = self.compare_bootstraps(shared, Some(id))?;
 
         // Register the server only after these checks.
         let Some(peer) = shared.peer_or_insert(id) else {
@@ -394,7 +394,7 @@ impl Applicant<'_> {
             claim: self.own_claim,
             peer: Some(peer),
             level: Some(level),
-            founding: Some(founding),
+            bootstrap: Some(bootstrap),
             permit: None,
         })
     }
@@ -423,9 +423,9 @@ impl Applicant<'_> {
         if self.appendix.claim != Claim::Any {
             self.compare_machines(shared, None)?;
         }
-        let mut founding = None;
+        let mut bootstrap = None;
         if self.appendix.status.stage != Stage::Unannounced {
-            founding = Some(self.compare_foundings(shared, None)?);
+            bootstrap = Some(self.compare_bootstraps(shared, None)?);
         }
 
         let Ok(permit) = shared.clients.clone().try_acquire_owned() else {
@@ -436,7 +436,7 @@ impl Applicant<'_> {
             claim: self.own_claim,
             peer: None,
             level: None,
-            founding,
+            bootstrap,
             permit: Some(permit),
         })
     }
@@ -446,15 +446,15 @@ impl Applicant<'_> {
         admitted.map_err(|why| AcceptError::Machine { from: self.hello.from.clone(), why })
     }
 
-    fn compare_foundings(
+    fn compare_bootstraps(
         &self,
         shared: &Shared,
         id: Option<ServerId>,
-    ) -> Result<LinkFounding, AcceptError> {
+    ) -> Result<LinkBootstrap, AcceptError> {
         let status = &self.appendix.status;
-        let own = shared.founding.compare(id, status);
-        let admitted = own.and_then(|own| shared.founding.admit(id, own, status.clone()));
-        admitted.map_err(|why| AcceptError::Founding { from: self.hello.from.clone(), why })
+        let own = shared.bootstrap.compare(id, status);
+        let admitted = own.and_then(|own| shared.bootstrap.admit(id, own, status.clone()));
+        admitted.map_err(|why| AcceptError::Bootstrap { from: self.hello.from.clone(), why })
     }
 
     fn refusal(&self, why: ConnectionRefused) -> AcceptError {
@@ -470,7 +470,7 @@ async fn run_connection(
     stream: Box<dyn ByteStream>,
     frames: FrameReader,
 ) -> ConnectionError {
-    let Admission { hello, claim, peer, level, founding, permit: _permit } = admission;
+    let Admission { hello, claim, peer, level, bootstrap, permit: _permit } = admission;
     let Hello { from, lane, token, .. } = hello;
     let outbox = Arc::new(match &peer {
         Some(_) => Outbox::default(),
@@ -499,7 +499,7 @@ async fn run_connection(
         counters,
         load,
         level,
-        founding,
+        bootstrap,
         large_frames,
     };
 

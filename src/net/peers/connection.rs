@@ -12,7 +12,7 @@ use tokio::io::{AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, MissedTickBehavior, timeout_at};
 
-use super::bootstrap::{LinkFounding, OtherFounding};
+use super::bootstrap::{LinkBootstrap, OtherBootstrap};
 use super::level::{LevelTooLow, LinkLevel};
 use super::load::{FrameWatch, LinkLoad, is_notice};
 use super::outbox::Outbox;
@@ -58,13 +58,13 @@ pub(super) enum ConnectionError {
     #[error("cannot adopt the feature level of the other end: {0}")]
     Unrecorded(String),
     #[error(transparent)]
-    Founding(#[from] OtherFounding),
+    Bootstrap(#[from] OtherBootstrap),
     #[error(
         "reconnecting to announce the cluster's bootstrap ID, which this process has just learned"
     )]
-    Founded,
+    Bootstrapped,
     #[error("cannot record the cluster's bootstrap ID: {0}")]
-    FoundingNotRecorded(String),
+    BootstrapNotRecorded(String),
 }
 
 impl From<io::Error> for ConnectionError {
@@ -88,8 +88,8 @@ pub(super) struct Connection {
     pub(super) load: Arc<LinkLoad>,
     /// The feature level of the link; `None` unless both ends are servers.
     pub(super) level: Option<LinkLevel>,
-    /// The founding at the other end; `None` if that is a client of an older release.
-    pub(super) founding: Option<LinkFounding>,
+    /// The bootstrap at the other end; `None` if that is a client of an older release.
+    pub(super) bootstrap: Option<LinkBootstrap>,
     /// If the other end is a client, it needs one of these slots for the rest of a large frame.
     pub(super) large_frames: Option<Arc<Semaphore>>,
 }
@@ -116,14 +116,14 @@ struct Activity {
     round_trip: AtomicU64,
     load: Arc<LinkLoad>,
     level: Option<LinkLevel>,
-    founding: Option<LinkFounding>,
+    bootstrap: Option<LinkBootstrap>,
 }
 
 impl Activity {
     fn begin(
         load: Arc<LinkLoad>,
         level: Option<LinkLevel>,
-        founding: Option<LinkFounding>,
+        bootstrap: Option<LinkBootstrap>,
     ) -> Self {
         Self {
             start: Instant::now(),
@@ -133,15 +133,15 @@ impl Activity {
             round_trip: AtomicU64::new(0),
             load,
             level,
-            founding,
+            bootstrap,
         }
     }
 
     /// Records the feature level that the other end has announced, once that end is known to be of
-    /// the same founding. The level of another founding must not spread through a server that is
+    /// the same bootstrap. The level of another bootstrap must not spread through a server that is
     /// connected to both.
     fn take_level(&self, told: &mut Option<u32>) -> Result<(), ConnectionError> {
-        let is_own = |_: &mut u32| self.founding.as_ref().is_none_or(LinkFounding::is_joined);
+        let is_own = |_: &mut u32| self.bootstrap.as_ref().is_none_or(LinkBootstrap::is_joined);
         told.take_if(is_own).zip(self.level.as_ref()).map_or(Ok(()), |(told, it)| it.take(told))
     }
 
@@ -171,9 +171,9 @@ impl Connection {
         timeout: Duration,
         take: impl FnMut(Packet) -> Result<(), ConnectionError>,
     ) -> ConnectionError {
-        let Self { stream, frames, outbox, counters, load, level, founding, large_frames } = self;
+        let Self { stream, frames, outbox, counters, load, level, bootstrap, large_frames } = self;
         let (reader, writer) = tokio::io::split(stream);
-        let activity = Activity::begin(load, level, founding);
+        let activity = Activity::begin(load, level, bootstrap);
         let slots = large_frames.as_deref();
         let reading = read_loop(reader, frames, &outbox, &counters, &activity, slots, take);
         let broken = tokio::select! {
@@ -205,7 +205,7 @@ async fn read_loop(
     // The permit for a large frame, and the deadline by which that frame must be complete.
     let mut slot = None;
     let mut watch = FrameWatch::default();
-    let founding = activity.founding.as_ref();
+    let bootstrap = activity.bootstrap.as_ref();
     let mut told_level = None;
 
     loop {
@@ -213,7 +213,7 @@ async fn read_loop(
         while let Some(bytes) = frames.next_frame()? {
             slot = None;
             watch.frame_ended();
-            if founding.map_or(Ok(false), |it| it.take_notice(&bytes))? {
+            if bootstrap.map_or(Ok(false), |it| it.take_notice(&bytes))? {
                 continue;
             }
             if large_frames.is_some() && !Frame::may_be_from_client(&bytes) {
@@ -238,7 +238,7 @@ async fn read_loop(
                 }
                 Frame::Packet(packet) => {
                     let is_call = matches!(packet, Packet::Call { .. });
-                    if founding.map_or(Ok(true), |it| it.may_deliver(&packet))? {
+                    if bootstrap.map_or(Ok(true), |it| it.may_deliver(&packet))? {
                         activity.take_level(&mut told_level)?;
                         take(packet)?;
                     } else if let Packet::Call { number, .. } = packet {
@@ -301,7 +301,7 @@ async fn write_loop(
 
         // Check the bootstrap status and the feature level only after taking the batch: either may
         // have changed just before the batch's last frame was queued.
-        if let Some(status) = activity.founding.as_ref().map_or(Ok(None), LinkFounding::notice)? {
+        if let Some(status) = activity.bootstrap.as_ref().map_or(Ok(None), LinkBootstrap::notice)? {
             write_frame(&mut buffer, |out| out.extend(status));
         }
         let notice = activity.level.as_ref().map_or(Ok(None), LinkLevel::notice)?;
@@ -397,7 +397,7 @@ mod tests {
             counters: Arc::default(),
             load: Arc::default(),
             level: None,
-            founding: None,
+            bootstrap: None,
             large_frames: Some(large_frames.clone()),
         };
         let calls = calls.clone();

@@ -8,13 +8,13 @@ use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, timeout};
 
 use super::backoff::{Backoff, TRIGGERED_DELAY};
-use super::bootstrap::OtherFounding;
+use super::bootstrap::OtherBootstrap;
 use super::connection::{Connection, ConnectionError, KEEPALIVE_TIMEOUT};
 use super::level::{LevelTooLow, NEWEST_LEVEL};
 use super::log_limiter::LogLimiter;
 use super::machine::OtherMachine;
 use super::{CONNECT_TIMEOUT, Delivery, Peer, Security, Shared, lock};
-use crate::charter::{FoundingStatus, Stage};
+use crate::charter::{BootstrapStatus, Stage};
 use crate::frame::{FrameReader, MAX_HANDSHAKE_FRAME, is_too_large, write_frame};
 use crate::handshake::{
     Appendix, Claim, ConnectionRefused, HandshakeError, Lane, Role, decode_reply_with_appendix,
@@ -54,7 +54,7 @@ enum DialError {
     #[error(transparent)]
     Machine(#[from] OtherMachine),
     #[error(transparent)]
-    Founding(#[from] OtherFounding),
+    Bootstrap(#[from] OtherBootstrap),
 }
 
 impl From<io::Error> for DialError {
@@ -182,8 +182,8 @@ async fn handshake(
 
     // Send the greeting.
     let mut greeting = Vec::new();
-    let told = shared.founding.status();
-    let own = Some(Appendix { level: NEWEST_LEVEL, claim, status: FoundingStatus::clone(&told) });
+    let told = shared.bootstrap.status();
+    let own = Some(Appendix { level: NEWEST_LEVEL, claim, status: BootstrapStatus::clone(&told) });
     write_frame(&mut greeting, |out| shared.hello(peer.id, lane).encode_with(own, out));
     stream.write_all(&greeting).await?;
     stream.flush().await?;
@@ -202,7 +202,7 @@ async fn handshake(
     // Turn a refusal into a precise error where possible. A refusal carries a bootstrap status only
     // if that status is its reason.
     if reply.is_err() && status.stage != Stage::Unannounced {
-        shared.founding.compare(Some(peer.id), &status)?;
+        shared.bootstrap.compare(Some(peer.id), &status)?;
     }
     // Likewise, it carries the name of a state machine only if the state machine is its reason.
     if reply.is_ok() || other != Claim::Nothing {
@@ -214,13 +214,13 @@ async fn handshake(
     shared.levels.remember(peer.id, understands);
     let is_server = matches!(shared.config.role, Role::Server(_));
     let level = is_server.then(|| shared.levels.admit(understands)).transpose()?;
-    let founding = Some(shared.founding.admit(Some(peer.id), told, status)?);
+    let bootstrap = Some(shared.bootstrap.admit(Some(peer.id), told, status)?);
 
     let outgoing = peer.lane(lane);
     let outbox = outgoing.outbox.clone();
     let counters = outgoing.counters.clone();
     let load = peer.load.clone();
-    Ok(Connection { stream, frames, outbox, counters, load, level, founding, large_frames: None })
+    Ok(Connection { stream, frames, outbox, counters, load, level, bootstrap, large_frames: None })
 }
 
 /// Uses a connection until it breaks, or until the server's address changes.

@@ -53,7 +53,7 @@ use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::Instant;
 use uuid::Uuid;
 
-pub use bootstrap::{Founding, FoundingError};
+pub use bootstrap::{Bootstrap, CharterError};
 pub use caller::Caller;
 pub use level::{Levels, NEWEST_LEVEL};
 pub use log_limiter::LogLimiter;
@@ -201,7 +201,7 @@ pub struct Peers {
 struct Shared {
     config: PeersConfig,
     levels: Arc<Levels>,
-    founding: Arc<Founding>,
+    bootstrap: Arc<Bootstrap>,
     machines: Machines,
     runtime: Handle,
     local: Option<SocketAddr>,
@@ -312,8 +312,8 @@ impl Peers {
         inbound: impl Fn(Delivery) + Send + Sync + 'static,
     ) -> Result<Self, PeersError> {
         let levels = Levels::new(FIRST_LEVEL, |_| Ok(()));
-        let founding = Founding::in_memory(&config.role);
-        Self::start_with(Some(machine), config, levels, founding, inbound).await
+        let bootstrap = Bootstrap::in_memory(&config.role);
+        Self::start_with(Some(machine), config, levels, bootstrap, inbound).await
     }
 
     /// Closes the listener and all connections, even if there are other handles. Whatever is sent
@@ -457,8 +457,8 @@ pub impl Peers {
         levels: Arc<Levels>,
         inbound: impl Fn(Delivery) + Send + Sync + 'static,
     ) -> Result<Peers, PeersError> {
-        let founding = Founding::in_memory(&config.role);
-        Self::start_with(None, config, levels, founding, inbound).await
+        let bootstrap = Bootstrap::in_memory(&config.role);
+        Self::start_with(None, config, levels, bootstrap, inbound).await
     }
 
     /// [Starts](Peers::start_for) the connections of a server that keeps its feature level and its
@@ -467,7 +467,7 @@ pub impl Peers {
         machine: Option<MachineName>,
         mut config: PeersConfig,
         levels: Arc<Levels>,
-        founding: Arc<Founding>,
+        bootstrap: Arc<Bootstrap>,
         inbound: impl Fn(Delivery) + Send + Sync + 'static,
     ) -> Result<Peers, PeersError> {
         // Listen first, because the advertised address defaults to the one that was bound.
@@ -487,7 +487,7 @@ pub impl Peers {
             machines: Machines::new(machine, &config.role),
             config,
             levels,
-            founding,
+            bootstrap,
             runtime: Handle::current(),
             local,
             peers: Mutex::default(),
@@ -517,9 +517,9 @@ pub impl Peers {
         &self.shared.levels
     }
 
-    /// The founding of the cluster that this process belongs to.
-    fn founding(&self) -> &Founding {
-        &self.shared.founding
+    /// The bootstrap of the cluster that this process belongs to.
+    fn bootstrap(&self) -> &Bootstrap {
+        &self.shared.bootstrap
     }
 
     /// The state machine of this process, and the machines that its peers have named.

@@ -113,8 +113,12 @@ impl Node {
             // A candidate that is bootstrapping the cluster ignores `Recovering` refusals. If the
             // cluster already has entries, reply with `LogBehind`, which it cannot ignore.
             let empty = Position::default();
-            let is_founded = request.last_log == empty && self.log.last() > empty;
-            return Some(if is_founded { VoteRefusal::LogBehind } else { VoteRefusal::Recovering });
+            let is_bootstrapped = request.last_log == empty && self.log.last() > empty;
+            return Some(if is_bootstrapped {
+                VoteRefusal::LogBehind
+            } else {
+                VoteRefusal::Recovering
+            });
         }
         if stickiness_refusal.is_some() {
             return stickiness_refusal;

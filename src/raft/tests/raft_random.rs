@@ -100,7 +100,7 @@ struct Schedule {
     cluster: Cluster,
     rng: ChaCha8Rng,
     ids: Vec<ServerId>,
-    /// The founding configuration.
+    /// The initial configuration.
     founding: Configuration,
     proposed: u64,
     /// How often a log became shorter, or its end was replaced.
@@ -356,7 +356,7 @@ impl Schedule {
             .all(|it| majority(it.incoming()) && majority(it.outgoing()) && majority(it.target()))
     }
 
-    /// Whether a quorum of the founding members has entries, without this server.
+    /// Whether a quorum of the initial members has entries, without this server.
     fn others_have_entries(&self, id: ServerId) -> bool {
         let has_log = |other| !self.cluster.server(other).disk.history().is_empty();
         self.founding.reached_by_quorum(|other| other != id && has_log(other))

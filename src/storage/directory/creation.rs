@@ -36,8 +36,8 @@ impl DataPath {
         })
     }
 
-    /// Creates the data directory of a founding member, like [`create`](Self::create), for a
-    /// cluster that begins at feature level `level`. With `unanimous`, the founding takes all
+    /// Creates the data directory of an initial member, like [`create`](Self::create), for a
+    /// cluster that begins at feature level `level`. With `unanimous`, the bootstrap takes all
     /// founders, and not only a majority.
     pub fn create_founder(
         &self,

@@ -45,8 +45,8 @@ const NAMED: u32 = 1000;
 pub(super) struct Levels {
     /// Nothing in the directory is of a higher level.
     pub(super) format: u32,
-    /// The level at which the cluster begins if this server takes part in founding it. That is not
-    /// known in advance: the directory may replace a lost one.
+    /// The level at which the cluster begins if this server takes part in bootstrapping it. That is
+    /// not known in advance: the directory may replace a lost one.
     pub(super) founding: Option<u32>,
 }
 
@@ -54,13 +54,13 @@ impl Levels {
     pub(super) const FIRST: Self = Self { format: 1, founding: None };
 }
 
-/// How a cluster is founded. A server that joins does not know.
+/// How a cluster is bootstrapped. A server that joins does not know.
 #[derive(Default)]
 pub(super) struct Founders {
     pub(super) servers: Vec<ServerId>,
-    /// Whether the founding takes all founders, and not only a majority.
+    /// Whether the bootstrap takes all founders, and not only a majority.
     pub(super) unanimous: bool,
-    /// The record that tells this founding from others. The server's network layer keeps it up to
+    /// The record that tells this bootstrap from others. The server's network layer keeps it up to
     /// date.
     pub(super) charter: Option<String>,
 }

@@ -116,7 +116,7 @@ impl std::fmt::Debug for DataDir {
 }
 
 impl DataDir {
-    /// Creates the data directory of a new server, for a founding or a joining member
+    /// Creates the data directory of a new server, for an initial or a joining member
     /// ([`PersistentState::joining`]). The directory and its parents are created if they do not
     /// exist. If a crash interrupted an earlier attempt, that is started over.
     ///
@@ -271,8 +271,8 @@ pub impl DataDir {
         self.founders.unanimous
     }
 
-    /// Returns the charter, which records how the cluster was founded, as it was when the directory
-    /// was opened.
+    /// Returns the charter, which records how the cluster was bootstrapped, as it was when the
+    /// directory was opened.
     fn charter(&self) -> Option<&str> {
         self.founders.charter.as_deref()
     }
@@ -290,7 +290,7 @@ pub impl DataDir {
     }
 
     /// Returns the level that [`create_founder`](DataPath::create_founder) was given.
-    fn founding_level(&self) -> Option<u32> {
+    fn bootstrap_level(&self) -> Option<u32> {
         self.levels.founding
     }
 

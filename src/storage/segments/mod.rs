@@ -235,7 +235,7 @@ impl Default for Options {
 }
 
 impl<D: Disk> SegmentLog<D> {
-    /// Creates the empty log of a new server, for a founding or a joining member.
+    /// Creates the empty log of a new server, for an initial or a joining member.
     ///
     /// # Errors
     /// If the disk is not empty, or cannot be written.

@@ -34,7 +34,7 @@ use machine::Machine;
 #[derive(Clone)]
 pub(crate) struct Cluster(Rc<Era>);
 
-/// The life of a cluster, from its founding or salvage on.
+/// The life of a cluster, from its bootstrap or salvage on.
 pub(crate) struct Era {
     pub(crate) setup: Setup,
     pub(crate) network: Network,

@@ -18,15 +18,15 @@ impl Drive {
         self.files().locate(data)
     }
 
-    /// Runs `jangada init` of a release whose newest feature level is `founding_level`.
+    /// Runs `jangada init` of a release whose newest feature level is `bootstrap_level`.
     pub(crate) fn init(
         &self,
         data: &Path,
         identity: &Identity,
         voters: &[ServerId],
-        founding_level: u32,
+        bootstrap_level: u32,
     ) -> Result<(), String> {
-        printed(bootstrap_at(&self.locate(data), identity, voters, founding_level))
+        printed(bootstrap_at(&self.locate(data), identity, voters, bootstrap_level))
     }
 
     pub(crate) fn join(&self, data: &Path, identity: &Identity) -> Result<(), String> {

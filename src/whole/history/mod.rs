@@ -96,7 +96,7 @@ impl History {
         });
     }
 
-    /// Commits all that another cluster has committed since its founding.
+    /// Commits all that another cluster has committed since its bootstrap.
     pub(crate) fn repeat(&self, other: &Self) {
         for entry in other.0.borrow().log.values() {
             self.0.borrow_mut().append(entry);

@@ -35,7 +35,7 @@ pub(crate) async fn restore_anew(old: &Cluster, rng: &mut Rng) -> Check<Cluster>
     setup.has_archive |= old.setup.has_archive;
     setup.has_rotated_secret = true;
     // Only a bootstrap ID keeps two clusters with the same UUID apart.
-    if has_founding_id(&setup) && rng.chance(0.5) {
+    if has_bootstrap_id(&setup) && rng.chance(0.5) {
         setup.uuid = old.setup.uuid;
     }
     let new = old.successor(setup);
@@ -76,8 +76,8 @@ async fn revoke(cluster: &Cluster, rng: &mut Rng, key: Option<&AccessKey>) -> Re
 /// Bootstraps a cluster twice. All initial members lose their disks while the servers that joined
 /// later are cut off, and start again with the same settings. Then the two clusters meet. Each has
 /// a history of its own, which reveals whether they mix.
-pub(crate) async fn found_again(old: &Cluster, rng: &mut Rng) -> Check<Cluster> {
-    if !has_founding_id(&old.setup) {
+pub(crate) async fn bootstrap_again(old: &Cluster, rng: &mut Rng) -> Check<Cluster> {
+    if !has_bootstrap_id(&old.setup) {
         return restore_anew(old, rng).await;
     }
     start_without_volumes(old, rng).await?;
@@ -128,7 +128,7 @@ pub(crate) async fn write_a_file(cluster: &Cluster, rng: &mut Rng) -> Check {
     call.changed(&put, |change| change.writes(name, &content).is_some()).map(drop)
 }
 
-pub(super) fn has_founding_id(setup: &Setup) -> bool {
+pub(super) fn has_bootstrap_id(setup: &Setup) -> bool {
     has_level(setup, FeatureLevel::ATTRIBUTES)
 }
 

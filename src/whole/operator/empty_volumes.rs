@@ -10,7 +10,7 @@ use jangada_files::FeatureLevel;
 use jangada_host::hash_token;
 use tokio::time::sleep;
 
-use super::disasters::{has_founding_id, has_level, switch_off, write_a_file};
+use super::disasters::{has_bootstrap_id, has_level, switch_off, write_a_file};
 use super::found;
 use crate::cluster::machine::Signal;
 use crate::cluster::waiting::{admin_client, eventually, heal, health};
@@ -46,7 +46,7 @@ pub(crate) async fn start_without_volumes(old: &Cluster, rng: &mut Rng) -> Check
     sleep(LISTING_DELAY).await;
 
     // Without a bootstrap ID, the empty cluster would take the series for its own.
-    if !has_founding_id(&old.setup) {
+    if !has_bootstrap_id(&old.setup) {
         return Ok(());
     }
 

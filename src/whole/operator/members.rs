@@ -64,7 +64,7 @@ async fn check_locked_out(cluster: &Cluster, rng: &mut Rng, old: &Rc<Machine>) -
 
 /// Starts one more replica or ends the last one, and leaves the rest to the servers.
 async fn scale(cluster: &Cluster, rng: &mut Rng) -> Check {
-    // A founder that is ended before the founding would be waited for.
+    // A founder that is ended before the bootstrap would be waited for.
     eventually("heals", async || health(cluster).await).await?;
     match &cluster.machines()[..] {
         // The replica counts as failed until it is removed, so no other may lose its disk.

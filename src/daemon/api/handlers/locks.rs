@@ -116,7 +116,7 @@ impl FileApi {
         let mut body = Body::new(request, payload, limits, MAX_VALUE_BYTES as u64)?;
         let value = body.chunk(MAX_VALUE_BYTES + 1).await?;
         let uuid = match sender.request_id {
-            Some(id) => self.in_own_founding(id.uuid_for_lock(name.as_str(), &value)).await?,
+            Some(id) => self.with_bootstrap_id(id.uuid_for_lock(name.as_str(), &value)).await?,
             None => self.store.reader(Consistency::Linearizable).new_uuid(),
         };
         let command = sender.guard(Command::Acquire { uuid, name: name.to_string(), ttl, replace });
@@ -186,11 +186,11 @@ impl FileApi {
         Ok(HttpResponse::NoContent().finish())
     }
 
-    /// Mixes the founding id into a uuid that was derived from a request. The uuid becomes part of
-    /// an ETag, which must not recur if the cluster is founded again.
-    async fn in_own_founding(&self, uuid: Uuid) -> Result<Uuid, Problem> {
+    /// Mixes the bootstrap ID into a uuid that was derived from a request. The uuid becomes part of
+    /// an ETag, which must not recur if the cluster is bootstrapped again.
+    async fn with_bootstrap_id(&self, uuid: Uuid) -> Result<Uuid, Problem> {
         if self.shared.admin.founding().is_none() && self.shared.admin.leader().is_none() {
-            // A new server learns the founding from its first leader, for which this waits.
+            // A new server learns the bootstrap from its first leader, for which this waits.
             self.store.reader(Consistency::Linearizable).query(NOTHING).await?;
         }
         let bits = uuid.as_u128() ^ self.shared.admin.founding().unwrap_or_default().as_u128();

@@ -56,7 +56,7 @@ struct Watch {
     last_sent: u64,
     /// The index that the leader had applied when the watch began.
     began: u64,
-    /// The founding of the cluster, if the client is to be told it with its position.
+    /// The bootstrap of the cluster, if the client is to be told it with its position.
     founding: Option<Uuid>,
     /// What is sent before anything else.
     opening: Option<String>,
@@ -370,7 +370,7 @@ impl Watch {
         text
     }
 
-    /// The position with its founding. It has no data, and so is no event: a page sees only ids
+    /// The position with its bootstrap. It has no data, and so is no event: a page sees only ids
     /// that are numbers. But its `EventSource` remembers this id, and sends it when it connects
     /// again.
     fn bookmark(&self) -> Option<String> {

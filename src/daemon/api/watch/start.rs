@@ -8,12 +8,13 @@ use uuid::Uuid;
 /// A position in the log, as far as a request names one.
 pub(super) struct Start {
     index: Option<u64>,
-    /// The founding whose log is meant.
+    /// The bootstrap whose log is meant.
     founding: Option<Uuid>,
 }
 
 impl Start {
-    /// Reads `Last-Event-ID`, which is `INDEX` or `INDEX@FOUNDING`, and overrides the parameters.
+    /// Reads `Last-Event-ID`, which is `INDEX` or `INDEX@FOUNDING`, and overrides the
+    /// parameters.
     pub(super) fn of(
         request: &HttpRequest,
         from: Option<u64>,
@@ -36,7 +37,7 @@ impl Start {
         })
     }
 
-    /// Returns the index, unless it is one of another founding than the server's `own`.
+    /// Returns the index, unless it is one of another bootstrap than the server's `own`.
     pub(super) fn index_in(self, own: Option<Uuid>) -> Result<Option<u64>, Problem> {
         let Some(other) = self.founding.filter(|named| Some(*named) != own) else {
             return Ok(self.index);

@@ -37,12 +37,12 @@ use super::server::{LocalFuture, Responder};
 pub struct Worker {
     /// The limits and the state that it shares with the other workers.
     pub shared: Arc<Shared>,
-    /// The id of the cluster's founding, once the server knows it. It never changes.
+    /// The bootstrap ID, once the server knows it. It never changes.
     founding: OnceCell<HeaderValue>,
 }
 
 const SERVERS: HeaderName = HeaderName::from_static(api::SERVERS);
-const FOUNDING: HeaderName = HeaderName::from_static("x-jangada-founding");
+const BOOTSTRAP_ID: HeaderName = HeaderName::from_static("x-jangada-founding");
 
 impl Worker {
     /// Creates a worker on the thread that will use it.
@@ -128,8 +128,8 @@ impl Worker {
             response.headers_mut().insert(SERVERS, members);
         }
         insert_common_headers(response.headers_mut(), origin);
-        if let Some(founding) = self.founding_header() {
-            response.headers_mut().insert(FOUNDING, founding);
+        if let Some(founding) = self.bootstrap_id_header() {
+            response.headers_mut().insert(BOOTSTRAP_ID, founding);
         }
 
         self.shared.close_if_needed(request, &mut response);
@@ -177,7 +177,7 @@ impl Worker {
         handle(auth).await
     }
 
-    fn founding_header(&self) -> Option<HeaderValue> {
+    fn bootstrap_id_header(&self) -> Option<HeaderValue> {
         let id = self.shared.admin.founding()?;
         let header = || id.to_string().try_into().expect("invariant: a uuid is visible ASCII");
         Some(self.founding.get_or_init(header).clone())

@@ -208,7 +208,7 @@ struct Disk<'a> {
     term: u64,
     voted_for: Option<ServerId>,
     snapshot: u64,
-    /// The founding configuration if `None`.
+    /// The initial configuration if `None`.
     configuration: Option<(u64, &'a Configuration)>,
     base: Position,
     log: &'a [EntryDigest],

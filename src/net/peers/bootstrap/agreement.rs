@@ -21,19 +21,19 @@ use std::sync::Arc;
 use jangada_raft::internal::majority;
 use jangada_raft::{Message, Position, ServerId, Term};
 
-use crate::charter::{Charter, FoundingStatus, Record, Stage};
+use crate::charter::{BootstrapStatus, Charter, Record, Stage};
 
 /// Durably keeps a record, or says why it cannot.
 pub(super) type Persist = Box<dyn FnMut(&Record) -> Result<(), String> + Send>;
 
-/// What one end knows about the founding of its cluster.
+/// What one end knows about the bootstrap of its cluster.
 pub(super) struct Agreement {
-    own: Arc<FoundingStatus>,
+    own: Arc<BootstrapStatus>,
     persist: Persist,
     /// This server and all founders, if it is a founder with an empty log.
     founders: Option<(ServerId, Vec<ServerId>)>,
     /// The latest status of each other founder that is connected.
-    others: BTreeMap<ServerId, Arc<FoundingStatus>>,
+    others: BTreeMap<ServerId, Arc<BootstrapStatus>>,
     /// Whether this server may have voted in a first election.
     has_voted: bool,
     /// The latest term in which this server has received votes, and from whom. They are void if it
@@ -43,7 +43,7 @@ pub(super) struct Agreement {
 
 impl Agreement {
     /// Creates the state of an end that is not a founder.
-    pub(super) fn new(own: FoundingStatus, persist: Persist) -> Self {
+    pub(super) fn new(own: BootstrapStatus, persist: Persist) -> Self {
         let others = BTreeMap::new();
         let votes = (Term(0), None);
         Self { own: Arc::new(own), persist, founders: None, others, has_voted: false, votes }
@@ -66,7 +66,7 @@ impl Agreement {
         Ok(())
     }
 
-    pub(super) fn own(&self) -> &Arc<FoundingStatus> {
+    pub(super) fn own(&self) -> &Arc<BootstrapStatus> {
         &self.own
     }
 
@@ -74,7 +74,7 @@ impl Agreement {
     pub(super) fn observe(
         &mut self,
         id: ServerId,
-        status: Option<Arc<FoundingStatus>>,
+        status: Option<Arc<BootstrapStatus>>,
     ) -> Result<(), String> {
         let is_founder = self.founders.as_ref().is_some_and(|(_, all)| all.contains(&id));
         match status.filter(|_| is_founder) {
@@ -89,7 +89,7 @@ impl Agreement {
     pub(super) fn may_deliver(
         &mut self,
         from: ServerId,
-        sender: &FoundingStatus,
+        sender: &BootstrapStatus,
         message: &Message,
     ) -> Result<bool, String> {
         let is_open = self.own.is_open();
@@ -110,14 +110,14 @@ impl Agreement {
             // In the first election, votes pass only between servers that have signed the same
             // charter.
             Message::RequestVote(request) if request.last_log == Position::default() => {
-                let may_vote = self.own.founds_with(sender);
+                let may_vote = self.own.bootstraps_with(sender);
                 self.has_voted |= may_vote;
                 may_vote
             }
             Message::RequestVoteReply(reply) if is_open => {
-                self.own.founds_with(sender) && self.count_vote(from, reply.term)
+                self.own.bootstraps_with(sender) && self.count_vote(from, reply.term)
             }
-            Message::RequestVoteReply(_) if sender.is_open() => self.own.founds_with(sender),
+            Message::RequestVoteReply(_) if sender.is_open() => self.own.bootstraps_with(sender),
             // These messages show that the cluster exists, so the sender's final charter applies.
             Message::RequestVote(_) | Message::AppendEntries(_) | Message::InstallSnapshot(_) => {
                 self.adopt_final_charter(sender)?
@@ -145,7 +145,7 @@ impl Agreement {
 
     /// Takes over the final charter of another end, unless this one has its own. Returns whether
     /// the other has one.
-    pub(super) fn adopt_final_charter(&mut self, other: &FoundingStatus) -> Result<bool, String> {
+    pub(super) fn adopt_final_charter(&mut self, other: &BootstrapStatus) -> Result<bool, String> {
         let Some(charter) = other.charter.as_ref().filter(|_| !other.is_open()) else {
             return Ok(false);
         };
@@ -157,9 +157,9 @@ impl Agreement {
     }
 
     /// Gives an end that keeps no record the id of the first server that has one.
-    pub(super) fn adopt_id_of(&mut self, other: &FoundingStatus) {
+    pub(super) fn adopt_id_of(&mut self, other: &BootstrapStatus) {
         if self.own.stage == Stage::Unannounced && !other.is_open() && other.id().is_some() {
-            self.own = Arc::new(FoundingStatus { disk: None, ..other.clone() });
+            self.own = Arc::new(BootstrapStatus { disk: None, ..other.clone() });
         }
     }
 

@@ -4,15 +4,15 @@
 //!
 //! A cluster that is bootstrapped again has the same uuid, and its log has the same indexes and
 //! terms: Raft would mistake one log for the other. So the initial members agree on a [`Charter`]
-//! before the first vote ([`agreement`]), from which the *bootstrap ID* is derived (*founding* in
-//! identifiers). Every other server records the charter before it accepts its first entry, and a
+//! before the first vote ([`agreement`]), from which the *bootstrap ID* is derived (`founding` in
+//! public names). Every other server records the charter before it accepts its first entry, and a
 //! client when it gets its first response.
 //!
-//! Both ends of a connection announce their [`FoundingStatus`] in the handshake. A status is *open*
-//! while its charter may still change, and each change is announced in a frame of its own, ahead of
-//! whatever is sent after it. Ends with different final IDs refuse each other. An end with an open
-//! status is connected to everybody, but only pre-votes pass, by which Raft finds out whether the
-//! cluster exists.
+//! Both ends of a connection announce their [`BootstrapStatus`] in the handshake. A status is
+//! *open* while its charter may still change, and each change is announced in a frame of its own,
+//! ahead of whatever is sent after it. Ends with different final IDs refuse each other. An end with
+//! an open status is connected to everybody, but only pre-votes pass, by which Raft finds out
+//! whether the cluster exists.
 //!
 //! A server of an older release announces no status, and counts as a member of a cluster without an
 //! ID.
@@ -37,19 +37,19 @@ use uuid::Uuid;
 use self::agreement::Agreement;
 use super::MAX_PEERS;
 use super::connection::ConnectionError;
-use crate::charter::{Charter, FoundingStatus, OLD_DISK, Record, Stage};
+use crate::charter::{BootstrapStatus, Charter, OLD_DISK, Record, Stage};
 use crate::handshake::{ConnectionRefused, Role};
 use crate::mutex::lock;
 use crate::packet::Packet;
 
-/// The first byte of a frame that announces a founding status.
+/// The first byte of a frame that announces a bootstrap status.
 const NOTICE: u8 = 11;
 /// For how long a refused server is remembered. One that runs tries again every second.
 const REFUSAL_RETENTION: Duration = Duration::from_secs(10);
 
-/// The founding that a process belongs to, and the servers that it has refused for belonging to
+/// The bootstrap that a process belongs to, and the servers that it has refused for belonging to
 /// another.
-pub struct Founding {
+pub struct Bootstrap {
     is_client: bool,
     /// The id, once it has been found to be final. Every answer over HTTP asks for it.
     id: OnceLock<Option<Uuid>>,
@@ -60,23 +60,23 @@ struct State {
     agreement: Agreement,
     /// How many connections there are with each server.
     links: BTreeMap<ServerId, usize>,
-    refused: BTreeMap<ServerId, (Instant, OtherFounding)>,
+    refused: BTreeMap<ServerId, (Instant, OtherBootstrap)>,
     /// The absent founders about which a warning has been logged already.
     awaited: BTreeSet<ServerId>,
 }
 
-/// Why a server does not know its founding.
+/// Why a server does not know its bootstrap.
 #[derive(Debug)]
-pub enum FoundingError {
+pub enum CharterError {
     /// The record on the server's disk is not valid.
     Unreadable,
     /// The record cannot be written, for this reason.
     Unrecorded(String),
 }
 
-/// The other end is of another founding.
+/// The other end is of another bootstrap.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
-pub(super) struct OtherFounding {
+pub(super) struct OtherBootstrap {
     own: Option<Uuid>,
     other: Option<Uuid>,
     /// Whether the other end has announced no status.
@@ -84,9 +84,9 @@ pub(super) struct OtherFounding {
     is_client: bool,
 }
 
-/// What one connection knows of the founding at its other end.
-pub(super) struct LinkFounding {
-    founding: Arc<Founding>,
+/// What one connection knows of the bootstrap at its other end.
+pub(super) struct LinkBootstrap {
+    bootstrap: Arc<Bootstrap>,
     /// The server at the other end; `None` for a client.
     peer: Option<ServerId>,
     /// Whether both ends have the same final id, and know it. Only requests for votes are checked
@@ -97,11 +97,11 @@ pub(super) struct LinkFounding {
 
 struct Ends {
     /// The status that was last announced to the other end.
-    told: Arc<FoundingStatus>,
-    other: Arc<FoundingStatus>,
+    told: Arc<BootstrapStatus>,
+    other: Arc<BootstrapStatus>,
 }
 
-impl Founding {
+impl Bootstrap {
     /// Creates the bootstrap state of a server with a disk. `empty` is the server's Raft state if
     /// its log has no entries. `persist` durably stores a record, and `record` is the last one that
     /// it stored.
@@ -118,7 +118,7 @@ impl Founding {
         record: Option<&str>,
         new_uuid: impl FnOnce() -> Uuid,
         mut persist: impl FnMut(&str) -> Result<(), String> + Send + 'static,
-    ) -> Result<Arc<Self>, FoundingError> {
+    ) -> Result<Arc<Self>, CharterError> {
         // Find out whether this server still has to take part in the bootstrap.
         let founders = match (record, empty) {
             (Some("salvaged"), _) => vec![server],
@@ -132,7 +132,7 @@ impl Founding {
             // have been copied.
             Some("new" | "salvaged") => (founds.then(new_uuid), None),
             Some(text) => {
-                let Record { disk, charter } = text.parse().or(Err(FoundingError::Unreadable))?;
+                let Record { disk, charter } = text.parse().or(Err(CharterError::Unreadable))?;
                 (disk, Some(charter))
             }
             None => (founds.then_some(OLD_DISK), None),
@@ -142,11 +142,11 @@ impl Founding {
         // names its disk. For any other server, the status is final if its log has entries.
         let own = if founds {
             let charter = charter.filter(|it| disk.is_some_and(|disk| it.names(disk)));
-            FoundingStatus { disk, charter, stage: Stage::Open }
+            BootstrapStatus { disk, charter, stage: Stage::Open }
         } else if empty.is_some() {
-            FoundingStatus::default()
+            BootstrapStatus::default()
         } else {
-            FoundingStatus {
+            BootstrapStatus {
                 disk,
                 charter: charter.or(Some(Charter::default())),
                 stage: Stage::Final,
@@ -158,17 +158,18 @@ impl Founding {
             let has_voted = empty.is_some_and(|state| !state.recovering);
             agreement
                 .become_founder(server, founders, has_voted)
-                .map_err(FoundingError::Unrecorded)?;
+                .map_err(CharterError::Unrecorded)?;
         }
         Ok(Self::new(agreement, false))
     }
 
-    /// Creates the founding of a client, or of a server that keeps no record. Such a server acts
+    /// Creates the bootstrap of a client, or of a server that keeps no record. Such a server acts
     /// like one of an older release, until it meets a server that has an id: then it takes that for
     /// its own.
     pub(super) fn in_memory(role: &Role) -> Arc<Self> {
         let is_client = matches!(role, Role::Client(_));
-        let own = if is_client { FoundingStatus::default() } else { FoundingStatus::unannounced() };
+        let own =
+            if is_client { BootstrapStatus::default() } else { BootstrapStatus::unannounced() };
         Self::new(Agreement::new(own, Box::new(|_| Ok(()))), is_client)
     }
 
@@ -178,7 +179,8 @@ impl Founding {
         Arc::new(Self { is_client, id: OnceLock::new(), state: Mutex::new(state) })
     }
 
-    /// The founding id, once it is final. A cluster that an older release has founded has none.
+    /// The bootstrap ID, once it is final. A cluster that an older release has bootstrapped has
+    /// none.
     pub fn id(&self) -> Option<Uuid> {
         if let Some(id) = self.id.get() {
             return *id;
@@ -187,19 +189,19 @@ impl Founding {
         *self.id.get_or_init(|| own.id())
     }
 
-    /// The servers that were refused lately for being of another founding, each with the reason.
+    /// The servers that were refused lately for being of another bootstrap, each with the reason.
     pub fn refused_servers(&self) -> Vec<(ServerId, String)> {
         let refused = &lock(&self.state).refused;
         let recent = refused.iter().filter(|(_, (at, _))| at.elapsed() < REFUSAL_RETENTION);
         recent.map(|(id, (_, why))| (*id, why.to_string())).collect()
     }
 
-    /// Whether this server was refused lately for being of another founding.
+    /// Whether this server was refused lately for being of another bootstrap.
     pub fn has_refused(&self, id: ServerId) -> bool {
         lock(&self.state).refused.get(&id).is_some_and(|(at, _)| at.elapsed() < REFUSAL_RETENTION)
     }
 
-    pub(super) fn status(&self) -> Arc<FoundingStatus> {
+    pub(super) fn status(&self) -> Arc<BootstrapStatus> {
         lock(&self.state).agreement.own().clone()
     }
 
@@ -208,8 +210,8 @@ impl Founding {
     pub(super) fn compare(
         &self,
         peer: Option<ServerId>,
-        other: &FoundingStatus,
-    ) -> Result<Arc<FoundingStatus>, OtherFounding> {
+        other: &BootstrapStatus,
+    ) -> Result<Arc<BootstrapStatus>, OtherBootstrap> {
         let State { agreement, refused, .. } = &mut *lock(&self.state);
         if peer.is_some() {
             agreement.adopt_id_of(other);
@@ -220,7 +222,7 @@ impl Founding {
         }
         let is_unannounced = other.stage == Stage::Unannounced;
         let is_client = self.is_client || peer.is_none();
-        let why = OtherFounding { own: own.id(), other: other.id(), is_unannounced, is_client };
+        let why = OtherBootstrap { own: own.id(), other: other.id(), is_unannounced, is_client };
         refused.retain(|_, (at, _)| at.elapsed() < REFUSAL_RETENTION);
         // Servers that are refused never become peers, and so need a limit of their own.
         if let Some(id) = peer.filter(|id| refused.len() < MAX_PEERS || refused.contains_key(id)) {
@@ -234,9 +236,9 @@ impl Founding {
     pub(super) fn admit(
         self: &Arc<Self>,
         peer: Option<ServerId>,
-        told: Arc<FoundingStatus>,
-        other: FoundingStatus,
-    ) -> Result<LinkFounding, OtherFounding> {
+        told: Arc<BootstrapStatus>,
+        other: BootstrapStatus,
+    ) -> Result<LinkBootstrap, OtherBootstrap> {
         self.compare(peer, &other)?;
         let other = Arc::new(other);
         if let Some(id) = peer {
@@ -247,12 +249,12 @@ impl Founding {
         }
         let is_settled = AtomicBool::new(false);
         let ends = Mutex::new(Ends { told, other });
-        Ok(LinkFounding { founding: self.clone(), peer, is_settled, ends })
+        Ok(LinkBootstrap { bootstrap: self.clone(), peer, is_settled, ends })
     }
 }
 
 impl State {
-    fn observe(&mut self, id: ServerId, status: Option<Arc<FoundingStatus>>) {
+    fn observe(&mut self, id: ServerId, status: Option<Arc<BootstrapStatus>>) {
         if let Err(why) = self.agreement.observe(id, status) {
             // Finding: no_leader
             log::error!("this server cannot take part in bootstrapping the cluster: {why}");
@@ -271,16 +273,16 @@ impl State {
     }
 }
 
-impl LinkFounding {
+impl LinkBootstrap {
     /// The status that is announced to the other end in the handshake.
-    pub(super) fn told(&self) -> FoundingStatus {
-        FoundingStatus::clone(&lock(&self.ends).told)
+    pub(super) fn told(&self) -> BootstrapStatus {
+        BootstrapStatus::clone(&lock(&self.ends).told)
     }
 
     /// Whether both ends have a final status, which is the same as long as the connection lasts.
     pub(super) fn is_joined(&self) -> bool {
         self.is_settled.load(Relaxed)
-            || !lock(&self.ends).other.is_open() && !self.founding.status().is_open()
+            || !lock(&self.ends).other.is_open() && !self.bootstrap.status().is_open()
     }
 
     /// Returns the frame that has to precede whatever has been queued so far, if any.
@@ -289,14 +291,14 @@ impl LinkFounding {
             return Ok(None);
         }
         let Ends { told, other } = &mut *lock(&self.ends);
-        let own = self.founding.compare(self.peer, other)?;
+        let own = self.bootstrap.compare(self.peer, other)?;
         let before = std::mem::replace(told, own.clone());
         self.is_settled.store(own.stage == Stage::Final && !other.is_open(), Relaxed);
         if before == own {
             return Ok(None);
         }
         if before.stage == Stage::Unannounced {
-            return Err(ConnectionError::Founded);
+            return Err(ConnectionError::Bootstrapped);
         }
         let frame = || postcard::to_extend(&*own, vec![NOTICE]).expect("invariant: a vector grows");
         Ok((other.stage != Stage::Unannounced).then(frame))
@@ -314,8 +316,8 @@ impl LinkFounding {
             ));
         };
         *other = Arc::new(status);
-        self.founding.compare(self.peer, other)?;
-        self.peer.inspect(|id| lock(&self.founding.state).observe(*id, Some(other.clone())));
+        self.bootstrap.compare(self.peer, other)?;
+        self.peer.inspect(|id| lock(&self.bootstrap.state).observe(*id, Some(other.clone())));
         Ok(true)
     }
 
@@ -327,33 +329,33 @@ impl LinkFounding {
             return Ok(true);
         }
         let other = lock(&self.ends).other.clone();
-        let own = self.founding.compare(self.peer, &other)?;
-        let agreement = &mut lock(&self.founding.state).agreement;
+        let own = self.bootstrap.compare(self.peer, &other)?;
+        let agreement = &mut lock(&self.bootstrap.state).agreement;
         // On a runtime with several threads, another connection may have been quicker.
         if agreement.own().conflicts_with(&other) {
-            return Err(ConnectionError::Founded);
+            return Err(ConnectionError::Bootstrapped);
         }
         let passes = match (packet, self.peer) {
             (Packet::Message { message, .. }, Some(id)) => {
                 agreement.may_deliver(id, &other, message)
             }
             (Packet::Audit(_), _) => Ok(!own.is_open() && !other.is_open()),
-            // By the time that the call is carried out, this server may be of another founding.
+            // By the time that the call is carried out, this server may be of another bootstrap.
             (Packet::Call { .. }, _) => Ok(!own.is_open() || other.stage != Stage::Final),
-            // An answer may open a session, which means something in this founding only.
+            // An answer may open a session, which means something in this bootstrap only.
             (Packet::Answer { answer: Ok(_), .. }, _) => {
                 agreement.adopt_final_charter(&other).map(|_| true)
             }
             _ => Ok(true),
         };
-        passes.map_err(ConnectionError::FoundingNotRecorded)
+        passes.map_err(ConnectionError::BootstrapNotRecorded)
     }
 }
 
-impl Drop for LinkFounding {
+impl Drop for LinkBootstrap {
     fn drop(&mut self) {
         let Some(id) = self.peer else { return };
-        let state = &mut *lock(&self.founding.state);
+        let state = &mut *lock(&self.bootstrap.state);
         let links = state.links.entry(id).or_insert(1);
         *links -= 1;
         if *links == 0 {
@@ -363,15 +365,15 @@ impl Drop for LinkFounding {
     }
 }
 
-impl OtherFounding {
-    /// Returns the refusal to send. The founding status follows it, but older releases show only
+impl OtherBootstrap {
+    /// Returns the refusal to send. The bootstrap status follows it, but older releases show only
     /// the refusal.
     pub(super) fn refusal(&self, cluster: Uuid) -> ConnectionRefused {
         ConnectionRefused::Cluster(self.own.unwrap_or(cluster))
     }
 }
 
-impl fmt::Display for OtherFounding {
+impl fmt::Display for OtherBootstrap {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = |id: Option<Uuid>| {
             id.map_or("no bootstrap ID".to_owned(), |id| format!("bootstrap ID {id}"))

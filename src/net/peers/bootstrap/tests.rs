@@ -1,5 +1,5 @@
 //! In these tests, founders hold elections over connections that break, while they crash and lose
-//! their disks. Each founding must get exactly one id of its own.
+//! their disks. Each bootstrap must get exactly one id of its own.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -16,7 +16,7 @@ use crate::Attachment;
 
 /// As much of a Raft server as takes part in a first election. Its log is empty, or it is not.
 struct Founder {
-    founding: Arc<Founding>,
+    bootstrap: Arc<Bootstrap>,
     record: Arc<Mutex<String>>,
     term: Term,
     voted_for: Option<ServerId>,
@@ -30,7 +30,7 @@ struct Founder {
 
 /// One end of a connection, and what is on the way to it: a status, or else a message.
 struct End {
-    link: LinkFounding,
+    link: LinkBootstrap,
     inbox: VecDeque<Result<Vec<u8>, Message>>,
 }
 
@@ -61,7 +61,7 @@ impl World {
         // A record, so that the seed draws the number of the disk.
         let disk = Uuid::from_u64_pair(self.rng.next_u64(), self.rng.next_u64());
         let founder = Founder {
-            founding: Founding::in_memory(&Role::Server(id)),
+            bootstrap: Bootstrap::in_memory(&Role::Server(id)),
             record: Arc::new(Mutex::new(format!("{disk} 0 -"))),
             term: Term(0),
             voted_for: None,
@@ -79,8 +79,8 @@ impl World {
             self.disconnect(id, other);
         }
         let founder = self.founders.get_mut(&id).unwrap();
-        let founding = PersistentState::founding(Configuration::new(self.ids.iter().copied()));
-        let state = PersistentState { recovering: !founder.has_voted, ..founding };
+        let bootstrap = PersistentState::founding(Configuration::new(self.ids.iter().copied()));
+        let state = PersistentState { recovering: !founder.has_voted, ..bootstrap };
         let record = founder.record.clone();
         let text = lock(&founder.record).clone();
         let keep = move |text: &str| {
@@ -88,7 +88,8 @@ impl World {
             Ok(())
         };
         let empty = Some(&state).filter(|_| !founder.has_entries);
-        founder.founding = Founding::of_server(id, empty, Some(&text), Uuid::new_v4, keep).unwrap();
+        founder.bootstrap =
+            Bootstrap::of_server(id, empty, Some(&text), Uuid::new_v4, keep).unwrap();
         founder.votes = None;
     }
 
@@ -96,11 +97,11 @@ impl World {
         if one == other || self.ends.contains_key(&(one, other)) {
             return;
         }
-        let statuses = [one, other].map(|id| self.founders[&id].founding.status());
+        let statuses = [one, other].map(|id| self.founders[&id].bootstrap.status());
         for (at, to, [own, others]) in [(one, other, [0, 1]), (other, one, [1, 0])] {
             let own = statuses[own].clone();
-            let others = FoundingStatus::clone(&statuses[others]);
-            let Ok(link) = self.founders[&at].founding.admit(Some(to), own, others) else {
+            let others = BootstrapStatus::clone(&statuses[others]);
+            let Ok(link) = self.founders[&at].bootstrap.admit(Some(to), own, others) else {
                 return self.disconnect(one, other);
             };
             self.ends.insert((at, to), End { link, inbox: VecDeque::new() });
@@ -123,7 +124,7 @@ impl World {
     fn campaign(&mut self, id: ServerId) {
         let founder = self.founders.get_mut(&id).unwrap();
         // It would get no pre-votes.
-        if founder.founding.status().charter.is_none() {
+        if founder.bootstrap.status().charter.is_none() {
             return;
         }
         founder.term = founder.term.next();
@@ -171,7 +172,7 @@ impl World {
 
     fn step(&mut self, at: ServerId, from: ServerId, message: Message) {
         let needed = majority(self.ids.len());
-        let senders = self.founders[&from].founding.id();
+        let senders = self.founders[&from].bootstrap.id();
         let founder = self.founders.get_mut(&at).unwrap();
         match message {
             Message::RequestVote(RequestVote { term, last_log, .. }) => {
@@ -193,22 +194,22 @@ impl World {
                 let Some(votes) = &mut founder.votes else { return };
                 votes.insert(from);
                 if votes.len() >= needed && !founder.has_entries {
-                    let id = founder.founding.id().expect("a leader knows its founding");
+                    let id = founder.bootstrap.id().expect("a leader knows its founding");
                     assert!(!founder.used.contains(&id), "two foundings have the id {id}");
                     self.elected.insert(id);
                     founder.has_entries = true;
                 }
             }
             Message::AppendEntries(_) => {
-                assert!(senders.is_some() && founder.founding.id() == senders);
+                assert!(senders.is_some() && founder.bootstrap.id() == senders);
                 founder.has_entries = true;
                 founder.votes = None;
             }
             _ => {}
         }
         let holders = || self.founders.values().filter(|it| it.has_entries);
-        let id = self.founders[&at].founding.id();
-        if holders().filter(|it| it.founding.id() == id).count() >= needed {
+        let id = self.founders[&at].bootstrap.id();
+        if holders().filter(|it| it.bootstrap.id() == id).count() >= needed {
             self.committed.extend(id);
         }
     }
@@ -255,7 +256,7 @@ fn founders_that_keep_their_disks_come_to_one_id() {
         let mut world = World::new(seed);
         world.run(false);
         world.heal();
-        let known: BTreeSet<_> = world.founders.values().map(|it| it.founding.id()).collect();
+        let known: BTreeSet<_> = world.founders.values().map(|it| it.bootstrap.id()).collect();
         assert_eq!(world.elected.len(), 1, "seed {seed}");
         assert_eq!(known, [world.elected.first().copied()].into(), "seed {seed}");
     }
@@ -318,7 +319,7 @@ fn a_founder_says_once_for_whom_it_waits() {
 
 #[test]
 fn founding_again_gives_another_id() {
-    let founds_again = |seed: &u64| {
+    let bootstraps_again = |seed: &u64| {
         let mut world = World::new(*seed);
         for _ in 0..2 {
             world.run(true);
@@ -331,12 +332,12 @@ fn founding_again_gives_another_id() {
         world.heal();
         world.committed.len() > 1
     };
-    assert!((0..400).filter(founds_again).count() > 40);
+    assert!((0..400).filter(bootstraps_again).count() > 40);
 }
 
 #[test]
 fn a_founder_whose_disk_was_full_signs_at_the_next_pre_vote() {
-    let empty = |disk| FoundingStatus { disk: Some(Uuid::from_u128(disk)), ..Default::default() };
+    let empty = |disk| BootstrapStatus { disk: Some(Uuid::from_u128(disk)), ..Default::default() };
     let mut writes = [Err("the disk is full".to_owned()), Ok(())].into_iter();
     let mut agreement = Agreement::new(empty(1), Box::new(move |_| writes.next().unwrap()));
     let [own, other] = [1, 2].map(ServerId);

@@ -379,7 +379,7 @@ fn trap_34_server_with_lost_disk_does_not_vote() {
     }
 }
 
-/// 34: founding members cannot know whether they had a disk before. Two of three can found a
+/// 34: initial members cannot know whether they had a disk before. Two of three can bootstrap a
 /// cluster nevertheless, even if the first leader crashes before the other has its entry.
 #[test]
 fn trap_34_recovering_founders_bootstrap_a_cluster() {
@@ -410,8 +410,8 @@ fn trap_34_recovering_founders_bootstrap_a_cluster() {
     assert!(cluster.leader().is_some(), "S3 votes");
 }
 
-/// 34: S1 is the only one left of three founding members, and the others are initialized again to
-/// bring them back. They are a majority of the founding members: if they elected a leader, S1 would
+/// 34: S1 is the only one left of three initial members, and the others are initialized again to
+/// bring them back. They are a majority of the initial members: if they elected a leader, S1 would
 /// lose x.
 #[test]
 fn trap_34_no_bootstrap_while_a_founder_has_a_log() {

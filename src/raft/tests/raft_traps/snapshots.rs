@@ -275,8 +275,8 @@ fn late_pre_votes_do_not_elect_a_removed_server() {
     assert_eq!(removed.role(), RoleKind::Follower);
 }
 
-/// Nor do they end the recovery of a founding member: the snapshot shows that others have founded
-/// the cluster.
+/// Nor do they end the recovery of an initial member: the snapshot shows that others have
+/// bootstrapped the cluster.
 #[test]
 fn late_pre_votes_do_not_end_a_recovery() {
     let disk = PersistentState { recovering: true, ..persistent(1, None, &[]) };

@@ -289,7 +289,7 @@ fn golden_identity_of_format_2_is_written_read_and_salvaged() {
     let new = folder.path().join("new");
     DataPath::real(&path).create_founder(&identity(), &founding(), 2, false).unwrap();
     let directory = DataDir::open(&path, ExpectedIdentity::default()).unwrap();
-    assert_eq!((directory.level(), directory.founding_level()), (1, Some(2)));
+    assert_eq!((directory.level(), directory.bootstrap_level()), (1, Some(2)));
     directory.level_writer()(2).unwrap();
     directory.close().unwrap();
     let written = fs::read_to_string(path.join(identity_file::IDENTITY_FILE)).unwrap();

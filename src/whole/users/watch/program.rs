@@ -17,7 +17,7 @@ use crate::violation::{Check, Violation, ensure};
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(45);
 const TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The founding that a program has last watched: in this era if it is shared, else in any.
+/// The bootstrap that a program has last watched: in this era if it is shared, else in any.
 #[derive(Default)]
 struct Watched(Cell<Option<Uuid>>);
 

@@ -1,4 +1,4 @@
-//! Clients that knew a cluster are told when it has been founded again.
+//! Clients that knew a cluster are told when it has been bootstrapped again.
 
 use std::cell::{Cell, RefCell};
 use std::fs;
@@ -10,7 +10,7 @@ use jangada::node::{self, Machine, Node, connect};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{found_again, names, put};
+use super::{bootstrap_again, names, put};
 use crate::levels::endpoints;
 use crate::load::{patient, with_runtime};
 use crate::process::{Cluster, PATIENCE, reserve_port, run};
@@ -18,9 +18,9 @@ use crate::raw_client::{RawClient, ask, get};
 
 const BROWSER: &str = "User-Agent: Mozilla/5.0\r\n";
 
-/// Founds the cluster again, and takes its log beyond that of the old one.
+/// Bootstraps the cluster again, and takes its log beyond that of the old one.
 fn begin_again(cluster: &mut Cluster) {
-    found_again(cluster, &[1], "1");
+    bootstrap_again(cluster, &[1], "1");
     for number in 0..8 {
         put(cluster, 1, &format!("new{number}"));
     }
@@ -132,7 +132,7 @@ fn a_native_client_takes_no_session_of_another_founding() {
     with_runtime(async {
         let old = patient(&cluster).await;
         old.load_bytes("old", "").await.unwrap();
-        found_again(&mut cluster, &[1], "1");
+        bootstrap_again(&mut cluster, &[1], "1");
         let new = patient(&cluster).await;
         new.load_bytes("a", "").await.unwrap();
         new.load_bytes("b", "").await.unwrap();

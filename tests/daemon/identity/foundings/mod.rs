@@ -1,4 +1,4 @@
-//! A cluster that is founded again under the same uuid is another cluster.
+//! A cluster that is bootstrapped again under the same uuid is another cluster.
 
 mod clients;
 
@@ -16,11 +16,11 @@ use crate::process::{Cluster, ClusterOptions, run, until};
 use crate::raw_client::{ask, get};
 use crate::released::Release;
 
-/// What servers of two foundings say about each other.
+/// What servers of two bootstraps say about each other.
 const TWICE: &str = "the cluster was bootstrapped twice";
 
 /// Stops these servers, and makes them founders with empty disks.
-fn found_again(cluster: &mut Cluster, ids: &[u64], voters: &str) {
+fn bootstrap_again(cluster: &mut Cluster, ids: &[u64], voters: &str) {
     init_again(cluster, ids, voters);
     for id in ids {
         cluster.serve(*id, &[]);
@@ -58,7 +58,7 @@ fn names(cluster: &Cluster, id: u64) -> Vec<String> {
 }
 
 /// Has a new directory found its cluster at the highest level that the second release understands.
-fn found_at_level_3(cluster: &Cluster, id: u64) {
+fn bootstrap_at_level_3(cluster: &Cluster, id: u64) {
     let path = cluster.data(id).join("identity");
     let newest = format!("founding-level {}", jangada_raft::internal::NEWEST_LEVEL);
     fs::write(&path, fs::read_to_string(&path).unwrap().replace(&newest, "founding-level 3"))
@@ -77,7 +77,7 @@ fn with_token(cluster: &Cluster, id: u64, path: &str, token: &str) -> u16 {
     call(cluster, id, method, path, &format!("If-Lock: {token}")).0
 }
 
-/// Waits until a server is not ready because of another founding, and says what to do.
+/// Waits until a server is not ready because of another bootstrap, and says what to do.
 fn await_refusal(cluster: &Cluster, id: u64) {
     let says = |text: &str| text.contains(TWICE) && text.contains("`jangada join`");
     until("it is not ready", || cluster.get(id, "/readyz").filter(|it| it.0 == 503 && says(&it.1)));
@@ -92,7 +92,7 @@ fn tokens_of_an_earlier_founding_are_neither_repeated_nor_taken() {
     let old = lock(&cluster, 1);
     let etag = |it: &Cluster| get(it, 1, "/v1/files/master").header("etag").unwrap().to_owned();
     let old_etag = etag(&cluster);
-    found_again(&mut cluster, &[1], "1");
+    bootstrap_again(&mut cluster, &[1], "1");
     let new = lock(&cluster, 1);
     assert_ne!(etag(&cluster), old_etag, "the uuid of a lock follows from the key of its request");
     let index = |token: &str| token.split_once('@').unwrap().0.to_owned();
@@ -112,7 +112,7 @@ fn a_survivor_and_a_new_majority_refuse_each_other() {
     put(&cluster, 3, "old");
     until("it has the file", || (names(&cluster, 3) == ["old"]).then_some(()));
     cluster.kill(3);
-    found_again(&mut cluster, &[1, 2], "1,2,3");
+    bootstrap_again(&mut cluster, &[1, 2], "1,2,3");
     put(&cluster, 1, "new");
     cluster.serve(3, &[]);
     await_refusal(&cluster, 3);
@@ -150,7 +150,7 @@ fn a_sole_founder_that_begins_again_is_kept_apart_and_so_is_who_joins() {
     for id in 1..=3 {
         cluster.kill(id);
     }
-    found_again(&mut cluster, &[1], "1");
+    bootstrap_again(&mut cluster, &[1], "1");
     put(&cluster, 1, "new");
     for id in &[2, 3] {
         cluster.serve(*id, &[]);
@@ -167,7 +167,7 @@ fn a_sole_founder_that_begins_again_is_kept_apart_and_so_is_who_joins() {
     assert_eq!(names(&cluster, 1), ["new"]);
 }
 
-/// Each new disk meets a server that still knows the old founding.
+/// Each new disk meets a server that still knows the old bootstrap.
 #[test]
 fn disks_that_are_lost_one_after_the_other_do_not_pass_the_founding_on() {
     let mut cluster = Cluster::insecure(3);
@@ -218,7 +218,7 @@ fn salvaging_twice_under_one_uuid_gives_two_foundings() {
 fn a_salvaged_cluster_that_the_release_has_served_gets_no_id_by_an_upgrade() {
     let mut cluster = Cluster::with_options(ClusterOptions::default());
     cluster.make("init", 1, &["--voters", "1"]);
-    found_at_level_3(&cluster, 1);
+    bootstrap_at_level_3(&cluster, 1);
     cluster.serve(1, &[]);
     cluster.leader();
     put(&cluster, 1, "a");
@@ -239,8 +239,8 @@ fn a_salvaged_cluster_that_the_release_has_served_gets_no_id_by_an_upgrade() {
     assert_eq!(lock(&cluster, 1).split_once('@').unwrap().1, cluster.uuid);
 }
 
-/// Such a server records no founding. It could join a cluster of `jangada serve` before there were
-/// founding ids, and still can.
+/// Such a server records no bootstrap. It could join a cluster of `jangada serve` before there were
+/// bootstrap IDs, and still can.
 #[test]
 fn a_server_of_a_program_takes_the_founding_that_it_meets() {
     let cluster = Cluster::alone(&[]);
@@ -282,7 +282,7 @@ fn a_cluster_of_the_release_keeps_its_tokens_and_is_told_from_its_successor() {
         cluster.install(id, Some(&released));
     }
     for id in 1..=3 {
-        found_at_level_3(&cluster, id);
+        bootstrap_at_level_3(&cluster, id);
     }
     for id in 1..=3 {
         cluster.serve(id, &[]);
@@ -301,7 +301,7 @@ fn a_cluster_of_the_release_keeps_its_tokens_and_is_told_from_its_successor() {
     // At a higher level, the release would be refused for that.
     init_again(&mut cluster, &[1, 2], "1,2,3");
     for id in [1, 2] {
-        found_at_level_3(&cluster, id);
+        bootstrap_at_level_3(&cluster, id);
         cluster.serve(id, &[]);
     }
     cluster.leader();
