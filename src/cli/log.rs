@@ -9,7 +9,9 @@ use clap::Subcommand;
 use jangada::daemon::rejoin_instructions;
 use jangada::raft::Index;
 use jangada::storage::{DataDir, Inspection, LogDumpLine, StorageError, inspect};
-use jangada_daemon::internal::{damage_remedy, damage_report, earlier_corruption, inspect_damage};
+use jangada_daemon::internal::{
+    corruption_remedy, corruption_report, earlier_corruption, inspect_corruption,
+};
 use jangada_host::internal::STANDALONE_SETTINGS;
 use jangada_storage::internal::DataPath;
 
@@ -55,7 +57,7 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     let inspection = inspection.map_err(invalid)?;
 
     // Describe the directory.
-    let Inspection { identity, summary, damage, in_use } = &inspection;
+    let Inspection { identity, summary, damage: corruption, in_use } = &inspection;
     let _ = writeln!(out, "directory   {}", directory.display());
     let _ = writeln!(out, "identity    {identity}");
     if let Some(machine) = DataDir::machine_of(directory).map_err(invalid)? {
@@ -68,17 +70,17 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
 
     // Find out whether a server could start. In an intact directory that no server is using,
     // `verify` also looks for files that were corrupted earlier.
-    let can_start = match damage {
+    let can_start = match corruption {
         None | Some(StorageError::ChunkLost { .. }) => true,
         Some(_) => DataPath::real(directory).starts_despite_corruption(*identity),
     };
     let is_verify = matches!(arguments, Arguments::Verify { .. });
-    let earlier = (is_verify && damage.is_none() && in_use.is_none())
+    let earlier = (is_verify && corruption.is_none() && in_use.is_none())
         .then(|| earlier_corruption(&DataPath::real(directory), &inspection))
         .flatten();
 
     // Print the verdict, and what the operator should do next.
-    let (verdict, next) = match damage {
+    let (verdict, next) = match corruption {
         None if earlier.is_some() => {
             let verdict = "the log is intact, but these files were corrupted earlier".to_owned();
             let next = "start the server: `jangada doctor` says how to repair them";
@@ -105,12 +107,12 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     if let Some(next) = next {
         let _ = writeln!(out, "next        {next}");
     }
-    if damage.as_ref().is_some_and(StorageError::must_join_again) {
+    if corruption.as_ref().is_some_and(StorageError::must_join_again) {
         for line in without_other_servers(directory, &inspection, can_start) {
             let _ = writeln!(out, "{line}");
         }
     }
-    for line in earlier.iter().flat_map(damage_report) {
+    for line in earlier.iter().flat_map(corruption_report) {
         let _ = writeln!(out, "{line}");
     }
     let _ = out.flush();
@@ -122,7 +124,7 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
              corrupted"
         ));
     }
-    let is_sound = damage.is_none() && earlier.is_none();
+    let is_sound = corruption.is_none() && earlier.is_none();
     Ok(if is_sound { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
@@ -152,8 +154,8 @@ fn without_other_servers(
         }
     };
 
-    let damage = match inspect_damage(&DataPath::real(directory), inspection) {
-        Ok(damage) => damage,
+    let corruption = match inspect_corruption(&DataPath::real(directory), inspection) {
+        Ok(corruption) => corruption,
         Err(error) => {
             let remedy = unless_archived(
                 "create a new cluster, and run `jangada archive restore` or restore a backup",
@@ -166,13 +168,16 @@ fn without_other_servers(
     // Advise salvaging, unless the server can start and the corruption has a simpler remedy.
     let salvage = "stop the server, and continue with the new directory that `jangada salvage` \
          creates from this one";
-    let lacks_more =
-        damage.missing_files + damage.missing_uploads + damage.missing_parts + damage.staged > 0
-            || damage.lost_entries > 0
-            || damage.may_lack_keys;
-    let remedy = match damage_remedy(&damage).filter(|_| can_start && !lacks_more) {
+    let lacks_more = corruption.missing_files
+        + corruption.missing_uploads
+        + corruption.missing_parts
+        + corruption.staged
+        > 0
+        || corruption.lost_entries > 0
+        || corruption.may_lack_keys;
+    let remedy = match corruption_remedy(&corruption).filter(|_| can_start && !lacks_more) {
         Some(remedy) => format!("{remedy}. If it does not start, use `jangada salvage`"),
         None => unless_archived(salvage),
     };
-    [format!("if alone    {remedy}")].into_iter().chain(damage_report(&damage)).collect()
+    [format!("if alone    {remedy}")].into_iter().chain(corruption_report(&corruption)).collect()
 }

@@ -8,7 +8,7 @@ use clap::Args;
 use jangada::raft::Index;
 use jangada::storage::ExpectedIdentity;
 use jangada_client::internal::finding_of;
-use jangada_daemon::internal::{Salvaged, damage_remedy, damage_report, salvage_damaged};
+use jangada_daemon::internal::{Salvaged, corruption_remedy, corruption_report, salvage_corrupted};
 use jangada_host::internal::STANDALONE_SECRET;
 use jangada_storage::internal::DataPath;
 use uuid::Uuid;
@@ -93,12 +93,12 @@ fn replace(data: &Path, cluster: Option<Uuid>) -> Outcome {
 fn salvage(old: &Path, new: &Path, name: &Path, cluster: Option<Uuid>) -> Result<String, Failure> {
     let cluster = cluster.unwrap_or_else(Uuid::new_v4);
     let is_own = !new.exists();
-    let Salvaged { salvage, damage, incidents } =
-        salvage_damaged(&DataPath::real(old), &DataPath::real(new), cluster)
+    let Salvaged { salvage, corruption, incidents } =
+        salvage_corrupted(&DataPath::real(old), &DataPath::real(new), cluster)
             .map_err(|error| failure_of("salvage", &error))?;
 
     // Refuse an empty result, which would start a cluster without any data.
-    if salvage.last.index == Index(0) && damage.lost_entries == 0 {
+    if salvage.last.index == Index(0) && corruption.lost_entries == 0 {
         let mut why = format!(
             "jangada salvage: {} has no data, like the directory of a server that has lost its disk: \
              run this command on the host of a server that still has its data",
@@ -120,8 +120,8 @@ fn salvage(old: &Path, new: &Path, name: &Path, cluster: Option<Uuid>) -> Result
         let finding = finding_of(incident, 1);
         lines.push(format!("warning: {}; {}", finding.problem, finding.remedy));
     }
-    lines.extend(damage_remedy(&damage).map(|remedy| format!("next: {remedy}")));
-    lines.extend(damage_report(&damage));
+    lines.extend(corruption_remedy(&corruption).map(|remedy| format!("next: {remedy}")));
+    lines.extend(corruption_report(&corruption));
     Ok(lines.join("\n"))
 }
 

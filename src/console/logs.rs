@@ -272,7 +272,7 @@ index  S1  S2  S3  entry
         assert_eq!(text(0, &[log(1, 1, &[], 0), log(2, 1, &[], 0)]), "no server has an entry\n");
     }
 
-    /// Nobody knows what was on a damaged disk.
+    /// Nobody knows what was on a corrupted disk.
     #[test]
     fn lost_entries_are_not_missing_ones() {
         let mut lost = log(2, 1, &[], 0);

@@ -7,7 +7,8 @@ pub use crate::durable::{at, replace};
 pub use crate::hosting::file_store_from;
 pub use crate::renewal::Holdings;
 pub use crate::salvage::{
-    Salvaged, damage_remedy, damage_report, earlier_corruption, inspect_damage, salvage_damaged,
+    Salvaged, corruption_remedy, corruption_report, earlier_corruption, inspect_corruption,
+    salvage_corrupted,
 };
 pub use crate::server::ServerExt;
 

@@ -4,9 +4,9 @@
 use std::path::Path;
 
 use jangada_client::internal::api::{Incident, IncidentKind, UPLOAD, encode_path};
-use jangada_engine::internal::{find_damage, recover_files};
+use jangada_engine::internal::{find_corruption, recover_files};
 use jangada_files::FileName;
-use jangada_files::internal::Damage;
+use jangada_files::internal::Corruption;
 use jangada_host::BootstrapError;
 use jangada_host::internal::{CLOCKS_FILE, OpenIncidents, bootstrap_id_in};
 use jangada_raft::internal::prelude::*;
@@ -23,7 +23,7 @@ pub struct Salvaged {
     /// Where the salvaged log ends.
     pub salvage: Salvage,
     /// What the old disk has lost.
-    pub damage: Damage,
+    pub corruption: Corruption,
     /// What the operator must check. The new server reports these, too.
     pub incidents: Vec<Incident>,
 }
@@ -43,17 +43,17 @@ pub fn salvage(
     cluster: Uuid,
 ) -> Result<(Salvage, u64, Vec<FileName>), BootstrapError> {
     let old = DataPath::real(old);
-    let Salvaged { salvage, damage, .. } =
+    let Salvaged { salvage, corruption, .. } =
         copy(&old, &DataPath::real(data), cluster, Tolerance::Chunks)?;
-    Ok((salvage, damage.missing_files, damage.files))
+    Ok((salvage, corruption.missing_files, corruption.files))
 }
 
-/// Salvages a directory as [`salvage`] does, and returns all that is missing or damaged. For a file
-/// store, that may include entries of the log, which the result of [`salvage`] cannot express.
+/// Salvages a directory as [`salvage`] does, and returns all that is missing or corrupted. For a
+/// file store, that may include entries of the log, which the result of [`salvage`] cannot express.
 ///
 /// # Errors
 /// Fails for the other reasons of [`salvage`].
-pub fn salvage_damaged(
+pub fn salvage_corrupted(
     old: &DataPath,
     data: &DataPath,
     cluster: Uuid,
@@ -72,7 +72,7 @@ fn copy(
     cluster: Uuid,
     tolerance: Tolerance,
 ) -> Result<Salvaged, BootstrapError> {
-    let mut damage = Damage::default();
+    let mut corruption = Corruption::default();
     let machine = old.machine()?;
     let server = old.identify(ExpectedIdentity::default())?.server;
     let (salvage, former) = old.salvage(data, cluster, tolerance, |storage, lost| {
@@ -80,7 +80,7 @@ fn copy(
         if let Some(chunk) = lost.chunks.first().filter(|_| !MachineName::FILES.admits(machine)) {
             return Err(storage.chunk_error(*chunk));
         }
-        damage = recover_files(storage, lost)?;
+        corruption = recover_files(storage, lost)?;
         Ok(())
     })?;
 
@@ -94,8 +94,8 @@ fn copy(
 
     // Record what the operator must check. The new server reports these incidents, and resolves
     // those that its archive can resolve.
-    let incidents = doubts(server, &former.members, &damage, machine);
-    let complete = if damage.lost_entries > 0 { salvage.snapshot } else { salvage.last };
+    let incidents = doubts(server, &former.members, &corruption, machine);
+    let complete = if corruption.lost_entries > 0 { salvage.snapshot } else { salvage.last };
     let bootstrap_id = bootstrap_id_in(server, former.charter.as_deref());
     let mut written = Ok(());
     if !incidents.is_empty() {
@@ -109,14 +109,14 @@ fn copy(
         // No finding: no server is running, and the command prints this.
         log::warn!("cannot record the salvage, so `jangada doctor` will not report it: {error}");
     }
-    Ok(Salvaged { salvage, damage, incidents })
+    Ok(Salvaged { salvage, corruption, incidents })
 }
 
 /// Returns what the operator must check after the salvage of a server that knew these members.
 fn doubts(
     server: ServerId,
     members: &[ServerId],
-    damage: &Damage,
+    corruption: &Corruption,
     machine: Option<MachineName>,
 ) -> Vec<Incident> {
     let incident = |kind, detail| Incident { kind, server: server.0, detail };
@@ -127,7 +127,7 @@ fn doubts(
     }
 
     // A server that was alone has all acknowledged writes, unless its disk has lost some.
-    let may_lack_writes = members != [server] || damage.lost_entries > 0;
+    let may_lack_writes = members != [server] || corruption.lost_entries > 0;
     if may_lack_writes && MachineName::FILES.admits(machine) {
         let detail = format!("the salvaged data of {server} may lack the last writes");
         incidents.push(incident(IncidentKind::AccessMayBeBack, detail));
@@ -139,51 +139,58 @@ fn doubts(
 ///
 /// # Errors
 /// If the disk has lost something without which it cannot be salvaged.
-pub fn inspect_damage(data: &DataPath, inspection: &Inspection) -> Result<Damage, StorageError> {
+pub fn inspect_corruption(
+    data: &DataPath,
+    inspection: &Inspection,
+) -> Result<Corruption, StorageError> {
     let tolerance = tolerance_of(data);
     let (storage, lost) = data.find_losses(inspection.identity, tolerance)?;
     match lost.chunks.first() {
         Some(chunk) if tolerance == Tolerance::Chunks => Err(storage.chunk_error(*chunk)),
-        _ if lost.is_empty() => Ok(Damage::default()),
-        _ => find_damage(&storage, &lost),
+        _ if lost.is_empty() => Ok(Corruption::default()),
+        _ => find_corruption(&storage, &lost),
     }
 }
 
 /// Returns the files of an intact directory whose bytes were given up when their block was replaced.
 /// This reads the directory again, so it looks only if the server has ever listed corrupted files.
-pub fn earlier_corruption(data: &DataPath, inspection: &Inspection) -> Option<Damage> {
+pub fn earlier_corruption(data: &DataPath, inspection: &Inspection) -> Option<Corruption> {
     data.join(crate::corrupted_files::FILE).read_to_string().ok()?;
     let (storage, lost) = data.find_losses(inspection.identity, tolerance_of(data)).ok()?;
-    find_damage(&storage, &lost).ok().filter(|damage| !damage.files.is_empty())
+    find_corruption(&storage, &lost).ok().filter(|corruption| !corruption.files.is_empty())
 }
 
 /// Returns a line for everything that is missing or corrupted, with the files last.
-pub fn damage_report(damage: &Damage) -> Vec<String> {
+pub fn corruption_report(corruption: &Corruption) -> Vec<String> {
     // Losses without names are reported as counts, each with its remedy.
-    let nameless = damage.missing_files.saturating_sub(damage.missing_names.len() as u64);
+    let nameless = corruption.missing_files.saturating_sub(corruption.missing_names.len() as u64);
     let counts = [
         (
             "log entries lost",
-            damage.lost_entries,
+            corruption.lost_entries,
             "the recent writes in them are undone, although they may have been acknowledged: \
              repeat them, and check that no revoked token or access key has come back",
         ),
         ("files lost with their names", nameless, "restore them from the archive or a backup"),
-        ("unfinished uploads lost", damage.missing_uploads, "their clients must start them again"),
+        (
+            "unfinished uploads lost",
+            corruption.missing_uploads,
+            "their clients must start them again",
+        ),
         (
             "parts of unfinished uploads lost",
-            damage.missing_parts,
+            corruption.missing_parts,
             "their clients must send them again",
         ),
         (
             "staged contents lost",
-            damage.staged,
+            corruption.staged,
             "the writes that they belonged to were never applied, so their clients must repeat \
              them",
         ),
         (
             "recent writes with an uncertain outcome",
-            damage.uncertain_writes,
+            corruption.uncertain_writes,
             "a write may have been applied twice, or not at all: check the files and commands that \
              are marked `uncertain`, and any bucket settings that were changed recently",
         ),
@@ -196,11 +203,12 @@ pub fn damage_report(damage: &Damage) -> Vec<String> {
     }
 
     // The rest is listed by name.
-    lines.extend(damage.missing_names.iter().map(|name| format!("lost: {name}")));
-    lines.extend(damage.uncertain_files.iter().map(|name| format!("uncertain: {name}")));
-    lines
-        .extend(damage.uncertain_refusals.iter().map(|it| format!("uncertain, now refused: {it}")));
-    for (upload, numbers) in &damage.uploads {
+    lines.extend(corruption.missing_names.iter().map(|name| format!("lost: {name}")));
+    lines.extend(corruption.uncertain_files.iter().map(|name| format!("uncertain: {name}")));
+    lines.extend(
+        corruption.uncertain_refusals.iter().map(|it| format!("uncertain, now refused: {it}")),
+    );
+    for (upload, numbers) in &corruption.uploads {
         let numbers: Vec<_> = numbers.iter().map(u32::to_string).collect();
         let parts = if numbers.len() == 1 { "part" } else { "parts" };
         lines.push(format!("damaged upload: {} ({parts} {})", upload.name, numbers.join(", ")));
@@ -210,13 +218,13 @@ pub fn damage_report(damage: &Damage) -> Vec<String> {
             encode_path(&upload.name)
         ));
     }
-    lines.extend(damage.files.iter().map(|name| format!("damaged: {name}")));
+    lines.extend(corruption.files.iter().map(|name| format!("damaged: {name}")));
     lines
 }
 
-/// Returns what an operator must do about damaged files and uploads, if there are any.
-pub fn damage_remedy(damage: &Damage) -> Option<&'static str> {
-    (!damage.files.is_empty() || !damage.uploads.is_empty()).then_some(
+/// Returns what an operator must do about corrupted files and uploads, if there are any.
+pub fn corruption_remedy(corruption: &Corruption) -> Option<&'static str> {
+    (!corruption.files.is_empty() || !corruption.uploads.is_empty()).then_some(
         "start the server. It repairs what its archive has, and serves all other files. Upload \
          each file that stays corrupted (marked `damaged`) again, restore it or delete it, and \
          abort each corrupted upload, for example with `jangada uploads --abort NAME`",

@@ -4,7 +4,7 @@
 pub use crate::files::client::confine;
 pub use crate::files::client::download::{ContentSource, Download};
 pub use crate::files::client::memory::ChunkMemory;
-pub use crate::files::{LockRequest, Renewal, Tenure, claim_disk, find_damage, recover_files};
+pub use crate::files::{LockRequest, Renewal, Tenure, claim_disk, find_corruption, recover_files};
 pub use crate::messages::StateSummary;
 pub use crate::messages::order::{
     Intervention, LinkSet, MESSAGE_KINDS, MessageAction, MessageChoice, MessageFilter, Rate,

@@ -29,7 +29,7 @@ pub use crate::protocol::traffic::{SessionSerial, Traffic};
 #[cfg(any(test, feature = "fuzzing"))]
 pub use crate::snapshot::snapshot;
 pub use crate::snapshot::{
-    Damage, DescribedPieces, Losses, begins_snapshot, block_without_contents, files_of_block,
+    Corruption, DescribedPieces, Losses, begins_snapshot, block_without_contents, files_of_block,
     files_with_tail, pieces_of_large_contents, tails_of_block,
 };
 pub use crate::store::FileStoreExt;

@@ -123,7 +123,7 @@ impl ServerError {
 
 /// What to do with a server that must rejoin its cluster, without the final full stop.
 ///
-/// Covers the case that there are no other servers: the log that would say so is damaged.
+/// Covers the case that there are no other servers: the log that would say so is corrupted.
 pub fn rejoin_instructions(data: &Path, Identity { cluster, server }: Identity) -> String {
     format!(
         "Run `jangada join --id {} --data {} --cluster {cluster} --damaged`, which moves the \

@@ -28,7 +28,7 @@ impl AcknowledgedIsKept {
     }
 
     /// Checks the property after a change of a log, or of the voters. The disk of a server that is
-    /// down counts with what it had: if it is damaged, the server must not start from it.
+    /// down counts with what it had: if it is corrupted, the server must not start from it.
     ///
     /// Majorities are those of the latest committed configuration. If that is a joint one, its old
     /// voters must have the entries up to it. Later entries may be committed by the new voters

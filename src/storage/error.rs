@@ -72,7 +72,7 @@ pub enum StorageError {
          it, or restore a backup into a new cluster"
     )]
     ReadFailed(DiskError),
-    /// The log is damaged where a salvage needs it.
+    /// The log is corrupted where a salvage needs it.
     #[error("{file} is corrupted at byte {at}, where the log may have lost {what}")]
     #[non_exhaustive]
     RecordLost {
@@ -174,11 +174,11 @@ impl StorageError {
     /// Returns whether the server can serve again only after its log is recreated
     /// ([`reformat_joining`](super::DataDir::reformat_joining)).
     pub fn must_join_again(&self) -> bool {
-        self.is_damaged_log() || matches!(self, Self::ChunkLost { .. })
+        self.is_corrupted_log() || matches!(self, Self::ChunkLost { .. })
     }
 
     /// Returns whether the log itself has lost something, and not only a chunk of its snapshot.
-    pub(crate) fn is_damaged_log(&self) -> bool {
+    pub(crate) fn is_corrupted_log(&self) -> bool {
         matches!(
             self,
             Self::NotFormatted
@@ -194,7 +194,7 @@ impl StorageError {
 #[ext(StorageErrorExt)]
 pub impl StorageError {
     /// Returns whether somebody should look at the server before it serves again: its data is
-    /// damaged, or its state differs from that of the others.
+    /// corrupted, or its state differs from that of the others.
     fn needs_operator(&self) -> bool {
         self.must_join_again() || matches!(self, Self::Snapshot(_) | Self::Diverged(_))
     }

@@ -100,7 +100,7 @@ pub const MAX_CHUNK_BYTES: usize = 1 << 20;
 /// Reads the chunks of snapshots.
 pub trait ChunkReader {
     /// Returns the bytes of a chunk. `None` if it is not stored, or if its data on the disk is
-    /// damaged.
+    /// corrupted.
     fn chunk(&self, id: &ChunkId) -> Option<Bytes>;
 
     /// Reads part of a chunk, without verifying it against the chunk's hash. `None` if the bytes
@@ -131,7 +131,7 @@ pub trait Storage: ChunkReader {
     /// Returns the entries after `after`, up to and including `last`, whether durable or not: as
     /// many as fit into `max_bytes` of payload, but at least one if there is any. Returns none if
     /// `after` is before the log's base, because the log does not reach that far back. If the
-    /// entries on the disk are damaged, fewer are returned, and [`durable`](Self::durable) fails
+    /// entries on the disk are corrupted, fewer are returned, and [`durable`](Self::durable) fails
     /// from then on.
     fn read(&self, after: Index, last: Index, max_bytes: u64) -> Entries;
 
@@ -241,7 +241,7 @@ pub trait Storage: ChunkReader {
     /// Reads a list from the disk, and returns whether it has to be
     /// [replaced](Self::replace_chunk).
     #[doc(hidden)]
-    fn is_list_damaged(&self, _id: &ChunkId) -> bool {
+    fn is_list_corrupted(&self, _id: &ChunkId) -> bool {
         false
     }
 
@@ -470,8 +470,8 @@ impl<S: Storage + 'static> Storage for Rc<RefCell<S>> {
         self.borrow().chunk_bytes()
     }
 
-    fn is_list_damaged(&self, id: &ChunkId) -> bool {
-        self.borrow().is_list_damaged(id)
+    fn is_list_corrupted(&self, id: &ChunkId) -> bool {
+        self.borrow().is_list_corrupted(id)
     }
 
     fn sync(&mut self, now: Time) {

@@ -33,7 +33,7 @@ pub struct Salvage {
     pub old_cluster: Uuid,
     /// The cluster that it now forms on its own.
     pub new_cluster: Uuid,
-    /// The chunks of its snapshot that could not be read. Some files are damaged or missing then.
+    /// The chunks of its snapshot that could not be read. Some files are corrupted or missing then.
     pub lost_chunks: Vec<ChunkId>,
 }
 
@@ -75,7 +75,7 @@ pub enum SalvageError {
          run `jangada archive restore`"
     )]
     NeedsChunk(StorageError),
-    /// The log is damaged in more than what its snapshot covers.
+    /// The log is corrupted in more than what its snapshot covers.
     #[error(
         "{0}. If another server is left, salvage that one; otherwise create a new cluster and \
          restore a backup, or run `jangada archive restore`"

@@ -496,7 +496,7 @@ fn salvage_does_without_lost_chunks() {
 }
 
 #[test]
-fn salvage_refuses_damaged_or_joining_disk() {
+fn salvage_refuses_corrupted_or_joining_disk() {
     let (mut damaged, _) = with_snapshot(DiskKind::Simulated);
     damaged.server_stopped(true, Time::default());
     damaged.inject_fault(DiskFault::Flip, false).unwrap();

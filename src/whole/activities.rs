@@ -71,8 +71,8 @@ pub(crate) const DISTURBANCES: &[Activity] = table! {
     "shift-clock", 1, faults::shift_clock;
     "slow-disk", 2, faults::disk::slow_disk;
     "fill-disk", 2, faults::disk::fill_disk;
-    "damage-disk", 2, faults::disk::damage_disk;
-    "damage-snapshot", 2, faults::disk::damage_snapshot;
+    "damage-disk", 2, faults::disk::corrupt_disk;
+    "damage-snapshot", 2, faults::disk::corrupt_snapshot;
     "disturb-store", 5, archive::faults::disturb_store;
     "corrupt-object", 3, archive::faults::corrupt_object;
     "mistype-retention", 2, archive::faults::mistype_retention;

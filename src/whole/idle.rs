@@ -48,7 +48,7 @@ pub(crate) async fn check(cluster: &Cluster, rng: &mut Rng) -> Check {
     }
     for machine in &machines {
         machine.retire(Signal::Terminate).await;
-        if !machine.is_damaged.get() {
+        if !machine.is_corrupted.get() {
             let unsound = |why| Violation::new("sound_directory", format!("{machine}: {why}"));
             machine.drive.verify(machine.data).map_err(unsound)?;
         }

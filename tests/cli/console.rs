@@ -216,7 +216,7 @@ fn run_has_a_longest_duration() {
 
 /// It has entries, and a term, but they cannot be read.
 #[test]
-fn damaged_log_is_not_shown_as_empty() {
+fn corrupted_log_is_not_shown_as_empty() {
     let lines = "wait leader\nplay 1s\ndisk-flip 1\ncrash 1\nstatus\nlog 1\nlog all\n";
     let arguments = ["--virtual", "--servers", "3", "--disks", "simulated", "--seed", "11"];
     let shown = expect_console(&arguments, lines, 0, "");

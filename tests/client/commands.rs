@@ -310,14 +310,14 @@ fn backup_and_restore_round_trip() {
     for (name, content) in contents {
         assert_eq!(run(&["cat", name], b"").good().out, content, "{name}");
     }
-    // Damaged content is not restored.
-    let damaged = path.join("saved/contents").join(blake3::hash(b"two").to_string());
-    fs::write(&damaged, "tow").unwrap();
+    // Corrupted content is not restored.
+    let corrupted = path.join("saved/contents").join(blake3::hash(b"two").to_string());
+    fs::write(&corrupted, "tow").unwrap();
     let refused = run(&["restore", "saved"], b"");
     assert!(refused.code == 1 && refused.error.contains("`a/b`"), "{}", refused.error);
     // Nobody ever writes into this pipe.
-    fs::remove_file(&damaged).unwrap();
-    assert!(Command::new("mkfifo").arg(&damaged).status().unwrap().success());
+    fs::remove_file(&corrupted).unwrap();
+    assert!(Command::new("mkfifo").arg(&corrupted).status().unwrap().success());
     let refused = run(&["restore", "saved"], b"");
     assert!(refused.code == 1 && refused.error.contains("`a/b`"), "{}", refused.error);
     assert_eq!(run(&["restore", "."], b"").code, 1);

@@ -91,7 +91,7 @@ fn an_endless_download_is_refused() {
 
 /// Content that does not match its hash must not replace the file.
 #[test]
-fn a_damaged_download_is_refused() {
+fn a_corrupted_download_is_refused() {
     let hash = headers_of("right");
     let (endpoint, _) = answering(hash, [("200 OK", 5, "wrong")]);
     let folder = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! These tests check what `restore` and `backup --verify` do with backups that are damaged, or do
+//! These tests check what `restore` and `backup --verify` do with backups that are corrupted, or do
 //! not fit.
 
 use std::fs;
@@ -34,13 +34,13 @@ fn a_backup_is_verified_without_a_cluster() {
         mkdir content manifest; tar -xf content.tar -C content; tar -xf manifest.tar -C manifest",
         nobody()
     ));
-    for (path, damaged) in [("content", &["b", "c"][..]), ("manifest", &[])] {
+    for (path, corrupted) in [("content", &["b", "c"][..]), ("manifest", &[])] {
         for path in [path.to_owned(), format!("{path}.tar")] {
             let ran = jangada(&place, &nobody(), &format!("backup --verify {path} -o json"));
             assert!(ran.code == 1 && ran.text().contains("\"sound\":false"), "{ran:?}");
             let found = ran.json();
-            assert_eq!(names_in(&found["damaged"]), damaged);
-            assert_eq!(found["doubt"].is_string(), damaged.is_empty());
+            assert_eq!(names_in(&found["damaged"]), corrupted);
+            assert_eq!(found["doubt"].is_string(), corrupted.is_empty());
             let ran = jangada(&place, &http(&place.cluster, 1), &format!("restore {path}"));
             assert_eq!(ran.code, 1, "{}", ran.error);
         }

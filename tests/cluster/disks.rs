@@ -317,9 +317,9 @@ fn low_disks_accept_only_deletions() {
     });
 }
 
-/// A server that starts with a damaged snapshot gets it from the others.
+/// A server that starts with a corrupted snapshot gets it from the others.
 #[test]
-fn damaged_snapshot_is_repaired() {
+fn corrupted_snapshot_is_repaired() {
     simulated(async |sandbox| {
         let client = client_with_file(sandbox).await;
         append(&client, "kept").await.unwrap();
@@ -339,9 +339,9 @@ fn damaged_snapshot_is_repaired() {
     });
 }
 
-/// TRAPS 73: a server whose synced data is damaged does not start, and reports the damage.
+/// TRAPS 73: a server whose synced data is corrupted does not start, and reports the corruption.
 #[test]
-fn trap_73_server_with_damaged_disk_does_not_start() {
+fn trap_73_server_with_corrupted_disk_does_not_start() {
     for fault in [DiskFault::Flip, DiskFault::Lose, DiskFault::Misdirect] {
         simulated(async |sandbox| {
             let client = client_with_file(sandbox).await;
@@ -421,7 +421,7 @@ fn memory_disks_reject_faults() {
     });
 }
 
-/// The disk holds nothing but a header, so damage could not be told from a torn tail.
+/// The disk holds nothing but a header, so corruption could not be told from a torn tail.
 #[test]
 fn rejects_corruption_that_cannot_be_detected() {
     simulated(async |sandbox| {

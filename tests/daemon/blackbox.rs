@@ -58,7 +58,7 @@ fn replay_reproduces_three_servers() {
     assert_eq!((code, error.as_str()), (0, ""), "{output}");
     assert!(output.contains("note: there is no recording of S1"), "{output}");
 
-    // Damage in a recording is reported, and the rest of the recording is used.
+    // Corruption in a recording is reported, and the rest of the recording is used.
     let file = files(&cluster.data(2)).swap_remove(0);
     let mut bytes = fs::read(&file).expect("a file");
     let middle = bytes.len() / 2;

@@ -15,9 +15,9 @@ mod bootstrap;
 mod certificates;
 mod config;
 mod console;
+mod corruption;
 #[cfg(target_os = "linux")]
 mod costs;
-mod damage;
 mod durability;
 mod execution_modes;
 mod faults;

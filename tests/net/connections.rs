@@ -302,7 +302,7 @@ fn unknown_server_is_reached_at_its_advertised_address() {
     sim.run().expect("both go on");
 }
 
-/// A damaged server could use up the places of all others.
+/// A corrupted server could use up the places of all others.
 #[test]
 fn addresses_of_impossible_servers_are_not_learned() {
     let mut sim = simulation(64);

@@ -30,7 +30,7 @@ proptest! {
     }
 
     #[test]
-    fn damaged_frames_are_decoded_or_rejected(
+    fn corrupted_frames_are_decoded_or_rejected(
         line in prop::sample::select(GOLDEN.lines().collect::<Vec<_>>()),
         at in any::<prop::sample::Index>(),
         byte: u8,

@@ -138,7 +138,7 @@ fn the_daemon_is_selected_without_http() {
 }
 
 /// S2 asks in vain for the chunks of its snapshot, and says so.
-const DAMAGED_SNAPSHOT: &str = "\
+const CORRUPTED_SNAPSHOT: &str = "\
 servers 3
 disks simulated
 load notes.txt
@@ -155,7 +155,7 @@ wait 5s
 fn the_other_commands_take_the_same_filters() {
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("notes.txt"), [b'x'; 5000]).unwrap();
-    std::fs::write(folder.path().join("rot.jangada"), DAMAGED_SNAPSHOT).unwrap();
+    std::fs::write(folder.path().join("rot.jangada"), CORRUPTED_SNAPSHOT).unwrap();
     for (variable, flag, is_shown) in [
         ("", None, false),
         ("jangada=info", None, true),

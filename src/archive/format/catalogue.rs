@@ -19,7 +19,7 @@ pub(crate) struct Catalogue {
     /// For how many milliseconds leaders have kept the series. Ages are measured by this, so that a
     /// wrong date deletes nothing.
     pub(crate) elapsed: u64,
-    /// The checksum of the last point's state, unless that point is known to be damaged.
+    /// The checksum of the last point's state, unless that point is known to be corrupted.
     pub(crate) checksum: Option<u64>,
     pub(crate) points: Vec<PointRecord>,
     #[serde(serialize_with = "to_runs", deserialize_with = "from_runs")]

@@ -205,10 +205,10 @@ impl Archive {
     pub(crate) async fn catalogue_at(&self, series: &str, version: Version) -> Result<Catalogue> {
         let name = version.name_in(series);
         match self.catalogue(&name).await {
-            // The damaged one is a copy of the one before it, or was never confirmed.
-            Err(damage @ Error::Damaged(_)) if version.sequence > 1 => {
+            // The corrupted one is a copy of the one before it, or was never confirmed.
+            Err(corruption @ Error::Damaged(_)) if version.sequence > 1 => {
                 let before = Version { sequence: version.sequence - 1, ..version };
-                self.catalogue(&before.name_in(series)).await?.ok_or(damage)
+                self.catalogue(&before.name_in(series)).await?.ok_or(corruption)
             }
             Ok(None) => {
                 if is_on(Bug::FalseNotFoundEmptiesSeries) {

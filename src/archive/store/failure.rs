@@ -156,7 +156,7 @@ impl Failure {
 
         // Separate the other permanent refusals from the failures that may be transient. Some of
         // those may also mean that the object is corrupted.
-        let may_be_damage = match self {
+        let may_be_corruption = match self {
             Self::Refused { code, .. } if LOCKED.contains(&code.as_str()) => {
                 return Error::Conflict(why);
             }
@@ -177,7 +177,7 @@ impl Failure {
         match Error::Unavailable(why.clone()) {
             // The cause is an untrusted certificate, or the wrong one of `http` and `https`.
             error if !error.is_outage() => invalid(advice_for_archive(&why)),
-            _ if may_be_damage && operation == Operation::Get => Error::Damaged(why),
+            _ if may_be_corruption && operation == Operation::Get => Error::Damaged(why),
             error => error,
         }
     }

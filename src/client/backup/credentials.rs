@@ -223,7 +223,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`]. [`Error::Conflict`] if the backup was made without the role `admin`, or is
-    /// damaged.
+    /// corrupted.
     pub async fn restore_credentials(
         &self,
         source: &BackupSource,

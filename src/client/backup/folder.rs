@@ -59,7 +59,7 @@ pub impl Client {
     ) -> Result<Backup, Error> {
         let local = |error: io::Error| Error::local(folder.path(), error);
         let lock = folder.begin()?;
-        remove_damaged(folder).await.map_err(local)?;
+        remove_corrupted(folder).await.map_err(local)?;
         let gathered = self.gather(&Contents(folder), consistency, progress).await?;
         remove_others(folder, &gathered.backup).map_err(local)?;
         folder.sync().await.map_err(local)?;
@@ -87,9 +87,9 @@ impl Backup {
     /// Reads the manifest of a backup, and checks every content.
     ///
     /// # Errors
-    /// If there is no valid manifest, or a content is damaged or missing.
+    /// If there is no valid manifest, or a content is corrupted or missing.
     pub async fn open(folder: &Path) -> Result<Self, Error> {
-        Ok(BackupSource::folder(folder).await?.require_undamaged()?.manifest.backup)
+        Ok(BackupSource::folder(folder).await?.require_intact()?.manifest.backup)
     }
 }
 
@@ -187,7 +187,7 @@ async fn hash_file(folder: &impl ReadFolder, name: &OsStr) -> io::Result<(u64, b
 
 /// Removes contents that do not match the hash in their name. An interrupted backup may have left
 /// some, because contents are synced only at its end.
-async fn remove_damaged(folder: &impl WriteFolder) -> io::Result<()> {
+async fn remove_corrupted(folder: &impl WriteFolder) -> io::Result<()> {
     for name in folder.names()? {
         let name = name?;
         let (_, hash) = hash_file(folder, &name).await?;

@@ -104,11 +104,11 @@ impl FrameReader {
 
         // Wait until a whole frame and its check have arrived.
         let at = self.hasher.count();
-        let damaged = || format!("the backup is corrupted in the part that begins at byte {at}");
+        let corrupted = || format!("the backup is corrupted in the part that begins at byte {at}");
         let Some((length, rest)) = self.unread.split_first_chunk() else { return Ok(None) };
         let length = u32::from_le_bytes(*length) as usize;
         if length > MAX_FRAME_BYTES {
-            return Err(damaged());
+            return Err(corrupted());
         }
         if rest.len() < length + blake3::OUT_LEN {
             return Ok(None);
@@ -118,7 +118,7 @@ impl FrameReader {
         let mut frame = self.unread.split_to(LENGTH_BYTES + length).freeze();
         let check = self.unread.split_to(blake3::OUT_LEN);
         if self.hasher.update(&frame).finalize() != check[..] {
-            return Err(damaged());
+            return Err(corrupted());
         }
         self.hasher.update(&check);
         frame.advance(LENGTH_BYTES);
@@ -171,7 +171,7 @@ impl MachineBackup {
     /// `what` names the input in errors.
     ///
     /// # Errors
-    /// If it cannot be read, is damaged, or is cut short.
+    /// If it cannot be read, is corrupted, or is cut short.
     pub fn verify(mut input: impl Read, what: &str) -> Result<Self, Error> {
         let pieces = iter::from_fn(|| {
             let mut piece = Vec::with_capacity(PIECE_BYTES);
@@ -190,16 +190,16 @@ impl MachineBackup {
         what: &str,
     ) -> Result<Self, Error> {
         let failed = |error| Error::Local { what: what.to_owned(), error };
-        let damaged = |why| Error::Damaged(format!("{what}: {why}"));
+        let corrupted = |why| Error::Damaged(format!("{what}: {why}"));
         let mut reader = FrameReader::default();
         for piece in pieces {
             let piece = piece?;
             reader.feed(&piece);
-            while reader.next_frame().map_err(damaged)?.is_some() {}
+            while reader.next_frame().map_err(corrupted)?.is_some() {}
             to.write_all(&piece).map_err(failed)?;
         }
         to.flush().map_err(failed)?;
-        reader.finish().map_err(damaged)
+        reader.finish().map_err(corrupted)
     }
 }
 

@@ -379,7 +379,7 @@ impl Manifest {
         }
     }
 
-    /// Marks the files whose contents are damaged or missing. `size_of` returns the size of the
+    /// Marks the files whose contents are corrupted or missing. `size_of` returns the size of the
     /// sound content with a hash, and `place_of` says where that should be.
     pub(super) fn check_contents(
         &mut self,
@@ -411,7 +411,7 @@ impl Manifest {
     }
 
     /// Returns the files that cannot be restored, each with the reason.
-    pub(super) fn damaged(&self) -> Vec<FailedFile> {
+    pub(super) fn corrupted(&self) -> Vec<FailedFile> {
         let failed = |(place, fault): (&usize, &String)| FailedFile {
             name: self.backup.files[*place].name.clone(),
             error: Error::Damaged(fault.clone()),
@@ -464,8 +464,8 @@ mod tests {
         ));
         let mut manifest = Manifest::parse(&text.unwrap()).unwrap();
         manifest.check_contents(|_| Some(7), str::to_owned);
-        let damaged: Vec<_> = manifest.damaged().into_iter().map(|file| file.name).collect();
-        assert_eq!(damaged, ["parts", "size", "twice"]);
+        let corrupted: Vec<_> = manifest.corrupted().into_iter().map(|file| file.name).collect();
+        assert_eq!(corrupted, ["parts", "size", "twice"]);
         assert!(manifest.sound_files().map(|entry| &entry.name).eq(["sound", "twice"]));
     }
 }

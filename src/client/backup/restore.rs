@@ -43,7 +43,7 @@ pub struct RestoreReport {
     pub stored: usize,
     /// The number of files that existed already, with the same content.
     pub present: usize,
-    /// The files that are damaged in the backup, or could not be stored, by name.
+    /// The files that are corrupted in the backup, or could not be stored, by name.
     pub failed: Vec<FailedFile>,
     /// The number of files that were not tried, because the cluster had stopped taking any.
     pub not_tried: usize,
@@ -63,7 +63,7 @@ pub struct RestoreReport {
     pub left_out: LeftOut,
     /// Why the backup may differ from what the saved cluster had, if it may.
     pub doubts: Vec<String>,
-    /// Whether the manifest or the archive around it was damaged or edited, as one of the doubts
+    /// Whether the manifest or the archive around it was corrupted or edited, as one of the doubts
     /// says.
     pub is_altered: bool,
 }
@@ -110,10 +110,10 @@ const LARGE_BYTES: u64 = 128 << 20;
 const MAX_FAILURES_IN_A_ROW: usize = 16;
 
 impl Client {
-    /// Stores all files of a backup in the cluster. Stores nothing if the backup is damaged, or if
-    /// files of the same names have other contents and `replace` is not set. `progress` is called
-    /// before each file with the number of files done and their total.
-    /// [`restore_from`](Self::restore_from) also takes a damaged backup, and tells more.
+    /// Stores all files of a backup in the cluster. Stores nothing if the backup is corrupted, or
+    /// if files of the same names have other contents and `replace` is not set. `progress` is
+    /// called before each file with the number of files done and their total.
+    /// [`restore_from`](Self::restore_from) also takes a corrupted backup, and tells more.
     ///
     /// # Errors
     /// [`Error::Conflict`] if there are such files. Otherwise that of the first file that could not
@@ -124,7 +124,7 @@ impl Client {
         replace: bool,
         progress: impl Fn(usize, usize),
     ) -> Result<RestoreSummary, Error> {
-        let source = BackupSource::folder(folder).await?.require_undamaged()?;
+        let source = BackupSource::folder(folder).await?.require_intact()?;
         self.restore_from(&source, replace, progress).await?.summary()
     }
 
@@ -141,8 +141,8 @@ impl Client {
         self.restore_from(&archive.0, replace, progress).await?.summary()
     }
 
-    /// Stores as much of a backup as the cluster takes. A file that is damaged or refused does not
-    /// keep the others from being stored, and an older cluster gets the files without what it
+    /// Stores as much of a backup as the cluster takes. A file that is corrupted or refused does
+    /// not keep the others from being stored, and an older cluster gets the files without what it
     /// cannot keep. The report names all of that. `progress` is called before each file with the
     /// number of files done and their total.
     ///
@@ -467,7 +467,7 @@ impl RestoreReport {
             doubt.clone(),
         ];
         Self {
-            failed: manifest.damaged(),
+            failed: manifest.corrupted(),
             left_out: manifest.left_out().clone(),
             doubts: doubts.into_iter().flatten().collect(),
             is_altered: doubt.is_some(),

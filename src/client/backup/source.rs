@@ -15,7 +15,7 @@ use crate::content::Content;
 use crate::error::Error;
 
 /// A backup in a folder or an archive, all of which has been read and checked. Some of its files
-/// may be damaged. [`Client::restore_from`](crate::Client::restore_from) restores the others.
+/// may be corrupted. [`Client::restore_from`](crate::Client::restore_from) restores the others.
 #[derive(Debug)]
 pub struct BackupSource {
     pub(super) manifest: Manifest,
@@ -76,7 +76,7 @@ impl BackupSource {
         self
     }
 
-    /// Opens the content of a file that is not damaged.
+    /// Opens the content of a file that is not corrupted.
     pub(super) async fn content(&self, entry: &BackupEntry) -> Result<Content, Error> {
         match &self.place {
             Place::Remote(contents) => contents.fetch(&entry.name).await,
@@ -96,9 +96,9 @@ impl BackupSource {
         }
     }
 
-    /// Fails if any file is damaged.
-    pub(super) fn require_undamaged(self) -> Result<Self, Error> {
-        match self.manifest.damaged().into_iter().next() {
+    /// Fails if any file is corrupted.
+    pub(super) fn require_intact(self) -> Result<Self, Error> {
+        match self.manifest.corrupted().into_iter().next() {
             Some(FailedFile { error, .. }) => {
                 Err(Error::Damaged(format!("{error}; nothing was restored")))
             }
@@ -114,7 +114,7 @@ impl Verification {
     }
 
     pub(super) fn of(manifest: Manifest) -> Self {
-        Self { damaged: manifest.damaged(), backup: manifest.backup, doubt: manifest.doubt }
+        Self { damaged: manifest.corrupted(), backup: manifest.backup, doubt: manifest.doubt }
     }
 }
 

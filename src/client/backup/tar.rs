@@ -156,9 +156,9 @@ impl Archive {
     /// Does what [`BackupSource::archive`] does, but takes only a backup that is sound.
     ///
     /// # Errors
-    /// If it is no such archive, is cut short, or a content is damaged or missing.
+    /// If it is no such archive, is cut short, or a content is corrupted or missing.
     pub fn read(file: File, what: &str) -> Result<Self, Error> {
-        BackupSource::archive(file, what)?.require_undamaged().map(Self)
+        BackupSource::archive(file, what)?.require_intact().map(Self)
     }
 
     /// Its manifest.
@@ -218,7 +218,7 @@ impl Verification {
 /// Reads an archive to its end, and compares its manifest with its contents.
 fn check(mut input: impl Read, what: &str) -> Result<(Manifest, Offsets), Error> {
     let failed = |error| Error::Local { what: what.to_owned(), error };
-    let Found { manifest, contents, first_damage, .. } = scan(&mut input).map_err(failed)?;
+    let Found { manifest, contents, first_corruption, .. } = scan(&mut input).map_err(failed)?;
     let lacking =
         || invalid(format!("the tar file has no {MANIFEST}: it is cut short, or not a backup"));
     let manifest = manifest.ok_or_else(lacking).map_err(failed)?;
@@ -226,13 +226,14 @@ fn check(mut input: impl Read, what: &str) -> Result<(Manifest, Offsets), Error>
     let _ = io::copy(&mut input.take(IN_MEMORY as u64), &mut io::sink());
     let mut manifest = Manifest::parse(&manifest).map_err(|why| failed(io::Error::other(why)))?;
     manifest.check_contents(|hash| Some(find(&contents, hash)?.1), |_| what.to_owned());
-    let damage = first_damage.map(|at| format!("the tar file is corrupted before byte {at}"));
-    manifest.doubt = manifest.doubt.or(damage);
+    let corruption =
+        first_corruption.map(|at| format!("the tar file is corrupted before byte {at}"));
+    manifest.doubt = manifest.doubt.or(corruption);
     Ok((manifest, contents))
 }
 
-/// Reads an archive to its end. Behind a damaged header, it goes on at the next sound one. That may
-/// lie inside a content which is an archive itself, so no end mark is trusted from there on.
+/// Reads an archive to its end. Behind a corrupted header, it goes on at the next sound one. That
+/// may lie inside a content which is an archive itself, so no end mark is trusted from there on.
 fn scan(input: impl Read) -> io::Result<Found> {
     let mut input =
         Counted { from: BufReader::with_capacity(64 << 10, input), at: 0, has_ended: false };
@@ -253,8 +254,8 @@ fn scan(input: impl Read) -> io::Result<Found> {
             }
             _ if input.has_ended || found.entries == 0 => break,
             // Zeros before the manifest are in place of a header.
-            Ok(()) if found.manifest.is_some() && found.first_damage.is_none() => break,
-            _ => found.first_damage = found.first_damage.or(Some(input.at)),
+            Ok(()) if found.manifest.is_some() && found.first_corruption.is_none() => break,
+            _ => found.first_corruption = found.first_corruption.or(Some(input.at)),
         }
     }
     Ok(found)
@@ -266,8 +267,8 @@ struct Found {
     manifest: Option<String>,
     contents: Offsets,
     entries: usize,
-    /// Where the first damaged header ends.
-    first_damage: Option<u64>,
+    /// Where the first corrupted header ends.
+    first_corruption: Option<u64>,
 }
 
 impl Found {
@@ -297,7 +298,7 @@ impl Found {
                 let text = jangada_text::read_from(&mut entry, MAX_MANIFEST_BYTES);
                 let text = text.map_err(|error| invalid(format!("{MANIFEST}: {error}")))?;
                 if self.manifest.replace(text).is_some() {
-                    return Err(invalid(match self.first_damage {
+                    return Err(invalid(match self.first_corruption {
                         None => "the tar file contains more than one backup".to_owned(),
                         Some(at) => format!(
                             "the tar file is corrupted before byte {at}, so its own {MANIFEST} \
@@ -338,7 +339,7 @@ struct Counted<R> {
 
 impl<R: Read> Read for Counted<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        // An error of the kind `Other` would be taken for a damaged header.
+        // An error of the kind `Other` would be taken for a corrupted header.
         let count = self.from.read(buffer).map_err(|error| match error.kind() {
             io::ErrorKind::Other => invalid(error.to_string()),
             _ => error,
@@ -502,13 +503,13 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_header_costs_only_its_content() {
+    fn a_corrupted_header_costs_only_its_content() {
         let golden = std::fs::read(golden("1.1")).unwrap();
         let (format, rest) = golden.split_at(2 * BLOCK as usize);
-        for damage in [0, 0xff] {
+        for corruption in [0, 0xff] {
             // Behind the header is a content of zeros, which are no end.
             let lost =
-                [[damage; BLOCK as usize], [0; BLOCK as usize], [0; BLOCK as usize]].concat();
+                [[corruption; BLOCK as usize], [0; BLOCK as usize], [0; BLOCK as usize]].concat();
             let Archive(source) = read(&[format, &lost, rest].concat()).unwrap();
             assert_eq!(
                 crate::run(source.content(&source.backup().files[0])).unwrap().read(0, 3).unwrap(),
@@ -519,7 +520,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_header_does_not_let_a_stored_backup_pose_as_the_archive() {
+    fn a_corrupted_header_does_not_let_a_stored_backup_pose_as_the_archive() {
         let [outer, inner] = ["1.1", "2.1"].map(|version| std::fs::read(golden(version)).unwrap());
         let (format, rest) = outer.split_at(2 * BLOCK as usize);
         let mut stored = Vec::new();

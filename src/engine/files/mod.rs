@@ -27,7 +27,7 @@ pub use client::{
     Client, ClientError, ClientResponse, Holder, Lock, LockRequest, Loss, Renewal, Source, Staged,
     Tenure,
 };
-pub use corruption::{find_damage, recover_files};
+pub use corruption::{find_corruption, recover_files};
 pub(crate) use hooks::choose_seam;
 pub use identity::claim_disk;
 #[cfg(feature = "tcp")]

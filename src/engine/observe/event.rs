@@ -41,7 +41,7 @@ pub enum EventKind {
         /// Whether it had time to sync its disk.
         orderly: bool,
     },
-    /// A server ended by itself, or cannot start: its disk failed, or is damaged.
+    /// A server ended by itself, or cannot start: its disk failed, or is corrupted.
     Failed {
         /// The server.
         server: ServerId,

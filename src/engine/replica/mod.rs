@@ -76,8 +76,8 @@ pub struct ReplicaOptions {
     pub raft: jangada_raft::Options,
     /// When it takes snapshots by itself.
     pub snapshots: SnapshotPolicy,
-    /// In which time it reads all contents on its disk once, to find damage and get from others
-    /// what it has lost. Without it, damage shows when something is read.
+    /// In which time it reads all contents on its disk once, to find corruption and get from others
+    /// what it has lost. Without it, corruption shows when something is read.
     pub scrub_period: Option<Duration>,
     /// Its disk.
     pub storage: Box<dyn Storage>,

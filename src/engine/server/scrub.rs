@@ -104,7 +104,7 @@ impl Server {
             return MAX_CHUNK_BYTES;
         };
         let size = bytes.len();
-        if is_list(&id) && self.storage.is_list_damaged(&id) {
+        if is_list(&id) && self.storage.is_list_corrupted(&id) {
             log::info!(
                 "{}: {}. Rewriting the chunk from an intact copy",
                 self.id,

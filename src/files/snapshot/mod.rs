@@ -40,7 +40,7 @@
 //! of the format, files are ordered by uuid. In version 1, blocks do not describe the pieces, and all
 //! pieces are read.
 
-mod damage;
+mod corruption;
 mod frozen;
 #[cfg(any(test, feature = "fuzzing"))]
 mod fuzzing;
@@ -64,7 +64,7 @@ use crate::protocol::metadata::ContentHash;
 use crate::store::FileStore;
 use crate::store::execute::Files;
 
-pub use damage::{Damage, Losses};
+pub use corruption::{Corruption, Losses};
 pub use frozen::FrozenStore;
 #[cfg(any(test, feature = "fuzzing"))]
 pub use fuzzing::snapshot;

@@ -12,7 +12,7 @@ use jangada_museum::internal::is_on;
 use thiserror::Error;
 use uuid::Uuid;
 
-use super::damage::{Damage, Losses};
+use super::corruption::{Corruption, Losses};
 use super::record::{
     ContentSummary, MAGIC, MAX_CHUNK, PieceSummary, Record, Totals, VERSION, counts_of,
     durable_block, records, settings_count,
@@ -68,7 +68,7 @@ pub struct Restore {
     /// Whether access keys, tokens or the settings of buckets were lost.
     lacks_settings: bool,
     /// What else is known to be missing.
-    damage: Damage,
+    corruption: Corruption,
     /// What the snapshot contains, according to its end.
     end: Option<Totals>,
 }
@@ -376,7 +376,7 @@ impl Restore {
             locks: 0,
             lacks_locks: false,
             lacks_settings: false,
-            damage: Damage::default(),
+            corruption: Corruption::default(),
             end: None,
         }
     }
@@ -514,7 +514,7 @@ impl Restore {
         // The totals do not count the clients, so only the position of a gap shows that it may have
         // contained some.
         if std::mem::take(&mut self.is_in_gap_before_clients) {
-            self.damage.may_lack_keys |= self.last >= Position::Client(0, None);
+            self.corruption.may_lack_keys |= self.last >= Position::Client(0, None);
         }
 
         match record {
@@ -619,8 +619,8 @@ impl Restore {
                 self.store.files.limits.set_capacity(capacity);
                 let [uploads, parts, keys] = counts;
                 let found = counts_of(&self.store);
-                self.damage.missing_uploads = uploads.saturating_sub(found[0]);
-                self.damage.missing_parts = parts.saturating_sub(found[1]);
+                self.corruption.missing_uploads = uploads.saturating_sub(found[0]);
+                self.corruption.missing_parts = parts.saturating_sub(found[1]);
                 self.lacks_settings = keys != found[2];
             }
             Record::Bucket { name, settings, .. } => {
@@ -744,7 +744,7 @@ pub impl Restore {
     fn skip_lost(&mut self) {
         for pending in self.pending.drain(..) {
             if let ContentOwner::File(_, file, _) = pending.owner {
-                self.damage.missing_names.push(file.name);
+                self.corruption.missing_names.push(file.name);
             }
         }
         self.has_lost = true;
@@ -754,12 +754,12 @@ pub impl Restore {
 
     /// Prepares to [finish](Restore::finish) without the chunks that were [lost](Self::skip_lost).
     /// Returns which files and uploads are missing; `None` if something else is, too.
-    fn accept_losses(&mut self) -> Option<Damage> {
+    fn accept_losses(&mut self) -> Option<Corruption> {
         let missing = self.end?.missing(&self.totals());
         let (missing_files, staged) =
             missing.filter(|_| !self.lacks_locks && !self.lacks_settings)?;
         self.set_valid_end();
-        Some(Damage { missing_files, staged, ..self.damage.clone() })
+        Some(Corruption { missing_files, staged, ..self.corruption.clone() })
     }
 
     /// Prepares to [finish](Restore::finish), whatever was lost. The store is then good for reading
@@ -767,7 +767,7 @@ pub impl Restore {
     fn accept_any_losses(&mut self) -> Losses {
         let losses = Losses {
             files: self.end.map(|end| end.missing_files(&self.totals())),
-            names: std::mem::take(&mut self.damage.missing_names),
+            names: std::mem::take(&mut self.corruption.missing_names),
             has_lost_settings: self.lacks_settings || self.end.is_none(),
             has_lost_locks: self.lacks_locks || self.end.is_none(),
         };

@@ -178,7 +178,7 @@ mod tests {
         }
     }
 
-    /// Otherwise, a client that expects the file in its last state would take it for damaged.
+    /// Otherwise, a client that expects the file in its last state would take it for corrupted.
     #[test]
     fn deleted_file_includes_appends_after_a_read() {
         let (mut harness, _) = harness();

@@ -108,11 +108,11 @@ pub fn join_at(data: &DataPath, identity: &Identity) -> Result<(), BootstrapErro
     Ok(data.create(identity, &PersistentState::joining())?)
 }
 
-/// Replaces the damaged log of a server that cannot start, so that it rejoins its cluster. The old
-/// log, if there is one, is kept in the directory that is returned.
+/// Replaces the corrupted log of a server that cannot start, so that it rejoins its cluster. The
+/// old log, if there is one, is kept in the directory that is returned.
 ///
 /// # Errors
-/// If the log is not damaged, or the directory belongs to another server.
+/// If the log is not corrupted, or the directory belongs to another server.
 pub fn rejoin(data: &Path, identity: &Identity) -> Result<Option<PathBuf>, BootstrapError> {
     rejoin_at(&DataPath::real(data), identity)
 }

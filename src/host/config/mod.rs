@@ -133,7 +133,8 @@ pub struct Settings {
     pub snapshots: SnapshotPolicy,
     /// The number of entries that are kept in the log behind a snapshot.
     pub kept_entries: u64,
-    /// The time in which all contents on the disk are read once to find damage; `None` for never.
+    /// The time in which all contents on the disk are read once to find corruption; `None` for
+    /// never.
     pub scrub_period: Option<Duration>,
     /// The size of the recording of the Raft core's inputs, in bytes; `None` for no recording.
     pub black_box: Option<u64>,

@@ -89,7 +89,7 @@ pub(super) enum Gap {
     Killed,
     /// This many records were left out, because the disk was too slow.
     Lost(u64),
-    /// A file is missing, or damaged.
+    /// A file is missing, or corrupted.
     Damaged(String),
 }
 
@@ -191,7 +191,7 @@ impl Stream {
                 Some(Ok((number, record))) => return Ok(Some(Event::Record(number, record))),
                 Some(Err(fault)) => {
                     let text = format!("{name}: {fault}");
-                    Some(self.classify_damage(&fault, text))
+                    Some(self.classify_corruption(&fault, text))
                 }
                 None => None,
             };
@@ -244,8 +244,8 @@ impl Stream {
     }
 
     /// A process that was killed leaves a truncated record at the end of its recording. Everything
-    /// else is damage.
-    fn classify_damage(&self, fault: &FileError, text: String) -> Gap {
+    /// else is corruption.
+    fn classify_corruption(&self, fault: &FileError, text: String) -> Gap {
         let life = |path: &PathBuf| header_of(path).ok()?.ok().map(|header| header.life);
         let next = self.files.front().and_then(life);
         let goes_on = next.is_some() && next == self.latest.as_ref().map(|latest| latest.life);

@@ -44,7 +44,7 @@ pub(super) struct ServerReport {
     pub(super) summaries: u64,
     /// Messages that it received, but whose sending was not recorded.
     pub(super) unmatched_messages: u64,
-    /// What is missing without being damaged: the end of a process that was killed, records that
+    /// What is missing without being corrupted: the end of a process that was killed, records that
     /// were left out.
     pub(super) missing: Vec<String>,
     pub(super) damage: Vec<String>,
@@ -66,7 +66,7 @@ pub(super) struct Difference {
 }
 
 impl Report {
-    /// Whether everything that was recorded happened again, without violation or damage.
+    /// Whether everything that was recorded happened again, without violation or corruption.
     pub fn is_equal(&self) -> bool {
         let damaged =
             self.server_reports.iter().any(|server_report| !server_report.damage.is_empty());

@@ -316,7 +316,7 @@ impl Ring {
         let Some(current) = &mut self.current else { return Ok(()) };
         let Some((_, size)) = self.files.back_mut() else { return Ok(()) };
         let written = current.file.append(bytes);
-        // A partial block would be taken for damage, so it is removed.
+        // A partial block would be taken for corruption, so it is removed.
         if written.is_ok() || current.file.truncate(*size).is_err() {
             *size += bytes.len() as u64;
         }

@@ -46,7 +46,7 @@ pub(super) enum Event {
     Started,
     Crashed,
     Stopped,
-    /// The server terminated because its disk failed or is damaged.
+    /// The server terminated because its disk failed or is corrupted.
     Failed(String),
     Paused,
     Resumed,

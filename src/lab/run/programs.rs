@@ -61,7 +61,7 @@ impl Programs {
                 let was_up = sandbox.order(Order::Stop(server.into())).await.is_ok();
                 self.0.borrow_mut().by_server.insert(server, program);
                 if was_up {
-                    // A server that finds its disk damaged stays down, and says so itself.
+                    // A server that finds its disk corrupted stays down, and says so itself.
                     drop(sandbox.order(Order::Start(server.into())).await);
                 }
             }

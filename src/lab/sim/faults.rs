@@ -191,7 +191,7 @@ impl<'a> FaultInjector<'a> {
             }
             Fault::TornWrite => self.tear(at, until),
             Fault::BitFlip | Fault::LostWrite | Fault::MisdirectedWrite | Fault::LostDisk => {
-                self.damage_disk(fault, at, until);
+                self.corrupt_disk(fault, at, until);
             }
             Fault::Rejoin => self.rejoin(at, until),
             Fault::ClockRate | Fault::ClockJump => self.disturb_clock(fault, at, until),
@@ -394,9 +394,9 @@ impl<'a> FaultInjector<'a> {
         self.script.order(until, Order::ClockRate { servers, rate });
     }
 
-    /// Damages the disk of a server that the cluster can permanently do without, and restarts the
-    /// server, so that it detects the damage.
-    fn damage_disk(&mut self, fault: Fault, at: Duration, until: Duration) {
+    /// Corrupts the disk of a server that the cluster can permanently do without, and restarts the
+    /// server, so that it detects the corruption.
+    fn corrupt_disk(&mut self, fault: Fault, at: Duration, until: Duration) {
         let Some(server) = self.expendable().map(Servers::from) else { return };
         let (down, harm) = match fault {
             Fault::BitFlip => (self.rng.below(2) == 0, DiskFault::Flip),

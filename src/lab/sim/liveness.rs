@@ -57,7 +57,7 @@ impl LivenessCheck<'_> {
         // of another disk may leave no quorum.
         self.expect(ClusterState::CaughtUp(Servers::Followers).within(WITHIN));
         // The leader may have detected corruption in what it sent to the followers, and failed.
-        self.replace_the_damaged();
+        self.replace_the_corrupted();
         self.expect(ClusterState::CaughtUp(self.sound()).within(WITHIN));
         self.expect(Expectation::Progress { within: WITHIN });
         self.wait(ms(100));
@@ -93,7 +93,7 @@ impl LivenessCheck<'_> {
         self.order(Order::ClockRate { servers: all(), rate: 1.0 });
         self.order(Order::Resume(all()));
         self.order(Order::Recover(all()));
-        self.replace_the_damaged();
+        self.replace_the_corrupted();
         // Reset the timings only if a fault has changed them. New timings start every election
         // timer, and would hide a bug that has left one stopped.
         if self.faults.contains(&Fault::Retime) {
@@ -103,7 +103,7 @@ impl LivenessCheck<'_> {
     }
 
     /// The servers that must be up: all members, unless disks may have lost data. In that case a
-    /// server may detect the damage only now, and fail.
+    /// server may detect the corruption only now, and fail.
     fn sound(&self) -> Servers {
         if self.faults.iter().any(|fault| fault.loses_data()) {
             Servers::Followers
@@ -112,7 +112,7 @@ impl LivenessCheck<'_> {
         }
     }
 
-    fn replace_the_damaged(&mut self) {
+    fn replace_the_corrupted(&mut self) {
         if self.faults.iter().any(|fault| fault.loses_data()) {
             self.order(Order::Rejoin(Servers::All));
         }
@@ -266,7 +266,7 @@ impl LivenessCheck<'_> {
         self.wait(ms(1000));
         self.attempt(Order::Members(wanted));
         self.expect(Expectation::Progress { within: WITHIN });
-        // Some servers may detect only now that their disks are damaged.
+        // Some servers may detect only now that their disks are corrupted.
         self.order(Order::Recover(Servers::All));
         self.order(Order::Rejoin(Servers::All));
     }

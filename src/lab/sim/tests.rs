@@ -264,10 +264,10 @@ fn shrinking_keeps_the_end_if_files_differ() {
     assert!(shrunk.contains("heal"), "{shrunk}");
 }
 
-/// A leader that cannot read the snapshot which a follower needs must fail, as with a damaged log.
-/// Otherwise it would offer for ever what it cannot send (TRAPS 73).
+/// A leader that cannot read the snapshot which a follower needs must fail, as with a corrupted
+/// log. Otherwise it would offer for ever what it cannot send (TRAPS 73).
 #[test]
-fn a_leader_with_a_damaged_snapshot_does_not_keep_others_waiting() {
+fn a_leader_with_a_corrupted_snapshot_does_not_keep_others_waiting() {
     for seed in 0..40 {
         let text = format!(
             "servers 3\nseed {seed}\ndisks simulated\nsnapshots every 1000 keep 0\n\

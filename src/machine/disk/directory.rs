@@ -112,7 +112,7 @@ impl Directory {
     }
 
     /// The first state that was kept is never overwritten: the later ones may have been rebuilt from
-    /// a damaged snapshot.
+    /// a corrupted snapshot.
     fn keep(&self, state: &Path) -> io::Result<()> {
         let [first, latest] = KEPT.map(|name| self.path.join(name));
         let kept = if first.try_exists()? { latest } else { first };

@@ -30,7 +30,7 @@ use crate::value;
 pub(super) const IMPORT_COMMIT_BYTES: usize = 16 << 20;
 /// How the name of a temporary directory begins. The rest is random, and stays out of traces.
 const TEMPORARY: &str = "jangada-machine-";
-/// What to do about a state that is damaged or refused.
+/// What to do about a state that is corrupted or refused.
 const ADVICE: &str =
     "If you remove that directory, the node rebuilds the state from its snapshot and log";
 

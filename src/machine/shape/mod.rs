@@ -80,7 +80,7 @@ impl Shape {
     /// Returns what a part stands for, and the name of its type if it has one.
     fn resolve<'a>(&'a self, mut part: &'a Part) -> (&'a Part, Option<&'a str>) {
         let mut name = None;
-        // A newtype may wrap another. Only a damaged shape has a circle of them.
+        // A newtype may wrap another. Only a corrupted shape has a circle of them.
         for _ in 0..=self.types.len() {
             let Part::Type(place) = part else { return (part, name) };
             let Some(definition) = self.types.get(*place) else { break };

@@ -106,8 +106,8 @@ fn a_snapshot_of_something_else_is_refused_with_the_reason() {
         reason(&tally, &["files".into()]).contains("does not belong to the state machine `tally`")
     );
     assert!(reason(&tally, &["jangada machine\n\x05".into()]).contains("has format 5"));
-    let damaged = [chunks[0].clone(), Bytes::from_static(&[9, 9])];
-    assert!(reason(&tally, &damaged).contains("cannot read the state of `tally`"));
+    let corrupted = [chunks[0].clone(), Bytes::from_static(&[9, 9])];
+    assert!(reason(&tally, &corrupted).contains("cannot read the state of `tally`"));
 }
 
 #[test]

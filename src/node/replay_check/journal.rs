@@ -142,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keeps_the_latest_marks_and_ignores_damaged_ones() {
+    fn keeps_the_latest_marks_and_ignores_corrupted_ones() {
         let temporary = tempfile::tempdir().unwrap();
         let folder = DataPath::real(temporary.path());
         let mark =

@@ -145,9 +145,9 @@ fn a_salvaged_directory_refuses_a_changed_rule() {
     let old = site.alone::<Jobs<1000>>().start_blocking().unwrap();
     assert_eq!(patient(&old).propose(99), Ok(true));
     old.stop_blocking().unwrap();
-    let [data, damaged] = ["1", "damaged"].map(|name| site.0.path().join(name));
-    fs::rename(&data, &damaged).unwrap();
-    jangada_storage::DataDir::salvage(&damaged, &data, cluster, |_, _| Ok(())).unwrap();
+    let [data, corrupted] = ["1", "damaged"].map(|name| site.0.path().join(name));
+    fs::rename(&data, &corrupted).unwrap();
+    jangada_storage::DataDir::salvage(&corrupted, &data, cluster, |_, _| Ok(())).unwrap();
     let new = site.alone::<Jobs<5>>().cluster(cluster).start_blocking().unwrap();
     assert_has(
         &failure(&new),

@@ -1,4 +1,4 @@
-//! Tests the framing and the checksums of request bodies, and what becomes of a damaged body.
+//! Tests the framing and the checksums of request bodies, and what becomes of a corrupted body.
 
 use std::io;
 

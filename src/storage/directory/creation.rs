@@ -20,7 +20,7 @@ use crate::identity::Identity;
 use crate::segments::{Options, SegmentLog};
 
 /// The prefix of logs that were moved aside.
-const DAMAGED: &str = "damaged-";
+const CORRUPTED: &str = "damaged-";
 
 impl DataPath {
     /// Does the work of [`DataDir::create`](super::DataDir::create).
@@ -78,7 +78,7 @@ impl DataPath {
         let _ = Reader::new(&folder).clean_up();
         let _ = folder.join(RESERVE).remove_file();
         create_log(self, &identity, &PersistentState::joining())?;
-        let aside = folder.is_dir().then(|| next_damaged_name(self));
+        let aside = folder.is_dir().then(|| next_corrupted_name(self));
         if let Some(aside) = &aside {
             rename(self, LOG, aside)?;
         }
@@ -226,9 +226,9 @@ fn is_own_lock(file: &DataPath) -> bool {
         && file.read().unwrap_or_default().iter().all(is_of_id)
 }
 
-/// Returns the first name for a damaged log that is not taken.
-fn next_damaged_name(data: &DataPath) -> String {
-    let names = (1..).map(|number: u64| format!("{DAMAGED}{number}"));
+/// Returns the first name for a corrupted log that is not taken.
+fn next_corrupted_name(data: &DataPath) -> String {
+    let names = (1..).map(|number: u64| format!("{CORRUPTED}{number}"));
     let mut free = names.filter(|name| !data.join(name).exists());
     free.next().expect("invariant: there are more numbers than files")
 }

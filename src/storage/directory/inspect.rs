@@ -30,7 +30,7 @@ pub struct Inspection {
 }
 
 /// Reads a data directory without changing it, and passes every record of the log to `on_line`, in
-/// order. The whole log is read twice, and more often if it looks damaged while a server is using
+/// order. The whole log is read twice, and more often if it looks corrupted while a server is using
 /// it.
 ///
 /// # Errors
@@ -56,7 +56,8 @@ impl DataPath {
         let disk = Reader::read_only(&folder);
         let mut found = summarize(&disk, &identity, &self.options, &mut on_line);
         if in_use.is_some() {
-            found = confirm_damage(found, || summarize(&disk, &identity, &self.options, |_| {}));
+            found =
+                confirm_corruption(found, || summarize(&disk, &identity, &self.options, |_| {}));
         }
         let (summary, damage) = found;
         Ok(Inspection { identity, summary, damage, in_use })
@@ -73,7 +74,7 @@ impl DataPath {
     /// and what that has lost.
     ///
     /// # Errors
-    /// If the log itself is so damaged that it cannot be salvaged.
+    /// If the log itself is so corrupted that it cannot be salvaged.
     pub fn find_losses(
         &self,
         identity: Identity,
@@ -87,9 +88,9 @@ impl DataPath {
     }
 }
 
-/// Repeats an inspection that found damage. What a server creates and removes during an inspection
-/// may look like damage, but real damage is the same the next time.
-fn confirm_damage<T>(
+/// Repeats an inspection that found corruption. What a server creates and removes during an
+/// inspection may look like corruption, but real corruption is the same the next time.
+fn confirm_corruption<T>(
     mut found: (T, Option<StorageError>),
     mut look: impl FnMut() -> (T, Option<StorageError>),
 ) -> (T, Option<StorageError>) {
@@ -110,12 +111,12 @@ mod tests {
     use crate::FileId;
 
     #[test]
-    fn transient_damage_is_ignored() {
+    fn transient_corruption_is_ignored() {
         let cut = |bytes| Some(StorageError::Truncated { file: FileId::Log(1), bytes });
         let found = |seen: &[Option<StorageError>]| {
             let mut seen = seen.iter().map(|damage| ((), damage.clone()));
             let first = seen.next().unwrap();
-            confirm_damage(first, || seen.next().unwrap()).1
+            confirm_corruption(first, || seen.next().unwrap()).1
         };
         assert_eq!(found(&[None]), None);
         assert_eq!(found(&[cut(1), cut(2), None]), None);

@@ -135,8 +135,8 @@ impl DataDir {
     /// its majority. It can still start from the old directory. Of a node's own files, the new one
     /// has `skip` and `applied/program-1.json`.
     ///
-    /// The old log may be damaged, as long as its latest vote, its latest snapshot and the entries
-    /// after that are intact.
+    /// The old log may be corrupted, as long as its latest vote, its latest snapshot and the
+    /// entries after that are intact.
     ///
     /// If some chunks cannot be read, `mend` is called with the new storage and these chunks. It
     /// replaces the snapshot if the server needs one of them, or returns an error if the server
@@ -186,7 +186,7 @@ impl DataDir {
     /// is not deleted but moved aside, to a directory whose path is returned, if there was one.
     ///
     /// # Errors
-    /// If there is no data directory, if another process uses it, or if its log is not damaged.
+    /// If there is no data directory, if another process uses it, or if its log is not corrupted.
     pub fn reformat_joining(path: &Path) -> Result<Option<PathBuf>, DataDirError> {
         DataPath::real(path).reformat_joining()
     }

@@ -80,7 +80,7 @@ impl<D: Disk> SegmentLog<D> {
         }
     }
 
-    /// Returns whether damage to anything that is durable would be found.
+    /// Returns whether corruption of anything that is durable would be found.
     pub(super) fn is_protected(&self) -> bool {
         self.protected >= self.written.0 && self.links.is_empty()
     }

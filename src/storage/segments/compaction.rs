@@ -50,13 +50,13 @@ pub(super) struct Segments {
     /// The header that states [`stated`](Self::stated): when it is synced, the segments before that
     /// may be removed.
     header: u64,
-    /// The last segment in which a damaged chunk has been found.
-    damaged: Option<u64>,
+    /// The last segment in which a corrupted chunk has been found.
+    corrupted: Option<u64>,
 }
 
 impl Segments {
     pub(super) fn new(files: Vec<SegmentFile>, stated: Beginning, snapshot: u64) -> Self {
-        Self { snapshot, files: files.into(), stated, planned: None, header: 0, damaged: None }
+        Self { snapshot, files: files.into(), stated, planned: None, header: 0, corrupted: None }
     }
 
     pub(super) fn numbers(&self) -> Vec<u64> {
@@ -170,14 +170,15 @@ impl Segments {
         self.planned.is_some_and(|(beginning, _)| beginning.file >= self.stated.file + 2)
     }
 
-    /// Records that a segment has a damaged record. While the log needs it, no server could start.
-    pub(super) fn note_damage(&mut self, number: u64) {
-        self.damaged = self.damaged.max(Some(number));
+    /// Records that a segment has a corrupted record. While the log needs it, no server could
+    /// start.
+    pub(super) fn note_corruption(&mut self, number: u64) {
+        self.corrupted = self.corrupted.max(Some(number));
     }
 
-    /// Returns the last damaged segment, if a recovery would still read it.
-    pub(super) fn damaged(&self) -> Option<u64> {
-        self.damaged.filter(|number| *number >= self.stated.file)
+    /// Returns the last corrupted segment, if a recovery would still read it.
+    pub(super) fn corrupted(&self) -> Option<u64> {
+        self.corrupted.filter(|number| *number >= self.stated.file)
     }
 
     /// Returns the segments that the planned beginning of the log would free.

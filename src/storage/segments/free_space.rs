@@ -81,9 +81,9 @@ impl<D: Disk> SegmentLog<D> {
     /// Returns whether to begin a segment only to state a later beginning of the log. That gives up
     /// the rest of the current one, so it has to free more than that.
     pub(super) fn is_new_segment_worthwhile(&self) -> bool {
-        if let Some(damaged) = self.segments.damaged()
+        if let Some(corrupted) = self.segments.corrupted()
             && !self.is_out_of_space()
-            && self.segments.unneeded().any(|it| it.number == damaged)
+            && self.segments.unneeded().any(|it| it.number == corrupted)
         {
             return true;
         }
@@ -119,15 +119,15 @@ impl<D: Disk> SegmentLog<D> {
         true
     }
 
-    /// Continues the log beyond a damaged segment that it still needs, if there is one. Returns
+    /// Continues the log beyond a corrupted segment that it still needs, if there is one. Returns
     /// whether a snapshot is needed to get rid of that.
-    pub(super) fn leave_damaged_segment(&mut self) -> bool {
-        let damaged = self.segments.damaged().filter(|_| !self.is_out_of_space());
-        if damaged == Some(self.segment.number) {
+    pub(super) fn leave_corrupted_segment(&mut self) -> bool {
+        let corrupted = self.segments.corrupted().filter(|_| !self.is_out_of_space());
+        if corrupted == Some(self.segment.number) {
             self.begin_segment_of(self.short_segment_bytes());
             self.batch_requested = true;
         }
-        damaged.is_some()
+        corrupted.is_some()
     }
 
     fn short_segment_bytes(&self) -> u64 {

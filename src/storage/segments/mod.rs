@@ -404,12 +404,12 @@ impl<D: Disk> SegmentLog<D> {
     /// Reads and verifies every chunk of the snapshot.
     ///
     /// # Errors
-    /// If one of them is missing or damaged.
+    /// If one of them is missing or corrupted.
     pub(super) fn verify_chunks(&self) -> Result<(), StorageError> {
         self.packs.verify(&self.disk, self.snapshots.latest())
     }
 
-    /// Reads every chunk of the snapshot, and returns those that are missing or damaged.
+    /// Reads every chunk of the snapshot, and returns those that are missing or corrupted.
     #[cfg(feature = "disk")]
     pub(super) fn unreadable_chunks(&self) -> Vec<ChunkId> {
         self.packs.unreadable_chunks(&self.disk, self.snapshots.latest()).collect()
@@ -577,10 +577,10 @@ impl<D: Disk> Storage for SegmentLog<D> {
     }
 
     fn put_chunk(&mut self, id: ChunkId, bytes: Bytes) -> ChunkWrite {
-        let is_damaged = self.has_chunk(&id) && self.chunk(&id).is_none();
+        let is_corrupted = self.has_chunk(&id) && self.chunk(&id).is_none();
         let location = self.payloads.find(&bytes);
         let write = self.packs.put(id, bytes.clone(), self.snapshots.generation(), location);
-        if is_damaged {
+        if is_corrupted {
             // Repair the stored copy now, because the state machine is about to drop these bytes.
             return self.replace_chunk(id, bytes);
         }
@@ -591,7 +591,7 @@ impl<D: Disk> Storage for SegmentLog<D> {
 
     fn replace_chunk(&mut self, id: ChunkId, bytes: Bytes) -> ChunkWrite {
         if let Some(segment) = self.packs.segment_of(&id) {
-            self.segments.note_damage(segment);
+            self.segments.note_corruption(segment);
         }
         let write = self.packs.replace(id, bytes, self.snapshots.generation());
         self.check_backlog(self.packs.waiting_bytes(), self.options.backlog_bytes);
@@ -604,7 +604,7 @@ impl<D: Disk> Storage for SegmentLog<D> {
 
     fn keep_lost_chunk(&mut self, id: ChunkId) -> Option<ChunkWrite> {
         if let Some(segment) = self.packs.segment_of(&id) {
-            self.segments.note_damage(segment);
+            self.segments.note_corruption(segment);
         }
         // This writes an empty placeholder, unless the disk has something in the chunk's place.
         Some(self.packs.put(id, Bytes::new(), self.snapshots.generation(), None))
@@ -683,8 +683,8 @@ impl<D: Disk> Storage for SegmentLog<D> {
         self.packs.bytes()
     }
 
-    fn is_list_damaged(&self, id: &ChunkId) -> bool {
-        self.packs.is_list_damaged(&self.disk, id)
+    fn is_list_corrupted(&self, id: &ChunkId) -> bool {
+        self.packs.is_list_corrupted(&self.disk, id)
     }
 
     fn sync(&mut self, now: Time) {
@@ -724,7 +724,7 @@ impl<D: Disk> Storage for SegmentLog<D> {
     }
 
     fn prepare_to_shrink_log(&mut self, unsaved: u64) -> bool {
-        self.leave_damaged_segment() || self.leave_wasteful_segments(unsaved)
+        self.leave_corrupted_segment() || self.leave_wasteful_segments(unsaved)
     }
 
     fn use_reserve(&mut self) -> bool {

@@ -175,7 +175,7 @@ pub(super) fn decode_entries(record: &Record, file: &Bytes) -> Option<(Index, En
 }
 
 /// Follows the lengths of the entries in a payload that begins with these bytes, and may be
-/// damaged. Returns the index of the first entry, their number, and the length of the payload.
+/// corrupted. Returns the index of the first entry, their number, and the length of the payload.
 pub(super) fn unverified_entries(bytes: &[u8]) -> Option<(Index, u64, usize)> {
     let mut payload = PayloadReader(bytes);
     let first = Index(payload.read_u64()?);

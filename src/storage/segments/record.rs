@@ -115,7 +115,7 @@ pub(super) struct Gap {
 pub(super) struct Header {
     pub(super) identity: Identity,
     /// A random number that only readers of the headers know. It is the same in all segments of a
-    /// log, so that it survives damage to one header.
+    /// log, so that it survives corruption of one header.
     pub(super) salt: u32,
     pub(super) file: u64,
     pub(super) bytes: u64,

@@ -10,7 +10,7 @@ use super::Options;
 use super::packs::Packs;
 use super::payload::{SnapshotRecord, Vote, decode_entries};
 use super::record::{FORMAT, Record, RecordKind};
-use super::recovery::{DamagedLog, Hole, LogFiles, Step, recover};
+use super::recovery::{CorruptedLog, Hole, LogFiles, Step, recover};
 use crate::disk::DiskFiles;
 use crate::identity::Identity;
 use crate::lists::is_list;
@@ -71,18 +71,18 @@ pub(crate) fn summarize(
         reported = line.sequence;
         on_line(line);
     });
-    let damage = read.err();
-    if damage.as_ref().is_some_and(StorageError::is_damaged_log)
-        && let Ok(log) = DamagedLog::read(disk, identity)
+    let corruption = read.err();
+    if corruption.as_ref().is_some_and(StorageError::is_corrupted_log)
+        && let Ok(log) = CorruptedLog::read(disk, identity)
     {
         summary = LogSummary { packs: summary.packs, ..LogSummary::default() };
-        summary.read_damaged(&log, options, &mut |line| {
+        summary.read_corrupted(&log, options, &mut |line| {
             if line.sequence > reported {
                 on_line(line);
             }
         });
     }
-    (summary, damage)
+    (summary, corruption)
 }
 
 impl LogSummary {
@@ -99,10 +99,10 @@ impl LogSummary {
         self.members.clone().max(in_snapshot).unwrap_or_default().1
     }
 
-    /// Visits every record that is left of a damaged log.
-    fn read_damaged(
+    /// Visits every record that is left of a corrupted log.
+    fn read_corrupted(
         &mut self,
-        log: &DamagedLog,
+        log: &CorruptedLog,
         options: &Options,
         on_line: &mut impl FnMut(&LogDumpLine),
     ) {

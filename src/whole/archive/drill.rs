@@ -33,7 +33,7 @@ pub(crate) async fn drill(original: &Cluster, rng: &mut Rng) -> Check<Cluster> {
     for machine in original.machines() {
         let data = machine.data.to_str().expect("invariant: it was a text");
         let twin = Machine::add(&copy, machine.id, machine.drive.copy(rng.fork()), data, rng);
-        twin.is_damaged.set(machine.is_damaged.get());
+        twin.is_corrupted.set(machine.is_corrupted.get());
     }
     original.count("disks copied");
 

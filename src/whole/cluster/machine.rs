@@ -45,7 +45,7 @@ pub(crate) struct Machine {
     /// How many milliseconds its wall clock is ahead.
     pub(crate) skew: Arc<AtomicI64>,
     /// Whether stored bytes have rotted. The server may then fail, and has to join again.
-    pub(crate) is_damaged: Cell<bool>,
+    pub(crate) is_corrupted: Cell<bool>,
     /// Whether it may be out of service for that reason. This lasts until the cluster has healed.
     pub(crate) is_unreliable: Cell<bool>,
     /// Whether the drive is short of space. The server may then fail to start.
@@ -94,7 +94,7 @@ impl Machine {
             drive,
             data: Path::new(data),
             skew: Arc::default(),
-            is_damaged: Cell::new(false),
+            is_corrupted: Cell::new(false),
             is_unreliable: Cell::new(false),
             is_full: Cell::new(false),
             is_deleted: Cell::new(false),
@@ -187,18 +187,18 @@ impl Machine {
                 && let Some(error) = self.run_process(cluster, &mut rng).await?
             {
                 cluster.note(format_args!("{self} fails: {error}"));
-                let is_explained = self.is_damaged.get()
+                let is_explained = self.is_corrupted.get()
                     || self.is_full.get()
                     || self.is_deleted.get()
                     || matches!(error, ServerError::Archive { .. });
                 let is_bug = matches!(error, ServerError::Assertion(_) | ServerError::Config(_));
                 ensure!(is_explained && !is_bug, "server_runs", "{self} has failed: {error}");
-                if self.is_damaged.get() && error.exit_code() == 3 {
+                if self.is_corrupted.get() && error.exit_code() == 3 {
                     cluster.count("rejoined after damage");
                     // If this fails, so does the next start, and it is tried again.
                     let joined = self.drive.rejoin(self.data, &self.identity(cluster));
                     cluster.note(format_args!("{self} runs `join --damaged`: {joined:?}"));
-                    self.is_damaged.set(joined.is_err());
+                    self.is_corrupted.set(joined.is_err());
                     self.drive.kill();
                 }
             }

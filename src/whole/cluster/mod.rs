@@ -144,9 +144,9 @@ impl Cluster {
         self.healed.get()
     }
 
-    /// Takes note of a call that began in a healed cluster and has failed all the same. Only damage
-    /// that was hidden can explain that, or a client that knows only removed servers, or a change
-    /// of leader, as priorities cause.
+    /// Takes note of a call that began in a healed cluster and has failed all the same. Only
+    /// corruption that was hidden can explain that, or a client that knows only removed servers, or
+    /// a change of leader, as priorities cause.
     pub(crate) fn doubt_outage(&self, what: String) {
         const AROUND: Duration = Duration::from_secs(1);
         if self.machines.borrow().iter().any(|it| it.is_unreliable.get() || it.is_retired()) {

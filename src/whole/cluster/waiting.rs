@@ -39,7 +39,8 @@ pub(crate) async fn eventually<T>(
 
 /// Waits until the cluster is healthy, which it must become once nothing disturbs it.
 pub(crate) async fn heal(cluster: &Cluster, rng: &mut Rng) -> Check {
-    let sound: Vec<_> = cluster.machines().into_iter().filter(|it| !it.is_damaged.get()).collect();
+    let sound: Vec<_> =
+        cluster.machines().into_iter().filter(|it| !it.is_corrupted.get()).collect();
     eventually("heals", async || health(cluster).await).await?;
     for machine in &sound {
         machine.is_unreliable.set(false);
@@ -96,7 +97,7 @@ pub(crate) async fn has_three_voters(cluster: &Cluster) -> bool {
 }
 
 /// Returns the machine that may lose data, unless the cluster could not survive that now. It is the
-/// same for a whole era, because damage can lie hidden until another machine has lost its copy.
+/// same for a whole era, because corruption can lie hidden until another machine has lost its copy.
 pub(crate) async fn expendable(cluster: &Cluster, rng: &mut Rng) -> Option<Rc<Machine>> {
     if !has_three_voters(cluster).await {
         return None;

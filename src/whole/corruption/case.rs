@@ -5,7 +5,7 @@ use crate::random::Rng;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Case {
     pub(super) block: Block,
-    pub(super) damage: Damage,
+    pub(super) corruption: Corruption,
     pub(super) servers: u64,
     pub(super) moment: Moment,
     pub(super) archive: Archive,
@@ -34,7 +34,7 @@ pub(super) enum Block {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Damage {
+pub(super) enum Corruption {
     FlippedBit,
     /// Several bytes are zeroed, which no checksum can correct.
     ZeroedBytes,
@@ -104,7 +104,7 @@ impl Case {
     fn in_clusters(clusters: &[(u64, Moment)], rng: &mut Rng) -> Vec<Self> {
         let mut cases = Vec::new();
         for block in BLOCKS {
-            for damage in [Damage::FlippedBit, Damage::ZeroedBytes] {
+            for corruption in [Corruption::FlippedBit, Corruption::ZeroedBytes] {
                 for &(servers, moment) in clusters {
                     for archive in [Archive::Off, Archive::On, Archive::Outdated, Archive::Late] {
                         let is_old = rng.chance(0.3);
@@ -116,7 +116,7 @@ impl Case {
                             second.filter(|_| matches!(moment, Moment::Running | Moment::OneLags));
                         cases.push(Self {
                             block,
-                            damage,
+                            corruption,
                             servers,
                             moment,
                             archive,
@@ -154,7 +154,9 @@ impl Case {
     /// Whether a checksum can correct the block. The second file may be in the same one.
     fn is_correctable(&self) -> bool {
         let may_be_hit_twice = self.of_second_file().is_some_and(|it| it.is_in_snapshot_block());
-        self.is_in_snapshot_block() && self.damage == Damage::FlippedBit && !may_be_hit_twice
+        self.is_in_snapshot_block()
+            && self.corruption == Corruption::FlippedBit
+            && !may_be_hit_twice
     }
 
     /// Whether the server is stopped right after the first read of the corrupted block.
@@ -207,7 +209,7 @@ impl Case {
     }
 }
 
-impl Damage {
+impl Corruption {
     /// Returns what becomes of some bytes.
     pub(super) fn apply(self, intact: &[u8], rng: &mut Rng) -> Vec<u8> {
         let mut changed = intact.to_vec();

@@ -144,7 +144,7 @@ async fn corrupt(cluster: &Cluster, case: Case, model: &Model, rng: &mut Rng) ->
 
     for machine in cluster.machines() {
         for sample in model.samples() {
-            corrupt_disk(cluster, &machine, &case.damage.apply(sample, rng), sample)?;
+            corrupt_disk(cluster, &machine, &case.corruption.apply(sample, rng), sample)?;
         }
 
         // A late archive is switched on by the settings that the next start reads.
@@ -181,7 +181,7 @@ async fn corrupt_after_append(
     }
     for machine in cluster.machines() {
         for sample in trial.model.samples() {
-            corrupt_disk(cluster, &machine, &case.damage.apply(sample, rng), sample)?;
+            corrupt_disk(cluster, &machine, &case.corruption.apply(sample, rng), sample)?;
         }
     }
 
@@ -224,7 +224,12 @@ async fn corrupt_all_but_one(
         take_snapshots(cluster, rng).await;
     }
     for machine in &running {
-        corrupt_disk(cluster, machine, &case.damage.apply(model.sample(), rng), model.sample())?;
+        corrupt_disk(
+            cluster,
+            machine,
+            &case.corruption.apply(model.sample(), rng),
+            model.sample(),
+        )?;
     }
 
     for name in [VICTIM, TWIN] {

@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use jangada_client::{Client, Precondition};
-use jangada_files::internal::Damage as Report;
+use jangada_files::internal::Corruption as Report;
 use jangada_raft::ServerId;
 use tokio::time::sleep;
 
-use super::case::Damage;
+use super::case::Corruption;
 use super::model::{Model, succeeds};
 use super::{open_archive, take_snapshots};
 use crate::cluster::Cluster;
@@ -55,7 +55,7 @@ pub(super) struct RecordCase {
     target: Target,
     /// Whether the error is in the head of the record, and not in its payload.
     is_in_head: bool,
-    damage: Damage,
+    corruption: Corruption,
     servers: u64,
 }
 
@@ -86,9 +86,9 @@ impl RecordCase {
         let mut cases = Vec::new();
         for target in [Header, Vote, Snapshot, RecentEntry, Block, List] {
             for is_in_head in [false, true] {
-                for damage in [Damage::FlippedBit, Damage::ZeroedBytes] {
+                for corruption in [Corruption::FlippedBit, Corruption::ZeroedBytes] {
                     for servers in [1, 3] {
-                        cases.push(Self { target, is_in_head, damage, servers });
+                        cases.push(Self { target, is_in_head, corruption, servers });
                     }
                 }
             }
@@ -98,8 +98,10 @@ impl RecordCase {
 
     /// The most files that the case may cost.
     fn most_lost(&self) -> usize {
-        match (self.damage, self.target) {
-            (Damage::FlippedBit, _) | (_, Target::Header | Target::Vote | Target::Snapshot) => 0,
+        match (self.corruption, self.target) {
+            (Corruption::FlippedBit, _) | (_, Target::Header | Target::Vote | Target::Snapshot) => {
+                0
+            }
             (_, Target::RecentEntry) => 1,
             // All files but those that the log has.
             (_, Target::Block | Target::List) => usize::MAX,
@@ -122,7 +124,7 @@ pub(super) async fn run(other: &Cluster, case: RecordCase, rng: &mut Rng) -> Che
         corrupt(cluster, &machine, case, rng)?;
     }
 
-    if case.damage == Damage::ZeroedBytes {
+    if case.corruption == Corruption::ZeroedBytes {
         return salvage(cluster, case, &model, rng).await;
     }
     drop(downtimes);
@@ -184,7 +186,7 @@ fn corrupt(cluster: &Cluster, machine: &Machine, case: RecordCase, rng: &mut Rng
 
     let area = if case.is_in_head { 0..HEAD_BYTES } else { HEAD_BYTES..place.bytes.len() };
     let start = rng.range(area.start as u64..(area.end - ZEROED_BYTES + 1) as u64) as usize;
-    let changed = case.damage.apply(&place.bytes[start..start + ZEROED_BYTES], rng);
+    let changed = case.corruption.apply(&place.bytes[start..start + ZEROED_BYTES], rng);
     machine.drive.overwrite(machine.data, &place.file, place.offset + start, &changed);
 
     let Place { file, offset, .. } = place;
@@ -230,7 +232,7 @@ impl Place {
 async fn salvage(cluster: &Cluster, case: RecordCase, model: &Model, rng: &mut Rng) -> Check {
     let survivor = cluster.any_machine(rng);
     switch_off(cluster).await;
-    let foreseen = succeeds(survivor.drive.find_damage(survivor.data))?;
+    let foreseen = succeeds(survivor.drive.find_corruption(survivor.data))?;
     let made = survivor.drive.salvage(survivor.data, Path::new(SALVAGED), rng.uuid());
     let (salvage, report) = succeeds(made)?;
     ensure!(foreseen == report, PROPERTY, "`log verify` finds {foreseen:?}, `salvage` {report:?}");

@@ -3,8 +3,8 @@
 
 use std::path::Path;
 
-use jangada_daemon::internal::{inspect_damage, salvage_damaged};
-use jangada_files::internal::Damage;
+use jangada_daemon::internal::{inspect_corruption, salvage_corrupted};
+use jangada_files::internal::Corruption;
 use jangada_host::internal::{bootstrap_at, join_at, rejoin_at};
 use jangada_raft::ServerId;
 use jangada_storage::internal::DataPath;
@@ -48,9 +48,9 @@ impl Drive {
     }
 
     /// Returns what `jangada log verify` expects a salvage to find.
-    pub(crate) fn find_damage(&self, data: &Path) -> Result<Damage, String> {
+    pub(crate) fn find_corruption(&self, data: &Path) -> Result<Corruption, String> {
         let data = self.locate(data);
-        printed(inspect_damage(&data, &printed(data.inspect(|_| {}))?))
+        printed(inspect_corruption(&data, &printed(data.inspect(|_| {}))?))
     }
 
     pub(crate) fn salvage(
@@ -58,9 +58,9 @@ impl Drive {
         from: &Path,
         to: &Path,
         new_cluster: Uuid,
-    ) -> Result<(Salvage, Damage), String> {
-        let made = printed(salvage_damaged(&self.locate(from), &self.locate(to), new_cluster))?;
-        Ok((made.salvage, made.damage))
+    ) -> Result<(Salvage, Corruption), String> {
+        let made = printed(salvage_corrupted(&self.locate(from), &self.locate(to), new_cluster))?;
+        Ok((made.salvage, made.corruption))
     }
 }
 

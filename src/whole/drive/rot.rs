@@ -21,8 +21,8 @@ struct Exposed {
 }
 
 impl Drive {
-    /// Damages one sector in a data directory, if any is exposed, and says how and where.
-    pub(crate) fn damage(&self, rng: &mut Rng, data: &Path) -> Option<String> {
+    /// Corrupts one sector in a data directory, if any is exposed, and says how and where.
+    pub(crate) fn corruption(&self, rng: &mut Rng, data: &Path) -> Option<String> {
         let files = self.exposed(data)?;
         // Contents fill most sectors, so the structure around them would seldom be hit by chance.
         let first = *rng.pick(&[1, 16, usize::MAX, usize::MAX, usize::MAX]);
@@ -33,17 +33,17 @@ impl Drive {
         Some(file.rot(sector, rng))
     }
 
-    /// Damages one of the last sectors of the newest pack, which the latest snapshot has written.
-    pub(crate) fn damage_last_pack(&self, rng: &mut Rng, data: &Path) -> Option<String> {
+    /// Corrupts one of the last sectors of the newest pack, which the latest snapshot has written.
+    pub(crate) fn corrupt_last_pack(&self, rng: &mut Rng, data: &Path) -> Option<String> {
         let pack = self.exposed(data)?.into_iter().rfind(|it| it.name.ends_with(".pack"))?;
         let used = pack.sectors.iter().filter(|at| pack.read(at).iter().any(|byte| *byte != 0));
         let last: Vec<_> = used.rev().take(4).cloned().collect();
         (!last.is_empty()).then(|| pack.rot(rng.pick(&last), rng))
     }
 
-    /// Damages many of the large contents in a data directory, and little else.
-    pub(crate) fn damage_contents(&self, rng: &mut Rng, data: &Path) -> Vec<String> {
-        let mut damages = Vec::new();
+    /// Corrupts many of the large contents in a data directory, and little else.
+    pub(crate) fn corrupt_contents(&self, rng: &mut Rng, data: &Path) -> Vec<String> {
+        let mut corruptions = Vec::new();
         let probability = *rng.pick(&[0.05, 0.3, 0.6]);
         for file in self.exposed(data).unwrap_or_default() {
             // Contents are random bytes, whereas the records around them have many zeros.
@@ -51,15 +51,15 @@ impl Drive {
                 |at: &Range<usize>| file.read(at).iter().filter(|it| **it == 0).count() < 8;
             for run in file.sectors.chunks_exact(8) {
                 if rng.chance(probability) && run.iter().all(is_random) {
-                    damages.push(file.rot(&run[4], rng));
+                    corruptions.push(file.rot(&run[4], rng));
                 }
             }
         }
-        damages
+        corruptions
     }
 
-    /// Damages a sector that holds a part of this content, if any is exposed.
-    pub(crate) fn damage_content(
+    /// Corrupts a sector that holds a part of this content, if any is exposed.
+    pub(crate) fn corrupt_content(
         &self,
         rng: &mut Rng,
         data: &Path,

@@ -147,7 +147,7 @@ fn uploads_of(store: &FileStore) -> BTreeMap<Uuid, PartListing> {
     uploads.collect()
 }
 
-/// Reads a file. If a salvage has left it damaged, its content ends before the damage.
+/// Reads a file. If a salvage has left it corrupted, its content ends before the corruption.
 fn file_of(store: &FileStore, details: FileDetails) -> Rc<File> {
     let FileDetails { info, attributes, lock, .. } = details;
     let FileInfo { uuid, revision, index, size, hash, .. } = info;

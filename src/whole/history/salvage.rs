@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use jangada_files::internal::Damage;
+use jangada_files::internal::Corruption;
 use jangada_files::{ChunkStore, ContentHash, FileName, RestoreError};
 use jangada_raft::Index;
 use jangada_storage::internal::ChunkWalk;
@@ -33,13 +33,13 @@ impl ChunkStore for Chunks {
 
 impl History {
     /// Begins anew with the snapshot and the log that a salvage has written to `storage`. The
-    /// operator may delete the damaged files without a claim.
+    /// operator may delete the corrupted files without a claim.
     pub(crate) fn inherit(
         &self,
         old: &Self,
         storage: &dyn Storage,
         salvage: &Salvage,
-        damage: &Damage,
+        corruption: &Corruption,
     ) -> Check {
         let unusable = |error| Violation::new(PROPERTY, format!("its snapshot is bad: {error}"));
         let mut timeline = Timeline::new(restore(storage).map_err(unusable)?);
@@ -49,14 +49,14 @@ impl History {
         let inherited = timeline.committed();
         self.0.replace(timeline);
         self.claim(Claim::Any(Box::new(move |it| it.after.index <= inherited)));
-        for name in damage.files.clone() {
+        for name in corruption.files.clone() {
             self.claim(Claim::AtMostOne(Box::new(move |it| it.deletes(name.as_str()).is_some())));
         }
 
         let kept = self.latest();
         let version = |name: &FileName| Some((name.to_string(), kept.file(name.as_str())?.index));
-        self.0.borrow_mut().corrupted = damage.files.iter().filter_map(version).collect();
-        old.explains(&kept, salvage, damage)
+        self.0.borrow_mut().corrupted = corruption.files.iter().filter_map(version).collect();
+        old.explains(&kept, salvage, corruption)
     }
 
     /// Whether a salvage has found this version of a file corrupted. Its content is unknown then.
@@ -64,13 +64,14 @@ impl History {
         self.0.borrow().corrupted.get(name) == Some(&file.index)
     }
 
-    /// Checks that the salvaged state `kept` differs from this history only as `damage` reports.
-    fn explains(&self, kept: &State, salvage: &Salvage, damage: &Damage) -> Check {
+    /// Checks that the salvaged state `kept` differs from this history only as `corruption`
+    /// reports.
+    fn explains(&self, kept: &State, salvage: &Salvage, corruption: &Corruption) -> Check {
         // The entries after the snapshot may never have been committed, and have other effects if
         // files are missing. Then only the files that those entries left alone can be compared.
         let last = self.0.borrow().log.get(&salvage.last.index.0).map(|entry| entry.term);
-        let is_exact =
-            last == Some(salvage.last.term) && damage.missing_files + damage.lost_entries == 0;
+        let is_exact = last == Some(salvage.last.term)
+            && corruption.missing_files + corruption.lost_entries == 0;
         let index = if is_exact { salvage.last.index.0 } else { salvage.snapshot.index.0 };
         let expected = self.state_at(index);
 
@@ -81,10 +82,13 @@ impl History {
             let is = kept.file(name);
             let is_comparable =
                 is_exact || is.is_some_and(|it| it.index <= index && it.lock.is_none());
-            let is_reported =
-                damage.files.iter().chain(&damage.uncertain_files).any(|it| it.as_str() == name)
-                    || !damage.uncertain_refusals.is_empty()
-                        && was.is_none_or(|it| it.index > salvage.snapshot.index.0);
+            let is_reported = corruption
+                .files
+                .iter()
+                .chain(&corruption.uncertain_files)
+                .any(|it| it.as_str() == name)
+                || !corruption.uncertain_refusals.is_empty()
+                    && was.is_none_or(|it| it.index > salvage.snapshot.index.0);
             ensure!(
                 was.map(unhashed) == is.map(unhashed) || is_reported || !is_comparable,
                 PROPERTY,
@@ -94,17 +98,17 @@ impl History {
 
         // Unless the salvage reports uncertainty, its count of missing files must be right, and the
         // uploads and bucket settings must match.
-        let is_certain = damage.uncertain_writes + damage.lost_entries == 0;
+        let is_certain = corruption.uncertain_writes + corruption.lost_entries == 0;
         let missing = expected.files.keys().filter(|name| kept.file(name).is_none()).count() as u64;
         ensure!(
-            missing == damage.missing_files || index < salvage.last.index.0 || !is_certain,
+            missing == corruption.missing_files || index < salvage.last.index.0 || !is_certain,
             PROPERTY,
             "{missing} files are missing, but {} were reported",
-            damage.missing_files
+            corruption.missing_files
         );
         ensure!(
             expected.uploads == kept.uploads
-                || damage.missing_uploads + damage.missing_parts > 0
+                || corruption.missing_uploads + corruption.missing_parts > 0
                 || !(is_exact && is_certain),
             PROPERTY,
             "the uploads after the salvage are not those at index {index}"
@@ -139,6 +143,6 @@ fn restore(storage: &dyn Storage) -> Result<Reference, RestoreError> {
     Ok(Reference::new(restore.finish(index)?, index))
 }
 
-/// The states before this index have damaged files, whose contents the history does not know.
+/// The states before this index have corrupted files, whose contents the history does not know.
 #[derive(Default)]
-pub(crate) struct DamagedBefore(pub(crate) Cell<u64>);
+pub(crate) struct CorruptedBefore(pub(crate) Cell<u64>);

@@ -174,7 +174,7 @@ pub(crate) async fn delete_data(cluster: &Cluster, rng: &mut Rng) -> Check {
         }
     }
     machine.is_deleted.set(false);
-    machine.is_damaged.set(false);
+    machine.is_corrupted.set(false);
     machine.rejoin(cluster).await;
     Ok(())
 }
@@ -188,7 +188,7 @@ pub(crate) async fn wipe_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
     cluster.note(format_args!("{machine} loses its disk"));
     cluster.count("disks lost");
     machine.drive.wipe(machine.data);
-    machine.is_damaged.set(false);
+    machine.is_corrupted.set(false);
     // A sole founder would found a second cluster, which is a disaster of its own.
     let is_set_up = setup.founders != [machine.id]
         && rng.chance(0.7)

@@ -239,8 +239,8 @@ impl Trial {
         let survivor = self.survivors.iter().find(|it| it.id == id);
         let survivor = survivor.ok_or_else(|| failed(format!("{id} has no data to salvage")))?;
         let made = survivor.drive.salvage(survivor.data, SALVAGED.as_ref(), rng.uuid());
-        let (salvage, damage) = made.map_err(failed)?;
-        let new = start_salvaged(&self.old, survivor, SALVAGED, &salvage, &damage, rng).await?;
+        let (salvage, corruption) = made.map_err(failed)?;
+        let new = start_salvaged(&self.old, survivor, SALVAGED, &salvage, &corruption, rng).await?;
 
         let findings = open_findings(&new, rng).await?;
         let warns = findings.iter().any(|finding| finding.code == "access_may_be_back");

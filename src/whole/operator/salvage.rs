@@ -6,8 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use jangada_client::Precondition;
-use jangada_daemon::internal::{damage_remedy, damage_report};
-use jangada_files::internal::Damage;
+use jangada_daemon::internal::{corruption_remedy, corruption_report};
+use jangada_files::internal::Corruption;
 use jangada_raft::internal::NEWEST_LEVEL;
 use jangada_storage::{ExpectedIdentity, Salvage};
 use tokio::time::sleep;
@@ -19,7 +19,7 @@ use crate::cluster::Cluster;
 use crate::cluster::machine::Machine;
 use crate::cluster::waiting::heal;
 use crate::faults::disk::rot;
-use crate::history::salvage::DamagedBefore;
+use crate::history::salvage::CorruptedBefore;
 use crate::random::Rng;
 use crate::violation::{Check, Violation, ensure};
 
@@ -41,12 +41,12 @@ pub(crate) async fn salvage(old: &Cluster, rng: &mut Rng) -> Check<Cluster> {
     switch_off(old).await;
     let sound = (FROM_SOUND, salvage_sound(survivor, uuid, rng)?);
     let rotten = if rots { salvage_rotten(old, survivor, uuid, rng)? } else { None };
-    let (data, (salvage, damage)) = rotten.map_or(sound, |made| (FROM_ROTTEN, made));
+    let (data, (salvage, corruption)) = rotten.map_or(sound, |made| (FROM_ROTTEN, made));
 
-    let new = start_salvaged(old, survivor, data, &salvage, &damage, rng).await?;
-    if damage_remedy(&damage).is_some() {
-        remove_damaged(&new, rng, &damage).await?;
-        new.shared::<DamagedBefore>().0.set(new.history.committed());
+    let new = start_salvaged(old, survivor, data, &salvage, &corruption, rng).await?;
+    if corruption_remedy(&corruption).is_some() {
+        remove_corrupted(&new, rng, &corruption).await?;
+        new.shared::<CorruptedBefore>().0.set(new.history.committed());
     }
     members::add(&new, rng).await?;
     Ok(new)
@@ -58,10 +58,10 @@ pub(crate) async fn start_salvaged(
     survivor: &Machine,
     data: &'static str,
     salvage: &Salvage,
-    damage: &Damage,
+    corruption: &Corruption,
     rng: &mut Rng,
 ) -> Check<Cluster> {
-    old.note(format_args!("{survivor} {salvage}: {:?}", damage_report(damage)));
+    old.note(format_args!("{survivor} {salvage}: {:?}", corruption_report(corruption)));
 
     let id = survivor.id;
     let drive = survivor.drive.clone();
@@ -74,14 +74,19 @@ pub(crate) async fn start_salvaged(
     setup.install(&drive, id, data, &[id]);
     let new = old.successor(setup);
     let directory = drive.locate(Path::new(data)).open(ExpectedIdentity::default());
-    new.history.inherit(&old.history, &*directory.map_err(failed)?.storage(), salvage, damage)?;
+    new.history.inherit(
+        &old.history,
+        &*directory.map_err(failed)?.storage(),
+        salvage,
+        corruption,
+    )?;
     Machine::add(&new, id, drive, data, rng);
     heal(&new, rng).await?;
     Ok(new)
 }
 
 /// Salvages a sound directory, which must lose nothing, even if a first attempt is interrupted.
-fn salvage_sound(survivor: &Machine, uuid: Uuid, rng: &mut Rng) -> Check<(Salvage, Damage)> {
+fn salvage_sound(survivor: &Machine, uuid: Uuid, rng: &mut Rng) -> Check<(Salvage, Corruption)> {
     let drive = &survivor.drive;
     let to = Path::new(FROM_SOUND);
     if rng.chance(0.3) {
@@ -93,11 +98,11 @@ fn salvage_sound(survivor: &Machine, uuid: Uuid, rng: &mut Rng) -> Check<(Salvag
             drive.wipe(to);
         }
     }
-    let (salvage, damage) = drive.salvage(survivor.data, to, uuid).map_err(failed)?;
-    ensure!(salvage.lost_chunks.is_empty(), PROPERTY, "a sound disk has lost {damage:?}");
+    let (salvage, corruption) = drive.salvage(survivor.data, to, uuid).map_err(failed)?;
+    ensure!(salvage.lost_chunks.is_empty(), PROPERTY, "a sound disk has lost {corruption:?}");
     // What the command has reported must be durable.
     drive.crash();
-    Ok((salvage, damage))
+    Ok((salvage, corruption))
 }
 
 /// Lets a directory rot, and salvages it. That may fail, but must create nothing then.
@@ -106,16 +111,20 @@ fn salvage_rotten(
     survivor: &Machine,
     uuid: Uuid,
     rng: &mut Rng,
-) -> Check<Option<(Salvage, Damage)>> {
+) -> Check<Option<(Salvage, Corruption)>> {
     let drive = &survivor.drive;
     let to = Path::new(FROM_ROTTEN);
     rot(cluster, rng, survivor);
-    let foreseen = drive.find_damage(survivor.data);
+    let foreseen = drive.find_corruption(survivor.data);
     let made = drive.salvage(survivor.data, to, uuid);
     match &made {
-        Ok((_, damage)) => {
-            let is_same = foreseen.as_ref() == Ok(damage);
-            ensure!(is_same, PROPERTY, "`log verify` finds {foreseen:?}, and `salvage` {damage:?}");
+        Ok((_, corruption)) => {
+            let is_same = foreseen.as_ref() == Ok(corruption);
+            ensure!(
+                is_same,
+                PROPERTY,
+                "`log verify` finds {foreseen:?}, and `salvage` {corruption:?}"
+            );
             cluster.count("rotten disks salvaged");
         }
         Err(why) => {
@@ -128,9 +137,9 @@ fn salvage_rotten(
 }
 
 /// Does what the manual demands before another server can join.
-async fn remove_damaged(cluster: &Cluster, rng: &mut Rng, damage: &Damage) -> Check {
+async fn remove_corrupted(cluster: &Cluster, rng: &mut Rng, corruption: &Corruption) -> Check {
     let client = cluster.client(rng);
-    for name in &damage.files {
+    for name in &corruption.files {
         match client.delete(name.as_str(), Precondition::Always).await {
             Ok(_) => cluster.count("damaged files deleted"),
             Err(_) if cluster.history.has_expired(name.as_str()) => {
@@ -139,10 +148,10 @@ async fn remove_damaged(cluster: &Cluster, rng: &mut Rng, damage: &Damage) -> Ch
             Err(error) => return Err(failed(error)),
         }
     }
-    for (damaged, _) in &damage.uploads {
-        let uploads = client.uploads(&damaged.name).await.map_err(failed)?;
-        let upload = uploads.iter().find(|it| it.id == damaged.id);
-        let upload = upload.ok_or_else(|| failed(format!("there is no {damaged:?}")))?;
+    for (corrupted, _) in &corruption.uploads {
+        let uploads = client.uploads(&corrupted.name).await.map_err(failed)?;
+        let upload = uploads.iter().find(|it| it.id == corrupted.id);
+        let upload = upload.ok_or_else(|| failed(format!("there is no {corrupted:?}")))?;
         client.abort_upload(upload).await.map_err(failed)?;
         cluster.count("damaged uploads aborted");
     }

@@ -28,8 +28,8 @@ struct Restore<'a> {
     cluster: &'a Cluster,
     saved: &'a Saved,
     replace: bool,
-    /// The hash of the content that has been damaged in the backup.
-    damaged: Option<String>,
+    /// The hash of the content that has been corrupted in the backup.
+    corrupted: Option<String>,
 }
 
 /// Takes a backup, and a little later restores it into the same cluster, which stays in use.
@@ -38,12 +38,12 @@ pub(crate) async fn restore(cluster: &Cluster, rng: &mut Rng) -> Check {
     let Some(saved) = try_backup(cluster, rng, Consistency::Linearizable).await? else {
         return Ok(());
     };
-    let damaged = saved.files.values().find(|_| rng.chance(0.02)).map(|file| hash_of(file));
-    if let Some(hash) = &damaged {
-        saved.folder.damage(hash);
+    let corrupted = saved.files.values().find(|_| rng.chance(0.02)).map(|file| hash_of(file));
+    if let Some(hash) = &corrupted {
+        saved.folder.corruption(hash);
     }
     sleep(rng.millis(0..4000)).await;
-    Restore { cluster, saved: &saved, replace: rng.chance(0.7), damaged }
+    Restore { cluster, saved: &saved, replace: rng.chance(0.7), corrupted }
         .finish(rng)
         .await
         .map(drop)
@@ -52,7 +52,7 @@ pub(crate) async fn restore(cluster: &Cluster, rng: &mut Rng) -> Check {
 /// Restores a backup into a healthy, empty cluster. The cluster must then have everything in the
 /// backup that its feature level supports, and nothing else.
 pub(crate) async fn restore_into(cluster: &Cluster, rng: &mut Rng, saved: &Saved) -> Check {
-    let report = Restore { cluster, saved, replace: false, damaged: None }.finish(rng).await?;
+    let report = Restore { cluster, saved, replace: false, corrupted: None }.finish(rng).await?;
     let report =
         report.ok_or_else(|| Violation::new("tool_ends", "a new cluster takes no restore"))?;
 
@@ -234,11 +234,11 @@ impl Restore<'_> {
         // except for the losses that the report lists.
         for (name, saved) in &self.saved.files {
             let mut versions = states.iter().filter_map(|state| state.file(name));
-            let is_damaged = self.damaged.as_ref().is_some_and(|hash| *hash == hash_of(saved));
+            let is_corrupted = self.corrupted.as_ref().is_some_and(|hash| *hash == hash_of(saved));
             let is_too_new = !keeps_attributes(&states[0]) && FileName::new(name).is_err();
             match failed.iter().find(|it| it.name == *name).map(|FailedFile { error, .. }| error) {
-                Some(Error::Damaged(_)) if is_damaged => {}
-                _ if is_damaged => {
+                Some(Error::Damaged(_)) if is_corrupted => {}
+                _ if is_corrupted => {
                     return Err(Violation::new(
                         "backup_verifies",
                         format!("the damage to `{name}` is not reported"),

@@ -25,8 +25,8 @@ pub(super) fn verification(
     what: &str,
     found: &Verification,
 ) -> Result<(), Failure> {
-    let Verification { backup, damaged, doubt, .. } = found;
-    print_failures(damaged);
+    let Verification { backup, damaged: corrupted, doubt, .. } = found;
+    print_failures(corrupted);
     if let Some(doubt) = doubt {
         warn(format!("{what}: {doubt}"));
     }
@@ -43,7 +43,7 @@ pub(super) fn verification(
     let bytes = backup.files.iter().fold(0_u64, |sum, file| sum.saturating_add(file.size));
     let summary = json!({
         "sound": is_sound, "index": index, "files": count, "bytes": bytes,
-        "damaged": damaged, "doubt": doubt, "incomplete": backup.incomplete,
+        "damaged": corrupted, "doubt": doubt, "incomplete": backup.incomplete,
     });
     let message = if is_sound {
         format!("{what} is intact: {} as of index {index}, {bytes} bytes", files(count))
@@ -57,7 +57,7 @@ pub(super) fn verification(
         format!(
             "{what} failed verification: {} of {} corrupted. Take a new backup; restoring this \
              one recovers only its intact files",
-            damaged.len(),
+            corrupted.len(),
             files(count)
         )
     };

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use jangada_files::internal::prelude::*;
-use jangada_files::internal::{Damage, request_of};
+use jangada_files::internal::{Corruption, request_of};
 use jangada_files::{
     Answer, ChangeKind, ContentHash, FileStore, Refusal, RestoreError, close_session,
 };
@@ -33,24 +33,30 @@ impl ChunkReader for WithLost {
     }
 }
 
-/// Returns what is missing or damaged after the last entry of a storage that has `lost` these
+/// Returns what is missing or corrupted after the last entry of a storage that has `lost` these
 /// chunks and entries.
 ///
 /// # Errors
 /// If the outcome of the entries after the snapshot cannot be known without a lost chunk.
-pub fn find_damage(storage: &dyn Storage, lost: &DiskLosses) -> Result<Damage, StorageError> {
+pub fn find_corruption(
+    storage: &dyn Storage,
+    lost: &DiskLosses,
+) -> Result<Corruption, StorageError> {
     Ok(replay(storage, lost)?.2)
 }
 
-/// Finds the damage as [`find_damage`] does, and replaces the snapshot and the log by a snapshot
-/// from which a server can start. Damaged files and parts stay in it, for an operator to delete.
-/// Sessions that have staged damaged contents are closed, which no operator could do.
+/// Finds the corruption as [`find_corruption`] does, and replaces the snapshot and the log by a
+/// snapshot from which a server can start. Corrupted files and parts stay in it, for an operator to
+/// delete. Sessions that have staged corrupted contents are closed, which no operator could do.
 ///
 /// # Errors
-/// Fails for the same reasons as [`find_damage`], or if the snapshot cannot be written.
-pub fn recover_files(storage: &mut dyn Storage, lost: &DiskLosses) -> Result<Damage, StorageError> {
-    let (mut store, meta, damage) = replay(storage, lost)?;
-    for session in &damage.sessions {
+/// Fails for the same reasons as [`find_corruption`], or if the snapshot cannot be written.
+pub fn recover_files(
+    storage: &mut dyn Storage,
+    lost: &DiskLosses,
+) -> Result<Corruption, StorageError> {
+    let (mut store, meta, corruption) = replay(storage, lost)?;
+    for session in &corruption.sessions {
         store.apply_without_reply(meta.last_included.index.0, &close_session(*session));
     }
     let mut snapshot = restorable_snapshot(&store, storage.list_length())
@@ -72,7 +78,7 @@ pub fn recover_files(storage: &mut dyn Storage, lost: &DiskLosses) -> Result<Dam
         chunks.push(id);
     }
     storage.save_snapshot(Snapshot { meta, chunks: chunks.into() }, false);
-    Ok(damage)
+    Ok(corruption)
 }
 
 /// Makes a chunk of this size durable, on a storage that writes in the calling thread.
@@ -87,15 +93,16 @@ fn flush(storage: &mut dyn Storage, write: ChunkWrite, bytes: u64) -> Result<(),
 fn replay(
     storage: &dyn Storage,
     lost: &DiskLosses,
-) -> Result<(FileStore, SnapshotMeta, Damage), StorageError> {
+) -> Result<(FileStore, SnapshotMeta, Corruption), StorageError> {
     let snapshot = storage.snapshot().unwrap_or_default();
     let lost_entries = lost.entries;
     let lost: BTreeSet<_> = lost.chunks.iter().copied().collect();
-    let (mut store, mut damage, skipped) = restore(storage, &snapshot, &lost)?;
-    damage.lost_entries = lost_entries.count;
+    let (mut store, mut corruption, skipped) = restore(storage, &snapshot, &lost)?;
+    corruption.lost_entries = lost_entries.count;
 
     // Apply the entries after the snapshot, and note those whose effect may depend on lost data.
-    let lacks_uploads = damage.staged + damage.missing_uploads + damage.missing_parts > 0;
+    let lacks_uploads =
+        corruption.staged + corruption.missing_uploads + corruption.missing_parts > 0;
     let mut meta = snapshot.meta;
     let covered = meta.last_included.index;
     let entries = storage.read(covered, Index(u64::MAX), u64::MAX);
@@ -114,9 +121,9 @@ fn replay(
 
                 let is_refused = refusal.is_some();
                 let follows_gap = lost_entries.first.is_some_and(|first| first.0 < index);
-                if follows_gap || depends_on_lost_chunk(&damage, command, is_refused) {
-                    note_uncertain(&mut damage, &store, index);
-                    damage.uncertain_refusals.extend(is_refused.then_some(description));
+                if follows_gap || depends_on_lost_chunk(&corruption, command, is_refused) {
+                    note_uncertain(&mut corruption, &store, index);
+                    corruption.uncertain_refusals.extend(is_refused.then_some(description));
                 }
             }
             Payload::Configuration(members) => {
@@ -129,26 +136,26 @@ fn replay(
 
     // An entry that builds on lost bytes creates a placeholder, whose ID no stored chunk has.
     let is_lost = |id: ChunkId| lost.contains(&id) || !storage.has_chunk(&id);
-    damage.add_contents(&store, |hash| is_lost(ChunkId(hash.0)));
-    Ok((store, meta, damage))
+    corruption.add_contents(&store, |hash| is_lost(ChunkId(hash.0)));
+    Ok((store, meta, corruption))
 }
 
 /// Returns whether a lost chunk may have changed the effect of a command. With a lost idempotency
 /// key, the retry of a write is applied again. With a lost file, a copy or a whole batch is refused.
-fn depends_on_lost_chunk(damage: &Damage, command: &Bytes, is_refused: bool) -> bool {
+fn depends_on_lost_chunk(corruption: &Corruption, command: &Bytes, is_refused: bool) -> bool {
     let has_key = || request_of(command).is_some_and(|it| it.key.is_some());
-    damage.uncertain_writes > 0
-        || damage.may_lack_keys && has_key()
-        || damage.missing_files > 0 && is_refused
+    corruption.uncertain_writes > 0
+        || corruption.may_lack_keys && has_key()
+        || corruption.missing_files > 0 && is_refused
 }
 
 /// Records that the entry which the store has just applied may have had another effect at its time.
-fn note_uncertain(damage: &mut Damage, store: &FileStore, index: u64) {
-    damage.uncertain_writes += 1;
+fn note_uncertain(corruption: &mut Corruption, store: &FileStore, index: u64) {
+    corruption.uncertain_writes += 1;
     for change in store.changes_since(index - 1) {
-        damage.uncertain_files.insert(change.name.clone());
+        corruption.uncertain_files.insert(change.name.clone());
         if let ChangeKind::Renamed { from } = &change.kind {
-            damage.uncertain_files.insert(from.clone());
+            corruption.uncertain_files.insert(from.clone());
         }
     }
 }
@@ -172,13 +179,13 @@ fn restore(
     storage: &dyn Storage,
     snapshot: &Snapshot,
     lost: &BTreeSet<ChunkId>,
-) -> Result<(FileStore, Damage, Option<ChunkId>), StorageError> {
+) -> Result<(FileStore, Corruption, Option<ChunkId>), StorageError> {
     let mut empty = FileStore::default();
     if let Some(stored) = storage.chunks() {
         empty.set_chunk_reader(Box::new(WithLost { stored, lost: lost.clone() }));
     }
     if snapshot.chunks.is_empty() {
-        return Ok((empty, Damage::default(), None));
+        return Ok((empty, Corruption::default(), None));
     }
 
     // Feed the snapshot to the store chunk by chunk. Only chunks known to be lost may be missing.
@@ -203,12 +210,12 @@ fn restore(
     }
 
     // The store can do without lost files and uploads, but not without other parts of its state.
-    let damage = match skipped {
+    let corruption = match skipped {
         Some(chunk) => restore.accept_losses().ok_or_else(|| storage.chunk_error(chunk))?,
-        None => Damage::default(),
+        None => Corruption::default(),
     };
     let store = restore.finish(snapshot.meta.last_included.index.0).map_err(invalid)?;
-    Ok((store, damage, skipped))
+    Ok((store, corruption, skipped))
 }
 
 #[cfg(test)]

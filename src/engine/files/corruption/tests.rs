@@ -1,5 +1,5 @@
-//! Tests which files, parts and uploads are named as damaged when a disk has lost a chunk, and that
-//! the others are recovered.
+//! Tests which files, parts and uploads are named as corrupted when a disk has lost a chunk, and
+//! that the others are recovered.
 
 use jangada_files::{
     Command, Completion, FeatureLevel, FileName, IdempotencyKey, Multipart, PartLabel, Request,
@@ -92,16 +92,16 @@ impl Log {
         (storage, lost.expect("no such chunk"))
     }
 
-    /// Recovers such a disk. Afterwards, it must have no other damage than files and parts.
-    fn recovered(&self, is_lost: impl Fn(&[u8]) -> bool) -> Result<Damage, StorageError> {
+    /// Recovers such a disk. Afterwards, it must have no other corruption than files and parts.
+    fn recovered(&self, is_lost: impl Fn(&[u8]) -> bool) -> Result<Corruption, StorageError> {
         let (mut storage, lost) = self.disk(is_lost);
         let lost = DiskLosses { chunks: vec![lost], ..DiskLosses::default() };
-        let damage = recover_files(&mut *storage, &lost)?;
-        let mut rest = Damage::default();
-        rest.files = damage.files.clone();
-        rest.uploads = damage.uploads.clone();
-        assert_eq!(find_damage(&*storage, &lost), Ok(rest));
-        Ok(damage)
+        let corruption = recover_files(&mut *storage, &lost)?;
+        let mut rest = Corruption::default();
+        rest.files = corruption.files.clone();
+        rest.uploads = corruption.uploads.clone();
+        assert_eq!(find_corruption(&*storage, &lost), Ok(rest));
+        Ok(corruption)
     }
 }
 
@@ -145,9 +145,9 @@ fn everything_that_has_a_lost_chunk_is_named() {
     let name = "copy".to_owned();
     log.after_snapshot(Command::Copy { file, uuid, name, replace: false, attributes: None }, b"");
     log.after_snapshot(Command::Rename { file: "old".to_owned(), name: "new".to_owned() }, b"");
-    let damage = log.recovered(is_content).unwrap();
-    assert_eq!(names(&damage.files), ["copy", "new"]);
-    assert_eq!((damage.uploads, damage.staged), (vec![(upload, vec![2])], 1));
+    let corruption = log.recovered(is_content).unwrap();
+    assert_eq!(names(&corruption.files), ["copy", "new"]);
+    assert_eq!((corruption.uploads, corruption.staged), (vec![(upload, vec![2])], 1));
 }
 
 /// A server would read the content to hash it, at every start.
@@ -165,16 +165,16 @@ fn log_that_needs_lost_content_is_applied_once_and_for_all() {
 fn lost_chunk_after_a_gap_costs_only_its_upload() {
     let mut log = Log::new();
     log.before_snapshot(stage(SIZE), &LOST);
-    let damage = log.recovered(is_content).unwrap();
-    assert_eq!((damage.staged, damage.missing_files), (1, 0));
+    let corruption = log.recovered(is_content).unwrap();
+    assert_eq!((corruption.staged, corruption.missing_files), (1, 0));
 }
 
 #[test]
 fn lost_records_of_uploads_are_counted_unless_the_log_needs_them() {
     let mut log = Log::new();
     let upload = log.begin_upload();
-    let damage = log.recovered(mentions("upload")).unwrap();
-    assert_eq!((damage.missing_uploads, damage.missing_parts), (1, 2));
+    let corruption = log.recovered(mentions("upload")).unwrap();
+    assert_eq!((corruption.missing_uploads, corruption.missing_parts), (1, 2));
     log.after_snapshot(complete(upload), b"");
     let needed = log.recovered(mentions("upload"));
     assert!(matches!(needed, Err(StorageError::ChunkLost { .. })), "{needed:?}");
@@ -203,9 +203,9 @@ fn a_retry_whose_idempotency_key_is_lost_is_reported_as_uncertain() {
         blocks.push(bytes);
     }
     let of_clients = &blocks[blocks.len() - 2];
-    let damage = log.recovered(|chunk| chunk == of_clients).unwrap();
-    assert_eq!(damage.uncertain_writes, 1);
-    assert_eq!(names(&Vec::from_iter(damage.uncertain_files)), ["journal"]);
+    let corruption = log.recovered(|chunk| chunk == of_clients).unwrap();
+    assert_eq!(corruption.uncertain_writes, 1);
+    assert_eq!(names(&Vec::from_iter(corruption.uncertain_files)), ["journal"]);
 }
 
 /// The lost chunk describes some of the files. What follows it is the content of one of them, and
@@ -218,6 +218,9 @@ fn files_are_recovered_without_those_that_a_lost_chunk_describes() {
     for number in 1..FILES {
         log.before_snapshot(create(number, &format!("f{number}"), b""), b"");
     }
-    let damage = log.recovered(mentions("first")).unwrap();
-    assert!((1..FILES).contains(&damage.missing_files) && damage.files.is_empty(), "{damage:?}");
+    let corruption = log.recovered(mentions("first")).unwrap();
+    assert!(
+        (1..FILES).contains(&corruption.missing_files) && corruption.files.is_empty(),
+        "{corruption:?}"
+    );
 }

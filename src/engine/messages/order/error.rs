@@ -39,7 +39,7 @@ pub enum OrderError {
          the top of a scenario, or `jangada --disks simulated`"
     )]
     MemoryDisk(ServerId),
-    /// The disk holds nothing yet whose damage could be told apart from a torn write.
+    /// The disk holds nothing yet whose corruption could be told apart from a torn write.
     #[error(
         "the disk of {0} has no data yet whose loss could be detected; try again after a write"
     )]

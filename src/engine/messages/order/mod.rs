@@ -275,8 +275,8 @@ pub enum Order {
     /// Makes the leader hand over to this server, or to the most suitable one.
     Transfer(Option<ServerId>),
     /// Formats the disks of servers that are down, and starts the servers. Each disk must be lost
-    /// or damaged, or belong to another cluster. The servers rejoin the cluster, and recover from a
-    /// quorum before they vote.
+    /// or corrupted, or belong to another cluster. The servers rejoin the cluster, and recover from
+    /// a quorum before they vote.
     Rejoin(Servers),
     /// Makes a cluster of its own out of a server that is down, for when the majority is lost for
     /// ever. The cluster has a new identity, and this server as its only member. What the server

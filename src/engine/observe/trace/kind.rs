@@ -101,7 +101,7 @@ kinds! {
     /// A server has crashed.
     Crashed { server: ServerId }
         "{server} crashed"
-    /// A server ended by itself, or cannot start: its disk failed, or is damaged.
+    /// A server ended by itself, or cannot start: its disk failed, or is corrupted.
     Failed { server: ServerId, why: String }
         "{server} failed: {why}"
     /// A server was paused.

@@ -121,13 +121,13 @@ proptest! {
     }
 
     #[test]
-    fn a_damaged_line_is_printed_as_it_was(
+    fn a_corrupted_line_is_printed_as_it_was(
         event in events(),
         place: prop::sample::Index,
-        damage in "[ 0-9S@.=+é]{0,2}",
+        corruption in "[ 0-9S@.=+é]{0,2}",
     ) {
         let mut text: Vec<String> = event.kind.to_string().chars().map(String::from).collect();
-        *place.get_mut(&mut text) = damage;
+        *place.get_mut(&mut text) = corruption;
         let line = format!("1.000000 {}", text.concat());
         prop_assert_eq!(line.parse::<TraceEvent>().unwrap().to_string(), line);
     }

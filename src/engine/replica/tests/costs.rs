@@ -187,7 +187,7 @@ fn scrubber_keeps_its_period_with_many_small_chunks() {
     const PERIOD: Duration = Duration::from_millis(200);
     with_hub(async |hub| {
         let others = [0, 1].map(|place| Host::new(&hub, VOTERS[place], &VOTERS, None));
-        // The records of files rot, too, and each damaged chunk takes a step of its own. So there
+        // The records of files rot, too, and each corrupted chunk takes a step of its own. So there
         // is one file.
         let client = others[0].client();
         client.load_bytes("file", "").await.unwrap();

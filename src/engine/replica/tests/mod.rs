@@ -263,19 +263,19 @@ fn priority_zero_server_refuses_to_campaign() {
     });
 }
 
-/// Otherwise, a single damaged server could end all others.
+/// Otherwise, a single corrupted server could end all others.
 #[test]
 fn only_the_leader_takes_a_server_out_of_service() {
     with_hub(async |hub| {
         let (leads, others) = three_led(&hub).await;
-        let [follower, damaged] = &others[..] else { panic!("there are three") };
+        let [follower, corrupted] = &others[..] else { panic!("there are three") };
         let follows = async || follower.handle().cluster_view().leader == Some(leads.id());
         until(leads.clock(), "it follows the leader", follows).await;
         let outvote = |server: &Replica, from| {
             server.handle().deliver(Delivery::Audit { from, audit: Audit::Outvoted(Index(1)) });
         };
         for server in [&leads, follower] {
-            outvote(server, damaged.id());
+            outvote(server, corrupted.id());
         }
         leads.handle().client().load_bytes("a.txt", "a").await.unwrap();
         assert!(follower.handle().observe().await.is_some());
@@ -472,7 +472,7 @@ fn scrubbing_pauses_even_with_the_shortest_period() {
 
 /// Otherwise it would be found only at the next start, when the lists are no longer in memory.
 #[test]
-fn scrubbing_finds_damage_to_every_list() {
+fn scrubbing_finds_corruption_to_every_list() {
     with_hub(async |hub| {
         let identity = Identity { cluster: Uuid::from_u128(7), server: VOTERS[0] };
         let founding = PersistentState::founding(Configuration::new(VOTERS));
@@ -499,13 +499,13 @@ fn scrubbing_finds_damage_to_every_list() {
         compact(&server).await;
         disk.inject_fault(DiskFault::Rot, true).unwrap();
         let storage = disk.storage().unwrap();
-        let damaged_lists = || {
+        let corrupted_lists = || {
             let mut walk = ChunkWalk::new(storage.snapshot().unwrap().chunks);
             let all = std::iter::from_fn(|| walk.next_in(&*storage));
-            all.filter(|id| is_list(id) && storage.is_list_damaged(id)).count()
+            all.filter(|id| is_list(id) && storage.is_list_corrupted(id)).count()
         };
-        assert!(damaged_lists() > 10);
-        until(server.clock(), "its lists are sound", async || damaged_lists() == 0).await;
+        assert!(corrupted_lists() > 10);
+        until(server.clock(), "its lists are sound", async || corrupted_lists() == 0).await;
     });
 }
 
@@ -693,7 +693,7 @@ fn skipped_chunks_are_not_read() {
 /// Otherwise it would request the same chunk until the leader takes another snapshot, perhaps in a
 /// week.
 #[test]
-fn damaged_snapshot_is_replaced_by_the_latest() {
+fn corrupted_snapshot_is_replaced_by_the_latest() {
     with_hub(async |hub| {
         let disks = VOTERS.map(|_| new_disk(&VOTERS));
         let servers = [0, 1].map(|place| start_on(&hub, VOTERS[place], &disks[place]));

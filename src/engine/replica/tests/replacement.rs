@@ -27,32 +27,32 @@ fn snapshot_with_a_chunk_that_nobody_has_is_replaced() {
         for others_have_snapshots in [true, false] {
             let hub = Arc::new(Hub::default());
             let disks = VOTERS.map(|_| new_disk(&VOTERS));
-            let [damaged, second, third] =
+            let [corrupted, second, third] =
                 [0, 1, 2].map(|place| start_on(&hub, VOTERS[place], &disks[place]));
             let client = second.handle().client();
             client.load_bytes("one", "one").await.unwrap();
-            compact(&damaged).await;
+            compact(&corrupted).await;
             client.load_bytes("two", "two").await.unwrap();
-            for server in [&damaged, &second, &third] {
+            for server in [&corrupted, &second, &third] {
                 until_it_has(server, "two").await;
             }
             if others_have_snapshots {
                 compact(&second).await;
                 compact(&third).await;
             }
-            let before = seen(&damaged).await.raft;
-            damaged.end(Duration::from_secs(1)).await;
+            let before = seen(&corrupted).await.raft;
+            corrupted.end(Duration::from_secs(1)).await;
             assert!(disks[0].lose_chunks(|id| !disks[1].has_chunk(id)) > 0);
 
-            let damaged = start_on(&hub, VOTERS[0], &disks[0]);
+            let corrupted = start_on(&hub, VOTERS[0], &disks[0]);
             for name in ["one", "two"] {
-                until_it_has(&damaged, name).await;
+                until_it_has(&corrupted, name).await;
             }
-            assert!(has_replaced_its_snapshot(&damaged), "{others_have_snapshots}");
-            let after = seen(&damaged).await.raft;
+            assert!(has_replaced_its_snapshot(&corrupted), "{others_have_snapshots}");
+            let after = seen(&corrupted).await.raft;
             assert!(after.last_log >= before.last_log && after.snapshot >= before.snapshot);
             // The snapshot on its disk is whole now.
-            damaged.end(Duration::from_secs(1)).await;
+            corrupted.end(Duration::from_secs(1)).await;
             for server in [second, third] {
                 server.end(Duration::from_secs(1)).await;
             }
@@ -92,10 +92,10 @@ fn whole_state_is_used_until_there_is_another_snapshot() {
         let servers = [0, 1].map(|place| start_on(&hub, VOTERS[place], &disks[place]));
         servers[0].handle().client().load_bytes("one", "one").await.unwrap();
         let place = usize::from(leader(&servers) == Some(VOTERS[1]));
-        let damaged = &servers[place];
+        let corrupted = &servers[place];
         let other = &servers[1 - place];
-        compact(damaged).await;
-        let clock = damaged.clock();
+        compact(corrupted).await;
+        let clock = corrupted.clock();
         // Until then, the state machine reads the new snapshot.
         clock.sleep(Duration::from_millis(5)).await;
         assert!(disks[place].lose_chunks(|id| !disks[1 - place].has_chunk(id)) > 0);
@@ -103,12 +103,12 @@ fn whole_state_is_used_until_there_is_another_snapshot() {
 
         let late = start_on(&hub, VOTERS[2], &disks[2]);
         clock.sleep(Duration::from_secs(5)).await;
-        let client = damaged.handle().client().at(damaged.id()).with(Consistency::Stale);
+        let client = corrupted.handle().client().at(corrupted.id()).with(Consistency::Stale);
         assert_eq!(client.list().await.unwrap().len(), 1);
         let other = start_on(&hub, other.id(), &disks[1 - place]);
-        let replaced = async || has_replaced_its_snapshot(damaged);
+        let replaced = async || has_replaced_its_snapshot(corrupted);
         until(clock, "it has another snapshot", replaced).await;
-        for server in [damaged, &other, &late] {
+        for server in [corrupted, &other, &late] {
             until_it_has(server, "one").await;
         }
     });
@@ -126,10 +126,10 @@ fn ordered_snapshot_is_taken_while_no_other_server_has_one() {
         client.load_bytes("large", content.clone()).await.unwrap();
         client.load_bytes("one", "one").await.unwrap();
         let place = usize::from(leader(&servers) == Some(VOTERS[1]));
-        let damaged = &servers[place];
+        let corrupted = &servers[place];
         let other = &servers[1 - place];
-        compact(damaged).await;
-        let clock = damaged.clock();
+        compact(corrupted).await;
+        let clock = corrupted.clock();
         // Until then, the state machine reads the new snapshot.
         clock.sleep(Duration::from_millis(5)).await;
         let lost = ChunkId(blake3::hash(&content).into());
@@ -139,7 +139,7 @@ fn ordered_snapshot_is_taken_while_no_other_server_has_one() {
 
         let late = start_on(&hub, VOTERS[2], &disks[2]);
         clock.sleep(Duration::from_secs(5)).await;
-        damaged.handle().take_snapshot();
+        corrupted.handle().take_snapshot();
         until_it_has(&late, "one").await;
     });
 }
@@ -173,11 +173,11 @@ fn snapshot_that_lacks_the_chunk_as_well_is_no_replacement() {
         disks[0].inject_fault(DiskFault::Rot, false).unwrap();
         disks[1].inject_fault(DiskFault::Rot, true).unwrap();
 
-        let damaged = start(VOTERS[0], &disks[0]);
+        let corrupted = start(VOTERS[0], &disks[0]);
         clock.sleep(Duration::from_secs(10)).await;
-        assert!(!has_replaced_its_snapshot(&damaged));
+        assert!(!has_replaced_its_snapshot(&corrupted));
         start(VOTERS[2], &disks[2]);
-        until_it_has(&damaged, "one").await;
+        until_it_has(&corrupted, "one").await;
     });
 }
 
@@ -228,27 +228,27 @@ fn state_is_restored_while_other_chunks_are_missing() {
     with_hub(async |hub| {
         let disks = VOTERS.map(|_| new_disk(&VOTERS));
         let scrubs = |it: &mut ReplicaOptions| it.scrub_period = Some(Duration::ZERO);
-        let damaged = start_with(&hub, VOTERS[0], &disks[0], scrubs);
+        let corrupted = start_with(&hub, VOTERS[0], &disks[0], scrubs);
         let other = start_on(&hub, VOTERS[1], &disks[1]);
-        let clock = damaged.clock();
+        let clock = corrupted.clock();
         let content = vec![7_u8; 100_000];
         let client = other.handle().client();
         client.load_bytes("large", content.clone()).await.unwrap();
         compact(&other).await;
         client.load_bytes("one", "one").await.unwrap();
-        until_it_has(&damaged, "one").await;
-        compact(&damaged).await;
+        until_it_has(&corrupted, "one").await;
+        compact(&corrupted).await;
         // Until then, the content is in memory.
         clock.sleep(Duration::from_millis(5)).await;
 
         let link = |rule: LinkRule| {
-            set_link(&damaged, other.id(), rule);
-            set_link(&other, damaged.id(), rule);
+            set_link(&corrupted, other.id(), rule);
+            set_link(&other, corrupted.id(), rule);
         };
         link(LinkRule { cut: true, ..LinkRule::default() });
         let is_lost = |id: &ChunkId| disks[1].chunk(id).is_none_or(|bytes| bytes == content);
         assert!(disks[0].lose_chunks(is_lost) > 1);
-        let reader = damaged.handle().client().at(damaged.id()).with(Consistency::Stale);
+        let reader = corrupted.handle().client().at(corrupted.id()).with(Consistency::Stale);
         let has = async || reader.read_bytes("large").await.is_ok_and(|read| read == content);
         assert!(!has().await);
         link(LinkRule::default());

@@ -388,10 +388,10 @@ impl Server {
         }
 
         self.poll_replacement(now);
-        self.drop_damaged_log(now);
+        self.drop_corrupted_log(now);
     }
 
-    fn drop_damaged_log(&mut self, now: Time) {
+    fn drop_corrupted_log(&mut self, now: Time) {
         if let Some((at, left)) = self.repairs.log_cleanup
             && now >= at
             && !self.snapshots.is_busy()

@@ -516,18 +516,18 @@ fn rejects_missing_duplicate_and_swapped_chunks() {
 }
 
 #[test]
-fn rejects_damaged_chunks() {
+fn rejects_corrupted_chunks() {
     let chunks = bytes_of(&full().store);
     for (place, chunk) in chunks.iter().enumerate() {
         let step = (chunk.len() / 40).max(1);
         for at in (0..chunk.len()).step_by(step) {
-            let mut damaged = chunks.clone();
-            damaged[place] = chunk.slice(..at);
-            outcome(&damaged).unwrap_err();
+            let mut corrupted = chunks.clone();
+            corrupted[place] = chunk.slice(..at);
+            outcome(&corrupted).unwrap_err();
             let mut bytes = chunk.to_vec();
             bytes[at] ^= 0x11;
-            damaged[place] = bytes.into();
-            outcome(&damaged).unwrap_err();
+            corrupted[place] = bytes.into();
+            outcome(&corrupted).unwrap_err();
         }
     }
     let huge = Bytes::from(vec![0; MAX_DATA + 1]);

@@ -1,5 +1,5 @@
 //! These tests record a small cluster and replay it. An intact recording must replay exactly, and
-//! one that was changed or damaged must be reported.
+//! one that was changed or corrupted must be reported.
 
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -218,7 +218,7 @@ fn detects_server_that_lost_its_disk() {
 }
 
 #[test]
-fn torn_tail_is_accepted_and_damage_reported() {
+fn torn_tail_is_accepted_and_corruption_reported() {
     let folder = some_work();
     let last = files(&folder.path().join("S2")).pop().unwrap();
     let whole = fs::read(&last).unwrap();
@@ -243,7 +243,7 @@ fn torn_tail_is_accepted_and_damage_reported() {
 
 /// Files are never synced. After a power failure, the latest ones may be empty.
 #[test]
-fn file_without_a_beginning_is_no_damage() {
+fn file_without_a_beginning_is_no_corruption() {
     let folder = some_work();
     let last = files(&folder.path().join("S2")).pop().unwrap();
     let whole = fs::read(&last).unwrap();
@@ -258,9 +258,9 @@ fn file_without_a_beginning_is_no_damage() {
     assert!(matches!(error, RecordingError::None(_)), "{error}");
 }
 
-/// Otherwise, a damaged length would look like the end of the file.
+/// Otherwise, a corrupted length would look like the end of the file.
 #[test]
-fn damaged_length_is_not_a_torn_tail() {
+fn corrupted_length_is_not_a_torn_tail() {
     let second = HEADER_BYTES + 12 + {
         let length = GOLDEN[HEADER_BYTES..].first_chunk().unwrap();
         u32::from_le_bytes(*length) as usize
@@ -308,7 +308,7 @@ fn last_record_is_the_input_that_panicked() {
 }
 
 #[test]
-fn panic_while_records_are_left_out_is_no_damage() {
+fn panic_while_records_are_left_out_is_no_corruption() {
     let mut cluster = with_panic();
     cluster.servers.get_mut(&SERVERS[0]).unwrap().black_box.broken = true;
     let report = replayed(&cluster.end());
@@ -473,7 +473,7 @@ proptest! {
         }
         bytes.truncate(HEADER_BYTES + cut.index(bytes.len() - HEADER_BYTES));
         fuzz(&bytes);
-        // The damaged record is the first that is missing.
+        // The corrupted record is the first that is missing.
         if let Ok((_, records, _)) = read(bytes) {
             let (_, all, _) = read(GOLDEN.to_vec()).unwrap();
             prop_assert!(all.starts_with(&records));

@@ -421,7 +421,7 @@ fn make_unreadable(path: &Path, file: FileId) {
 
 /// A disk reports most of the sectors that it has lost. The error says what to do.
 #[test]
-fn unreadable_segment_is_damage() {
+fn unreadable_segment_is_corruption() {
     let (_folder, path, [before, _]) = with_segments();
     make_unreadable(&path, before);
     let Some(DataDirError::Storage { error, .. }) = open_small(&path).err() else {
@@ -453,7 +453,7 @@ fn server_starts_with_unreadable_pack() {
     assert_eq!(storage.chunk(&chunk), None);
 }
 
-/// A damaged file system may return sparse files that are larger than the memory.
+/// A corrupted file system may return sparse files that are larger than the memory.
 #[test]
 fn sparse_files_are_not_read_as_a_whole() {
     let (_folder, path, [_, last]) = with_segments();
@@ -467,10 +467,10 @@ fn sparse_files_are_not_read_as_a_whole() {
 }
 
 /// TRAPS 73: the salt of a log is only in its headers. Whatever part of a header is lost, the
-/// records after it do not pass for a torn tail, and the damage is not attributed to the segment
-/// before.
+/// records after it do not pass for a torn tail, and the corruption is not attributed to the
+/// segment before.
 #[test]
-fn trap_73_damaged_header_is_reported_in_its_own_segment() {
+fn trap_73_corrupted_header_is_reported_in_its_own_segment() {
     let (_folder, path, files) = with_segments();
     for file in files {
         let place = path.join(LOG).join(file.to_string());
@@ -493,7 +493,7 @@ fn trap_73_damaged_header_is_reported_in_its_own_segment() {
 }
 
 #[test]
-fn reformat_moves_damaged_log_aside() {
+fn reformat_moves_corrupted_log_aside() {
     let (_folder, path) = made();
     let sound = DataDir::reformat_joining(&path).err();
     assert_eq!(sound, Some(DataDirError::Sound { path: path.clone() }));
@@ -513,7 +513,8 @@ fn reformat_moves_damaged_log_aside() {
     }
 }
 
-/// A log that cannot be used for another reason than damage may have the only copy of something.
+/// A log that cannot be used for another reason than corruption may have the only copy of
+/// something.
 #[test]
 fn reformat_leaves_log_of_another_cluster() {
     let (folder, path) = made();

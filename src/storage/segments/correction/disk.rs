@@ -11,7 +11,7 @@ use crate::disk::{Change, Disk, Outcome, is_zeroed};
 use crate::identity::Identity;
 use crate::segments::Options;
 use crate::segments::record::{CrcSeed, HEADER_BYTES, Record};
-use crate::segments::recovery::{DamagedLog, Hole, Step, recover};
+use crate::segments::recovery::{CorruptedLog, Hole, Step, recover};
 use crate::{DiskError, DiskFiles, FileId, StorageError};
 
 /// The most bytes that are corrected. A disk with more errors needs to be replaced.
@@ -37,7 +37,7 @@ impl<D: DiskFiles> CorrectedDisk<D> {
         // A hole may go on in the next segment, which only the next walk shows.
         while self.corrections.len() < MAX_CORRECTIONS
             && recover(self, identity, options).is_err()
-            && let Ok(log) = DamagedLog::read(self, identity)
+            && let Ok(log) = CorruptedLog::read(self, identity)
         {
             let mut found = self.correct_headers(&log);
             // An error at the end of the log does not affect the holes before it.
@@ -58,7 +58,7 @@ impl<D: DiskFiles> CorrectedDisk<D> {
 
     /// Returns the bytes in which the headers on the disk differ from those in `log`, whose reader
     /// has corrected them.
-    fn correct_headers(&self, log: &DamagedLog) -> Corrections {
+    fn correct_headers(&self, log: &CorruptedLog) -> Corrections {
         let mut found = Corrections::new();
         for (file, bytes, _) in log.segments() {
             let stored = self.read_range(file, 0, HEADER_BYTES).unwrap_or_default();
@@ -137,7 +137,7 @@ impl<D: Disk> CorrectedDisk<D> {
 }
 
 /// Corrects the records of a hole, from its first one on, as far as that is possible.
-fn correct_hole(log: &DamagedLog, hole: Hole, found: &mut Corrections) {
+fn correct_hole(log: &CorruptedLog, hole: Hole, found: &mut Corrections) {
     let segment = log.segments().find(|(file, ..)| *file == hole.file);
     let Some((file, bytes, crc_seed)) = segment else { return };
 

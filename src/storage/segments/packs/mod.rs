@@ -240,16 +240,16 @@ impl Packs {
         correct(&stored, crc_seed)?.chunk().filter(|chunk| matches_id(id, chunk))
     }
 
-    /// Returns whether the record of a list is on the disk, and damaged. Nothing but the next start
-    /// would notice.
-    pub(super) fn is_list_damaged(&self, disk: &impl DiskFiles, id: &ChunkId) -> bool {
+    /// Returns whether the record of a list is on the disk, and corrupted. Nothing but the next
+    /// start would notice.
+    pub(super) fn is_list_corrupted(&self, disk: &impl DiskFiles, id: &ChunkId) -> bool {
         self.chunks.place(id).is_some_and(|place| place.read_record(disk, &self.identity).is_none())
     }
 
     /// Reads and verifies every chunk of a snapshot.
     ///
     /// # Errors
-    /// If one of them is missing or damaged.
+    /// If one of them is missing or corrupted.
     pub(super) fn verify(
         &self,
         disk: &impl DiskFiles,
@@ -258,7 +258,7 @@ impl Packs {
         self.unreadable_chunks(disk, snapshot).next().map_or(Ok(()), |id| Err(self.lost(id)))
     }
 
-    /// Reads the chunks of a snapshot, each once, and returns those that are missing or damaged.
+    /// Reads the chunks of a snapshot, each once, and returns those that are missing or corrupted.
     pub(super) fn unreadable_chunks(
         &self,
         disk: &impl DiskFiles,

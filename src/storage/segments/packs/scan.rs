@@ -31,7 +31,7 @@ const READ_AHEAD: u64 = 16 << 10;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum ScanDepth {
     Headers,
-    /// Everything: finds the chunks behind a damaged header, and where the damage is.
+    /// Everything: finds the chunks behind a corrupted header, and where the corruption is.
     Records,
 }
 
@@ -298,7 +298,7 @@ fn read_pack(identity: &Identity, file: FileId, bytes: &[u8]) -> PackContents {
 /// once.
 ///
 /// # Errors
-/// If the disk is damaged already.
+/// If the disk is corrupted already.
 pub(crate) fn single_copy_chunks(
     disk: &impl DiskFiles,
     identity: &Identity,

@@ -18,7 +18,7 @@ use jangada_raft::Index;
 
 use super::holes::Content;
 use super::{
-    DamagedLog, Hole, LogEnd, LogFiles, RecoveredLog, Replay, Step, recover, recover_skipping,
+    CorruptedLog, Hole, LogEnd, LogFiles, RecoveredLog, Replay, Step, recover, recover_skipping,
 };
 use crate::disk::Disk;
 use crate::identity::Identity;
@@ -65,7 +65,7 @@ impl<D: Disk> SegmentLog<D> {
         let mut log = Self::with_packs(disk, identity, options, found, packs);
         log.corrected = corrected;
         for (segment, range) in skipped {
-            log.segments.note_damage(segment);
+            log.segments.note_corruption(segment);
             log.packs.check_range(&log.disk, segment, &range);
         }
         Ok(log)
@@ -85,7 +85,7 @@ impl<D: DiskFiles> CorrectedDisk<D> {
         options: &Options,
     ) -> Result<RecoveredLog, StorageError> {
         match recover(self, identity, options) {
-            Err(error) if error.is_damaged_log() => {
+            Err(error) if error.is_corrupted_log() => {
                 self.correct_log(identity, options);
                 recover_without_corrupted_entries(self, identity, options)
             }
@@ -118,7 +118,7 @@ fn find_holes(
 ) -> Result<Skips, StorageError> {
     let mut skips = Skips::new();
     let mut last_hole = None;
-    DamagedLog::read(disk, identity)?.walk(options.segment_bytes, |step| {
+    CorruptedLog::read(disk, identity)?.walk(options.segment_bytes, |step| {
         match step {
             Step::Hole(hole) => last_hole = Some(hole),
             Step::Record(file, _, record) => {

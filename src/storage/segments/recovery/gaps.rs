@@ -11,7 +11,7 @@ use bytes::Bytes;
 use jangada_raft::{Entry, Index, Payload};
 
 use super::RecoveredLog;
-use super::holes::{Content, DamagedLog, Hole, Step};
+use super::holes::{Content, CorruptedLog, Hole, Step};
 use super::rescue::Remains;
 use crate::DiskFiles;
 use crate::identity::Identity;
@@ -86,9 +86,9 @@ pub(super) fn recover_with_gaps(
     identity: &Identity,
     segment_bytes: u64,
 ) -> Option<(RecoveredLog, LostEntries)> {
-    let damaged = DamagedLog::read(disk, identity).ok()?;
+    let corrupted = CorruptedLog::read(disk, identity).ok()?;
     let mut state = Replay::default();
-    let walked = damaged.walk(segment_bytes, |step| match step {
+    let walked = corrupted.walk(segment_bytes, |step| match step {
         Step::Record(_, bytes, record) => state.visit(bytes, record).is_some(),
         Step::Hole(hole) => {
             state.skip(hole);
@@ -120,7 +120,7 @@ pub(super) fn recover_with_gaps(
     let mut vote = state.vote?;
     vote.term = vote.term.max(log.last.term);
     let remains = Remains { vote, snapshot, in_log, log, end, torn };
-    Some((remains.into_recovered(damaged), lost))
+    Some((remains.into_recovered(corrupted), lost))
 }
 
 impl LostEntries {

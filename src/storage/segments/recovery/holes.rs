@@ -1,4 +1,4 @@
-//! [`DamagedLog`] walks through a corrupted log and past the records that it has lost, so that an
+//! [`CorruptedLog`] walks through a corrupted log and past the records that it has lost, so that an
 //! inspection or a salvage can use the rest.
 //!
 //! A *hole* is a run of sequence numbers without a valid record, although a later record states
@@ -19,14 +19,14 @@ use crate::{DiskFiles, FileId, StorageError, TornTail};
 /// How many records are tried to derive a lost salt.
 const MAX_SALT_CANDIDATES: usize = 16;
 
-/// The files of a damaged log, in memory.
-pub(in crate::segments) struct DamagedLog {
+/// The files of a corrupted log, in memory.
+pub(in crate::segments) struct CorruptedLog {
     pub(in crate::segments) files: LogFiles,
     /// The last byte that the disk did not return.
     unreadable: Option<(FileId, u64)>,
 }
 
-/// What a walk through a damaged log finds.
+/// What a walk through a corrupted log finds.
 pub(in crate::segments) enum Step<'a> {
     /// A valid record, with the ID and the bytes of its file.
     Record(FileId, &'a Bytes, &'a Record),
@@ -56,7 +56,7 @@ pub(super) enum Content {
     Unknown,
 }
 
-impl DamagedLog {
+impl CorruptedLog {
     /// Reads the files that are left of a log.
     ///
     /// # Errors
@@ -106,13 +106,13 @@ impl DamagedLog {
                         break;
                     }
                     if record.sequence < end.next {
-                        return Err(self.files.damaged(end));
+                        return Err(self.files.corrupted(end));
                     }
                     visit(Step::Hole(self.hole(end, place, record)));
                 }
 
                 if !visit(Step::Record(FileId::Log(file.number), &file.bytes, record)) {
-                    return Err(self.files.damaged(end));
+                    return Err(self.files.corrupted(end));
                 }
                 let next = record.sequence + 1;
                 let synced = end.synced.max(record.synced);
@@ -123,7 +123,7 @@ impl DamagedLog {
         // An unreadable sector is filled with zeros, which must not be mistaken for the end of the
         // log.
         if self.unreadable >= Some((FileId::Log(files[end.place].number), end.at as u64)) {
-            return Err(self.files.damaged(end));
+            return Err(self.files.corrupted(end));
         }
         Ok((end, self.files.check_tail(end)?))
     }
@@ -238,8 +238,8 @@ impl LogFile {
     }
 
     /// Tells what was in the hole after `end`, whose payloads took this many bytes, with padding.
-    /// Marks have no payload, and nothing else is as short as a vote. The damaged bytes of a longer
-    /// record are believed only if their structure fits that size exactly.
+    /// Marks have no payload, and nothing else is as short as a vote. The corrupted bytes of a
+    /// longer record are believed only if their structure fits that size exactly.
     fn content(&self, end: LogEnd, payloads: Option<usize>) -> Content {
         let fits = |length| payloads == Some(record::size(length) - HEAD);
         if fits(0) {

@@ -57,7 +57,7 @@ use crate::memory_log::MemoryLog;
 use crate::{DiskError, DiskFiles, FileId, Snapshot, StorageError, TornTail};
 use covered::Skips;
 pub use gaps::{LostEntries, Tolerance};
-pub(super) use holes::{DamagedLog, Hole, Step};
+pub(super) use holes::{CorruptedLog, Hole, Step};
 
 /// How much is read of a file without a header: a segment of the usual size.
 const HEADERLESS_BYTES: u64 = 16 << 20;
@@ -228,7 +228,7 @@ impl Headers {
 }
 
 impl LogFiles {
-    /// Reads the files. Of each, it reads no more than the log has written: a damaged file system
+    /// Reads the files. Of each, it reads no more than the log has written: a corrupted file system
     /// may return sparse files of any size.
     ///
     /// # Errors
@@ -312,7 +312,7 @@ impl LogFiles {
         while let Some((record, mut reached)) = self.next(end) {
             let LogFile { number, bytes, .. } = &self.files[reached.place];
             if !visit(FileId::Log(*number), bytes, &record) {
-                return Err(self.damaged(end));
+                return Err(self.corrupted(end));
             }
             reached.synced = end.synced.max(record.synced);
             end = reached;
@@ -362,7 +362,7 @@ impl LogFiles {
         let here = file.synced_after(end.at, end.next);
         let behind = later.iter().filter_map(|file| file.synced_after(0, end.next));
         let synced = headers.chain(here).chain(behind).max();
-        let mut damage = self
+        let mut corruption = self
             .missing_linked_file(end)
             .or_else(|| {
                 (synced >= Some(end.next)).then(|| self.missing_record(end, here.is_some()))
@@ -374,10 +374,10 @@ impl LogFiles {
                 })
             });
         if is_on(Bug::CutsOffDamage) {
-            damage = None;
+            corruption = None;
         }
-        if let Some(damage) = damage {
-            return Err(damage);
+        if let Some(corruption) = corruption {
+            return Err(corruption);
         }
 
         // Without any record, the log was either never formatted or has lost its beginning.
@@ -385,7 +385,7 @@ impl LogFiles {
             return Err(StorageError::NotFormatted);
         }
         if !begun {
-            return Err(self.damaged(end));
+            return Err(self.corrupted(end));
         }
 
         // Any sign of a later write is a torn tail, because nothing shows that it was synced.
@@ -436,11 +436,11 @@ impl LogFiles {
                 let file = FileId::Log(next.number);
                 StorageError::Damaged { file, at: 0, sequence: end.next }
             }
-            _ => self.damaged(end),
+            _ => self.corrupted(end),
         }
     }
 
-    fn damaged(&self, end: LogEnd) -> StorageError {
+    fn corrupted(&self, end: LogEnd) -> StorageError {
         let file = FileId::Log(self.files[end.place].number);
         StorageError::Damaged { file, at: end.at as u64, sequence: end.next }
     }
@@ -586,7 +586,7 @@ impl Replay {
 /// last entries stay in memory.
 ///
 /// # Errors
-/// If the log is damaged or missing, or belongs to another server.
+/// If the log is corrupted or missing, or belongs to another server.
 pub(super) fn recover(
     disk: &impl DiskFiles,
     identity: &Identity,
@@ -609,7 +609,7 @@ fn recover_skipping(
     // Refuse the log if its end is corrupted, or if it does not follow its snapshot without a gap.
     let torn = files.check_tail(end)?;
     if !state.drop_covered_entries() {
-        return Err(files.damaged(end));
+        return Err(files.corrupted(end));
     }
     let Replay {
         vote, snapshot, in_log, log, extents, mut payloads, gap, written, skipped, ..
@@ -617,7 +617,7 @@ fn recover_skipping(
     // Without a snapshot, the disk was never completely formatted, and nothing was written to it.
     let (snapshot, snapshot_file) = snapshot.ok_or(StorageError::NotFormatted)?;
     if gap || log.base.index > snapshot.meta.last_included.index {
-        return Err(files.damaged(end));
+        return Err(files.corrupted(end));
     }
     payloads.compact(log.base.index);
 

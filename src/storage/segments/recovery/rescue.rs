@@ -20,7 +20,7 @@ use bytes::Bytes;
 use jangada_raft::{Entries, Index, Position, Term};
 
 use super::gaps::{LostEntries, Tolerance, recover_with_gaps};
-use super::holes::{Content, DamagedLog, Hole, Step};
+use super::holes::{Content, CorruptedLog, Hole, Step};
 use super::{LogEnd, LogFiles, RecoveredLog, recover};
 use crate::disk::Disk;
 use crate::identity::Identity;
@@ -34,7 +34,7 @@ use crate::segments::{Options, SegmentLog};
 use crate::{DiskFiles, FileId, Snapshot, StorageError, TornTail};
 
 impl<D: Disk> SegmentLog<D> {
-    /// Opens a log only to read it, for a salvage. If it is damaged, it has no entries but those
+    /// Opens a log only to read it, for a salvage. If it is corrupted, it has no entries but those
     /// after its snapshot. Also returns which of those are lost.
     ///
     /// # Errors
@@ -47,7 +47,9 @@ impl<D: Disk> SegmentLog<D> {
         tolerance: Tolerance,
     ) -> Result<(Self, LostEntries), StorageError> {
         let whole = match recover(&disk, &identity, &options) {
-            Err(error) if error.is_damaged_log() => rescue(&disk, &identity, options.segment_bytes),
+            Err(error) if error.is_corrupted_log() => {
+                rescue(&disk, &identity, options.segment_bytes)
+            }
             outcome => outcome,
         };
         let (found, lost) = match whole {
@@ -191,10 +193,10 @@ fn rescue(
     identity: &Identity,
     segment_bytes: u64,
 ) -> Result<RecoveredLog, StorageError> {
-    let damaged = DamagedLog::read(disk, identity)?;
-    let log = MemoryLog::starting_after(damaged.files.beginning.base);
+    let corrupted = CorruptedLog::read(disk, identity)?;
+    let log = MemoryLog::starting_after(corrupted.files.beginning.base);
     let mut state = Replay { log, ..Replay::default() };
-    let walked = damaged.walk(segment_bytes, |step| match step {
+    let walked = corrupted.walk(segment_bytes, |step| match step {
         Step::Record(_, bytes, record) => state.visit(bytes, record).is_some(),
         Step::Hole(hole) => {
             state.skip(hole);
@@ -224,14 +226,14 @@ fn rescue(
     // All entries after the snapshot must be known, too.
     let covered = snapshot.meta.last_included;
     let Some(entries) = state.entries_after(covered.index) else {
-        return Err(state.entries_lost.map_or_else(|| damaged.files.damaged(end), refusal));
+        return Err(state.entries_lost.map_or_else(|| corrupted.files.corrupted(end), refusal));
     };
     let mut log = MemoryLog::starting_after(covered);
     log.append(covered.index.next(), entries);
-    Ok(Remains { vote, snapshot, in_log, log, end, torn }.into_recovered(damaged))
+    Ok(Remains { vote, snapshot, in_log, log, end, torn }.into_recovered(corrupted))
 }
 
-/// What a salvage takes from a damaged log.
+/// What a salvage takes from a corrupted log.
 pub(super) struct Remains {
     pub(super) vote: Vote,
     pub(super) snapshot: Snapshot,
@@ -243,9 +245,9 @@ pub(super) struct Remains {
 }
 
 impl Remains {
-    pub(super) fn into_recovered(self, damaged: DamagedLog) -> RecoveredLog {
+    pub(super) fn into_recovered(self, corrupted: CorruptedLog) -> RecoveredLog {
         let Self { vote, snapshot, in_log, log, end, torn } = self;
-        let LogFiles { files, beginning, salt, .. } = damaged.files;
+        let LogFiles { files, beginning, salt, .. } = corrupted.files;
         RecoveredLog {
             vote,
             snapshot,

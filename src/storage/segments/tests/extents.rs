@@ -169,14 +169,14 @@ fn unreadable_entries_fail_the_storage() {
     let find = |(file, bytes): (&FileId, &Vec<u8>)| {
         Some((*file, bytes.windows(4).position(|it| it == b"ahoy")?))
     };
-    let (damaged, ahoy) = log.disk.files.iter().find_map(find).unwrap();
-    log.disk.files.get_mut(&damaged).unwrap()[ahoy] ^= 1;
+    let (corrupted, ahoy) = log.disk.files.iter().find_map(find).unwrap();
+    log.disk.files.get_mut(&corrupted).unwrap()[ahoy] ^= 1;
 
     assert_eq!(log.read(Index(4), Index(7), u64::MAX).len(), 3, "what is sound is read");
     assert!(log.durable(ms(1)).is_ok());
     assert!(log.read(Index(0), Index(7), u64::MAX).is_empty());
     assert_eq!(log.deadline(), Some(ms(0)), "it is told at once");
     let error = log.durable(ms(1)).unwrap_err();
-    assert!(matches!(error, StorageError::Unreadable { file, .. } if file == damaged), "{error}");
+    assert!(matches!(error, StorageError::Unreadable { file, .. } if file == corrupted), "{error}");
     assert!(matches!(reopened(&log), Err(StorageError::Damaged { .. })), "nothing else is told");
 }

@@ -138,7 +138,7 @@ fn a_chunk_can_be_read_before_its_record_is_durable() {
 }
 
 #[test]
-fn damaged_chunk_in_retained_segment_is_detected() {
+fn corrupted_chunk_in_retained_segment_is_detected() {
     let mut log = with_texts();
     append_and_compact(&mut log, 10);
     let (first, at) = find_text(&log, TEXTS[0]).unwrap();

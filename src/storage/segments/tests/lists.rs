@@ -138,7 +138,7 @@ fn list_that_is_put_again_states_the_new_places() {
 
 /// Whatever bit of a list is flipped, that is noticed, and no file that it refers to is removed.
 #[test]
-fn damaged_list_is_noticed_and_loses_no_file() {
+fn corrupted_list_is_noticed_and_loses_no_file() {
     let mut log = new_log();
     let content = put_from_log(&mut log, &CONTENT.repeat(3));
     let list = put_list(&mut log, &[content]);
@@ -146,12 +146,12 @@ fn damaged_list_is_noticed_and_loses_no_file() {
     log.save_snapshot(Snapshot { chunks: [list].into(), ..snapshot(10, 1, &[]) }, true);
     log.compact(Index(10));
     extend(&mut log, 9);
-    assert!(!log.is_list_damaged(&list) && log.packs.kept_segments().count() == 1);
+    assert!(!log.is_list_corrupted(&list) && log.packs.kept_segments().count() == 1);
     let pack = FileId::Pack(1);
     let files = log.disk.files().unwrap();
     for bit in 0..record::size(32 + 48) * 8 {
         log.disk.files.get_mut(&pack).unwrap()[bit / 8] ^= 1 << (bit % 8);
-        assert!(log.is_list_damaged(&list));
+        assert!(log.is_list_corrupted(&list));
         let mut again = reopened(&log).unwrap();
         again.flush(ms(0));
         let lost = StorageError::ChunkLost { chunk: list, unreadable: Some((pack, 0)) };

@@ -1,5 +1,5 @@
 //! These tests run the segment log on a disk that does exactly what the test says, and check what
-//! is recovered after crashes, torn writes and damage.
+//! is recovered after crashes, torn writes and corruption.
 
 mod corruption;
 mod crashes;
@@ -425,7 +425,7 @@ fn trap_73_lost_and_misdirected_bytes_are_noticed() {
     let (mut log, states) = script(SCRIPT.len());
     log.flush(ms(1));
     let last = *log.disk.files.keys().next_back().unwrap();
-    let damaged = |disk: TestDisk, what: &str| match open(disk) {
+    let corrupted = |disk: TestDisk, what: &str| match open(disk) {
         Err(StorageError::Damaged { .. } | StorageError::Truncated { .. }) => {}
         Err(error) => panic!("{what}: {error}"),
         Ok(log) => panic!("{what}: {:?}", state(&log)),
@@ -457,11 +457,11 @@ fn trap_73_lost_and_misdirected_bytes_are_noticed() {
         for length in 0..used {
             let mut disk = log.disk.clone();
             disk.files.get_mut(file).unwrap().truncate(length);
-            damaged(disk, "is truncated");
+            corrupted(disk, "is truncated");
         }
         let mut disk = log.disk.clone();
         disk.files.remove(file);
-        damaged(disk, "gone");
+        corrupted(disk, "gone");
     }
 }
 
@@ -502,8 +502,8 @@ fn trap_73_link_lost_in_crash_is_rewritten() {
     let mut log = reopened(&log).unwrap();
     log.durable(ms(0)).unwrap();
     log.disk.files.remove(&FileId::Log(2));
-    let damaged = StorageError::Damaged { file: FileId::Log(2), at: 0, sequence: 3 };
-    assert_eq!(reopened(&log).err(), Some(damaged));
+    let corrupted = StorageError::Damaged { file: FileId::Log(2), at: 0, sequence: 3 };
+    assert_eq!(reopened(&log).err(), Some(corrupted));
 }
 
 /// TRAPS 45: a server does not start from an empty disk, or from that of another server.

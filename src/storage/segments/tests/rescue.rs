@@ -1,4 +1,5 @@
-//! These tests check that a salvage reads all that it needs from a damaged log, or refuses the log.
+//! These tests check that a salvage reads all that it needs from a corrupted log, or refuses the
+//! log.
 
 use proptest::prelude::*;
 
@@ -252,17 +253,17 @@ fn remains_of_a_torn_tail_are_not_salvaged() {
 }
 
 #[test]
-fn summary_goes_on_after_the_damage() {
+fn summary_goes_on_after_the_corruption() {
     let sample = going_on(SEGMENT_SIZES[1]);
     let is_entries = |(_, record): &&(FileId, Record)| record.kind == RecordKind::Entries;
     let (file, Record { at, sequence, .. }) = *sample.records.iter().rfind(is_entries).unwrap();
     let (_, first) = sample.records.iter().find(is_entries).unwrap();
     let disk = sample.flipped(&[(file, first.at, 1), (file, at, 1)]);
     let mut listed = Vec::new();
-    let (summary, damage) = summarize(&disk, &identity(), &sample.options, |line| {
+    let (summary, corruption) = summarize(&disk, &identity(), &sample.options, |line| {
         listed.extend(line.entry.map(|entry| entry.index.0));
     });
-    assert!(matches!(damage, Some(StorageError::Damaged { .. })), "{damage:?}");
+    assert!(matches!(corruption, Some(StorageError::Damaged { .. })), "{corruption:?}");
     assert_eq!(listed, [3, 4, 3, 4, 5, 6, 7, 8]);
     assert_eq!(summary.last_entry().map(|it| it.index.0), Some(8));
     let summary = summary.to_string();
@@ -277,7 +278,7 @@ proptest! {
 
     /// Runs of bytes are changed or zeroed, anywhere before the last record.
     #[test]
-    fn damage_in_several_places_never_changes_what_is_salvaged(
+    fn corruption_in_several_places_never_changes_what_is_salvaged(
         (size, history) in (0..SEGMENT_SIZES.len(), 0..SAMPLES.len()),
         runs in proptest::collection::vec(
             (any::<prop::sample::Index>(), prop_oneof![Just(1), 1..200usize], any::<Option<u8>>()),

@@ -421,9 +421,9 @@ fn a_large_pack_is_rewritten_a_batch_at_a_time() {
     assert!(next.chunks.iter().all(|id| log.chunk(id).is_some()));
 }
 
-/// Those that turn out to be damaged take as long to read.
+/// Those that turn out to be corrupted take as long to read.
 #[test]
-fn no_more_than_a_batch_is_read_of_a_damaged_pack() {
+fn no_more_than_a_batch_is_read_of_a_corrupted_pack() {
     let (mut log, next) = with_large_pack();
     let record = record::size(payload::CHUNK_NAME + 60_000);
     let pack = log.disk.files.get_mut(&FileId::Pack(1)).unwrap();
@@ -491,10 +491,10 @@ fn trap_73_a_snapshot_that_is_gone_is_noticed() {
     }
 }
 
-/// A chunk that is damaged while the server runs is not returned. If a client stores the same
+/// A chunk that is corrupted while the server runs is not returned. If a client stores the same
 /// content again, the next snapshot has it.
 #[test]
-fn trap_73_a_damaged_chunk_is_not_read() {
+fn trap_73_a_corrupted_chunk_is_not_read() {
     let mut log = with_snapshot(5, &["hold"]);
     let pack = packs(&log)[0];
     log.disk.files.get_mut(&pack).unwrap()[57] ^= 1;

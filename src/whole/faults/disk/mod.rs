@@ -78,7 +78,7 @@ pub(crate) async fn fill_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
 }
 
 /// Lets some sectors rot on the one machine whose data the cluster can do without.
-pub(crate) async fn damage_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
+pub(crate) async fn corrupt_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
     let Some(machine) = expendable(cluster, rng).await else { return Ok(()) };
     rot(cluster, rng, &machine);
     // A server reads all of its log only when it starts.
@@ -91,7 +91,7 @@ pub(crate) async fn damage_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
 
 /// Has that machine alone take a snapshot, and lets it rot. No other server has the chunks that
 /// describe this state, so the machine needs a whole snapshot from one of them.
-pub(crate) async fn damage_snapshot(cluster: &Cluster, rng: &mut Rng) -> Check {
+pub(crate) async fn corrupt_snapshot(cluster: &Cluster, rng: &mut Rng) -> Check {
     let Some(machine) = expendable(cluster, rng).await else { return Ok(()) };
     let path = "/v1/cluster/snapshot";
     let request =
@@ -101,29 +101,29 @@ pub(crate) async fn damage_snapshot(cluster: &Cluster, rng: &mut Rng) -> Check {
     sleep(rng.millis(100..1000)).await;
     let _downtime =
         if rng.chance(0.7) { Some(machine.stop(Signal::Terminate).await) } else { None };
-    if let Some(damage) = machine.drive.damage_last_pack(rng, machine.data) {
-        note_damage(cluster, &machine, &damage);
+    if let Some(corruption) = machine.drive.corrupt_last_pack(rng, machine.data) {
+        note_corruption(cluster, &machine, &corruption);
     }
     Ok(())
 }
 
-/// Damages a few sectors of any kind in the data directory of a machine, or many of its contents.
+/// Corrupts a few sectors of any kind in the data directory of a machine, or many of its contents.
 pub(crate) fn rot(cluster: &Cluster, rng: &mut Rng, machine: &Machine) {
     let Machine { drive, data, .. } = machine;
-    let damages = if rng.chance(0.5) {
-        drive.damage_contents(rng, data)
+    let corruptions = if rng.chance(0.5) {
+        drive.corrupt_contents(rng, data)
     } else {
-        (0..*rng.pick(&[1, 1, 3, 8])).filter_map(|_| drive.damage(rng, data)).collect()
+        (0..*rng.pick(&[1, 1, 3, 8])).filter_map(|_| drive.corruption(rng, data)).collect()
     };
-    for damage in &damages {
-        note_damage(cluster, machine, damage);
+    for corruption in &corruptions {
+        note_corruption(cluster, machine, corruption);
     }
 }
 
-fn note_damage(cluster: &Cluster, machine: &Machine, damage: &str) {
-    machine.is_damaged.set(true);
+fn note_corruption(cluster: &Cluster, machine: &Machine, corruption: &str) {
+    machine.is_corrupted.set(true);
     machine.is_unreliable.set(true);
-    cluster.note(format_args!("on {machine}, {damage}"));
+    cluster.note(format_args!("on {machine}, {corruption}"));
     cluster.count("sectors damaged");
 }
 

@@ -11,7 +11,7 @@ use jangada_raft::Limits;
 use jangada_storage::internal::Tolerance;
 use tokio::time::sleep;
 
-use super::note_damage;
+use super::note_corruption;
 use crate::cluster::Cluster;
 use crate::cluster::machine::{CAPACITY, Machine, Signal};
 use crate::cluster::waiting::{catch_up, expendable, heal};
@@ -38,7 +38,7 @@ struct Ballast<'a> {
 }
 
 pub(crate) async fn check_space(cluster: &Cluster, rng: &mut Rng) -> Check {
-    // A server that finds damage drops out for a while, which these checks do not allow for.
+    // A server that finds corruption drops out for a while, which these checks do not allow for.
     if cluster.machines().iter().any(|it| it.is_unreliable.get()) {
         return Ok(());
     }
@@ -178,14 +178,14 @@ pub(crate) async fn check_scrub(cluster: &Cluster, rng: &mut Rng) -> Check {
     sleep(SECOND).await;
 
     // Corrupt the content of the single file, and wait for the scrub to repair it.
-    if let Some(damage) = machine.drive.damage_content(rng, machine.data, &content) {
-        note_damage(cluster, &machine, &damage);
+    if let Some(corruption) = machine.drive.corrupt_content(rng, machine.data, &content) {
+        note_corruption(cluster, &machine, &corruption);
         if has_all_chunks(cluster, &machine).is_err() {
             within(2 * FREQUENT_SCRUB, PROPERTY, || has_all_chunks(cluster, &machine)).await?;
             cluster.count("repaired by the scrub");
             // The server must also remove the corrupted copy, or it could not start again.
             within(2 * FREQUENT_SCRUB, PROPERTY, || machine.drive.verify(machine.data)).await?;
-            machine.is_damaged.set(false);
+            machine.is_corrupted.set(false);
             machine.stop(Signal::Terminate).await;
             heal(cluster, rng).await?;
         }

@@ -45,7 +45,7 @@ impl Folder {
     }
 
     /// Replaces a content with other bytes.
-    pub(crate) fn damage(&self, hash: &str) {
+    pub(crate) fn corruption(&self, hash: &str) {
         self.files().contents.insert(hash.into(), Bytes::from_static(b"damaged"));
     }
 

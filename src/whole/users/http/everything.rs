@@ -18,7 +18,7 @@ pub(crate) async fn read_everything(cluster: &Cluster, rng: &mut Rng) -> Check {
     let user = User { client: cluster.client(rng), ..User::new(cluster, rng, Tool::Client) };
     answered(user.read_all(Consistency::Linearizable).await?)?;
     for machine in cluster.machines() {
-        // A server that finds damage goes back to its snapshot, or has to join again.
+        // A server that finds corruption goes back to its snapshot, or has to join again.
         let is_reliable = !machine.is_unreliable.get();
         let oldest = if is_reliable { cluster.history.committed() } else { 0 };
         catch_up(cluster, &machine).await?;

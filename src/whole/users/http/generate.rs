@@ -9,7 +9,7 @@ use jangada_files::{Attributes, CHUNK_BYTES, FeatureLevel, Timestamp};
 
 use super::change::{Action, Change, Condition};
 use super::{Tool, User};
-use crate::history::salvage::DamagedBefore;
+use crate::history::salvage::CorruptedBefore;
 use crate::history::{File, State};
 use crate::users::names;
 
@@ -109,7 +109,7 @@ impl User<'_> {
 
     /// Draws a log index of this era, or one that the log has not reached.
     pub(super) fn random_index(&mut self) -> u64 {
-        self.random_state().index.max(self.cluster.shared::<DamagedBefore>().0.get())
+        self.random_state().index.max(self.cluster.shared::<CorruptedBefore>().0.get())
             + self.rng.pick(&[0, 0, 0, 1, 2, 1000])
     }
 

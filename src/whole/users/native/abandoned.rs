@@ -17,7 +17,7 @@ use crate::violation::Check;
 const IDLE_UPLOAD_TIMEOUT: Duration = Duration::from_secs(11 * 60);
 
 pub(crate) async fn check_abandoned_upload(cluster: &Cluster, rng: &mut Rng) -> Check {
-    // One server idles much faster than several, and stays the leader unless it finds damage.
+    // One server idles much faster than several, and stays the leader unless it finds corruption.
     if !matches!(&cluster.machines()[..], [only] if !only.is_unreliable.get()) || !rng.chance(0.1) {
         return Ok(());
     }

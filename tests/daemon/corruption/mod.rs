@@ -82,7 +82,7 @@ fn flip(file: &Path, at: usize) {
     file.write_all_at(&[byte[0] ^ 1], at as u64).expect("a byte");
 }
 
-/// Checks that the last line of the server's log names the file and the place of the damage.
+/// Checks that the last line of the server's log names the file and the place of the corruption.
 /// Returns the arguments of the command that it recommends.
 fn recommended_command(cluster: &Cluster, id: u64, file: &Path, place: &str) -> Vec<String> {
     let log = cluster.log(id);
@@ -126,7 +126,7 @@ fn until_first_segment_is_retained(cluster: &Cluster, id: u64) {
 /// Two of three servers have lost something, each of them something else: who reads it notices
 /// nothing.
 #[test]
-fn damaged_contents_are_repaired_from_other_servers() {
+fn corrupted_contents_are_repaired_from_other_servers() {
     let mut cluster = loaded(MANY, OFTEN);
     let leader = cluster.leader();
     let victim = leader % 3 + 1;
@@ -150,7 +150,7 @@ fn damaged_contents_are_repaired_from_other_servers() {
         assert_eq!(repaired(&cluster, id), Some(1));
         assert!(cluster.log(id).contains("its disk had lost it"), "{}", cluster.log(id));
     }
-    // What was repaired stands in a pack now. It may be damaged, too, and while nobody looks.
+    // What was repaired stands in a pack now. It may be corrupted, too, and while nobody looks.
     cluster.kill(victim);
     let (pack, at) = find(&cluster, victim, "pack", 0);
     rot(&pack, at + 1000);
@@ -165,7 +165,7 @@ fn damaged_contents_are_repaired_from_other_servers() {
 }
 
 #[test]
-fn scrubbing_finds_damage_that_nobody_reads() {
+fn scrubbing_finds_corruption_that_nobody_reads() {
     let cluster = loaded(2 * SEGMENT, OFTEN_SCRUBBED);
     let victim = cluster.leader() % 3 + 1;
     until_first_segment_is_retained(&cluster, victim);
@@ -177,7 +177,7 @@ fn scrubbing_finds_damage_that_nobody_reads() {
 /// The records of all files are read when a server starts. Other servers may store them
 /// differently, so it may need a whole snapshot of one of them.
 #[test]
-fn server_with_damaged_records_starts() {
+fn server_with_corrupted_records_starts() {
     let mut cluster = loaded(0, OFTEN);
     let small = &content(MANY)[..1000];
     with_runtime(async {
@@ -212,15 +212,15 @@ fn server_with_damaged_records_starts() {
 }
 
 #[test]
-fn server_with_damaged_log_rejoins() {
+fn server_with_corrupted_log_rejoins() {
     let mut cluster = loaded(FEW, OFTEN);
     let victim = cluster.leader() % 3 + 1;
     let path = format!("/v1/files/f{}?consistency=stale", FEW - 1);
     until("all of it is there", || cluster.get(victim, &path).filter(|(code, _)| *code == 200));
-    // A later record proves that the damaged one had been synced.
+    // A later record proves that the corrupted one had been synced.
     load(&cluster, FEW..FEW + 1);
     until("the victim has all entries", || has_all(&cluster, cluster.leader(), victim));
-    // An orderly stop would take a snapshot that covers the damage.
+    // An orderly stop would take a snapshot that covers the corruption.
     cluster.kill(victim);
     let (segment, at) = find(&cluster, victim, "log", 0);
     rot(&segment, at);

@@ -12,10 +12,10 @@ use crate::protocol::multipart::Multipart;
 use crate::protocol::name::FileName;
 use crate::store::FileStore;
 
-/// What is missing or damaged in a store that was restored without some chunks.
+/// What is missing or corrupted in a store that was restored without some chunks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Damage {
+pub struct Corruption {
     /// How many files are missing, because their records are lost.
     pub missing_files: u64,
     /// The names of those of them whose names are known.
@@ -24,13 +24,14 @@ pub struct Damage {
     pub missing_uploads: u64,
     /// How many parts of uploads are missing.
     pub missing_parts: u64,
-    /// How many contents are missing or damaged that were staged for a write that is not made yet.
+    /// How many contents are missing or corrupted that were staged for a write that is not made
+    /// yet.
     pub staged: u64,
-    /// The sessions that have staged the damaged ones.
+    /// The sessions that have staged the corrupted ones.
     pub sessions: BTreeSet<u64>,
     /// The files whose content is lost in part.
     pub files: Vec<FileName>,
-    /// The uploads in parts that have lost content, and the numbers of the damaged parts.
+    /// The uploads in parts that have lost content, and the numbers of the corrupted parts.
     pub uploads: Vec<(Multipart, Vec<u32>)>,
     /// How many entries after the snapshot are lost. Nothing tells which writes they were.
     pub lost_entries: u64,
@@ -58,10 +59,10 @@ pub struct Losses {
     pub has_lost_locks: bool,
 }
 
-impl Damage {
+impl Corruption {
     /// Adds everything in a store whose content includes a lost chunk.
     pub fn add_contents(&mut self, store: &FileStore, is_lost: impl Fn(ContentHash) -> bool) {
-        let is_damaged = |content: &Content| {
+        let is_corrupted = |content: &Content| {
             let mut pieces = content.pieces_from(0);
             let has_lost_piece =
                 pieces.any(|piece| piece.bytes().is_none() && is_lost(piece.hash()));
@@ -69,10 +70,10 @@ impl Damage {
             has_lost_piece || is_in_lost_block && content.tail(&store.files.cache).is_err()
         };
         let files = store.files.catalogue.after(None).map(|(_, file)| file);
-        let files = files.filter(|file| is_damaged(file.content()));
+        let files = files.filter(|file| is_corrupted(file.content()));
         self.files.extend(files.map(|file| file.name.clone()));
         for (id, upload) in store.files.multiparts.iter() {
-            let parts = upload.parts.iter().filter(|(_, part)| is_damaged(&part.content));
+            let parts = upload.parts.iter().filter(|(_, part)| is_corrupted(&part.content));
             let numbers: Vec<_> = parts.map(|(number, _)| *number).collect();
             if !numbers.is_empty() {
                 self.uploads.push((Multipart::new(upload.name.as_str(), id), numbers));
@@ -81,7 +82,7 @@ impl Damage {
         if is_on(Bug::SalvageHidesUpload) {
             self.uploads.clear();
         }
-        for (session, _) in store.files.uploads.contents().filter(|(_, it)| is_damaged(it)) {
+        for (session, _) in store.files.uploads.contents().filter(|(_, it)| is_corrupted(it)) {
             self.staged += 1;
             self.sessions.insert(session);
         }

@@ -11,7 +11,7 @@ const PART: usize = 100;
 const STAGED: usize = 101;
 
 #[test]
-fn all_damage_is_named_and_others_can_join() {
+fn all_corruption_is_named_and_others_can_join() {
     let mut cluster = Cluster::alone(OFTEN);
     load(&cluster, 0..1);
     let upload = with_runtime(async {
@@ -41,7 +41,7 @@ fn all_damage_is_named_and_others_can_join() {
     let [data, old, second] = paths.each_ref().map(|path| path.to_str().unwrap());
     fs::rename(data, old).unwrap();
     let uuid = uuid::Uuid::new_v4().to_string();
-    let damage = format!(
+    let corruption = format!(
         "\ndamaged upload: an upload (part 3)\n  abort it with DELETE /v1/upload/{}/an%20upload\n\
          damaged: copy\ndamaged: f0\n",
         upload.id
@@ -50,7 +50,7 @@ fn all_damage_is_named_and_others_can_join() {
         [(&["log", "verify", old][..], 1), (&["salvage", old, data, "--cluster", &uuid], 0)]
     {
         let (code, output, error) = run(command);
-        assert!(code == expected && output.ends_with(&damage), "{output}{error}");
+        assert!(code == expected && output.ends_with(&corruption), "{output}{error}");
         assert!(output.contains("\nstaged contents lost: 1\n"), "{output}");
         let advice = "\nif alone    start the server, which corrects flipped bits";
         assert_eq!(output.contains(advice), command[0] == "log", "{output}");
@@ -78,7 +78,7 @@ fn all_damage_is_named_and_others_can_join() {
 
 /// The log still needs the corrupted segment.
 #[test]
-fn damaged_log_costs_only_the_files_in_its_bad_records() {
+fn corrupted_log_costs_only_the_files_in_its_bad_records() {
     let mut cluster = Cluster::alone(&[]);
     load(&cluster, 0..3);
     let index = |name: &str| cluster.status(1).and_then(|status| status[name].as_u64());
