@@ -71,9 +71,9 @@ impl Packer<'_, '_> {
         // missing chunks. Such pieces are then recognized by their size.
         let catalogue = &self.series.catalogue;
         let large = self.splicer.largest();
-        let is_mending = catalogue.checksum.is_none() && !catalogue.points.is_empty();
+        let is_repairing = catalogue.checksum.is_none() && !catalogue.points.is_empty();
         let is_lost_piece = |chunk: &[u8]| {
-            is_mending
+            is_repairing
                 && chunk.len() >= large / LOST_PIECES
                 && files_of_block(chunk).is_none()
                 && pieces_of_large_contents(chunk, 0).is_none()

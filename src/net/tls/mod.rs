@@ -122,7 +122,7 @@ pub enum TlsError {
         /// The command that makes a new one.
         make: String,
     },
-    /// Others would refuse the certificate, for a reason that only its authority can mend.
+    /// Others would refuse the certificate, for a reason that only its authority can repair.
     #[error("{path} cannot be used: {reason}")]
     #[non_exhaustive]
     Refused {
@@ -280,7 +280,7 @@ pub impl Tls {
         self.current().identity.as_ref().map(|own| own.chain.valid_until())
     }
 
-    /// What an operator should mend, although the certificates can be used.
+    /// What an operator should repair, although the certificates can be used.
     fn warnings(&self) -> Vec<String> {
         let own = self.current().identity.clone();
         own.map(|own| own.chain.warnings(UnixTime::now())).unwrap_or_default()

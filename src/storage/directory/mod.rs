@@ -138,22 +138,22 @@ impl DataDir {
     /// The old log may be corrupted, as long as its latest vote, its latest snapshot and the
     /// entries after that are intact.
     ///
-    /// If some chunks cannot be read, `mend` is called with the new storage and these chunks. It
+    /// If some chunks cannot be read, `repair` is called with the new storage and these chunks. It
     /// replaces the snapshot if the server needs one of them, or returns an error if the server
     /// could not start.
     ///
     /// # Errors
     /// Fails for the same reasons as [`open`](Self::open) and [`create`](Self::create), if the log
-    /// may have lost any of these three, or if `mend` fails. No data directory is created then.
+    /// may have lost any of these three, or if `repair` fails. No data directory is created then.
     pub fn salvage(
         old: &Path,
         path: &Path,
         cluster: Uuid,
-        mend: impl FnOnce(&mut dyn Storage, &[ChunkId]) -> Result<(), StorageError>,
+        repair: impl FnOnce(&mut dyn Storage, &[ChunkId]) -> Result<(), StorageError>,
     ) -> Result<Salvage, DataDirError> {
-        let mend = |storage: &mut dyn Storage, lost: &DiskLosses| mend(storage, &lost.chunks);
+        let repair = |storage: &mut dyn Storage, lost: &DiskLosses| repair(storage, &lost.chunks);
         let new = DataPath::real(path);
-        Ok(DataPath::real(old).salvage(&new, cluster, Tolerance::Chunks, mend)?.0)
+        Ok(DataPath::real(old).salvage(&new, cluster, Tolerance::Chunks, repair)?.0)
     }
 
     /// Opens a data directory and reads its log.

@@ -34,7 +34,7 @@ impl DataPath {
         new: &Self,
         cluster: Uuid,
         tolerance: Tolerance,
-        mend: impl FnOnce(&mut dyn Storage, &DiskLosses) -> Result<(), StorageError>,
+        repair: impl FnOnce(&mut dyn Storage, &DiskLosses) -> Result<(), StorageError>,
     ) -> Result<(Salvage, FormerCluster), DataDirError> {
         // Take only a read lock, because a failing disk has often been remounted read-only.
         let old_identity = self.identify(ExpectedIdentity::default())?;
@@ -71,7 +71,7 @@ impl DataPath {
         let salvage = create_directory(new, &identity, &founders, levels, self.machine()?, || {
             create_log(new, &identity, &salvaged_state(&old.log))?;
             let folder = new.join(NEW_LOG);
-            let copied = copy_log(&folder, &old, &old_identity, cluster, mend);
+            let copied = copy_log(&folder, &old, &old_identity, cluster, repair);
             let failed = |error: SalvageError| DataDirError::SalvageFailed {
                 path: self.path.clone(),
                 error: error.to_string(),
@@ -139,13 +139,13 @@ fn open_to_salvage(
 }
 
 /// Copies everything that a server has to a new log, which belongs to another cluster. If anything
-/// is lost, `mend` makes the server able to start without it.
+/// is lost, `repair` makes the server able to start without it.
 fn copy_log(
     folder: &DataPath,
     OldLog { log: old, lost_entries, tolerance }: &OldLog,
     old_identity: &Identity,
     cluster: Uuid,
-    mend: impl FnOnce(&mut dyn Storage, &DiskLosses) -> Result<(), StorageError>,
+    repair: impl FnOnce(&mut dyn Storage, &DiskLosses) -> Result<(), StorageError>,
 ) -> Result<Salvage, SalvageError> {
     let disk = InlineDisk::open(folder).map_err(StorageError::from)?;
     let mut log = SegmentLog::open(disk, Identity { cluster, ..*old_identity }, folder.options)?;
@@ -156,8 +156,8 @@ fn copy_log(
     let losses = DiskLosses { chunks: salvage.lost_chunks.clone(), entries: *lost_entries };
     if !losses.is_empty() {
         let mut log = Rc::new(RefCell::new(log));
-        let mended = mend(&mut log, &losses);
-        mended.map_err(|error| match error {
+        let repaired = repair(&mut log, &losses);
+        repaired.map_err(|error| match error {
             // Report where the chunk was on the old disk.
             StorageError::ChunkLost { chunk, .. } => {
                 SalvageError::NeedsChunk(old.chunk_error(chunk))

@@ -211,7 +211,8 @@ impl Extraction<'_> {
             let pieces =
                 is_needed.and_then(|it| it.then(|| fetched.pieces(&file.extents)).transpose());
             move || {
-                pieces?.map_or(Ok(target.is_mended), |pieces| target.write(&pieces).map(|()| true))
+                pieces?
+                    .map_or(Ok(target.is_repaired), |pieces| target.write(&pieces).map(|()| true))
             }
         }));
         let outcomes = on_thread(|| Vec::from_iter(jobs.into_iter().map(|job| job()))).await;
@@ -239,7 +240,7 @@ impl Extraction<'_> {
         let (resumed, target) = on_thread(move || resume(target)).await?;
         let Some(resumed) = resumed else {
             (self.progress)(file.details.info.size);
-            return Ok(target.is_mended);
+            return Ok(target.is_repaired);
         };
         let (mut draft, kept) = resumed.map_err(|it| target.error(it))?;
         (self.progress)(file.extents[..kept].iter().map(|(_, range)| range.len() as u64).sum());

@@ -31,7 +31,7 @@ pub(super) struct Target {
     extents: Vec<(ContentHash, Range<usize>)>,
     replace: bool,
     /// Whether it had the right content, and has been given its time or its mode.
-    pub(super) is_mended: bool,
+    pub(super) is_repaired: bool,
 }
 
 impl Target {
@@ -49,7 +49,7 @@ impl Target {
             hash: info.hash,
             extents: file.extents.clone(),
             replace,
-            is_mended: false,
+            is_repaired: false,
         }
     }
 
@@ -69,7 +69,7 @@ impl Target {
         let Some(found) = self.compare()? else { return Ok(true) };
         if self.replace && !self.time_and_mode.holds_for(found) {
             let set = self.time_and_mode.apply_to(&RealFileSystem, &self.path);
-            self.is_mended = set.is_ok();
+            self.is_repaired = set.is_ok();
             if_supported(set).map_err(|it| self.error(it))?;
         }
         Ok(false)
