@@ -28,7 +28,7 @@ mod sync;
 mod tag;
 pub(super) mod tokens;
 mod transfer;
-mod twins;
+mod unicode_variants;
 mod upgrade;
 mod watch;
 
@@ -44,7 +44,7 @@ use self::failure::{CONFLICT, FAILED, Failure};
 pub(super) use self::files::FileCommand;
 use self::options::{Fence, Options};
 use self::screen::Screen;
-use self::twins::Names;
+use self::unicode_variants::Names;
 use super::{print_error, print_result};
 
 const EXIT_CODES: &str = "\

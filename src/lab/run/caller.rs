@@ -78,7 +78,7 @@ impl Caller {
     pub(super) async fn call(&self, command: &FileCommand) -> Result<String, Failure> {
         let mut shown = ShownCalls::begin(&self.shown, command, self.server, self.clock);
         let done = match self.carry_out(command).await {
-            Err(Failure::File(error)) => Err(self.name_twin(error).await),
+            Err(Failure::File(error)) => Err(self.name_unicode_variant(error).await),
             done => done,
         };
         shown.end(&done);
@@ -92,7 +92,7 @@ impl Caller {
                 let (data, path) = self.data(content)?;
                 let done = self.conditional(name, *revision).create(name, data, true).await;
                 let answer = done.map_err(|error| source_failure(error, &path))?.answer;
-                self.warn_of_twin(&answer).await;
+                self.warn_of_unicode_variant(&answer).await;
                 describe_change(&answer)
             }
             FileCommand::List(consistency) => self.show_files(*consistency).await,
@@ -120,13 +120,13 @@ impl Caller {
             FileCommand::Rename { name, replace: true, .. } | FileCommand::Copy { name, .. } => {
                 let (command, _, file) = self.part(command)?;
                 let done = self.unmodelled_change(command, &[], vec![file, name.clone()]).await?;
-                self.warn_of_twin(&done.answer).await;
+                self.warn_of_unicode_variant(&done.answer).await;
                 self.calls.borrow_mut().record_names(&done.answer);
                 describe_change(&done.answer)
             }
             FileCommand::Rename { file, name, revision, .. } => {
                 let done = self.conditional(file, *revision).rename(file, name).await?;
-                self.warn_of_twin(&done.answer).await;
+                self.warn_of_unicode_variant(&done.answer).await;
                 describe_change(&done.answer)
             }
             FileCommand::Attribute { file, key, value } => {
@@ -172,7 +172,7 @@ impl Caller {
         let caller = self.conditional(&name, load.revision);
         let done = caller.create(&name, data, load.replace).await;
         let answer = done.map_err(|error| source_failure(error, &path))?.answer;
-        self.warn_of_twin(&answer).await;
+        self.warn_of_unicode_variant(&answer).await;
         let Answer::Created { file, .. } = answer else { return Err(unknown_answer().into()) };
         Ok(file)
     }
@@ -228,7 +228,7 @@ impl Caller {
         let done = self.unmodelled_change(command, &data, files).await?;
         let Answer::Batch(answers) = done.answer else { return Err(unknown_answer().into()) };
         for answer in &answers {
-            self.warn_of_twin(answer).await;
+            self.warn_of_unicode_variant(answer).await;
         }
         let calls = &mut *self.calls.borrow_mut();
         let changes = answers.iter().map(|answer| {

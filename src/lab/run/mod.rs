@@ -35,7 +35,7 @@ mod stale_reads;
 mod submit;
 #[cfg(test)]
 mod tests;
-mod twins;
+mod unicode_variants;
 mod waiting;
 mod watch_files;
 mod workload;

@@ -1,4 +1,4 @@
-//! Warns the user about *twins*: file names that look the same, but differ in Unicode
+//! Warns the user about *Unicode variants*: file names that look the same, but differ in Unicode
 //! normalization.
 //!
 //! The check is only a hint after a command has finished, so it uses stale reads and ignores
@@ -29,7 +29,7 @@ impl<'a> Names<'a> {
         Self { wanted, ..Self::default() }
     }
 
-    /// Prints the twins of the names that were not found, or of those that were given.
+    /// Prints the variants of the names that were not found, or of those that were given.
     pub(super) async fn report(
         &self,
         client: &Client,
@@ -45,8 +45,8 @@ impl<'a> Names<'a> {
                     print_error(&format!("jangada: {failure}"));
                 }
                 for name in self.wanted {
-                    if let Some(twin) = find(client, name, true).await {
-                        print_error(&format!("jangada: {}", twins::describe(&twin)));
+                    if let Some(variant) = find(client, name, true).await {
+                        print_error(&format!("jangada: {}", twins::describe(&variant)));
                     }
                 }
                 Err(Failure::AlreadyReported(NOT_FOUND))
@@ -57,11 +57,11 @@ impl<'a> Names<'a> {
 
     async fn warn(&self, client: &Client) {
         let warn =
-            |twin: &str| print_error(&format!("jangada: warning: {}", twins::describe(twin)));
+            |variant: &str| print_error(&format!("jangada: warning: {}", twins::describe(variant)));
         if let Some(name) = self.given
-            && let Some(twin) = find(client, name, false).await
+            && let Some(variant) = find(client, name, false).await
         {
-            warn(&twin);
+            warn(&variant);
         }
         let Some((prefix, names)) = self.tree else { return };
         let names = names.iter().filter(|name| !twins::spellings(name).is_empty());
@@ -73,22 +73,22 @@ impl<'a> Names<'a> {
         for prefix in twins::spellings(prefix).into_iter().chain([prefix.to_owned()]) {
             let mut list = client.list(&prefix, Consistency::Stale);
             while let Some(files) = list.next().await.ok().filter(|files| !files.is_empty()) {
-                let is_twin = |name: &&String| {
+                let is_variant = |name: &&String| {
                     given.get(&*twins::composed(name)).is_some_and(|own| own != name)
                 };
-                for twin in files.iter().map(|file| &file.name).filter(is_twin) {
-                    warn(twin);
+                for variant in files.iter().map(|file| &file.name).filter(is_variant) {
+                    warn(variant);
                 }
             }
         }
     }
 }
 
-/// Finds a file that has the twin of this name or, with `or_below`, that is in such a folder.
+/// Finds a file that has the variant of this name or, with `or_below`, that is in such a folder.
 async fn find(client: &Client, name: &str, or_below: bool) -> Option<String> {
-    for twin in twins::spellings(name) {
-        let files = client.list(&twin, Consistency::Stale).next().await.ok()?;
-        let is_it = |found: &String| match found.strip_prefix(twin.trim_end_matches('/')) {
+    for variant in twins::spellings(name) {
+        let files = client.list(&variant, Consistency::Stale).next().await.ok()?;
+        let is_it = |found: &String| match found.strip_prefix(variant.trim_end_matches('/')) {
             Some(rest) => {
                 rest.is_empty() || rest.starts_with('/') && (or_below || name.ends_with('/'))
             }

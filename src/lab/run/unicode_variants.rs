@@ -1,0 +1,50 @@
+//! Two file names are Unicode variants if they look the same but differ in their Unicode form. This
+//! module warns when a command creates a variant, and points to the variant of a name that is not
+//! found.
+
+use jangada_engine::{ClientError, Consistency};
+use jangada_files::{Answer, Query, Refusal};
+use jangada_text::twins;
+
+use super::caller::Caller;
+use super::failure::Failure;
+
+impl Caller {
+    /// Warns if a change has given a file the variant of another file's name.
+    pub(super) async fn warn_of_unicode_variant(&self, answer: &Answer) {
+        let name = match answer {
+            Answer::Created { file, .. } => &file.name,
+            Answer::Written(written) => &written.file.name,
+            Answer::Renamed { name, .. } => name,
+            _ => return,
+        };
+        if let Some(variant) = self.unicode_variant(name.as_str()).await {
+            self.screen.print(&format!("warning: {}", twins::describe(&variant)));
+        }
+    }
+
+    /// Adds to the refusal of a name that its variant exists.
+    pub(super) async fn name_unicode_variant(&self, error: ClientError) -> Failure {
+        let variant = match &error {
+            ClientError::Refused(Refusal::NoSuchFile { file }) => self.unicode_variant(file).await,
+            _ => None,
+        };
+        match variant {
+            Some(variant) => Failure::Twin { error, twin: variant },
+            None => Failure::File(error),
+        }
+    }
+
+    async fn unicode_variant(&self, name: &str) -> Option<String> {
+        // A stale read needs no leader, and is in no history.
+        let client = self.client.with(Consistency::Stale);
+        for variant in twins::spellings(name) {
+            match client.query(Query::Stat { file: variant.clone() }).await {
+                Ok(_) => return Some(variant),
+                Err(ClientError::Refused(_)) => {}
+                Err(_) => break,
+            }
+        }
+        None
+    }
+}
