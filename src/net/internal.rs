@@ -9,6 +9,8 @@ pub use crate::mutex::lock;
 #[cfg(feature = "tcp")]
 pub use crate::peers::caller::{Origin, Proof};
 #[cfg(feature = "tcp")]
+pub use crate::peers::report::{Report, ReportError};
+#[cfg(feature = "tcp")]
 pub use crate::peers::roster::{Roster, Ticket};
 #[cfg(feature = "tcp")]
 pub use crate::peers::{

@@ -5,7 +5,7 @@
 //!
 //! | variant | header | raw bytes |
 //! |---|---|---|
-//! | 0, 1 | ping, pong: a number; from 2^61 on, a notice (`free_space.rs`, `peers/{date,level,load}.rs`) | |
+//! | 0, 1 | ping, pong: a number; from 2^60 on, it may encode a message (`peers/pings.rs`) | |
 //! | 2 | a Raft message | |
 //! | 3 | a Raft message, the number of entries | of each entry its term, kind and command |
 //! | 4 | a Raft message | a part of a snapshot |
@@ -16,6 +16,7 @@
 //! | 9 | a failed call: its number, the error | |
 //! | 10 | the addresses of other servers | |
 //! | 11 | a bootstrap status, only to an end that has sent its own (`peers/bootstrap/`) | |
+//! | 12 | a report, only to a server that understands feature level 6 (`peers/report.rs`) | |
 //!
 //! Decoding does not copy the raw bytes: they share the memory of their frame.
 

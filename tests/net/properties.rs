@@ -4,6 +4,7 @@ use bytes::Bytes;
 use jangada::net::frame::{FrameReader, MAX_FRAME, write_frame};
 use jangada::net::handshake::{Hello, decode_reply};
 use jangada::net::packet::Frame;
+use jangada_net::internal::Report;
 use proptest::prelude::*;
 
 use crate::golden::{GOLDEN, golden};
@@ -27,6 +28,18 @@ proptest! {
     #[test]
     fn any_bytes_are_decoded_or_rejected(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         check(&bytes.into());
+    }
+
+    /// The check of the fuzz target `report`. Small bytes make known kinds and short lists likely.
+    #[test]
+    fn any_report_is_decoded_ignored_or_rejected(
+        body in prop::collection::vec(prop_oneof![3 => 0..5_u8, 1 => any::<u8>()], 0..40),
+    ) {
+        if let Ok(Some(report)) = Report::decode(&[vec![12], body].concat()) {
+            let mut out = Vec::new();
+            report.encode(&mut out);
+            prop_assert_eq!(Report::decode(&out), Ok(Some(report)));
+        }
     }
 
     #[test]

@@ -119,13 +119,20 @@ impl RemovedServers {
                 );
             }
             let others = peers.exchange_rosters(&own);
-            lock(&self.state).merge(id, &others, || self.environment.new_uuid().as_u64_pair().1);
+            let new_secret = || peers.ticket_secret(&own.members, self.random_number());
+            lock(&self.state).merge(id, &others, new_secret);
             let text = lock(&self.state).stored();
             if text != saved && self.save(text.clone()).await {
                 saved = text;
             }
             tokio::time::sleep(INTERVAL).await;
         }
+    }
+
+    /// Returns 64 random bits. Each half of a uuid has some fixed bits, but in different places.
+    fn random_number(&self) -> u64 {
+        let (high, low) = self.environment.new_uuid().as_u64_pair();
+        high ^ low
     }
 
     /// Returns whether the file was written. The server reports a full or failing disk elsewhere.
@@ -160,7 +167,12 @@ impl State {
         Roster { tickets: self.tickets.for_members_at(index), ..self.own.clone() }
     }
 
-    fn merge(&mut self, own: ServerId, others: &[(ServerId, Roster)], random: impl Fn() -> u64) {
+    fn merge(
+        &mut self,
+        own: ServerId,
+        others: &[(ServerId, Roster)],
+        new_secret: impl Fn() -> u64,
+    ) {
         let Roster { members, removed, .. } = &mut self.own;
         let known = removed.len();
         for (id, roster) in others.iter().filter(|(id, _)| members.contains(id)) {
@@ -169,7 +181,7 @@ impl State {
         }
         let issued = self.tickets.0.get(&own).map_or(Index(0), |it| it.since);
         if removed.len() > known || issued < self.last_removal {
-            self.tickets.issue(own, self.recorded.0, random());
+            self.tickets.issue(own, self.recorded.0, new_secret());
         }
         let trusted = others.iter().filter(|(id, _)| members.contains(id) || !removed.contains(id));
         self.confirmed = trusted.flat_map(|(_, it)| &it.members).copied().collect();
@@ -198,9 +210,8 @@ fn decode(text: &str) -> Result<(Servers, Tickets), String> {
     let number = |text: &str| text.parse().map_err(|_| "a ticket is not valid");
     for line in lines {
         if let ["ticket", issuer, since, secret] = Vec::from_iter(line.split(' '))[..] {
-            tickets
-                .0
-                .insert(server_id(issuer)?, Ticket::new(Index(number(since)?), number(secret)?));
+            let ticket = Ticket { since: Index(number(since)?), secret: number(secret)? };
+            tickets.0.insert(server_id(issuer)?, ticket);
         } else {
             removed.insert(server_id(line)?);
         }
@@ -231,6 +242,14 @@ mod tests {
         assert_eq!(state.stored(), golden);
         assert_eq!(decode(golden), Ok((state.own.removed, state.tickets)));
         assert!(["", "format 3\n", "format 1\n0\n"].iter().all(|it| decode(it).is_err()));
+    }
+
+    #[test]
+    fn a_stored_ticket_keeps_all_bits_of_its_secret() {
+        let mut state = State::default();
+        state.tickets.issue(ServerId(1), Index(40), u64::MAX);
+        let (_, tickets) = decode(&state.stored()).unwrap();
+        assert_eq!(tickets.0[&ServerId(1)].secret, u64::MAX);
     }
 
     #[test]

@@ -17,9 +17,9 @@ pub(super) struct Tickets(pub(super) BTreeMap<ServerId, Ticket>);
 impl Tickets {
     /// Replaces this server's ticket. A server that lags may have only heard of the removal, so the
     /// index is at least that of any other ticket.
-    pub(super) fn issue(&mut self, own: ServerId, removal: Index, random: u64) {
+    pub(super) fn issue(&mut self, own: ServerId, removal: Index, secret: u64) {
         let since = self.0.values().map(|it| it.since).fold(removal, Index::max);
-        self.0.insert(own, Ticket::new(since, random));
+        self.0.insert(own, Ticket { since, secret });
     }
 
     /// Returns the tickets that the members of the configuration at this index may have.

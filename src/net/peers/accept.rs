@@ -492,12 +492,14 @@ async fn run_connection(
 
     let large_frames = peer.is_none().then(|| shared.large_frames.clone());
     let load = peer.as_ref().map(|peer| peer.load.clone()).unwrap_or_default();
+    let reports = peer.as_ref().map(|peer| peer.reports.clone()).unwrap_or_default();
     let connection = Connection {
         stream,
         frames,
         outbox: outbox.clone(),
         counters,
         load,
+        reports,
         level,
         bootstrap,
         large_frames,

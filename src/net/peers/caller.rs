@@ -104,6 +104,7 @@ impl fmt::Debug for Caller {
 mod tests {
     use jangada_raft::{Index, ServerId};
 
+    use super::super::outbox::Batch;
     use super::*;
     use crate::packet::{Frame, Packet};
 
@@ -125,9 +126,12 @@ mod tests {
             caller.withhold_if(Box::new(move || flag.load(Ordering::Relaxed)));
             is_revoked.store(revokes, Ordering::Relaxed);
             caller.answer(response.clone());
-            let mut sent = Vec::new();
+            let mut sent = Batch::default();
             outbox.next_batch(&mut sent).await;
-            assert_eq!(sent.last(), Some(&Frame::Packet(Packet::Answer { number: 7, answer })));
+            assert_eq!(
+                sent.frames.last(),
+                Some(&Frame::Packet(Packet::Answer { number: 7, answer }))
+            );
         }
     }
 }

@@ -14,8 +14,10 @@ use tokio::time::{Instant, MissedTickBehavior, timeout_at};
 
 use super::bootstrap::{LinkBootstrap, OtherBootstrap};
 use super::level::{LevelTooLow, LinkLevel};
-use super::load::{FrameWatch, LinkLoad, is_notice};
-use super::outbox::Outbox;
+use super::load::{FrameWatch, LinkLoad};
+use super::outbox::{Batch, Outbox};
+use super::pings::{self, Ping};
+use super::report::{ReceivedReports, Report, ReportError};
 use super::stats::Counters;
 use crate::CallError;
 use crate::frame::{FrameReader, MAX_FRAME, write_frame, write_frame_front};
@@ -45,6 +47,8 @@ pub(super) enum ConnectionError {
     SlowFrame,
     #[error(transparent)]
     Malformed(#[from] PacketError),
+    #[error(transparent)]
+    Report(#[from] ReportError),
     #[error("it violated the protocol: {0}")]
     Forbidden(&'static str),
     #[error("the other end has connected again")]
@@ -86,6 +90,7 @@ pub(super) struct Connection {
     pub(super) outbox: Arc<Outbox>,
     pub(super) counters: Arc<Counters>,
     pub(super) load: Arc<LinkLoad>,
+    pub(super) reports: Arc<ReceivedReports>,
     /// The feature level of the link; `None` unless both ends are servers.
     pub(super) level: Option<LinkLevel>,
     /// The bootstrap at the other end; `None` if that is a client of an older release.
@@ -115,6 +120,7 @@ struct Activity {
     /// The latest round trip, in nanoseconds, with the time in all queues.
     round_trip: AtomicU64,
     load: Arc<LinkLoad>,
+    reports: Arc<ReceivedReports>,
     level: Option<LinkLevel>,
     bootstrap: Option<LinkBootstrap>,
 }
@@ -122,6 +128,7 @@ struct Activity {
 impl Activity {
     fn begin(
         load: Arc<LinkLoad>,
+        reports: Arc<ReceivedReports>,
         level: Option<LinkLevel>,
         bootstrap: Option<LinkBootstrap>,
     ) -> Self {
@@ -132,6 +139,7 @@ impl Activity {
             paused: AtomicBool::new(false),
             round_trip: AtomicU64::new(0),
             load,
+            reports,
             level,
             bootstrap,
         }
@@ -141,8 +149,35 @@ impl Activity {
     /// the same bootstrap. The level of another bootstrap must not spread through a server that is
     /// connected to both.
     fn take_level(&self, told: &mut Option<u32>) -> Result<(), ConnectionError> {
-        let is_own = |_: &mut u32| self.bootstrap.as_ref().is_none_or(LinkBootstrap::is_joined);
-        told.take_if(is_own).zip(self.level.as_ref()).map_or(Ok(()), |(told, it)| it.take(told))
+        let is_joined = || self.bootstrap.as_ref().is_none_or(LinkBootstrap::is_joined);
+        match (told.take_if(|_| is_joined()), &self.level) {
+            (Some(told), Some(level)) => level.take(told),
+            _ => Ok(()),
+        }
+    }
+
+    /// Handles a ping, which is not always a keepalive. `told_level` holds a feature level that the
+    /// other end has announced, until it can be recorded.
+    fn take_ping(
+        &self,
+        number: u64,
+        outbox: &Outbox,
+        told_level: &mut Option<u32>,
+    ) -> Result<(), ConnectionError> {
+        match Ping::decode(number) {
+            Ping::Busy(time) => self.load.take_notice(time),
+            Ping::Report(report) => self.reports.record(report),
+            Ping::RosterPart(part) => self.reports.record_part(part),
+            Ping::Level(level) if self.level.as_ref().is_some_and(LinkLevel::is_announced) => {
+                *told_level = Some(level);
+                self.take_level(told_level)?;
+            }
+            Ping::Level(_) | Ping::Keepalive => {
+                outbox.pong(number);
+                self.take_level(told_level)?;
+            }
+        }
+        Ok(())
     }
 
     fn round_trip(&self) -> Duration {
@@ -171,9 +206,19 @@ impl Connection {
         timeout: Duration,
         take: impl FnMut(Packet) -> Result<(), ConnectionError>,
     ) -> ConnectionError {
-        let Self { stream, frames, outbox, counters, load, level, bootstrap, large_frames } = self;
+        let Self {
+            stream,
+            frames,
+            outbox,
+            counters,
+            load,
+            reports,
+            level,
+            bootstrap,
+            large_frames,
+        } = self;
         let (reader, writer) = tokio::io::split(stream);
-        let activity = Activity::begin(load, level, bootstrap);
+        let activity = Activity::begin(load, reports, level, bootstrap);
         let slots = large_frames.as_deref();
         let reading = read_loop(reader, frames, &outbox, &counters, &activity, slots, take);
         let broken = tokio::select! {
@@ -183,6 +228,7 @@ impl Connection {
             broken = keepalive_loop(&outbox, &activity, timeout) => broken,
         };
         activity.load.clear();
+        activity.reports.clear();
         broken.expect_err("invariant: a connection is used until it breaks")
     }
 }
@@ -220,17 +266,17 @@ async fn read_loop(
                 return Err(ConnectionError::Forbidden("a client may only send calls"));
             }
 
-            match Frame::decode(&bytes)? {
-                // Some pings are not keepalives, but carry a report or a feature level.
-                Frame::Ping(number) if activity.load.take_notice(number) => {}
-                Frame::Ping(number) => {
-                    match activity.level.as_ref().and_then(|it| it.announced_by(number)) {
-                        Some(level) => told_level = Some(level),
-                        None => outbox.pong(number),
-                    }
-                    activity.take_level(&mut told_level)?;
+            if Report::is_in(&bytes) {
+                if let Some(report) = Report::decode(&bytes)? {
+                    activity.reports.record(report);
                 }
-                Frame::Pong(number) if is_notice(number) => {}
+                continue;
+            }
+
+            match Frame::decode(&bytes)? {
+                Frame::Ping(number) => activity.take_ping(number, outbox, &mut told_level)?,
+                // An older server sends back the pings that it does not understand.
+                Frame::Pong(number) if Ping::decode(number) != Ping::Keepalive => {}
                 Frame::Pong(sent) => {
                     let round_trip = activity.nanos().saturating_sub(sent);
                     counters.record_round_trip(round_trip);
@@ -255,9 +301,9 @@ async fn read_loop(
 
         // While a frame is arriving slowly, tell the other end that the link is busy, not down.
         if frames.pending_bytes() > 0
-            && let Some(notice) = watch.frame_continues(&activity.load, activity.round_trip())
+            && let Some(time) = watch.frame_continues(&activity.load, activity.round_trip())
         {
-            outbox.notice(notice);
+            outbox.notice(pings::encode_busy(time));
         }
 
         // A client needs a permit for a large frame, which bounds the memory of all clients.
@@ -294,7 +340,8 @@ async fn write_loop(
     counters: &Counters,
     activity: &Activity,
 ) -> LoopResult {
-    let mut batch = Vec::new();
+    let reads_reports = activity.level.as_ref().is_some_and(LinkLevel::reads_reports);
+    let mut batch = Batch::default();
     let mut buffer = Vec::new();
     loop {
         outbox.next_batch(&mut batch).await;
@@ -304,10 +351,22 @@ async fn write_loop(
         if let Some(status) = activity.bootstrap.as_ref().map_or(Ok(None), LinkBootstrap::notice)? {
             write_frame(&mut buffer, |out| out.extend(status));
         }
-        let notice = activity.level.as_ref().map_or(Ok(None), LinkLevel::notice)?;
+        if let Some(level) = activity.level.as_ref().map_or(Ok(None), LinkLevel::notice)? {
+            write_ping(&mut buffer, pings::encode_level(level));
+        }
+
+        for report in batch.reports.drain(..) {
+            if reads_reports {
+                write_frame(&mut buffer, |out| report.encode(out));
+            } else {
+                for number in pings::encode_report(&report) {
+                    write_ping(&mut buffer, number);
+                }
+            }
+        }
 
         // Gather the frames in one buffer, but write large payloads without copying them.
-        for frame in notice.map(Frame::Ping).into_iter().chain(batch.drain(..)) {
+        for frame in batch.frames.drain(..) {
             let rest = write_frame_front(&mut buffer, |out| frame.encode_front(out));
             if rest.len() < MIN_UNCOPIED {
                 buffer.extend_from_slice(rest);
@@ -322,6 +381,10 @@ async fn write_loop(
         buffer.clear();
         buffer.shrink_to(MAX_RETAINED_BUFFER);
     }
+}
+
+fn write_ping(buffer: &mut Vec<u8>, number: u64) {
+    write_frame(buffer, |out| Frame::Ping(number).encode(out));
 }
 
 /// Writes these bytes, and counts them as they go.
@@ -382,6 +445,9 @@ mod tests {
     use super::*;
     use crate::Request;
     use crate::frame::write_frame;
+    use crate::free_space::FreeSpace;
+    use crate::peers::level::Levels;
+    use crate::peers::report::REPORT_LEVEL;
     use jangada_raft::ServerId;
 
     /// A connection from a client. Returns the client's end, and why the connection has ended.
@@ -396,6 +462,7 @@ mod tests {
             outbox: Arc::default(),
             counters: Arc::default(),
             load: Arc::default(),
+            reports: Arc::default(),
             level: None,
             bootstrap: None,
             large_frames: Some(large_frames.clone()),
@@ -415,6 +482,60 @@ mod tests {
         let packet = Packet::Call { number: 1, request };
         write_frame(&mut frame, |out| Frame::Packet(packet).encode(out));
         frame
+    }
+
+    /// A connection with a server that understands this level. Returns that server's end.
+    fn connect(understands: u32, outbox: Outbox, reports: &Arc<ReceivedReports>) -> DuplexStream {
+        let (other, stream) = tokio::io::duplex(MAX_FRAME);
+        let connection = Connection {
+            stream: Box::new(stream),
+            frames: FrameReader::new(MAX_FRAME),
+            outbox: Arc::new(outbox),
+            counters: Arc::default(),
+            load: Arc::default(),
+            reports: reports.clone(),
+            level: Some(Levels::new(1, |_| Ok(())).admit(understands).unwrap()),
+            bootstrap: None,
+            large_frames: None,
+        };
+        tokio::spawn(connection.run(KEEPALIVE_TIMEOUT, |_| Ok(())));
+        other
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn reports_are_sent_as_pings_only_to_older_servers() {
+        let report = Report::WallClock { seconds: 9 };
+        let mut typed = Vec::new();
+        report.encode(&mut typed);
+        let mut ping = Vec::new();
+        Frame::Ping(0x3000_0000_0000_0009).encode(&mut ping);
+
+        for (understands, expected) in [(REPORT_LEVEL - 1, ping), (REPORT_LEVEL, typed)] {
+            let outbox = Outbox::default();
+            outbox.report(report.clone());
+            let mut other = connect(understands, outbox, &Arc::default());
+
+            // The report is followed by a keepalive, and not by a second encoding of itself.
+            let mut frames = FrameReader::new(MAX_FRAME);
+            assert_eq!(frames.read_frame(&mut other).await.unwrap().unwrap(), expected);
+            let next = frames.read_frame(&mut other).await.unwrap().unwrap();
+            let Ok(Frame::Ping(number)) = Frame::decode(&next) else { panic!("{next:?}") };
+            assert_eq!(Ping::decode(number), Ping::Keepalive);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_report_of_an_unknown_kind_is_skipped() {
+        let reports = Arc::default();
+        let mut other = connect(REPORT_LEVEL, Outbox::default(), &reports);
+        let free_space = FreeSpace { bytes: 1, freeing: 2 };
+        let mut sent = Vec::new();
+        write_frame(&mut sent, |out| out.extend([12, 99, 1, 2, 3]));
+        write_frame(&mut sent, |out| Report::FreeSpace(free_space).encode(out));
+        other.write_all(&sent).await.unwrap();
+
+        tokio::time::sleep(PING_INTERVAL).await;
+        assert_eq!(reports.free_space(), Some(free_space));
     }
 
     /// A dozen frames with millions of addresses kept a leader busy until it was deposed.

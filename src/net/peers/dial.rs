@@ -220,7 +220,18 @@ async fn handshake(
     let outbox = outgoing.outbox.clone();
     let counters = outgoing.counters.clone();
     let load = peer.load.clone();
-    Ok(Connection { stream, frames, outbox, counters, load, level, bootstrap, large_frames: None })
+    let reports = peer.reports.clone();
+    Ok(Connection {
+        stream,
+        frames,
+        outbox,
+        counters,
+        load,
+        reports,
+        level,
+        bootstrap,
+        large_frames: None,
+    })
 }
 
 /// Uses a connection until it breaks, or until the server's address changes.

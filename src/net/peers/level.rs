@@ -9,7 +9,7 @@
 //! snapshots that need it, and a server that has such data refuses older servers, even after a
 //! crash.
 //!
-//! The level is announced by a ping whose number has the second highest bit set.
+//! The level is announced by a [ping](super::pings).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -18,12 +18,11 @@ use std::sync::{Arc, Mutex};
 use jangada_raft::ServerId;
 
 use super::connection::ConnectionError;
+use super::report::REPORT_LEVEL;
 use crate::handshake::FIRST_LEVEL;
 use crate::mutex::lock;
 
 pub use jangada_raft::internal::NEWEST_LEVEL;
-/// The upper 32 bits of a ping that announces a level. The lower 32 bits are the level.
-const NOTICE: u64 = 1 << 30;
 
 /// Durably records a level, or says why it cannot.
 type Record = Box<dyn FnMut(u32) -> Result<(), String> + Send>;
@@ -87,6 +86,12 @@ impl Levels {
         lock(&self.understood).get(&id).copied()
     }
 
+    /// Whether a server is known to understand a level: from its handshake, or because the cluster
+    /// admits no older server.
+    pub(super) fn is_understood_by(&self, id: ServerId, level: u32) -> bool {
+        self.current() >= level || self.understood_by(id) >= Some(level)
+    }
+
     pub(super) fn remember(&self, id: ServerId, understands: u32) {
         lock(&self.understood).insert(id, understands);
     }
@@ -110,16 +115,21 @@ impl Levels {
 }
 
 impl LinkLevel {
-    /// Returns the number of a ping that has to precede whatever has been queued so far, if any.
-    pub(super) fn notice(&self) -> Result<Option<u64>, LevelTooLow> {
+    /// Returns the level that has to be announced before whatever has been queued so far, if any.
+    pub(super) fn notice(&self) -> Result<Option<u32>, LevelTooLow> {
         let current = self.levels.check(self.understands)?;
         let is_news = self.told.swap(current, Ordering::Relaxed) < current;
-        Ok(is_news.then_some(NOTICE << 32 | u64::from(current)))
+        Ok(is_news.then_some(current))
     }
 
-    /// Returns the level that a ping from the other end announces, if it announces one.
-    pub(super) fn announced_by(&self, number: u64) -> Option<u32> {
-        (number >> 32 == NOTICE && self.understands > FIRST_LEVEL).then_some(number as u32)
+    /// Whether the other end announces levels. Otherwise, its pings are only keepalives.
+    pub(super) fn is_announced(&self) -> bool {
+        self.understands > FIRST_LEVEL
+    }
+
+    /// Whether the other end can read the frame of a report.
+    pub(super) fn reads_reports(&self) -> bool {
+        self.understands >= REPORT_LEVEL
     }
 
     /// Raises this server's level to the one that the other end has announced.

@@ -27,7 +27,6 @@ mod backoff;
 mod bootstrap;
 pub(crate) mod caller;
 mod connection;
-mod date;
 mod dial;
 mod duplicate;
 mod level;
@@ -35,7 +34,8 @@ mod load;
 mod log_limiter;
 mod machine;
 mod outbox;
-mod retention;
+mod pings;
+pub(crate) mod report;
 pub(crate) mod roster;
 mod stats;
 mod transport;
@@ -66,7 +66,7 @@ use jangada_raft::{MachineName, Message, ServerId};
 use self::connection::MAX_LARGE_FRAMES;
 use self::load::LinkLoad;
 use self::outbox::{MAX_CLIENT_ANSWER_BYTES, Outbox};
-use self::retention::RetentionReport;
+use self::report::{REPORT_LEVEL, ReceivedReports, Report, ReportedDate};
 use self::roster::Roster;
 use self::stats::Counters;
 use super::handshake::{AdvertisedAddresses, FIRST_LEVEL, Hello, Lane, Role};
@@ -75,7 +75,6 @@ use super::packet::{Packet, PacketExt};
 use super::tls::Tls;
 use super::{Attachment, Audit, CallError, Request, Response};
 use crate::free_space::FreeSpace;
-use date::ToldDate;
 
 /// The most servers that one process has connections with.
 const MAX_PEERS: usize = 128;
@@ -223,7 +222,7 @@ struct Shared {
     /// What this server last told the others about its disk.
     free_space: Mutex<Option<FreeSpace>>,
     /// What this server has last told of its clock.
-    date: Mutex<Option<ToldDate>>,
+    date: Mutex<Option<ReportedDate>>,
 }
 
 /// One other server.
@@ -236,6 +235,7 @@ struct Peer {
     lanes: [Outgoing; 2],
     incoming: [Incoming; 2],
     load: Arc<LinkLoad>,
+    reports: Arc<ReceivedReports>,
     duplicate: Mutex<duplicate::DuplicateDetector>,
     tasks: Mutex<Vec<AbortHandle>>,
 }
@@ -530,9 +530,7 @@ pub impl Peers {
     /// Tells all servers how much free space this one's disk has. The report may be lost.
     fn report_free_space(&self, free_space: FreeSpace) {
         *lock(&self.shared.free_space) = Some(free_space);
-        for peer in self.shared.peers().values() {
-            peer.lane(Lane::Consensus).outbox.report_free_space(free_space.to_ping());
-        }
+        self.shared.report(&Report::FreeSpace(free_space));
     }
 
     /// The space that this server, or a connected one, has last reported. Servers of releases 0.1.0
@@ -541,16 +539,15 @@ pub impl Peers {
         if self.shared.config.role == Role::Server(id) {
             *lock(&self.shared.free_space)
         } else {
-            *lock(&self.shared.peer(id)?.load.free_space)
+            self.shared.peer(id)?.reports.free_space()
         }
     }
 
     /// Tells all servers what this one's clock shows, counted from the Unix epoch.
     fn tell_date(&self, date: Duration) {
-        let date = *lock(&self.shared.date).insert(ToldDate::new(date));
-        for peer in self.shared.peers().values() {
-            peer.lane(Lane::Consensus).outbox.tell_date(date.to_ping());
-        }
+        let seconds = date.as_secs();
+        *lock(&self.shared.date) = Some(ReportedDate::new(seconds));
+        self.shared.report(&Report::WallClock { seconds });
     }
 
     /// Returns the date that this server or another one has last told, and how long ago it did.
@@ -558,32 +555,41 @@ pub impl Peers {
         let told = if self.shared.config.role == Role::Server(id) {
             *lock(&self.shared.date)
         } else {
-            *lock(&self.shared.peer(id)?.load.date)
+            self.shared.peer(id)?.reports.date()
         };
-        told.map(ToldDate::with_age)
+        told.map(ReportedDate::with_age)
     }
 
     /// Sends all servers a fingerprint of the archive's retention settings. The report may be lost.
     fn tell_retention(&self, fingerprint: u64) {
-        for peer in self.shared.peers().values() {
-            peer.lane(Lane::Consensus).outbox.tell_retention(RetentionReport::to_ping(fingerprint));
-        }
+        self.shared.report(&Report::Retention { fingerprint });
     }
 
     /// Whether another server has reported this fingerprint within the last seconds.
     fn has_retention(&self, id: ServerId, fingerprint: u64) -> bool {
-        let report = self.shared.peer(id).and_then(|peer| *lock(&peer.load.retention));
-        report.is_some_and(|it| it.confirms(fingerprint))
+        self.shared.peer(id).is_some_and(|peer| peer.reports.confirm_retention(fingerprint))
     }
 
     /// Sends all servers a roster, which may be lost. Returns the latest one of each.
     fn exchange_rosters(&self, own: &Roster) -> Vec<(ServerId, Roster)> {
         let mut others = Vec::new();
         for (id, peer) in self.shared.peers().iter() {
-            peer.lane(Lane::Consensus).outbox.tell_roster(own.to_pings(*id));
-            others.push((*id, lock(&peer.load.roster).roster.clone()));
+            peer.lane(Lane::Consensus).outbox.report(Report::Roster(own.for_receiver(*id)));
+            others.push((*id, peer.reports.roster()));
         }
         others
+    }
+
+    /// Returns a secret for a new ticket that all members can pass on. It has all the `random`
+    /// bits, unless a member may be an older server, whose pings carry only 45.
+    fn ticket_secret(&self, members: &BTreeSet<ServerId>, random: u64) -> u64 {
+        let Shared { config, levels, .. } = &*self.shared;
+        let mut others = members.iter().filter(|id| config.role != Role::Server(**id));
+        if others.all(|id| levels.is_understood_by(*id, REPORT_LEVEL)) {
+            random
+        } else {
+            pings::short_secret(random)
+        }
     }
 }
 
@@ -629,6 +635,13 @@ impl Shared {
                 peer:% = to;
                 "a message is lost: it is larger than a frame ({} B)", super::frame::MAX_FRAME
             );
+        }
+    }
+
+    /// Sends all servers a report.
+    fn report(&self, report: &Report) {
+        for peer in self.peers().values() {
+            peer.lane(Lane::Consensus).outbox.report(report.clone());
         }
     }
 
@@ -730,6 +743,7 @@ impl Peer {
             lanes: Default::default(),
             incoming: Default::default(),
             load: Arc::default(),
+            reports: Arc::default(),
             duplicate: Mutex::default(),
             tasks: Mutex::default(),
         }
@@ -781,5 +795,27 @@ impl Drop for CloseGuard {
 impl fmt::Debug for Peers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Peers").field("role", &self.shared.config.role).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_ticket_has_a_short_secret_only_while_a_member_may_be_older() {
+        let config = PeersConfig::new(Uuid::nil(), Role::Server(ServerId(1)), Security::Insecure);
+        let peers = Peers::start(config, drop).await.unwrap();
+        let members = [1, 2, 3].map(ServerId).into();
+        let secret_bits = || peers.ticket_secret(&members, u64::MAX).count_ones();
+
+        peers.levels().remember(ServerId(2), REPORT_LEVEL);
+        assert_eq!(secret_bits(), 45, "S3 has not been reached");
+        peers.levels().remember(ServerId(3), REPORT_LEVEL);
+        assert_eq!(secret_bits(), 64);
+        peers.levels().remember(ServerId(3), REPORT_LEVEL - 1);
+        assert_eq!(secret_bits(), 45);
+        peers.levels().raise(REPORT_LEVEL).unwrap();
+        assert_eq!(secret_bits(), 64, "the cluster refuses S3 until it is upgraded");
     }
 }

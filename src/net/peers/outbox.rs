@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use jangada_raft::Refusal;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
+use super::report::Report;
 use crate::frame::MAX_FRAME;
 use crate::mutex::lock;
 use crate::packet::{Frame, Packet, PacketExt};
@@ -53,15 +54,13 @@ struct Queue {
     pong: Option<u64>,
     /// A ping that says that a frame is arriving (`load.rs`).
     notice: Option<u64>,
-    /// A ping that says how much free space the disk has.
-    free_space: Option<u64>,
-    /// A ping with a fingerprint of the archive's retention settings.
-    retention: Option<u64>,
-    /// The pings that say who is a member (`roster.rs`).
-    roster: Vec<u64>,
-    /// The latest ping that says what the clock shows, and whether this connection has carried it.
-    /// It outlasts a connection, so that a new leader has it before any vote.
-    date: Option<u64>,
+    /// The latest report of each kind.
+    free_space: Option<Report>,
+    retention: Option<Report>,
+    roster: Option<Report>,
+    /// The date outlasts a connection, so that a new leader has it before any vote.
+    date: Option<Report>,
+    /// Whether this connection has carried that date.
     has_sent_date: bool,
     messages: PacketQueue,
     /// Calls, or answers to calls.
@@ -74,6 +73,15 @@ struct Queue {
     answer_permits: Option<OwnedSemaphorePermit>,
     /// Messages dropped because the queue was full or there was no connection.
     dropped: u64,
+}
+
+/// What a connection writes at once.
+#[derive(Debug, Default)]
+pub(super) struct Batch {
+    /// The reports go first. An older server may take them for keepalives, and answers only the
+    /// last of several pings.
+    pub(super) reports: Vec<Report>,
+    pub(super) frames: Vec<Frame>,
 }
 
 #[derive(Debug, Default)]
@@ -221,25 +229,22 @@ impl Outbox {
         self.wake.notify_one();
     }
 
-    pub(super) fn report_free_space(&self, number: u64) {
-        lock(&self.queue).free_space = Some(number);
-        self.wake.notify_one();
-    }
-
-    pub(super) fn tell_retention(&self, number: u64) {
-        lock(&self.queue).retention = Some(number);
-        self.wake.notify_one();
-    }
-
-    /// Queues a roster, which goes out with the next frame.
-    pub(super) fn tell_roster(&self, numbers: Vec<u64>) {
-        lock(&self.queue).roster = numbers;
-    }
-
-    pub(super) fn tell_date(&self, number: u64) {
+    /// Queues a report in place of an unsent one of its kind.
+    pub(super) fn report(&self, report: Report) {
         let queue = &mut *lock(&self.queue);
-        queue.date = Some(number);
-        queue.has_sent_date = false;
+        match report {
+            Report::FreeSpace(_) => queue.free_space = Some(report),
+            Report::Retention { .. } => queue.retention = Some(report),
+            Report::WallClock { .. } => {
+                queue.date = Some(report);
+                queue.has_sent_date = false;
+            }
+            Report::Roster(_) => {
+                // A roster is not urgent, so it waits for the next frame.
+                queue.roster = Some(report);
+                return;
+            }
+        }
         self.wake.notify_one();
     }
 
@@ -249,27 +254,29 @@ impl Outbox {
     }
 
     /// Waits until something is queued, and takes about `BATCH_BYTES` of it.
-    pub(super) async fn next_batch(&self, batch: &mut Vec<Frame>) {
+    pub(super) async fn next_batch(&self, batch: &mut Batch) {
         while !self.try_next_batch(batch) {
             self.wake.notified().await;
         }
     }
 
-    /// Moves the next frames to send into `batch`. Returns whether there are any.
-    fn try_next_batch(&self, batch: &mut Vec<Frame>) -> bool {
+    /// Moves the next reports and frames to send into `batch`. Returns whether there are any.
+    fn try_next_batch(&self, batch: &mut Batch) -> bool {
         let queue = &mut *lock(&self.queue);
+        let Batch { reports, frames } = batch;
 
-        // These reports go before the keepalive ping. An older server takes them for ordinary
-        // pings, and answers only the last of several.
         if !std::mem::replace(&mut queue.has_sent_date, true) {
-            batch.extend(queue.date.map(Frame::Ping));
+            reports.extend(queue.date.clone());
         }
-        batch.extend(queue.free_space.take().map(Frame::Ping));
-        batch.extend(queue.retention.take().map(Frame::Ping));
-        batch.extend(queue.roster.drain(..).map(Frame::Ping));
-        batch.extend(queue.ping.take().map(Frame::Ping));
-        batch.extend(queue.notice.take().map(Frame::Ping));
-        batch.extend(queue.pong.take().map(Frame::Pong));
+        for report in [&mut queue.free_space, &mut queue.retention, &mut queue.roster] {
+            if let Some(report) = report.take() {
+                reports.push(report);
+            }
+        }
+
+        frames.extend(queue.ping.take().map(Frame::Ping));
+        frames.extend(queue.notice.take().map(Frame::Ping));
+        frames.extend(queue.pong.take().map(Frame::Pong));
 
         // Messages take precedence over calls and responses.
         let mut bytes = 0;
@@ -277,7 +284,7 @@ impl Outbox {
             && let Some((packet, size)) = queue.messages.pop()
         {
             bytes += size;
-            batch.push(Frame::Packet(packet));
+            frames.push(Frame::Packet(packet));
         }
 
         let full = !queue.has_room();
@@ -289,7 +296,7 @@ impl Outbox {
                 Packet::Call { number, .. } => drop(queue.unanswered.insert(*number)),
                 _ => queue.unsent_answers -= 1,
             }
-            batch.push(Frame::Packet(packet));
+            frames.push(Frame::Packet(packet));
         }
 
         // Wake the reader if it was waiting for space in the queue.
@@ -297,7 +304,7 @@ impl Outbox {
         if full && queue.has_room() {
             self.room.notify_one();
         }
-        !batch.is_empty()
+        !reports.is_empty() || !frames.is_empty()
     }
 
     /// The number of queued bytes, and of messages dropped so far.
@@ -378,9 +385,9 @@ mod tests {
     }
 
     fn drain(outbox: &Outbox) -> Vec<Frame> {
-        let mut batch = Vec::new();
+        let mut batch = Batch::default();
         while outbox.try_next_batch(&mut batch) && outbox.usage().0 > 0 {}
-        batch
+        batch.frames
     }
 
     #[test]
@@ -526,14 +533,14 @@ mod tests {
     #[test]
     fn every_connection_begins_with_the_date() {
         let outbox = Outbox::default();
-        outbox.tell_date(7);
+        outbox.report(Report::WallClock { seconds: 7 });
         for _ in 0..2 {
             outbox.open();
-            let mut batch = Vec::new();
+            let mut batch = Batch::default();
             for _ in 0..2 {
                 _ = outbox.try_next_batch(&mut batch);
             }
-            assert_eq!(batch, [Frame::Ping(7)]);
+            assert_eq!(batch.reports, [Report::WallClock { seconds: 7 }]);
             outbox.close();
         }
     }

@@ -1,0 +1,253 @@
+//! Wire version 1 has no frame that an older server ignores, except for a ping, which it sends back.
+//! So some messages are encoded in the number of a ping. The highest bits say which:
+//!
+//! | highest bits | message | sent to |
+//! |---|---|---|
+//! | 1 | the link is busy (`load.rs`) | all |
+//! | `0x4000_0000` | a feature level (`level.rs`) | all |
+//! | 0011 | a date | older servers |
+//! | 0010 | free space | older servers |
+//! | `0x11` | a part of a roster | older servers |
+//! | `0x10` | a fingerprint of retention settings | older servers |
+//!
+//! All of these encodings are released. A new message is a [`Report`], and has no encoding here.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use jangada_raft::{Index, ServerId};
+
+use super::report::Report;
+use super::roster::{Roster, Ticket};
+use crate::free_space::FreeSpace;
+
+/// The other bits are the nanoseconds for which the link counts as busy.
+const BUSY: Layout = Layout { tag: 1, bits: 63 };
+const LEVEL: Layout = Layout { tag: 1 << 30, bits: 32 };
+/// The other bits are the seconds of Unix time.
+const DATE: Layout = Layout { tag: 0b0011, bits: 60 };
+/// The other bits are `freeing` and `bytes`.
+const FREE_SPACE: Layout = Layout { tag: 0b0010, bits: 2 * SPACE_BITS };
+/// The other bits are the number of the part, and [`PART_BITS`] for its value.
+const ROSTER: Layout = Layout { tag: 0x11, bits: 56 };
+const RETENTION: Layout = Layout { tag: 0x10, bits: 56 };
+
+/// The latest date that fits in a ping.
+pub(super) const MAX_SECONDS: u64 = mask(DATE.bits);
+/// Each number of the free space has this many bits, and counts in `SPACE_UNIT`s: up to 64 TiB.
+const SPACE_BITS: u32 = 30;
+const SPACE_UNIT: u64 = 64 << 10;
+
+/// A roster has two parts for the members and two for the removed servers, with one bit for each
+/// server. Then two parts follow for each ticket, with its index and its secret.
+const MEMBERS: u64 = 0;
+const REMOVED: u64 = 2;
+const TICKET_SINCE: u64 = 4;
+const TICKET_SECRET: u64 = 5;
+const PART_BITS: u32 = 52;
+const SERVERS_PER_PART: u64 = PART_BITS as u64;
+const _: () = assert!(ServerId::MAX_NUMBER < 2 * SERVERS_PER_PART);
+/// The size of each field of a ticket. The seven bits above it name the issuer.
+const TICKET_BITS: u32 = 45;
+
+/// The meaning of a ping's number.
+#[derive(PartialEq, Debug)]
+pub(super) enum Ping {
+    /// The sender wants the number back, to measure the round trip.
+    Keepalive,
+    /// A frame is arriving at the sender, and may take this long.
+    Busy(Duration),
+    Level(u32),
+    Report(Report),
+    RosterPart(RosterPart),
+}
+
+/// One of the pings that make up a roster.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub(super) struct RosterPart(u64);
+
+/// A number with `tag` in its highest bits, and a value of `bits` bits below that.
+struct Layout {
+    tag: u64,
+    bits: u32,
+}
+
+impl Layout {
+    fn encode(&self, value: u64) -> u64 {
+        self.tag << self.bits | value & mask(self.bits)
+    }
+
+    /// Returns the value, if the number has this tag.
+    fn decode(&self, number: u64) -> Option<u64> {
+        (number >> self.bits == self.tag).then_some(number & mask(self.bits))
+    }
+}
+
+impl Ping {
+    pub(super) fn decode(number: u64) -> Self {
+        if let Some(nanos) = BUSY.decode(number) {
+            Self::Busy(Duration::from_nanos(nanos))
+        } else if let Some(level) = LEVEL.decode(number) {
+            Self::Level(level as u32)
+        } else if let Some(seconds) = DATE.decode(number) {
+            Self::Report(Report::WallClock { seconds })
+        } else if let Some(both) = FREE_SPACE.decode(number) {
+            let bytes = (both & mask(SPACE_BITS)) * SPACE_UNIT;
+            let freeing = (both >> SPACE_BITS) * SPACE_UNIT;
+            Self::Report(Report::FreeSpace(FreeSpace { bytes, freeing }))
+        } else if let Some(part) = ROSTER.decode(number) {
+            Self::RosterPart(RosterPart(part))
+        } else if let Some(fingerprint) = RETENTION.decode(number) {
+            Self::Report(Report::Retention { fingerprint })
+        } else {
+            Self::Keepalive
+        }
+    }
+}
+
+pub(super) fn encode_busy(time: Duration) -> u64 {
+    BUSY.encode(time.as_nanos() as u64)
+}
+
+pub(super) fn encode_level(level: u32) -> u64 {
+    LEVEL.encode(level.into())
+}
+
+/// Returns the pings that carry a report to an older server. Sizes are rounded down, and hashes and
+/// secrets lose their highest bits.
+pub(super) fn encode_report(report: &Report) -> Vec<u64> {
+    match report {
+        Report::FreeSpace(FreeSpace { bytes, freeing }) => {
+            let units = |bytes: &u64| (bytes / SPACE_UNIT).min(mask(SPACE_BITS));
+            vec![FREE_SPACE.encode(units(freeing) << SPACE_BITS | units(bytes))]
+        }
+        Report::WallClock { seconds } => vec![DATE.encode(MAX_SECONDS.min(*seconds))],
+        Report::Retention { fingerprint } => vec![RETENTION.encode(*fingerprint)],
+        Report::Roster(roster) => encode_roster(roster),
+    }
+}
+
+fn encode_roster(roster: &Roster) -> Vec<u64> {
+    let mut pings = Vec::new();
+    let mut push = |part: u64, value: u64| pings.push(ROSTER.encode(part << PART_BITS | value));
+
+    for (first_part, set) in [(MEMBERS, &roster.members), (REMOVED, &roster.removed)] {
+        for half in 0..2 {
+            let ids = set.iter().filter(|id| id.0 / SERVERS_PER_PART == half);
+            let bits = ids.map(|id| 1 << (id.0 % SERVERS_PER_PART)).sum();
+            push(first_part + half, bits);
+        }
+    }
+
+    for (issuer, ticket) in &roster.tickets {
+        let issuer = issuer.0 << TICKET_BITS;
+        push(TICKET_SINCE, issuer | ticket.since.0.min(mask(TICKET_BITS)));
+        push(TICKET_SECRET, issuer | short_secret(ticket.secret));
+    }
+    pings
+}
+
+impl RosterPart {
+    /// Replaces this part of a roster. `since` keeps the first half of a ticket until the second
+    /// arrives.
+    pub(super) fn apply(self, roster: &mut Roster, since: &mut Index) {
+        let part = self.0 >> PART_BITS;
+        let value = self.0 & mask(PART_BITS);
+        match part {
+            MEMBERS..REMOVED => replace_half(&mut roster.members, part - MEMBERS, value),
+            REMOVED..TICKET_SINCE => replace_half(&mut roster.removed, part - REMOVED, value),
+            TICKET_SINCE => *since = Index(value & mask(TICKET_BITS)),
+            TICKET_SECRET => {
+                if let Some(issuer) = ServerId::from_number(value >> TICKET_BITS) {
+                    let ticket = Ticket { since: *since, secret: short_secret(value) };
+                    roster.tickets.insert(issuer, ticket);
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Replaces the lower or the upper `half` of a set with the servers whose `bits` are set.
+fn replace_half(set: &mut BTreeSet<ServerId>, half: u64, bits: u64) {
+    set.retain(|id| id.0 / SERVERS_PER_PART != half);
+    for bit in (0..SERVERS_PER_PART).filter(|bit| bits >> bit & 1 == 1) {
+        set.extend(ServerId::from_number(half * SERVERS_PER_PART + bit));
+    }
+}
+
+/// Returns the part of a fingerprint that fits in a ping.
+pub(super) fn short_fingerprint(fingerprint: u64) -> u64 {
+    fingerprint & mask(RETENTION.bits)
+}
+
+/// Returns the part of a ticket's secret that fits in a ping.
+pub(super) fn short_secret(secret: u64) -> u64 {
+    secret & mask(TICKET_BITS)
+}
+
+/// Returns a number whose lowest `bits` bits are set.
+const fn mask(bits: u32) -> u64 {
+    (1 << bits) - 1
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_released_numbers_keep_their_meaning() {
+        let busy = Duration::from_nanos(7);
+        assert_eq!(encode_busy(busy), 0x8000_0000_0000_0007);
+        assert_eq!(Ping::decode(encode_busy(busy)), Ping::Busy(busy));
+        assert_eq!(encode_level(3), 0x4000_0000_0000_0003);
+        assert_eq!(Ping::decode(encode_level(3)), Ping::Level(3));
+
+        let free_space = FreeSpace { bytes: 5 << 20, freeing: (64 << 40) - (64 << 10) };
+        for (report, number) in [
+            (Report::FreeSpace(free_space), 0x2fff_ffff_c000_0050),
+            (Report::WallClock { seconds: 9 }, 0x3000_0000_0000_0009),
+            (Report::Retention { fingerprint: 9 }, 0x1000_0000_0000_0009),
+        ] {
+            assert_eq!(encode_report(&report), [number]);
+            assert_eq!(Ping::decode(number), Ping::Report(report));
+        }
+
+        // A keepalive has the age of its connection in nanoseconds, here 30 years.
+        assert_eq!(Ping::decode(946 * 10_u64.pow(15)), Ping::Keepalive);
+    }
+
+    #[test]
+    fn values_that_do_not_fit_leave_the_tag_alone() {
+        let free_space = FreeSpace { bytes: (5 << 20) + 1, freeing: u64::MAX };
+        for (report, number) in [
+            (Report::FreeSpace(free_space), 0x2fff_ffff_c000_0050),
+            (Report::WallClock { seconds: 1 << 63 }, 0x3fff_ffff_ffff_ffff),
+            (Report::Retention { fingerprint: u64::MAX }, 0x10ff_ffff_ffff_ffff),
+        ] {
+            assert_eq!(encode_report(&report), [number]);
+        }
+    }
+
+    #[test]
+    fn the_pings_of_a_roster_replace_the_previous_one() {
+        let ids = |numbers: &[u64]| numbers.iter().copied().map(ServerId).collect();
+        let roster = |secret| Roster {
+            members: ids(&[1, 51, 52]),
+            removed: ids(&[3, 99]),
+            tickets: [(ServerId(99), Ticket { since: Index(7), secret })].into(),
+        };
+        let pings = encode_report(&Report::Roster(roster(u64::MAX)));
+        let sets = [0x1108 << 48 | 2, 0x1110 << 48 | 1, 0x1120 << 48 | 8, 0x1130_8000 << 32];
+        assert_eq!(pings[..4], sets);
+        assert_eq!(pings[4..], [0x114c_6000_0000_0007, 0x115c_7fff_ffff_ffff]);
+
+        let mut received = Roster { members: ids(&[3, 99]), ..Roster::default() };
+        let mut since = Index(0);
+        for ping in pings {
+            let Ping::RosterPart(part) = Ping::decode(ping) else { panic!("{ping:x}") };
+            part.apply(&mut received, &mut since);
+        }
+        assert_eq!(received, roster((1 << 45) - 1));
+    }
+}
