@@ -254,7 +254,7 @@ fn a_server_of_a_program_takes_the_founding_that_it_meets() {
         while !peers.is_connected(ServerId(1)) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        assert_eq!(peers.founding().id(), founding);
+        assert_eq!(peers.bootstrap().id(), founding);
     });
 }
 
