@@ -490,7 +490,7 @@ fn satisfiable_range(
     // A suffix of an empty file is the whole file (RFC 9110, section 14.1.2), which `Content-Range`
     // cannot express.
     let is_suffix = matches!(wanted, ByteRangeSpec::Last(1..));
-    if size == 0 && is_on(Bug::EmptyFileHasNoSuffix) {
+    if is_on(Bug::EmptyFileHasNoSuffix) && size == 0 {
         return Err(Problem::range_not_satisfiable(size));
     }
     if size == 0 && is_suffix {
