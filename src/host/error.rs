@@ -44,13 +44,13 @@ pub enum ServerError {
         /// The system's error.
         error: io::Error,
     },
-    /// The name at which it is to listen does not lead to this machine.
+    /// The host name on which it should listen does not resolve to an address of this machine.
     #[error("cannot listen at {address}: {error}; correct the host name, or use an IP address")]
     #[non_exhaustive]
     Name {
         /// The name and the port.
         address: String,
-        /// Why not.
+        /// Why the name cannot be used.
         error: io::Error,
     },
     /// Its storage failed while it ran.
@@ -78,7 +78,8 @@ pub enum ServerError {
         /// The system's error.
         error: io::Error,
     },
-    /// The store of its archive does not answer, and never has with these settings.
+    /// The object store of its archive does not respond, and has never responded with these
+    /// settings.
     #[error("the archive cannot be used: {reason}")]
     #[non_exhaustive]
     Archive {
@@ -121,9 +122,10 @@ impl ServerError {
     }
 }
 
-/// What to do with a server that must rejoin its cluster, without the final full stop.
+/// Returns the instructions for a server that must rejoin its cluster, without the final full stop.
 ///
-/// Covers the case that there are no other servers: the log that would say so is corrupted.
+/// The text also covers a single-server cluster, because the log that lists the members is
+/// corrupted.
 pub fn rejoin_instructions(data: &Path, Identity { cluster, server }: Identity) -> String {
     format!(
         "Run `jangada join --id {} --data {} --cluster {cluster} --damaged`, which moves the \
@@ -137,17 +139,19 @@ pub fn rejoin_instructions(data: &Path, Identity { cluster, server }: Identity) 
 
 /// The end of the message of a storage error: what to do if the server must rejoin.
 fn next_step(data: &Path, identity: Identity, error: &StorageError) -> String {
-    let less = match error {
+    let alternative = match error {
         StorageError::NotFormatted => "",
         _ => ", unless `jangada log verify` suggests a simpler fix",
     };
     if error.must_join_again() {
-        format!(". {}{less}", rejoin_instructions(data, identity))
+        format!(". {}{alternative}", rejoin_instructions(data, identity))
     } else {
         String::new()
     }
 }
 
+/// Returns the [`next_step`] for the storage error inside a data directory's error, if there is
+/// one.
 fn next_step_of(error: &DataDirError) -> String {
     match error {
         DataDirError::Storage { path, identity, error } => {

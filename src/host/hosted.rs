@@ -44,8 +44,9 @@ type LoadServices = fn(
 /// What a state machine adds to its process: routes, metrics and background tasks. The default
 /// methods add nothing, which leaves the routes that administer the cluster.
 pub trait Services: Send + Sync {
-    /// Shows these services the archive, if there is one, before the server starts. `identity`
-    /// returns what tells the cluster's series from all others, once the server has had a leader.
+    /// Passes the archive, if there is one, to these services before the server starts. Once the
+    /// server has had a leader, `identity` returns the unique identity of the cluster's series in
+    /// the archive.
     fn before_start(
         &self,
         _archive: Archive,
@@ -60,7 +61,7 @@ pub trait Services: Send + Sync {
         true
     }
 
-    /// Returns what answers the requests to one port. Each worker calls this on its own thread.
+    /// Returns the handler of the requests to one port. Each worker calls this on its own thread.
     fn responder(&self, _port: Port, worker: Worker, _server: &ReplicaHandle) -> Rc<dyn Responder> {
         Rc::new(worker)
     }
@@ -75,12 +76,12 @@ pub trait Services: Send + Sync {
         None
     }
 
-    /// Returns what keeps these services from working at the moment, for `jangada doctor`.
+    /// Returns the error that currently keeps these services from working, for `jangada doctor`.
     fn error(&self) -> Option<String> {
         None
     }
 
-    /// Brings what the services report up to date, before a checkup.
+    /// Updates the state that these services report. Called before a health checkup.
     fn refresh(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {})
     }
@@ -90,8 +91,8 @@ pub trait Services: Send + Sync {
         Box::pin(async { CorruptedFiles::default() })
     }
 
-    /// Returns those of their settings that must be the same on all servers, each with a short
-    /// hash.
+    /// Returns the settings of these services that must be the same on all servers, each with a
+    /// short hash of its value.
     fn shared_settings(&self) -> Vec<(&'static str, String)> {
         Vec::new()
     }
@@ -109,7 +110,8 @@ pub trait Services: Send + Sync {
         None
     }
 
-    /// Keeps the tokens in step with the replicated state. The server fails if this completes.
+    /// Keeps the bearer tokens in sync with the replicated state. The server fails if this
+    /// completes.
     fn follow_tokens<'a>(
         &'a self,
         _admin: &'a dyn Admin,
@@ -156,7 +158,7 @@ impl Hosted {
         self.name
     }
 
-    /// Returns the name of the machine if it is a program's own, and `None` for the file store.
+    /// Returns the name of a custom state machine, and `None` for the file store.
     pub(crate) fn own_name(&self) -> Option<MachineName> {
         Some(self.name).filter(|name| *name != MachineName::FILES)
     }

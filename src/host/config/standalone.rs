@@ -31,7 +31,8 @@ pub struct Standalone {
 }
 
 impl Layers {
-    /// Adds the defaults of a standalone server, if this is one. What was given explicitly stays.
+    /// Adds the defaults of a standalone server, if `standalone` is set. Explicit settings are
+    /// kept.
     pub(super) fn add_standalone_defaults(&mut self) {
         if !self.required("standalone", boolean).unwrap_or(false) {
             return;
@@ -52,12 +53,14 @@ impl Layers {
         }
     }
 
+    /// Returns the choices that are left to a standalone server; `None` if `standalone` is off.
+    /// Fails if a setting for a cluster of several servers is given, too.
     pub(super) fn standalone(&self) -> Result<Option<Standalone>, ConfigError> {
         if !self.required("standalone", boolean)? {
             return Ok(None);
         }
-        let of_clusters = ["founders", "peers", "pod", "replicas-file"];
-        if let Some(key) = of_clusters.into_iter().find(|key| self.is_given(key)) {
+        let cluster_keys = ["founders", "peers", "pod", "replicas-file"];
+        if let Some(key) = cluster_keys.into_iter().find(|key| self.is_given(key)) {
             return Err(ConfigError(format!(
                 "`standalone` runs a cluster of one server, but `{key}` is set ({}): remove one of \
                  them",
@@ -81,13 +84,14 @@ impl Layers {
         {
             let value = &self.0[key.name].0;
             let is_path = matches!(key.value, Some("FILE" | "DIR")) && !self.is_off(key.name);
-            let path = is_path.then(|| absolute(expand_home(Path::new(value))).ok()).flatten();
+            let path = if is_path { absolute(expand_home(Path::new(value))).ok() } else { None };
             let value = path.map_or_else(|| value.clone(), |it| it.display().to_string());
             text += &format!("{} = {}\n", key.name, toml_string(&value));
         }
         text
     }
 
+    /// Whether the operator has set this key, as opposed to a default or this module.
     fn is_given(&self, key: &str) -> bool {
         self.0.get(key).is_some_and(|(_, origin)| origin != "default" && origin != ORIGIN)
     }

@@ -13,7 +13,7 @@ use uuid::Uuid;
 use super::LogFormat;
 use crate::environment::Environment;
 
-/// Writes a text as a string of TOML. What cannot be seen, or a terminal would obey, is escaped.
+/// Quotes a text as a TOML string. Invisible characters and control characters are escaped.
 pub fn toml_string(text: &str) -> String {
     let escaped = text.chars().map(|character| match character {
         '"' | '\\' => format!("\\{character}"),
@@ -27,13 +27,13 @@ pub(super) fn is_word(text: &str, word: &str) -> bool {
     trim(text).eq_ignore_ascii_case(word)
 }
 
-/// Parses host names, in the form that the `Host` header has them in, without the port.
+/// Parses a list of host names, each as it appears in a `Host` header, but without the port.
 pub(super) fn hosts(text: &str) -> Result<Vec<String>, String> {
     let is_host = |word: &str| !word.contains([':', '/']) || word.parse::<IpAddr>().is_ok();
     words_like("example.org", text, is_host)
 }
 
-/// Parses origins, in the form that the `Origin` header has them in.
+/// Parses a list of origins, each as it appears in an `Origin` header.
 pub(super) fn origins(text: &str) -> Result<Vec<String>, String> {
     let is_origin = |word: &str| {
         let site = word.split_once("://").map_or("", |(_, site)| site);
@@ -42,15 +42,15 @@ pub(super) fn origins(text: &str) -> Result<Vec<String>, String> {
     words_like("https://example.org", text, is_origin)
 }
 
-/// Parses a list of words that are compared literally with headers. One in another form would never
-/// match, so it is an error.
+/// Parses a list of words that are compared literally with headers. A word that does not have the
+/// form of `example` would never match, so it is an error.
 fn words_like(
     example: &str,
     text: &str,
-    is_like_it: impl Fn(&str) -> bool,
+    has_valid_form: impl Fn(&str) -> bool,
 ) -> Result<Vec<String>, String> {
     let words: Vec<_> = list(text).map(str::to_ascii_lowercase).collect();
-    if let Some(wrong) = words.iter().find(|word| !is_like_it(word)) {
+    if let Some(wrong) = words.iter().find(|word| !has_valid_form(word)) {
         return Err(format!("`{wrong}` would match no request: write it in the form `{example}`"));
     }
     Ok(words)
@@ -69,18 +69,19 @@ pub(super) fn positive_u32(text: &str) -> Result<u32, String> {
     u32::try_from(positive(text)?).map_err(|_| format!("must be at most {}", u32::MAX))
 }
 
+/// Parses the number of HTTP workers, or `auto`.
 pub(super) fn workers(text: &str) -> Result<usize, String> {
     /// One for each processor of a large machine.
     const MOST: usize = 256;
     if is_word(text, "auto") {
-        // Every request takes time on the server's own thread, too. But a request takes longer
-        // on its worker, so a single worker would leave part of a second processor idle.
+        // Use half of the processors, and at most four, because every request also takes time on
+        // the server's own thread. Two processors still get two workers: a request takes longer on
+        // its worker, so a single worker would leave part of the second processor idle.
         let processors = Environment::system().threads.processors();
         return Ok((processors / 2).clamp(processors.min(2), 4));
     }
-    Some(positive_u32(text)? as usize)
-        .filter(|it| *it <= MOST)
-        .ok_or_else(|| format!("must be at most {MOST}"))
+    let count = positive_u32(text)? as usize;
+    if count <= MOST { Ok(count) } else { Err(format!("must be at most {MOST}")) }
 }
 
 pub(super) fn positive_duration(text: &str) -> Result<Duration, String> {
@@ -154,9 +155,11 @@ pub(super) fn timeouts(text: &str) -> Result<(Duration, Duration), String> {
 
 /// Parses a size such as `64MiB`, or a number of bytes.
 pub(super) fn size(text: &str) -> Result<u64, String> {
-    Some(jangada_text::size(text)?)
-        .filter(|bytes| *bytes > 0)
-        .ok_or_else(|| "expected a size above zero, such as `64MiB`".to_owned())
+    let bytes = jangada_text::size(text)?;
+    if bytes == 0 {
+        return Err("expected a size above zero, such as `64MiB`".to_owned());
+    }
+    Ok(bytes)
 }
 
 /// Parses a time such as `7d` or `12h`, or `off`.

@@ -55,13 +55,15 @@ impl Layers {
     }
 }
 
-/// Checks a host or an origin, which the server compares literally with a header.
+/// Returns a warning if this host or origin can never match. The server compares it literally with
+/// a header, so a wildcard, a default port or a trailing dot prevents a match.
 fn never_matches(word: &str) -> Option<String> {
     if word.contains('*') {
         return Some(format!("`{word}` matches no request: list each name, without a wildcard"));
     }
     let usual_port = if word.to_ascii_lowercase().starts_with("https:") { ":443" } else { ":80" };
-    let sent = word.strip_suffix(if word.contains("://") { usual_port } else { "." })?;
+    let omitted_suffix = if word.contains("://") { usual_port } else { "." };
+    let sent = word.strip_suffix(omitted_suffix)?;
     Some(format!("`{word}` matches no request: write `{sent}`"))
 }
 
@@ -69,6 +71,7 @@ fn is_unspecified(address: &str) -> bool {
     trim(address).parse::<SocketAddr>().is_ok_and(|it| it.ip().is_unspecified())
 }
 
+/// Whether the last component of a path is a word such as `off`, which was hardly meant as a name.
 fn is_switch(path: &str) -> bool {
     ["off", "on", "none", "true", "false"].iter().any(|word| Path::new(path).ends_with(word))
 }

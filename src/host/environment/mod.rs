@@ -35,12 +35,12 @@ pub struct Environment {
     pub random: Arc<dyn Fn() -> Uuid + Send + Sync>,
     /// Runs work that may block.
     pub threads: Arc<dyn Threads>,
-    /// Leads to the store of an archive.
+    /// Opens the object store that holds an archive.
     pub buckets: Arc<OpenBucket>,
-    /// Says how long a request to that store is retried.
+    /// How long a request to that object store is retried.
     pub archive_timeouts: RetryTimeouts,
-    /// The usual size of the blobs into which an archive cuts large contents. A simulation has
-    /// small contents, and so needs small blobs.
+    /// The typical size of the blobs into which the archive splits large files. A simulation has
+    /// small files, and so needs small blobs.
     pub blob_bytes: usize,
 }
 
@@ -70,7 +70,7 @@ pub trait FileSystem: Send + Sync {
     /// Returns how many files and sockets the process may have open; `None` if there is no limit.
     fn open_file_limit(&self) -> Option<u64>;
 
-    /// Returns the way to a data directory, or to a file in it.
+    /// Returns the handle through which the storage accesses a data directory, or a file in it.
     fn locate(&self, path: &Path) -> DataPath;
 
     /// Returns the path that a library must open for this folder if it uses `std::fs`, as the
@@ -94,7 +94,8 @@ pub trait FileSystem: Send + Sync {
         limit: u64,
     ) -> io::Result<BlackBox>;
 
-    /// Durably adds lines to a file, which is created for its owner alone.
+    /// Appends lines to a file and flushes them to disk. A new file is accessible only to its
+    /// owner.
     fn append(&self, _path: &Path, _lines: &str) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
@@ -128,8 +129,8 @@ pub trait Threads: Send + Sync {
     /// Returns how many threads can run at the same time.
     fn processors(&self) -> usize;
 
-    /// Returns what starts a thread for a server or its machine. Without one, they take turns on
-    /// the thread of their caller.
+    /// Returns the function that starts a thread for a server or its state machine. With `None`,
+    /// they share the thread of their caller.
     fn spawner(&self) -> Option<Spawner> {
         None
     }
@@ -138,7 +139,7 @@ pub trait Threads: Send + Sync {
     fn run_blocking(&self, job: Box<dyn FnOnce() + Send>) -> BoxFuture<'static, ()>;
 
     /// Runs a job at once, and then after each pause of `interval`, until the returned trigger is
-    /// dropped. The job is told whether the trigger has cut the pause short.
+    /// dropped. The job's argument is true if the trigger has cut the pause short.
     fn repeat(
         &self,
         name: &str,

@@ -17,7 +17,7 @@ use tokio_rustls::rustls::ClientConfig;
 
 /// The network of a server.
 pub trait Network: Send + Sync {
-    /// Returns what carries the connections of other servers and of native clients.
+    /// Returns the transport for the connections of other servers and of native clients.
     fn transport(&self) -> Arc<dyn Transport>;
 
     /// Returns the addresses of `HOST:PORT`. It may block while it asks a name server.
@@ -36,15 +36,16 @@ pub trait Network: Send + Sync {
         tls: Option<(String, Arc<ClientConfig>)>,
     ) -> BoxFuture<'a, io::Result<HttpConnection>>;
 
-    /// Returns an acceptor for HTTP clients that listens nowhere yet.
+    /// Returns an acceptor for HTTP clients that is not listening on any address yet.
     fn acceptor(&self) -> Box<dyn Acceptor>;
 }
 
 /// Listens for HTTP clients, and spreads their connections over workers. Dropping it before it has
 /// started frees its addresses.
 pub trait Acceptor {
-    /// Listens at one more address, and returns it with the actual port in place of port 0. A
-    /// client may fail to acknowledge what it is sent for as long as `silence`.
+    /// Listens on one more address, and returns it with the actual port in place of port 0. A
+    /// connection is closed if its client leaves sent data unacknowledged for longer than
+    /// `silence`.
     fn listen(&mut self, address: SocketAddr, silence: Duration) -> io::Result<SocketAddr>;
 
     /// Begins to accept connections. Awaiting the returned future stops that, and waits for the
@@ -54,13 +55,14 @@ pub trait Acceptor {
 
 /// The workers that serve the connections of an [`Acceptor`].
 pub struct Workers {
-    /// How many there are.
+    /// The number of workers.
     pub count: usize,
     /// How many connections each one serves at a time. Further clients have to wait.
     pub connections: usize,
     /// How long they wait for open connections when the acceptor stops.
     pub shutdown_timeout: Duration,
-    /// Each worker calls this on its own thread, once for each address that is listened at.
+    /// Creates the service for the connections to one listening address. Each worker calls this on
+    /// its own thread, once for each address.
     pub service: Arc<dyn Fn(SocketAddr, StopSignal) -> ConnectionService + Send + Sync>,
 }
 
@@ -73,6 +75,6 @@ pub type StopSignal = Rc<dyn Fn() -> Pin<Box<dyn Future<Output = ()>>>>;
 
 /// An accepted connection of an HTTP client.
 pub trait ClientSocket: AsyncRead + AsyncWrite + Unpin {
-    /// Has the network close the connection if the client accepts no data for this long.
+    /// Tells the network to close the connection if the client accepts no data for this long.
     fn limit_unacknowledged(&self, limit: Duration) -> io::Result<()>;
 }

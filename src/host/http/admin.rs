@@ -31,20 +31,24 @@ pub trait Admin: Send + Sync + 'static {
     /// Changes the members. Only the leader can. Completes when the change has begun.
     fn change_members(&self, change: ChangeMembers) -> AdminFuture<'_, ()>;
 
-    /// Transfers leadership to this server, or to the best one. Completes when that has begun.
+    /// Transfers leadership to the server `to`, or to the best candidate. Completes when the
+    /// transfer has begun.
     fn transfer(&self, to: Option<u64>) -> AdminFuture<'_, ()>;
 
-    /// The feature level, and what the members understand. Contacts no other server.
+    /// The cluster's feature level, and the levels that the members support. Contacts no other
+    /// server.
     fn level(&self) -> AdminFuture<'_, ClusterLevel>;
 
-    /// Raises the feature level. Only the leader can. Completes when it has applied that.
+    /// Raises the feature level. Only the leader can. Completes when the leader has applied the
+    /// change.
     fn raise_level(&self, to: u32) -> AdminFuture<'_, ()>;
 
-    /// Names the disks that are too full, if no majority has room for a content of this size. What
-    /// they are about to free counts as room if `hopeful`. Contacts no other server.
+    /// Names the disks that are too full, if no majority has `bytes` of free space. With `hopeful`,
+    /// space that the servers are about to free counts as free. Contacts no other server.
     fn lack_of_space(&self, bytes: u64, hopeful: bool) -> AdminFuture<'_, Option<String>>;
 
-    /// How large a content fits on the disk of each member that has told. Contacts no other server.
+    /// The bytes of content that still fit on each member's disk, by server ID, for the members
+    /// that have reported their free space. Contacts no other server.
     fn free_bytes(&self) -> BTreeMap<u64, u64> {
         BTreeMap::new()
     }
@@ -77,7 +81,7 @@ pub trait Admin: Send + Sync + 'static {
         Box::pin(async { Ok(false) })
     }
 
-    /// Whether all servers understand changes that name their authors.
+    /// Whether all servers support commands that record the author of a change.
     fn keeps_authors(&self) -> bool {
         false
     }
@@ -102,7 +106,7 @@ pub trait Admin: Send + Sync + 'static {
     /// Answers a question as at the console (`why no-leader`), from the server's recorded history.
     fn why(&self, question: String) -> AdminFuture<'_, String>;
 
-    /// What administers a program's own state machine, and its server; `None` for the file store.
+    /// The admin interface of a custom state machine, and its server; `None` for the file store.
     fn node(&self) -> Option<(&dyn MachineAdmin, &ReplicaHandle)> {
         None
     }
@@ -138,23 +142,23 @@ pub trait Admin: Send + Sync + 'static {
 /// The result of a health check: every reason why it failed.
 pub(crate) type HealthResult = Result<(), Vec<String>>;
 
-/// What the admin port asks of a program's own machine. No method blocks, and each channel is
-/// closed if the server ends.
+/// The operations that the admin port performs on a custom state machine. No method blocks, and
+/// each channel is closed if the server stops.
 pub trait MachineAdmin: Send + Sync {
     /// Asks the members for their versions.
     fn versions(&self, server: &ReplicaHandle) -> oneshot::Receiver<MachineVersions>;
 
-    /// Puts a version in force.
+    /// Raises the active version of the state machine.
     fn raise(&self, server: &ReplicaHandle, version: u32) -> oneshot::Receiver<Result<(), Missed>>;
 
-    /// Returns the pieces of a backup. An error is the last of them.
+    /// Streams a backup. An error ends the stream.
     fn export(
         &self,
         server: &ReplicaHandle,
         consistency: Consistency,
     ) -> mpsc::Receiver<Result<Bytes, String>>;
 
-    /// Restores the backup that arrives in these pieces.
+    /// Restores the backup that is streamed through `backup`.
     fn import(
         &self,
         server: &ReplicaHandle,

@@ -29,11 +29,11 @@ pub struct HttpMetrics {
     pub in_flight: Gauge,
     /// Watches that are open.
     pub watches: Gauge,
-    /// The memory that is reserved for bodies. It is set when the metrics are asked for.
+    /// The memory that is reserved for bodies. It is updated only when the metrics are scraped.
     pub(crate) reserved: Gauge,
-    /// Bytes of received contents.
+    /// Bytes of file contents received.
     pub received: Counter,
-    /// Bytes of requested contents.
+    /// Bytes of file contents sent.
     pub sent: Counter,
 }
 
@@ -61,7 +61,8 @@ impl HttpMetrics {
         self.durations.get_or_create(&[("route", route)]).observe(took.as_secs_f64());
     }
 
-    /// Answers with the metrics of the server, and these, in the format that the client prefers.
+    /// Responds with the server's metrics, given in `text`, followed by the HTTP metrics, in the
+    /// format that the client prefers.
     pub fn answer(&self, request: &HttpRequest, mut text: String) -> HttpResponse {
         self.append_to(&mut text);
         let (kind, text) = if prefers_open_metrics(request) {
@@ -73,7 +74,7 @@ impl HttpMetrics {
         response.insert_header((CONTENT_TYPE, kind)).append_header((VARY, "accept")).body(text)
     }
 
-    /// Appends the metrics to those of the server, and the mark that ends them all.
+    /// Appends the HTTP metrics and the final `# EOF` to the server's metrics.
     fn append_to(&self, text: &mut String) {
         let mut registry = Registry::with_prefix("jangada_http");
         registry.register("requests", "HTTP requests handled", self.requests.clone());
@@ -117,16 +118,17 @@ pub fn status_class(status: u16) -> &'static str {
     }
 }
 
-/// Whether a client ranks OpenMetrics no lower than plain text, or has no `Accept`. One that takes
-/// anything, as `curl` does, gets what `promtool check metrics` reads.
+/// Whether a client ranks OpenMetrics no lower than plain text, or sends no `Accept`. A client that
+/// accepts `*/*`, as `curl` does, gets plain text, which `promtool check metrics` can read.
 fn prefers_open_metrics(request: &HttpRequest) -> bool {
     let Ok(Accept(accepted)) = Accept::parse(request) else { return true };
-    let best = |kinds: &[&str]| {
+    let best_quality = |kinds: &[&str]| {
         let matching = accepted.iter().filter(|it| kinds.contains(&it.item.essence_str()));
         matching.map(|it| it.quality).max().unwrap_or(Quality::ZERO)
     };
-    let open = best(&["application/openmetrics-text", "application/*"]);
-    accepted.is_empty() || open > Quality::ZERO && open >= best(&["text/plain", "text/*"])
+    let open_metrics = best_quality(&["application/openmetrics-text", "application/*"]);
+    let plain_text = best_quality(&["text/plain", "text/*"]);
+    accepted.is_empty() || (open_metrics > Quality::ZERO && open_metrics >= plain_text)
 }
 
 /// Converts OpenMetrics to the text format 0.0.4. The samples are the same, but a family is named

@@ -176,11 +176,12 @@ pub struct Details {
 
 /// The media type of problem details.
 const MEDIA_TYPE: &str = "application/problem+json";
-/// The longest detail, in bytes. Some repeat a header or the query, with escapes, and a client
-/// needs no token for that, and need not read the response.
+/// The longest detail, in bytes. Some details quote a header or the query, with escapes. A client
+/// without a token can trigger those, and hold their memory by never reading the response.
 const MAX_DETAIL: usize = 4096;
 
-/// A response that is written past actix-web, after which the connection is closed.
+/// A response that is written directly to the connection, bypassing actix-web. The connection is
+/// closed afterwards.
 pub struct RawResponse {
     /// Its status.
     pub status: StatusCode,
@@ -259,8 +260,8 @@ impl Problem {
         problem
     }
 
-    /// Whether a change that is refused for this reason stays refused under its idempotency key.
-    /// Otherwise it says "try again", or the request has not arrived whole.
+    /// Whether a retry under the same idempotency key must get this refusal again. That is not so
+    /// for a temporary problem, or for a request that did not arrive completely.
     pub fn is_final(&self) -> bool {
         match self.code {
             Code::StoreFull => self.is_over_limit,
@@ -275,7 +276,7 @@ impl Problem {
         self
     }
 
-    /// Only the leader can do this, and this server does not lead.
+    /// Returns the problem for a request that only the leader can handle, at another server.
     pub(crate) fn not_leader(leader: Option<Leader>) -> Self {
         let (code, who) = match &leader {
             Some(Leader { id, address: Some(address) }) => {
@@ -299,13 +300,13 @@ impl Problem {
         Self::new(Code::OtherMachine, detail)
     }
 
-    /// The path supports only these methods.
+    /// Returns the problem for a path that supports only these methods.
     pub fn method_not_allowed(methods: &str) -> Self {
         let detail = format!("this path accepts only {methods}");
         Self::new(Code::MethodNotAllowed, detail).with_header(ALLOW, methods)
     }
 
-    /// The requested range lies outside the content, which has `size` bytes.
+    /// Returns the problem for a range that lies outside a content of `size` bytes.
     pub fn range_not_satisfiable(size: u64) -> Self {
         let detail =
             format!("the requested range is out of bounds: the content has only {size} bytes");

@@ -64,7 +64,7 @@ pub(crate) struct HttpAddresses {
     pub(crate) s3: Vec<SocketAddr>,
 }
 
-/// Serves HTTP at the `addresses` of an acceptor. Each worker calls `responder` for each of them.
+/// Serves HTTP on the `addresses` of an acceptor. Each worker calls `responder` once per address.
 ///
 /// Awaiting the returned future stops the server: it accepts no more connections, and waits for the
 /// requests in flight up to the shutdown timeout. Watches end with [`Admin::is_stopping`].

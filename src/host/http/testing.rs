@@ -16,17 +16,17 @@ use super::worker::shared::Shared;
 use crate::config::limits::Limits;
 use crate::environment::Environment;
 
-/// Refuses all operations. It is ready until a test says otherwise.
+/// An [`Admin`] that refuses all operations. It reports that it is ready until a test changes that.
 #[derive(Default)]
 pub struct StubAdmin {
     unready: AtomicBool,
     stopping: AtomicBool,
-    /// The feature level that the server has heard of, if it says.
+    /// The feature level that the stub reports. With `None`, asking for the level fails.
     level: Option<FeatureLevel>,
 }
 
 impl StubAdmin {
-    /// Returns the stub of a server that has heard of this feature level.
+    /// Returns a stub that reports this feature level.
     pub fn at_level(level: FeatureLevel) -> Self {
         Self { level: Some(level), ..Self::default() }
     }
@@ -117,10 +117,12 @@ impl Admin for StubAdmin {
     }
 
     fn ready(&self) -> HealthResult {
-        match (self.is_stopping(), self.unready.load(Relaxed)) {
-            (true, _) => Err(vec!["shutting down".to_owned()]),
-            (_, true) => Err(vec!["no leader".to_owned()]),
-            _ => Ok(()),
+        if self.is_stopping() {
+            Err(vec!["shutting down".to_owned()])
+        } else if self.unready.load(Relaxed) {
+            Err(vec!["no leader".to_owned()])
+        } else {
+            Ok(())
         }
     }
 

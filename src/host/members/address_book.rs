@@ -20,27 +20,27 @@ use crate::environment::Environment;
 type Addresses = BTreeMap<ServerId, String>;
 
 const FILE: &str = "addresses";
-/// The first line. Each further one has the number of a server and its address.
+/// The first line of the file. Each further line has the ID of a server and its address.
 const FORMAT: &str = "format 1";
 const MAX_FILE_BYTES: u64 = 64 << 10;
 /// The time between two checks.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// Writes down what the connections of a server know. Clones write the same file.
+/// Saves the peer addresses that a server's connections have learned. Clones write the same file.
 #[derive(Clone)]
 pub(crate) struct AddressBook {
     environment: Environment,
     path: PathBuf,
     peers: Peers,
-    /// The servers whose addresses need not be written down.
+    /// The servers whose addresses are in the settings, and need not be saved.
     configured: Vec<ServerId>,
-    /// What was last written, or failed to be. Locked while the file is written.
+    /// The addresses of the last write, even if it failed. Locked while the file is written.
     written: Arc<Mutex<Addresses>>,
 }
 
 impl AddressBook {
-    /// Gives the connections the addresses in this data directory, except of those servers for
-    /// which they have one: the settings are how an operator corrects an address.
+    /// Loads the saved addresses into `peers`. An address that `peers` already has is kept, so that
+    /// an operator can correct an address in the settings.
     pub(crate) fn open(
         environment: Environment,
         data: &Path,
@@ -71,19 +71,23 @@ impl AddressBook {
         }
     }
 
-    /// Returns when the addresses that are known now are durable, or that has failed.
+    /// Saves the current addresses, and returns once they are durable or the write has failed.
     pub(crate) async fn save(&self) {
         let this = self.clone();
         self.environment.threads.run_blocking(Box::new(move || this.write_changes())).await;
     }
 
+    /// Returns the addresses that belong in the file.
     fn known(&self) -> Addresses {
-        let of = |id| Some((id, parse_address(&self.peers.address(id)?.0).ok()?));
+        let with_address = |id| {
+            let (address, _) = self.peers.address(id)?;
+            Some((id, parse_address(&address).ok()?))
+        };
         self.peers
             .known()
             .into_iter()
             .filter(|id| !self.configured.contains(id))
-            .filter_map(of)
+            .filter_map(with_address)
             .collect()
     }
 

@@ -3,7 +3,7 @@
 //!
 //! A leader only starts such a change, and may lose its leadership before the change completes. So
 //! the server repeatedly asks the current leader for the state, and requests the remaining steps
-//! until the goal is reached.
+//! until the goal is reached. These requests are called *orders*, and go through the `Relay`.
 
 use std::time::Duration;
 
@@ -13,14 +13,14 @@ use tokio::time::{Instant, sleep};
 
 use super::relay::{Declined, Order, Relay, Report};
 
-/// What is to become true of a cluster. It may be so already.
+/// A desired state of the cluster, which may hold already.
 #[derive(Clone, Debug)]
 pub enum Goal {
-    /// This server, which is at this address, votes.
+    /// This server is a voter, and is reachable at this address.
     Voter(ServerId, String),
     /// This server is not a member.
     Gone(ServerId),
-    /// This server leads.
+    /// This server is the leader.
     Leader(ServerId),
 }
 
@@ -76,6 +76,7 @@ impl Goal {
 }
 
 impl Relay {
+    /// Drives the cluster towards `goal`, and returns once the goal is reached or has failed.
     pub(crate) async fn reach(&self, goal: &Goal) -> Result<(), Missed> {
         if let Goal::Voter(id, address) = goal {
             self.connect_to_new_member(*id, address).await.map_err(Missed::Refused)?;
@@ -95,7 +96,8 @@ impl Relay {
     }
 
     /// Connects to a new member, which then learns the addresses of the others, and tells them its
-    /// own. This comes first, because an unreachable member would block all further changes.
+    /// own. This precedes the membership change, because an unreachable member would block all
+    /// further changes.
     async fn connect_to_new_member(&self, id: ServerId, address: &str) -> Result<(), String> {
         let peers = &self.peers;
         // Refuse to change the address of a member that is running.
@@ -138,6 +140,7 @@ impl Relay {
     async fn order_until_reached(&self, goal: &Goal) -> Result<Report, Missed> {
         let mut deadline = Instant::now() + PROGRESS_TIMEOUT;
         let mut has_begun = false;
+        // Whether a committed configuration has been seen that leads to the goal.
         let mut was_committed = false;
         let why = loop {
             let no_leader = || {
@@ -149,19 +152,22 @@ impl Relay {
             // the error to report if the deadline has passed.
             let why = match self.find_leader().await {
                 None => no_leader(),
-                Some(it) if it.is_committed && goal.holds(Some(it.leader), &it.configuration) => {
-                    return Ok(it);
+                Some(report)
+                    if report.is_committed
+                        && goal.holds(Some(report.leader), &report.configuration) =>
+                {
+                    return Ok(report);
                 }
-                Some(it) if goal.is_planned(&it.configuration) => {
+                Some(report) if goal.is_planned(&report.configuration) => {
                     has_begun = true;
-                    was_committed = was_committed || it.is_committed;
-                    // A new member may need long to fetch a large state.
-                    if matches!(goal, Goal::Voter(id, _) if self.is_catching_up(*id, &it)) {
+                    was_committed = was_committed || report.is_committed;
+                    // A new member may take a long time to fetch a large state.
+                    if matches!(goal, Goal::Voter(id, _) if self.is_catching_up(*id, &report)) {
                         deadline = Instant::now() + PROGRESS_TIMEOUT;
                     }
                     format!(
                         "the membership change to {} is waiting for servers that are down",
-                        it.configuration
+                        report.configuration
                     )
                 }
                 Some(_) if was_committed => {
@@ -169,12 +175,12 @@ impl Relay {
                         "another membership change has undone this one".to_owned(),
                     ));
                 }
-                Some(it) => match self.ask(it.leader, goal.order()).await {
+                Some(report) => match self.ask(report.leader, goal.order()).await {
                     Ok(_) | Err(Declined::Unknown) => {
                         has_begun = true;
                         format!(
                             "the leader, {}, has started the operation, but has not completed it",
-                            it.leader
+                            report.leader
                         )
                     }
                     Err(Declined::NoLeader) => no_leader(),
@@ -192,11 +198,13 @@ impl Relay {
         Err(if has_begun { Missed::Unfinished(why) } else { Missed::Refused(why) })
     }
 
+    /// Whether the server `id` is not a voter yet, and nothing but catching up delays its
+    /// promotion.
     fn is_catching_up(&self, id: ServerId, report: &Report) -> bool {
-        let runs = |id: &ServerId| *id == self.handle.id() || self.peers.is_connected(*id);
+        let is_running = |id: &ServerId| *id == self.handle.id() || self.peers.is_connected(*id);
         let members = &report.configuration;
-        // New voters begin together.
-        let mut new = members.future_voters().iter().filter(|id| !members.is_voter(**id));
-        !members.is_voter(id) && new.all(runs)
+        // New voters are promoted together, so all of them must be running.
+        let mut new_voters = members.future_voters().iter().filter(|id| !members.is_voter(**id));
+        !members.is_voter(id) && new_voters.all(is_running)
     }
 }

@@ -6,8 +6,11 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Records in `since` from when on each of `affected` has been affected without interruption.
-/// Returns those that have been for `period`.
+/// Returns the items for which a condition has held without interruption for at least `period`.
+///
+/// `affected` lists the items for which the condition holds now. `since` is the caller's state
+/// between calls: it maps each such item to the time when it was first listed, and forgets the
+/// others.
 pub fn expired<T: Ord + Copy>(
     since: &mut BTreeMap<T, Instant>,
     period: Duration,
@@ -15,8 +18,8 @@ pub fn expired<T: Ord + Copy>(
     now: Instant,
 ) -> Vec<T> {
     let before = std::mem::take(since);
-    *since = affected.map(|it| (it, before.get(&it).copied().unwrap_or(now))).collect();
-    since.iter().filter(|(_, since)| now - **since >= period).map(|(it, _)| *it).collect()
+    *since = affected.map(|item| (item, before.get(&item).copied().unwrap_or(now))).collect();
+    since.iter().filter(|(_, began)| now - **began >= period).map(|(item, _)| *item).collect()
 }
 
 #[cfg(test)]

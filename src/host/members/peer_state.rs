@@ -1,5 +1,5 @@
-//! Lets a file server ask a peer for what that has seen and the log does not record. A server that
-//! is new, or was down, needs this to agree with the others.
+//! Lets a file server ask a peer for local state that the log does not record, such as the history
+//! of its wall clock. A server that is new, or was down, needs this state to agree with the others.
 //!
 //! The question is a query that consists of [`QUESTION`]. It is accepted only from servers, and never
 //! reaches the state machine. A server of release 0.1.2 or earlier refuses it as malformed.
@@ -26,8 +26,8 @@ pub(crate) struct PeerState {
     pub(crate) has_its_data: bool,
 }
 
-/// Returns a function that responds to the question with the current `state`, unless that is `None`,
-/// and passes all other deliveries on to `server`.
+/// Returns a filter for incoming deliveries. It answers the question with the current `state`, if
+/// there is one, and passes all other deliveries on to `server`.
 pub(crate) fn intercept(
     state: Option<impl Fn() -> PeerState + Send + Sync>,
     server: impl Fn(Delivery) + Send + Sync,
@@ -43,7 +43,8 @@ pub(crate) fn intercept(
     }
 }
 
-/// Returns the state of a peer, if that responds. The state of an older release is empty.
+/// Asks a peer for its state; `None` if the peer does not respond. An older release yields an empty
+/// state.
 pub(crate) async fn ask(server: &ReplicaHandle, peer: ServerId) -> Option<PeerState> {
     let proposer = server.proposer(peer);
     let question = proposer.query(Bytes::from_static(QUESTION), Consistency::Stale);

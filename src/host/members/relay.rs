@@ -1,10 +1,10 @@
 //! Forwards administrative commands (*orders* in the code) to the leader, over the connections
 //! between servers.
 //!
-//! A file server forwards them by HTTP, with the token of its client. But a program has no token,
-//! and the HTTP ports of its servers may listen on loopback only. So here an order is a call that
-//! begins with [`MARK`], which no command of a client does. It is accepted only from servers, and
-//! never reaches the log or the state machine.
+//! A file server forwards them by HTTP, with the token of its client. But a program that embeds a
+//! node has no token, and the HTTP ports of its servers may listen on loopback only. So here an
+//! order is a write request whose payload begins with [`MARK`], which no command of a client does.
+//! It is accepted only from servers, and never reaches the log or the state machine.
 
 use std::time::Duration;
 
@@ -19,38 +19,45 @@ use tokio::sync::mpsc;
 
 use super::address_book::AddressBook;
 
-/// What precedes the JSON of an [`Order`].
+/// The prefix before the JSON of an [`Order`].
 const MARK: &[u8] = b"\xff\xffjangada order 1\n";
-/// The most orders of other servers that wait.
+/// The most orders from other servers that may be queued.
 const MAX_WAITING: usize = 64;
 /// How long a server may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What a leader is asked for. Once that has begun, it answers with its [`Report`] from before.
+/// A request to the leader. The leader starts the operation, and responds with a [`Report`] of its
+/// state before the operation.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Order {
+    /// Only send the report.
     Report,
     /// Change the members. The address of a new member comes with it, if that is known.
     Change(ChangeRequest, Option<(ServerId, String)>),
+    /// Transfer the leadership to this server, or to the best candidate.
     HandOver(Option<ServerId>),
 }
 
-/// What a leader knows.
+/// The leader's view of the membership.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Report {
     pub(crate) leader: ServerId,
     /// The leader's latest configuration, which may not be committed yet.
     pub(crate) configuration: Configuration,
+    /// Whether that configuration is committed.
     pub(crate) is_committed: bool,
 }
 
-/// Why an order has not begun, or is not known to have.
+/// Why an order was not started, or is not known to have been started.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Declined {
+    /// The server that was asked is not the leader, or cannot be reached.
     NoLeader,
     /// The order was refused, but may succeed in a moment.
     NotNow(String),
+    /// The order was refused, and retrying does not help.
     Impossible(String),
+    /// The order may or may not have been started.
     Unknown,
 }
 
@@ -65,7 +72,8 @@ pub(crate) struct Relay {
     pub(crate) book: AddressBook,
 }
 
-/// Returns what passes deliveries on to `server`, and the orders that it takes out, if `is_on`.
+/// Returns a filter for incoming deliveries, and a channel. If `is_on`, the filter diverts the
+/// orders of other servers to the channel. It passes everything else on to `server`.
 pub(crate) fn intercept<F: Fn(Delivery) + Send + Sync>(
     is_on: bool,
     server: F,
@@ -119,12 +127,13 @@ impl Relay {
         }
     }
 
-    /// Has the leader carry out an order.
+    /// Finds the leader, and sends it an order.
     pub(crate) async fn at_leader(&self, order: Order) -> Result<Report, Declined> {
         self.ask(self.find_leader().await.ok_or(Declined::NoLeader)?.leader, order).await
     }
 
-    /// Asks all servers if need be: one that is not a member is not told who leads.
+    /// Returns the leader's report. Tries the presumed leader first, and then every known server,
+    /// because a server that is not a member is not told who the leader is.
     pub(crate) async fn find_leader(&self) -> Option<Report> {
         let likely = self.handle.cluster_view().leader;
         let others = self.peers.known().into_iter().filter(|id| Some(*id) != likely);
@@ -136,6 +145,7 @@ impl Relay {
         None
     }
 
+    /// Sends an order to a server, which may be this one.
     pub(crate) async fn ask(&self, server: ServerId, order: Order) -> Result<Report, Declined> {
         if server == self.handle.id() {
             return self.carry_out(order).await;
@@ -148,6 +158,7 @@ impl Relay {
         }
     }
 
+    /// Starts an order on this server, which must be the leader.
     async fn carry_out(&self, order: Order) -> Result<Report, Declined> {
         let own = self.handle.id();
         if self.handle.cluster_view().leader != Some(own) {

@@ -2,8 +2,12 @@
 //!
 //! Raft's configuration cannot tell a removed server from a new member that this server has not yet
 //! heard of. So each server stores the removals that it has seen, and learns the rest from the other
-//! members. It may also have missed that a removed server was added again, so it believes any other
-//! server that says so, unless that one was removed, too. A [ticket](super::tickets) proves it as well.
+//! members. A server may also have missed that a removed server was added again. So it accepts that
+//! server as a member if any other server lists it as one, unless the other server was removed,
+//! too. The re-added server can also prove its membership with a [ticket](super::tickets).
+//!
+//! Servers exchange all this as *rosters*. A roster has a server's current members, the removals
+//! that it knows of, and its tickets.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -23,8 +27,8 @@ use crate::environment::Environment;
 type Servers = BTreeSet<ServerId>;
 
 const FILE: &str = "removed";
-/// The first line. Each further one has the number of a removed server, or `ticket ISSUER INDEX SECRET`.
-/// Format 1 has no tickets.
+/// The first line of the file. Each further line has the ID of a removed server, or `ticket ISSUER
+/// INDEX SECRET`. Format 1 has no tickets.
 const FORMAT: &str = "format 2";
 const MAX_FILE_BYTES: u64 = 8 << 10;
 /// The time between two exchanges with the other servers.
@@ -40,10 +44,13 @@ pub(crate) struct RemovedServers {
 
 #[derive(Default)]
 struct State {
+    /// The members and the removals that this server knows of.
     own: Roster,
-    /// The index and the members of the last configuration that was recorded.
-    recorded: (Index, Servers),
-    /// The members according to the other servers.
+    /// The log index of the last configuration that was recorded.
+    recorded_index: Index,
+    /// The members of that configuration.
+    recorded_members: Servers,
+    /// The servers that are members according to a trusted peer, or have shown a valid ticket.
     confirmed: Servers,
     tickets: Tickets,
     /// The index of the last removal that was recorded.
@@ -74,11 +81,13 @@ impl RemovedServers {
         this
     }
 
-    /// Takes the configuration that the server has started with.
+    /// Records the configuration that the server has started with, unless an event has already
+    /// supplied one.
     pub(crate) fn start_with(&self, index: Index, members: Vec<ServerId>) {
-        let recorded = &mut lock(&self.state).recorded;
-        if recorded.1.is_empty() {
-            *recorded = (index, Servers::from_iter(members));
+        let mut state = lock(&self.state);
+        if state.recorded_members.is_empty() {
+            state.recorded_index = index;
+            state.recorded_members = Servers::from_iter(members);
         }
     }
 
@@ -87,17 +96,18 @@ impl RemovedServers {
         lock(&self.state).is_removed(id)
     }
 
-    /// Returns a function that says whether this server has committed the removal of another, and no
-    /// later addition.
+    /// Returns a function that says whether this server has committed the removal of the server
+    /// `id`, and no later addition of it.
     pub(crate) fn has_left(&self, id: ServerId) -> impl Fn() -> bool + use<> {
         let state = self.state.clone();
         move || {
             let state = lock(&state);
-            state.own.removed.contains(&id) && !state.recorded.1.contains(&id)
+            state.own.removed.contains(&id) && !state.recorded_members.contains(&id)
         }
     }
 
-    /// Stores the removals, and exchanges them with the other servers. Runs until it is dropped.
+    /// Stores the removals, and exchanges them with the other servers. Calls `on_removal` once for
+    /// each new removal. Runs until it is dropped.
     pub(crate) async fn follow(
         &self,
         id: ServerId,
@@ -118,9 +128,11 @@ impl RemovedServers {
                      data and of any shared secrets (docs/security.md#removed-servers)"
                 );
             }
+
             let others = peers.exchange_rosters(&own);
             let new_secret = || peers.ticket_secret(&own.members, self.random_number());
             lock(&self.state).merge(id, &others, new_secret);
+
             let text = lock(&self.state).stored();
             if text != saved && self.save(text.clone()).await {
                 saved = text;
@@ -151,42 +163,54 @@ impl State {
         self.own.removed.contains(&id) && !self.confirmed.contains(&id)
     }
 
+    /// Records a committed configuration. Members of the previous one that it lacks count as
+    /// removed.
     fn record(&mut self, index: Index, members: Vec<ServerId>) {
-        let now = (index, Servers::from_iter(members));
-        let (previous, before) = std::mem::replace(&mut self.recorded, now);
+        let previous_index = std::mem::replace(&mut self.recorded_index, index);
+        let previous_members =
+            std::mem::replace(&mut self.recorded_members, Servers::from_iter(members));
         // The index goes back when a restarted server replays its log.
-        if previous < index && !before.is_subset(&self.recorded.1) {
+        if previous_index < index && !previous_members.is_subset(&self.recorded_members) {
             self.last_removal = index;
-            self.own.removed.extend(before.difference(&self.recorded.1));
+            self.own.removed.extend(previous_members.difference(&self.recorded_members));
         }
     }
 
-    /// Takes the latest configuration, and returns what to tell the other servers.
+    /// Updates the members from the latest configuration, and returns the roster to send to the
+    /// other servers.
     fn roster_at(&mut self, index: Index, members: Vec<ServerId>) -> Roster {
         self.own.members = Servers::from_iter(members);
         Roster { tickets: self.tickets.for_members_at(index), ..self.own.clone() }
     }
 
+    /// Merges the rosters of the other servers into the state of this server, whose ID is `own`.
     fn merge(
         &mut self,
         own: ServerId,
         others: &[(ServerId, Roster)],
         new_secret: impl Fn() -> u64,
     ) {
+        // Learn removals and tickets, but only from members.
         let Roster { members, removed, .. } = &mut self.own;
-        let known = removed.len();
+        let removals_before = removed.len();
         for (id, roster) in others.iter().filter(|(id, _)| members.contains(id)) {
             removed.extend(&roster.removed);
             self.tickets.learn(own, *id, roster);
         }
-        let issued = self.tickets.0.get(&own).map_or(Index(0), |it| it.since);
-        if removed.len() > known || issued < self.last_removal {
-            self.tickets.issue(own, self.recorded.0, new_secret());
+
+        // Issue a new ticket after each removal, because the removed server knows the old one.
+        let issued_at = self.tickets.0.get(&own).map_or(Index(0), |ticket| ticket.since);
+        if removed.len() > removals_before || issued_at < self.last_removal {
+            self.tickets.issue(own, self.recorded_index, new_secret());
         }
+
+        // Trust the member lists of members, and of servers that were never removed.
         let trusted = others.iter().filter(|(id, _)| members.contains(id) || !removed.contains(id));
-        self.confirmed = trusted.flat_map(|(_, it)| &it.members).copied().collect();
-        let proven = others.iter().filter(|(_, it)| self.tickets.is_shown_by(own, it));
-        self.confirmed.extend(proven.filter_map(|(id, it)| it.members.get(id)));
+        self.confirmed = trusted.flat_map(|(_, roster)| &roster.members).copied().collect();
+
+        // A server that shows this server's current ticket can confirm its own membership.
+        let proven = others.iter().filter(|(_, roster)| self.tickets.is_shown_by(own, roster));
+        self.confirmed.extend(proven.filter_map(|(id, roster)| roster.members.get(id)));
     }
 
     /// Returns the content of the file.

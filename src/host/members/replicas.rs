@@ -21,7 +21,8 @@ use crate::environment::FileSystem;
 /// The time between two checks.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// Changes the voters while this server leads, if there is a file. Runs until it is dropped.
+/// While this server is the leader, adjusts the voters to the replica count in `file`. Does nothing
+/// without a file. Runs until it is dropped.
 pub(crate) async fn follow(
     files: &dyn FileSystem,
     file: Option<&Path>,
@@ -36,7 +37,9 @@ pub(crate) async fn follow(
             continue;
         }
         let problem = change_voters(files, file, &handle, peers).await.err();
-        if let Some(why) = problem.as_ref().filter(|_| problem != last_problem) {
+        if problem != last_problem
+            && let Some(why) = &problem
+        {
             // No finding: the voters stay as they are.
             log::warn!("cannot adjust the voters to the replicas (`replicas-file`) yet: {why}");
         }
@@ -66,8 +69,9 @@ async fn change_voters(
     Ok(())
 }
 
-/// The voters with the servers that run and are no members, and without those beyond `replicas`
-/// that have ended. An operator's learners stay what they are.
+/// Returns the voters that the cluster should have. A running server that is not a member is added.
+/// A voter is dropped if its ID is above `replicas` and it is not running. Learners that an
+/// operator has added stay learners.
 fn wanted_voters(
     now: &Configuration,
     running: &BTreeSet<ServerId>,

@@ -24,8 +24,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Forgets servers that are neither members nor reachable. Runs until it is dropped.
 pub(crate) async fn prune_absent_peers(handle: ReplicaHandle, peers: Peers) {
-    let mut absent = BTreeMap::new();
-    let mut unknown = BTreeMap::new();
+    let mut absent_since = BTreeMap::new();
+    let mut unknown_since = BTreeMap::new();
     let mut warned = BTreeSet::new();
     loop {
         tokio::time::sleep(INTERVAL).await;
@@ -47,15 +47,16 @@ pub(crate) async fn prune_absent_peers(handle: ReplicaHandle, peers: Peers) {
         let now = Instant::now();
         let known = peers.known();
         let removed = known.iter().filter(|id| !members.contains(id) && !peers.is_connected(**id));
-        for id in expired(&mut absent, FORGET_AFTER, removed.copied(), now) {
+        for id in expired(&mut absent_since, FORGET_AFTER, removed.copied(), now) {
             peers.remove(id);
             log::info!(peer:% = id; "forgot the address of a peer that is not a member and cannot \
                                      be reached");
         }
 
         // Warn once about each member whose address remains unknown.
-        let lost = |id: &&ServerId| **id != handle.id() && peers.address(**id).is_none();
-        for id in expired(&mut unknown, WARN_AFTER, members.iter().filter(lost).copied(), now) {
+        let lacks_address = |id: &&ServerId| **id != handle.id() && peers.address(**id).is_none();
+        let without_address = members.iter().filter(lacks_address).copied();
+        for id in expired(&mut unknown_since, WARN_AFTER, without_address, now) {
             if warned.insert(id) {
                 // Finding: no_link
                 log::warn!(

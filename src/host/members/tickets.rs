@@ -4,6 +4,9 @@
 //! each other, and store them. So whoever shows a server its current ticket has been a member since
 //! the last removal that this server knows of. A server checks at most two tickets per second from
 //! each peer, which is too slow to guess one.
+//!
+//! Tickets travel in the *roster*, the message in which a server tells its peers what it knows
+//! about the membership (see `removed.rs`).
 
 use std::collections::BTreeMap;
 
@@ -15,8 +18,9 @@ use jangada_raft::{Index, ServerId};
 pub(super) struct Tickets(pub(super) BTreeMap<ServerId, Ticket>);
 
 impl Tickets {
-    /// Replaces this server's ticket. A server that lags may have only heard of the removal, so the
-    /// index is at least that of any other ticket.
+    /// Replaces this server's ticket, which is valid from the log index `removal`. A lagging server
+    /// may know of the removal only from its peers, with an index that is too low. So the index is
+    /// raised to the highest index of any known ticket.
     pub(super) fn issue(&mut self, own: ServerId, removal: Index, secret: u64) {
         let since = self.0.values().map(|it| it.since).fold(removal, Index::max);
         self.0.insert(own, Ticket { since, secret });
@@ -27,7 +31,8 @@ impl Tickets {
         self.0.iter().filter(|(_, it)| it.since <= index).map(|(id, it)| (*id, *it)).collect()
     }
 
-    /// Takes a member's own ticket, and any newer tickets that it has of third servers.
+    /// Stores a member's own ticket from its roster, and the tickets of third servers if they are
+    /// newer than the known ones.
     pub(super) fn learn(&mut self, own: ServerId, member: ServerId, roster: &Roster) {
         for (&issuer, &ticket) in roster.tickets.iter().filter(|(issuer, _)| **issuer != own) {
             if issuer == member || self.0.get(&issuer).is_none_or(|it| it.since < ticket.since) {

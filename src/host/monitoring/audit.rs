@@ -3,7 +3,8 @@
 //!
 //! Changes are taken from this server's own [`ChangeFeed`], so every server logs all of
 //! them, and no write waits for the file. If the feed discards changes before they are written,
-//! a line of the kind `gap` says so. The index that has been reached is kept in the data directory.
+//! a line of the kind `gap` says so. The *position*, which is the log index up to which changes
+//! have been written, is kept in the data directory.
 
 use std::fmt::Write;
 use std::mem;
@@ -26,9 +27,10 @@ use crate::environment::Environment;
 const INTERVAL: Duration = Duration::from_millis(100);
 /// A write that takes longer is reported to `doctor`.
 const LONGEST_WRITE: Duration = Duration::from_secs(5);
-/// The most bytes of changes that wait to be written. Requests may take as many again.
+/// The most bytes of changes that may be queued. The lines of requests may fill the queue to twice
+/// this size.
 const MAX_WAITING: usize = 8 << 20;
-/// The file in the data directory, and what precedes the index in it.
+/// The file in the data directory that stores the position, and the header before that index.
 const POSITION_FILE: &str = "audited";
 const POSITION_FORMAT: &str = "format 1\n";
 
@@ -55,19 +57,21 @@ pub struct AuditLog {
     path: PathBuf,
     position_path: PathBuf,
     queue: Arc<Mutex<Queue>>,
-    /// The position that the data directory has. Locked while the files are written.
+    /// The position that is saved in the data directory. Locked while the files are written.
     saved: Arc<Mutex<u64>>,
 }
 
 #[derive(Default)]
 struct Queue {
     lines: String,
-    /// The index up to which changes are written or wait here.
+    /// The log index up to which changes have been written or queued.
     position: u64,
+    /// The number of requests that got no line since the last `gap` line about requests.
     lost_requests: u64,
-    /// Why the last write has failed.
+    /// Why the last write failed, if it did.
     error: Option<String>,
     writing_since: Option<Instant>,
+    /// Whether there are lines, lost requests or a new position to write.
     is_dirty: bool,
 }
 
@@ -110,7 +114,7 @@ impl AuditLog {
         queue.error.clone().or(hangs.then(hanging))
     }
 
-    /// Adds the line of a request.
+    /// Queues the line of a request, or counts the request as lost if the queue is full.
     pub(crate) fn add(&self, request: &impl Serialize) {
         let queue = &mut lock(&self.queue);
         if queue.lines.len() < 2 * MAX_WAITING {
@@ -135,7 +139,7 @@ impl AuditLog {
         }
     }
 
-    /// Writes all that has happened by now.
+    /// Fetches the pending changes, as far as the queue has room, and writes the queue to the file.
     pub(crate) async fn catch_up(&self, changes: Option<&dyn ChangeFeed>) {
         while let Some(changes) = changes
             && lock(&self.queue).lines.len() < MAX_WAITING
@@ -166,7 +170,10 @@ impl AuditLog {
                 "kind": "gap", "time": self.now(), "after": position, "until": next
             })),
         }
-        queue.is_dirty |= mem::replace(&mut queue.position, next) != next;
+        if queue.position != next {
+            queue.position = next;
+            queue.is_dirty = true;
+        }
         has_more
     }
 
@@ -208,7 +215,8 @@ impl AuditLog {
         let queue = &mut lock(&self.queue);
         queue.lines = queue.lines.split_off(lines.len());
         queue.error = None;
-        if let requests @ 1.. = mem::take(&mut queue.lost_requests) {
+        let requests = mem::take(&mut queue.lost_requests);
+        if requests > 0 {
             queue.push(&json!({ "kind": "gap", "time": self.now(), "requests": requests }));
         }
     }
@@ -219,8 +227,8 @@ impl Queue {
         self.push_json(&serde_json::to_string(line).expect("invariant: all keys are text"));
     }
 
-    /// Adds a line. It escapes more than JSON demands, so that no name can steer a terminal or seem
-    /// to end the line.
+    /// Queues a line of JSON. It escapes more characters than JSON requires, so that no name can
+    /// send control sequences to a terminal, or appear to end the line.
     fn push_json(&mut self, line: &str) {
         for character in line.chars() {
             if is_control(character) {

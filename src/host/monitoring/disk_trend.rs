@@ -8,15 +8,16 @@ use jangada_client::internal::api::DiskHealth;
 use tokio::time::Instant;
 
 const KEPT_MINUTES: usize = 24 * 60;
+/// The mean fsync latency covers this many of the latest minutes.
 const SYNC_MINUTES: usize = 10;
-/// Fewer syncs than this give no mean.
+/// With fewer fsyncs than this in that period, no mean is reported.
 const MIN_SYNCS: u64 = 10;
 
 #[derive(Clone, Copy)]
 pub(super) struct Measurement {
     pub(super) at: Instant,
     pub(super) free_bytes: Option<u64>,
-    /// How many syncs there have been, and the seconds that they took together.
+    /// The number of fsyncs since the server started, and their total duration in seconds.
     pub(super) syncs: (u64, f64),
 }
 
@@ -25,24 +26,41 @@ pub(super) struct Measurement {
 pub(super) struct DiskTrend(VecDeque<Measurement>);
 
 impl DiskTrend {
+    /// Stores the measurement if the last one is a minute old, and returns the disk's current
+    /// health.
     pub(super) fn update(&mut self, now: Measurement) -> DiskHealth {
         if self.0.front().is_none_or(|last| now.at - last.at >= Duration::from_secs(60)) {
             self.0.truncate(KEPT_MINUTES);
             self.0.push_front(now);
         }
-        let (count, seconds) = self.0.get(SYNC_MINUTES).map_or((0, 0.0), |it| it.syncs);
-        let count = now.syncs.0 - count;
-        let seconds = now.syncs.1 - seconds;
+
+        let (earlier_count, earlier_seconds) =
+            self.0.get(SYNC_MINUTES).map_or((0, 0.0), |it| it.syncs);
+        let (total_count, total_seconds) = now.syncs;
+        let count = total_count - earlier_count;
+        let seconds = total_seconds - earlier_seconds;
         let sync_ms = (count >= MIN_SYNCS).then(|| (1000.0 * seconds / count as f64) as u64);
         DiskHealth { free_bytes: now.free_bytes, full_in_hours: self.hours_until_full(), sync_ms }
     }
 
-    /// Goes by the slower half of at least two hours, because a single large upload is no trend.
+    /// Predicts when the disk is full; `None` with less than two hours of measurements, or if the
+    /// free space is not shrinking steadily.
+    ///
+    /// It splits the measurements into two halves, and extrapolates from the half in which less
+    /// space was used, because a single large upload is not a trend.
     fn hours_until_full(&self) -> Option<u64> {
-        let half = Some((self.0.len() - 1) / 2).filter(|minutes| *minutes >= 60)?;
-        let [now, middle, first] = [0, half, 2 * half].map(|minutes| self.0[minutes].free_bytes);
-        let used = first?.saturating_sub(middle?).min(middle?.saturating_sub(now?));
-        now?.saturating_mul(half as u64).checked_div(60 * used)
+        let half_minutes = (self.0.len() - 1) / 2;
+        if half_minutes < 60 {
+            return None;
+        }
+
+        let free_now = self.0[0].free_bytes?;
+        let free_in_middle = self.0[half_minutes].free_bytes?;
+        let free_at_start = self.0[2 * half_minutes].free_bytes?;
+        let used_in_first_half = free_at_start.saturating_sub(free_in_middle);
+        let used_in_second_half = free_in_middle.saturating_sub(free_now);
+        let used = used_in_first_half.min(used_in_second_half);
+        free_now.saturating_mul(half_minutes as u64).checked_div(60 * used)
     }
 }
 

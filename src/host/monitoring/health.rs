@@ -36,7 +36,8 @@ pub(crate) struct HealthSample {
 
 /// The time between two samples.
 const INTERVAL: Duration = Duration::from_millis(200);
-/// The same while a server is about to become ready, and somebody waits for that.
+/// The time between two samples during startup, while something waits for the server to become
+/// ready.
 pub(crate) const STARTUP_INTERVAL: Duration = Duration::from_millis(2);
 
 impl HealthMonitor {
@@ -60,8 +61,8 @@ impl HealthMonitor {
         on_sample: impl Fn(),
         is_starting: impl Fn() -> bool,
     ) {
-        let mut turns = tokio::time::interval(INTERVAL);
-        turns.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut ticker = tokio::time::interval(INTERVAL);
+        ticker.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut disk_full = Notice::disk_full();
         let mut no_leader = Notice::no_leader();
         let mut trend = DiskTrend::default();
@@ -69,7 +70,7 @@ impl HealthMonitor {
         let mut leaderless_since = None;
 
         loop {
-            turns.tick().await;
+            ticker.tick().await;
             let Some(seen) = handle.observe().await else { return };
 
             // Log when the disk fills up or the leader is missing, and when that ends.
@@ -87,29 +88,33 @@ impl HealthMonitor {
             let free_bytes = data.space().map(|(free, _)| free);
             let disk =
                 trend.update(Measurement { at, free_bytes, syncs: (syncs.count(), syncs.sum()) });
-            leaderless_since = leaderless_since.or(Some(at)).filter(|_| seen.raft.leader.is_none());
+            leaderless_since =
+                if seen.raft.leader.is_none() { leaderless_since.or(Some(at)) } else { None };
             *lock(&self.0) = Some(HealthSample { at, disk, seen, sizes, full, leaderless_since });
             on_sample();
 
             // Sample more often during startup, so that readiness is noticed sooner.
             if is_starting() {
-                turns.reset_after(STARTUP_INTERVAL);
+                ticker.reset_after(STARTUP_INTERVAL);
             }
         }
     }
 }
 
-/// Decides when to log a problem, and that it is over.
+/// Debounces the log lines about the beginning and the end of a problem.
 struct Notice {
-    /// How long the problem must last before it is logged, and then how long it must be over.
-    delays: (Duration, Duration),
-    /// Whether the problem was logged last, and not its end.
+    /// How long the problem must last before it is logged.
+    begin_delay: Duration,
+    /// How long the problem must be gone before its end is logged.
+    end_delay: Duration,
+    /// Whether the latest log line reported the problem, rather than its end.
     logged: bool,
-    /// Since when that has not been the case any more.
+    /// Since when the actual state has differed from `logged`.
     since: Option<Instant>,
 }
 
-/// How long the disk must have space before that is logged: a nearly full one is logged once.
+/// How long the disk must have free space before the recovery is logged. This keeps a nearly full
+/// disk from being logged again and again.
 const DISK_RECOVERY_TIME: Duration = Duration::from_secs(2);
 /// How long there must be no leader before that is logged. Elections take less, unless the
 /// configured timeouts are very long.
@@ -117,20 +122,26 @@ const NO_LEADER_DELAY: Duration = Duration::from_secs(10);
 
 impl Notice {
     fn disk_full() -> Self {
-        Self { delays: (Duration::ZERO, DISK_RECOVERY_TIME), logged: false, since: None }
+        Self {
+            begin_delay: Duration::ZERO,
+            end_delay: DISK_RECOVERY_TIME,
+            logged: false,
+            since: None,
+        }
     }
 
     fn no_leader() -> Self {
-        Self { delays: (NO_LEADER_DELAY, Duration::ZERO), logged: false, since: None }
+        Self { begin_delay: NO_LEADER_DELAY, end_delay: Duration::ZERO, logged: false, since: None }
     }
 
-    /// Returns whether there is the problem, if that is to be logged now.
+    /// Takes whether the problem exists now. Returns `Some(true)` if its beginning should be
+    /// logged, `Some(false)` if its end should be, and otherwise `None`.
     fn update(&mut self, problem: bool, now: Instant) -> Option<bool> {
         if problem == self.logged {
             self.since = None;
             return None;
         }
-        let delay = if problem { self.delays.0 } else { self.delays.1 };
+        let delay = if problem { self.begin_delay } else { self.end_delay };
         if now - *self.since.get_or_insert(now) < delay {
             return None;
         }

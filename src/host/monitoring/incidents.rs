@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 const MINUTE: Duration = Duration::from_secs(60);
 const MAX_ELECTIONS: usize = 100;
+/// The counts of S3 requests and errors cover about this many of the latest minutes.
 const S3_MINUTES: usize = 5;
 
 /// The incidents of one server since its start.
@@ -26,10 +27,12 @@ struct History {
     repaired_at: Option<Instant>,
     /// The totals of S3 requests and of their errors, once a minute, the latest first.
     s3: VecDeque<(Instant, [u64; 2])>,
+    /// The latest of those totals.
     s3_now: [u64; 2],
 }
 
 impl Incidents {
+    /// Records the elections and repairs among the server's events from now on.
     pub(crate) fn watch(recorder: &Recorder) -> Self {
         let history = Arc::<Mutex<History>>::default();
         let incidents = Self(history.clone());
@@ -57,7 +60,7 @@ impl Incidents {
         lock(&self.0).repaired_at = None;
     }
 
-    /// Records the totals of S3 requests, and of those that the server has failed.
+    /// Records the total number of S3 requests, and of those that ended with a server error.
     pub(crate) fn note_s3(&self, totals: [u64; 2]) {
         let History { s3, s3_now, .. } = &mut *lock(&self.0);
         if s3.front().is_none_or(|(at, _)| at.elapsed() >= MINUTE) {
@@ -67,9 +70,11 @@ impl Incidents {
         *s3_now = totals;
     }
 
+    /// Summarizes the elections of the last hour, the last repair, and the recent S3 errors.
     pub(crate) fn recent(&self) -> RecentIncidents {
         let History { elections, repaired_at, s3, s3_now: [requests, errors] } = &*lock(&self.0);
-        let [earlier_requests, earlier_errors] = s3.back().map(|it| it.1).unwrap_or_default();
+        let [earlier_requests, earlier_errors] =
+            s3.back().map(|(_, totals)| *totals).unwrap_or_default();
         RecentIncidents {
             elections: elections.iter().filter(|at| at.elapsed() < 60 * MINUTE).count() as u64,
             hours_since_repair: repaired_at.map(|at| at.elapsed().as_secs() / 3600),

@@ -52,7 +52,7 @@ pub fn print_after_log(message: &str) {
     ReloadableLogger.flush();
 }
 
-/// The queue before standard error, unless the system has refused its thread.
+/// The queue in front of standard error; `None` if its writer thread could not be started.
 static STDERR: LazyLock<Option<QueuedOutput>> = LazyLock::new(|| {
     QueuedOutput::start(io::stderr(), |dropped| {
         // No finding: only lines of the log are lost.
@@ -111,7 +111,7 @@ impl Log for ReloadableLogger {
 
 fn builder(filter: &str, format: LogFormat) -> env_logger::Builder {
     let mut builder = env_logger::Builder::new();
-    // It logs each malformed request as an error, so anyone could fill the disk with them.
+    // actix-http logs each malformed request as an error, so anyone could fill the disk that way.
     builder.filter_module("actix_http", LevelFilter::Off).parse_filters(filter);
     let has_colors = io::stderr().is_terminal()
         && std::env::var_os("NO_COLOR").is_none_or(|it| it.is_empty())
@@ -178,8 +178,8 @@ pub(crate) fn log_events(recorder: &Recorder) {
     });
 }
 
-/// Whether a snapshot comes soon after the `last` one that was logged. A large upload causes
-/// several a second.
+/// Whether the event is a snapshot within ten seconds of the `last` one that was logged. For any
+/// other snapshot, it updates `last`. A large upload causes several snapshots a second.
 fn repeats_snapshot(event: &Event, last: &mut Option<Time>) -> bool {
     const SOON: Duration = Duration::from_secs(10);
     let EventKind::Snapshotted { .. } = event.kind else { return false };
@@ -190,8 +190,9 @@ fn repeats_snapshot(event: &Event, last: &mut Option<Time>) -> bool {
     is_soon
 }
 
-/// Whether a server repeats its pre-vote: without a quorum it does so twice a second.
-/// `last_pre_vote` is the term of the last one, if nothing else happened since.
+/// Whether the event repeats a pre-vote, as a server without a quorum does twice a second. This
+/// updates `last_pre_vote`, which is the term of the last pre-vote unless the role has changed
+/// since.
 fn repeats_pre_vote(kind: &EventKind, last_pre_vote: &mut Option<Term>) -> bool {
     let EventKind::Became { role, term, .. } = kind else { return false };
     let pre_vote = (*role == RoleKind::PreCandidate).then_some(*term);

@@ -60,7 +60,7 @@ struct Version {
 }
 
 impl Metrics {
-    /// Registers these metrics, and those of the disk and of the recording, if there is one.
+    /// Registers these metrics, those of the disk, and those of the black box if there is one.
     pub(crate) fn new(
         registry: &mut Registry,
         disk: DiskMetrics,
@@ -184,7 +184,7 @@ pub(crate) fn encode(registry: &Registry) -> String {
 pub(crate) struct StateCollector {
     pub(crate) health: HealthMonitor,
     pub(crate) peers: Peers,
-    /// Returns when the first certificate of the server expires, in seconds of Unix time.
+    /// Returns the earliest expiry of the server's certificates, in seconds of Unix time.
     pub(crate) valid_until: Box<dyn Fn() -> Option<i64> + Send + Sync>,
 }
 
@@ -217,17 +217,18 @@ impl Collector for StateCollector {
     }
 }
 
-/// Reports the state of the archive, and gets the date from the environment.
+/// Collects the metrics of the archive. The environment supplies the current time.
 pub(crate) struct ArchiveCollector(pub(crate) Progress, pub(crate) Environment);
 
 jangada_engine::impl_debug!(ArchiveCollector);
 
 impl Collector for ArchiveCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let Self(progress, environment) = self;
         let mut gauge = |name, help, value: u64| encode_gauge(&mut encoder, name, help, value);
         gauge("archive_enabled", "1 if an archive is configured on this server", 1)?;
 
-        let Some(status) = self.0.status() else { return Ok(()) };
+        let Some(status) = progress.status() else { return Ok(()) };
         gauge(
             "archive_lag_seconds",
             "Time since the archive was last known to contain all changes, which an idle leader \
@@ -248,7 +249,7 @@ impl Collector for ArchiveCollector {
         )?;
 
         let Some(last) = status.last_point else { return Ok(()) };
-        let age = self.1.now().as_secs().saturating_sub(last.time_ms as u64 / 1000);
+        let age = environment.now().as_secs().saturating_sub(last.time_ms as u64 / 1000);
         gauge(
             "archive_last_point_age_seconds",
             "The age of the latest restore point. It also grows while there are no changes to \

@@ -1,6 +1,8 @@
-//! Keeps a server's incidents in its data directory until an administrator dismisses them, so that a
-//! restart does not make `jangada doctor` forget them. They need no leader and no feature level, and
-//! those of a disk go away with that disk.
+//! An *incident* is a past event that needs an administrator's attention, such as a disk that has
+//! lost data. This module keeps a server's incidents in its data directory until an administrator
+//! dismisses them, so that a restart does not make `jangada doctor` forget them. Storing them
+//! locally needs no leader and no feature level, and the incidents of a disk go away with that
+//! disk.
 
 use std::io;
 use std::path::Path;
@@ -20,9 +22,10 @@ use crate::environment::Environment;
 const FILE: &str = "incidents";
 const FORMAT: u32 = 1;
 const MAX_FILE_BYTES: u64 = 1 << 20;
-/// Beyond this number, the oldest incident is forgotten. A repetition does not count.
+/// Beyond this number, the oldest incident is forgotten. A repeated incident counts only once.
 const MAX_INCIDENTS: usize = 100;
-/// The longest that a server may take to notice what a client has done.
+/// The longest that a server may take to notice an incident that a client has caused. For this long
+/// after a dismissal, `record_late` does not reopen the incident.
 const MAX_DELAY: Duration = Duration::from_secs(10);
 /// The pause after the file could not be written.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
@@ -35,12 +38,14 @@ struct Shared {
     environment: Environment,
     directory: DataPath,
     incidents: Mutex<Vec<Incident>>,
-    /// What the file has. It is locked during a write, so that no earlier state overwrites a later one.
+    /// The incidents in the file. Locked during a write, so that no earlier state overwrites a
+    /// later one.
     saved: Mutex<Vec<Incident>>,
+    /// Wakes the task that saves the file.
     changed: Notify,
     /// Wakes the task that gives the cluster a record of each new incident.
     recorded: Notify,
-    /// The name of the last dismissal, and its time.
+    /// The name of the incident that was dismissed last, and when that happened.
     dismissed: Mutex<Option<(String, Instant)>>,
 }
 
@@ -100,7 +105,7 @@ impl OpenIncidents {
         lock(&self.0.incidents).clone()
     }
 
-    /// Adds an incident, in place of the one with its name.
+    /// Adds an incident. It replaces an open incident with the same name.
     pub fn record(&self, incident: Incident) {
         let name = incident.name();
         let mut incidents = lock(&self.0.incidents);
@@ -120,10 +125,13 @@ impl OpenIncidents {
         self.0.recorded.notified().await;
     }
 
-    /// Adds an incident that a client may have noticed first, unless it has just been dismissed.
+    /// Adds an incident that the server notices with a delay, such as the removal of a member. A
+    /// client may already have dismissed it, and then it is not added.
     pub(crate) fn record_late(&self, incident: Incident) {
         let dismissed = lock(&self.0.dismissed).clone();
-        if dismissed.is_none_or(|(name, at)| name != incident.name() || at.elapsed() > MAX_DELAY) {
+        let was_just_dismissed = dismissed
+            .is_some_and(|(name, at)| name == incident.name() && at.elapsed() <= MAX_DELAY);
+        if !was_just_dismissed {
             self.record(incident);
         }
     }
@@ -146,7 +154,7 @@ impl OpenIncidents {
         }
     }
 
-    /// Returns when the file has all incidents so far.
+    /// Writes the current incidents to the file, unless it has them already.
     pub async fn save(&self) -> io::Result<()> {
         if self.0.saved.try_lock().is_ok_and(|saved| *saved == self.all()) {
             return Ok(());
@@ -158,7 +166,10 @@ impl OpenIncidents {
             let mut saved = lock(&this.0.saved);
             let incidents = this.all();
             let result = Self::write(&this.0.directory, &incidents);
-            _ = sender.send(result.map(|()| *saved = incidents));
+            if result.is_ok() {
+                *saved = incidents;
+            }
+            _ = sender.send(result);
         };
         self.0.environment.threads.run_blocking(Box::new(write)).await;
         written.await.map_err(io::Error::other)?

@@ -10,8 +10,9 @@ use jangada_net::internal::lock;
 
 /// The most bytes that wait in a queue. Further lines are dropped, and counted.
 const MAX_QUEUED_BYTES: usize = 1 << 20;
-/// If the queue was empty, a caller waits this long for its line. So while the reader keeps up, a line
-/// is out when the call returns, and a crash right after it loses nothing.
+/// If the queue was empty, a caller waits up to this long for its line to be written. So while the
+/// reader keeps up, a line has been written when the call returns, and a crash right after it loses
+/// nothing.
 const LINE_TIMEOUT: Duration = Duration::from_millis(10);
 /// A flush waits this long.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -30,7 +31,7 @@ struct Shared {
 #[derive(Default)]
 struct Queue {
     lines: VecDeque<Vec<u8>>,
-    /// The size of those, and of the line that is being written.
+    /// The size of the queued lines, plus that of the line that is being written.
     bytes: usize,
     dropped: u64,
 }
@@ -77,7 +78,8 @@ impl QueuedOutput {
         }
     }
 
-    /// Waits until all lines are written, but not for a reader that has stopped.
+    /// Waits until all lines are written, but at most [`FLUSH_TIMEOUT`], in case the reader has
+    /// stopped.
     pub(crate) fn flush(&self) {
         self.0.wait_until_empty(lock(&self.0.queue), FLUSH_TIMEOUT);
     }

@@ -1,4 +1,5 @@
-//! Runs a server on a thread of another program, which keeps its signals and decides when to exit.
+//! Runs a server on a thread of another program. That program handles the signals, and decides when
+//! to exit.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::thread::{Builder, JoinHandle};
@@ -18,8 +19,8 @@ use crate::http::server::LocalFuture;
 use crate::serve::Process;
 
 /// Runs a server on a new thread, until the returned sender is used or dropped. That thread calls
-/// `on_role` whenever its role or leader changes, `on_start` once the server serves, and `on_end`
-/// when its addresses and its data directory are free again.
+/// `on_role` whenever the server's role or leader changes, `on_start` once the server accepts
+/// requests, and `on_end` when its addresses and its data directory are free again.
 ///
 /// # Errors
 /// If the system refuses the thread.

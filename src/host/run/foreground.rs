@@ -35,13 +35,13 @@ async fn run_server(
     raise_file_limit();
 
     // Start the server. Until that is done, a signal ends the process at once.
-    let starting = exit_on_signal();
+    let startup_guard = exit_on_signal();
     // Signals are handled before certificates and tokens are read, so that no SIGHUP about a later
     // change of them is lost.
     let mut signals = Signals::new()?;
     let (process, receivers) =
         Process::start(Environment::system(), config, machine, &|_| {}).await?;
-    drop(starting);
+    drop(startup_guard);
 
     // Serve until a failure or a signal to stop, and keep systemd informed.
     let announce = async {
@@ -49,9 +49,9 @@ async fn run_server(
         notify("READY=1");
         std::future::pending().await
     };
-    let watched = is_watched();
+    let has_watchdog = is_watched();
     let on_sample = || {
-        if watched {
+        if has_watchdog {
             notify("WATCHDOG=1");
         }
     };
@@ -60,9 +60,9 @@ async fn run_server(
         never = announce => never,
         failure = process.run_until_failure(receivers, &on_sample) => {
             let why = failure.to_string();
-            let waiting = exit_if_disk_hangs(SHUTDOWN_RESERVE, why, failure.exit_code());
+            let exit_timer = exit_if_disk_hangs(SHUTDOWN_RESERVE, why, failure.exit_code());
             process.abandon().await;
-            drop(waiting);
+            drop(exit_timer);
             return Err(failure);
         }
         signal = signals.wait_for_stop(|| process.reload(&read)) => signal,
@@ -72,7 +72,10 @@ async fn run_server(
     log::info!(signal; "stopping: received a signal");
     notify("STOPPING=1");
     let timeout = process.settings.shutdown_timeout + DISK_RESERVE;
-    let waiting = exit_if_disk_hangs(timeout, "the server received a signal to stop".to_owned(), 5);
+    // This is the exit code for a failed disk: see `ServerError::exit_code`.
+    let exit_code = 5;
+    let exit_timer =
+        exit_if_disk_hangs(timeout, "the server received a signal to stop".to_owned(), exit_code);
     let stopped = tokio::select! {
         biased;
         result = process.stop() => result,
@@ -82,6 +85,6 @@ async fn run_server(
             exit(128 + again);
         }
     };
-    drop(waiting);
+    drop(exit_timer);
     stopped
 }

@@ -18,9 +18,9 @@ impl Signals {
             signal(kind)
                 .map_err(|error| ServerError::System { what: "to install signal handlers", error })
         };
-        // By default, a write beyond the limit for the size of files (`ulimit -f`) ends the process
-        // without a word. If the signal is handled, the write fails instead, and the server reports
-        // that.
+        // By default, a write beyond the file size limit (`ulimit -f`) kills the process silently,
+        // with SIGXFSZ. If that signal is handled, the write fails instead, and the server reports
+        // the error.
         drop(handled(SignalKind::from_raw(rustix::process::Signal::XFSZ.as_raw()))?);
         Ok(Self {
             terminate: handled(SignalKind::terminate())?,

@@ -18,7 +18,8 @@ use tokio::sync::oneshot;
 use super::signals::Signals;
 use crate::monitoring::logging::print_after_log;
 
-/// Replaces the panic hook, whose write to standard error could block the thread for ever.
+/// Makes panics print through the log's queue. The default hook writes directly to standard error,
+/// which could block the thread for ever.
 pub fn print_panics_after_log() {
     std::panic::set_hook(Box::new(|panic| {
         let thread = std::thread::current();
@@ -37,8 +38,8 @@ pub(super) fn exit(code: u8) -> ! {
     std::process::exit(code.into())
 }
 
-/// Exits the process at once on a signal, until the returned value is dropped. Reading the disk may
-/// block the main thread for minutes.
+/// Starts a thread that exits the process at once on a stop signal, until the returned value is
+/// dropped. This is for startup, when reading the disk may block the main thread for minutes.
 #[expect(clippy::disallowed_methods, reason = "the main thread handles no signals meanwhile")]
 pub(super) fn exit_on_signal() -> oneshot::Sender<()> {
     let (done, waits) = oneshot::channel();
@@ -59,8 +60,9 @@ pub(super) fn exit_on_signal() -> oneshot::Sender<()> {
     done
 }
 
-/// Exits the process after this time, unless the returned value is dropped before. A disk that
-/// hangs blocks the main thread. Exiting is safe: data that was not written was never acknowledged.
+/// Starts a thread that exits the process after `timeout`, unless the returned value is dropped
+/// first. A disk that hangs blocks the main thread. Exiting is safe: data that was not written was
+/// never acknowledged.
 #[expect(clippy::disallowed_methods, reason = "the main thread may be the one that waits")]
 pub(super) fn exit_if_disk_hangs(timeout: Duration, why: String, code: u8) -> Sender<()> {
     let (done, waits) = channel();
@@ -78,8 +80,8 @@ pub(super) fn exit_if_disk_hangs(timeout: Duration, why: String, code: u8) -> Se
 /// descriptors, and the default limit is often 1,024.
 pub fn raise_file_limit() {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
-    // On macOS, the maximum is usually infinite, but no process may open that many. All may open
-    // this many.
+    // On macOS, the maximum is usually infinite, but the kernel refuses that as a limit. Every
+    // process may open 10,240 files.
     let current = maximum.or(Some(10_240));
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current, maximum }) {
         // No finding: the server accepts fewer connections instead.
@@ -87,7 +89,7 @@ pub fn raise_file_limit() {
     }
 }
 
-/// Tells systemd of a state, if it has started the process: see sd_notify(3).
+/// Reports a state to systemd, if systemd has started the process: see sd_notify(3).
 pub(super) fn notify(state: &str) {
     let Some(name) = env::var_os("NOTIFY_SOCKET").filter(|it| !it.is_empty()) else { return };
     let send = || -> io::Result<usize> {
@@ -104,7 +106,7 @@ pub(super) fn notify(state: &str) {
     }
 }
 
-/// Whether systemd expects signs of life from this process: see sd_watchdog_enabled(3).
+/// Whether systemd expects watchdog notifications from this process: see sd_watchdog_enabled(3).
 pub(super) fn is_watched() -> bool {
     let number = |name| env::var(name).ok().and_then(|value| value.parse::<u64>().ok());
     number("WATCHDOG_USEC").is_some_and(|period| period > 0)

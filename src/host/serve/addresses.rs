@@ -12,8 +12,8 @@ use crate::config::Settings;
 use crate::environment::network::Network;
 use crate::error::ServerError;
 
-/// How long a server waits for its own name. Name servers remember for a minute or so that there
-/// was no such name.
+/// How long a server waits for its own host name to resolve. DNS servers cache a negative answer
+/// for a minute or so.
 const NAME_TIMEOUT: Duration = Duration::from_secs(120);
 const NAME_RETRY: Duration = Duration::from_millis(500);
 
@@ -44,8 +44,9 @@ fn resolve_here(network: &dyn Network, address: &str) -> io::Result<Vec<SocketAd
     if here.is_empty() { Err(elsewhere()) } else { Ok(here) }
 }
 
-/// The addresses at which to listen for `HOST:PORT`. The name of a new container or machine may not
-/// resolve yet, or still lead to its predecessor, so that is waited for.
+/// Returns the addresses on which to listen for `HOST:PORT`. The name of a new container or machine
+/// may not resolve yet, or may still point to its predecessor, so this waits until it resolves to
+/// this host.
 pub(super) async fn to_listen_at(
     network: &dyn Network,
     address: &str,
@@ -61,35 +62,35 @@ async fn wait_for_name<T>(
     look_up: impl Fn(&str) -> io::Result<T>,
 ) -> Result<T, ServerError> {
     let deadline = Instant::now() + NAME_TIMEOUT;
-    let mut said = false;
+    let mut has_warned = false;
     loop {
         match look_up(address) {
             Ok(found) => return Ok(found),
             Err(error) if Instant::now() >= deadline => {
                 return Err(ServerError::Name { address: address.to_owned(), error });
             }
-            Err(_) if said => {}
+            Err(_) if has_warned => {}
             Err(error) => {
                 let name = host(address);
                 let seconds = NAME_TIMEOUT.as_secs();
                 // Finding: down
                 log::warn!("waiting up to {seconds} s for {name} to resolve to this host: {error}");
-                said = true;
+                has_warned = true;
             }
         }
         sleep(NAME_RETRY).await;
     }
 }
 
-/// How a server looks from the other servers that its settings name. Finding out asks name servers,
-/// and sends nothing to the others.
+/// Estimates whether the peers in a server's settings can reach that server. It uses only DNS and
+/// the local routes, and sends nothing to the peers.
 pub(super) struct Reachability<'a> {
     network: &'a dyn Network,
     settings: &'a Settings,
     /// The address of a peer that is on another machine, if there is one.
     remote: Option<SocketAddr>,
-    /// The addresses from which the peers see this server connect. They use these for a server that
-    /// listens at all addresses and advertises none.
+    /// The source addresses of this server's connections to its peers. The peers connect back to
+    /// these if the server listens on all addresses and advertises none.
     sources: Vec<IpAddr>,
 }
 
@@ -102,6 +103,7 @@ impl<'a> Reachability<'a> {
             others.iter().copied().find(|it| !it.ip().is_loopback() && !network.is_local(*it));
         let mut sources: Vec<_> =
             others.iter().filter_map(|to| network.source_for(*to).ok()).collect();
+        // Without a route to any peer, fall back on this server's own address.
         if sources.is_empty() {
             let own = settings.advertise.as_ref().unwrap_or(&settings.listen);
             sources.extend(resolve(network, own).map(|own| own[0].ip()));
@@ -112,7 +114,8 @@ impl<'a> Reachability<'a> {
         Self { network, settings, remote, sources }
     }
 
-    /// The hosts that HTTP clients use, or are sent to, if this is the advertised address.
+    /// Returns the hosts that HTTP clients use or are redirected to, given the advertised HTTP
+    /// address.
     pub(super) fn client_hosts(&self, advertised: &str) -> Vec<String> {
         let mut hosts = match advertised.parse::<SocketAddr>() {
             Ok(all) if all.ip().is_unspecified() => {
@@ -157,13 +160,13 @@ impl<'a> Reachability<'a> {
 
         // If other servers are given an address of this host, the server must listen there.
         for (setting, told) in [("advertise", &advertised), ("peers", &in_peers)] {
-            let is_deaf = |at: &SocketAddr| {
+            let is_local_without_listener = |at: &SocketAddr| {
                 self.network.is_local(*at)
                     && !listening.iter().any(|own| own.port() == 0 || overlap(own, at))
             };
             if let Some(told @ [first, ..]) = told.as_deref()
                 && !listening.is_empty()
-                && told.iter().all(is_deaf)
+                && told.iter().all(is_local_without_listener)
             {
                 warnings.push(format!(
                     "other servers connect to this one at {first} (`{setting}`), but it listens \
@@ -187,14 +190,16 @@ impl<'a> Reachability<'a> {
         warnings
     }
 
-    /// Why the address that others are told, or derive, does not lead here from where they are.
+    /// Returns a warning if other hosts cannot reach this server at the addresses `told`, which
+    /// come from `setting`. `whom` names the affected senders in the warning.
     fn out_of_reach(
         &self,
         (setting, told): (&str, &Vec<SocketAddr>),
         whom: &str,
     ) -> Option<String> {
         let first = told.first()?;
-        let why = match (self.remote, self.sources.iter().find(|it| it.is_ipv6())) {
+        let ipv6_source = self.sources.iter().find(|source| source.is_ipv6());
+        let why = match (self.remote, ipv6_source) {
             (Some(remote), _) if told.iter().all(|it| it.ip().is_loopback()) => {
                 format!("it is a loopback address, and {remote} is on another host")
             }
@@ -230,24 +235,27 @@ pub(super) fn unusable_for_s3(
     Some(format!("`{setting}` and `s3` need different ports, but both are {address}"))
 }
 
-/// The addresses of `HOST:PORT`, to which others are to connect.
+/// Resolves a `HOST:PORT` that other hosts are told to connect to.
 fn resolve_target(network: &dyn Network, address: &str) -> io::Result<Vec<SocketAddr>> {
     let mut found = resolve(network, address)?;
     if found[0].port() == 0 {
         return Err(io::Error::other("port 0 cannot be connected to"));
     }
-    // Debian gives a machine's own name this address, which says nothing about what others get.
+    // Debian maps a machine's own name to 127.0.1.1, which says nothing about how other hosts
+    // resolve the name.
     found.retain(|it| !is_named(address) || it.ip() != Ipv4Addr::new(127, 0, 1, 1));
     Ok(found)
 }
 
-/// Whether a connection can be meant for both addresses.
+/// Whether two socket addresses have the same port, and the same IP address or a wildcard that
+/// includes the other.
 fn overlap(one: &SocketAddr, other: &SocketAddr) -> bool {
-    let covers = |all: &SocketAddr, it: &SocketAddr| {
-        all.ip().is_unspecified() && (all.is_ipv6() || it.is_ipv4())
+    // `[::]` accepts IPv4, too, but `0.0.0.0` does not accept IPv6.
+    let covers = |wildcard: &SocketAddr, address: &SocketAddr| {
+        wildcard.ip().is_unspecified() && (wildcard.is_ipv6() || address.is_ipv4())
     };
-    (one.port() == other.port() && one.port() != 0)
-        && (one.ip() == other.ip() || covers(one, other) || covers(other, one))
+    let has_same_port = one.port() == other.port() && one.port() != 0;
+    has_same_port && (one.ip() == other.ip() || covers(one, other) || covers(other, one))
 }
 
 #[cfg(test)]

@@ -29,24 +29,25 @@ use crate::environment::Environment;
 use crate::error::ServerError;
 use crate::hosted::Hosted;
 
-/// This file of the data directory has a hash of the URL and the key that have worked. With those, a
-/// server starts without asking the store.
+/// This file in the data directory has a hash of the archive URL and key that have passed a check.
+/// While those are unchanged, a server starts without contacting the object store.
 const CHECKED: &str = "archive-checked";
 /// The hash follows this word. Release 0.1.1 wrote a hash that also covered the credentials.
 const CHECKED_PREFIX: &str = "location ";
-/// A member of a cluster waits this long for the store at its start.
+/// How long a starting server waits for the object store.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause before the store is checked again, if it has failed at the start.
 const RECHECK_PAUSE: Duration = Duration::from_secs(10);
 
-/// What to do if the store fails.
+/// The advice in the error message if the check of the object store fails.
 const ADVICE: &str =
     "Correct the setting `archive`, or set it to `off` until the object store is available again";
-/// A server that starts empty and without its archive would not notice that data is missing.
+/// The advice for a server without data. If it started without its archive, it would not notice
+/// that data is missing.
 const ADVICE_IF_EMPTY: &str = "The data directory is empty, and only the archive can tell whether \
     this is a new cluster. If a volume is not mounted, mount it: a server that has its data starts \
     during an outage too. Otherwise, correct the setting `archive`, or wait for the object store";
-/// `serve --check` does not know whether the server will have its data.
+/// The advice for `serve --check`, which does not know whether the server will have its data.
 const ADVICE_AFTER_CHECK: &str = "Correct the setting `archive`, or wait for the object store";
 
 /// The archive of a server that is starting.
@@ -56,12 +57,12 @@ pub(super) struct Archiving {
     plan: Plan,
     /// The text for [`CHECKED`].
     record: String,
-    /// That file, if the store has yet to pass its first check.
+    /// The path of [`CHECKED`], if the object store has not passed its first check yet.
     unchecked: Option<DataPath>,
-    /// What must be the same on all servers.
+    /// A summary of the archive settings that must be the same on all servers.
     pub(super) shared: String,
     pub(super) progress: Progress,
-    /// The chunks that the server has lost, if it is to get them from the archive.
+    /// The server's requests for lost chunks, if it repairs them from the archive.
     lost_chunks: Option<mpsc::Receiver<ChunkId>>,
 }
 
@@ -73,9 +74,10 @@ impl Archiving {
         machine: &Hosted,
     ) -> Result<Option<Self>, ConfigError> {
         let Some(settings) = &config.archive else { return Ok(None) };
-        // The variables of a program that embeds a node are its own.
-        let OpenArchive { archive, key, .. } =
-            settings.open(environment, machine.own_name().is_none())?;
+        // Only a file server uses the environment variables. Those of a program that embeds a node
+        // belong to that program.
+        let is_file_server = machine.own_name().is_none();
+        let OpenArchive { archive, key, .. } = settings.open(environment, is_file_server)?;
         let url = &settings.url;
         let keep = &settings.keep;
         let record = format!("{CHECKED_PREFIX}{}", key.mark(url));
@@ -96,8 +98,8 @@ impl Archiving {
         }))
     }
 
-    /// Returns a secret for this `purpose` that follows from the key of the archive, and does not
-    /// reveal it.
+    /// Derives a secret for this `purpose` from the archive's key. The secret does not reveal the
+    /// key.
     pub(super) fn derive_secret(&self, purpose: &str) -> String {
         (0..4).map(|part| self.key.mark(&format!("secret {purpose} {part}"))).collect()
     }
@@ -152,7 +154,8 @@ impl Archiving {
         Ok(())
     }
 
-    /// Tries the store from another thread, if the environment has threads, and waits for that.
+    /// Checks the object store on another thread, and blocks until that is done. Does nothing in an
+    /// environment without threads.
     pub(super) fn check_blocking(self, environment: &Environment) -> Result<(), ServerError> {
         if environment.threads.spawner().is_none() {
             return Ok(());
@@ -165,8 +168,8 @@ impl Archiving {
         checked.recv().unwrap_or(Ok(())).map_err(|it| refusal(&it, ADVICE_AFTER_CHECK))
     }
 
-    /// Makes a file server ask the archive for the chunks that it has lost. Call it before the
-    /// server's first turn.
+    /// Makes a file server ask the archive for the chunks that it has lost. Call this before the
+    /// server's actors first run.
     pub(super) fn offer_repairs(&mut self, server: &ReplicaHandle) {
         self.lost_chunks = Some(server.requests_for_chunks());
     }
@@ -241,7 +244,8 @@ impl Archiving {
     }
 }
 
-/// Returns what tells the series of a cluster from all others, also from a later one's with its UUID.
+/// Returns a function that gives the identity of the cluster's series in the archive. It includes
+/// the bootstrap ID, so it differs even from that of a later cluster with the same UUID.
 pub(super) fn identity(
     cluster: Uuid,
     founding: Arc<Bootstrap>,

@@ -61,10 +61,12 @@ impl Config {
             ))
             .into());
         }
-        let data = Some(&settings.data)
-            .filter(|data| self.creates_directory() || files.status(data).is_some());
+        let will_use_data = self.creates_directory() || files.status(&settings.data).is_some();
+        let data = will_use_data.then_some(&settings.data);
         for (setting, path) in [("data", data), ("audit-log", self.audit_log.as_ref())] {
-            if let Some(Err(error)) = path.map(|path| files.check_writable(path)) {
+            if let Some(path) = path
+                && let Err(error) = files.check_writable(path)
+            {
                 let why = format!(
                     "`{setting}` cannot be written: {error}. The user that runs the server needs \
                      write access; run this check as that user"
@@ -76,8 +78,10 @@ impl Config {
         // Check the credentials, the addresses and the archive.
         let (credentials, services) = self.load_credentials(environment, machine, cluster)?;
         check_listeners(&*environment.network, self, &credentials, &*services)?;
-        Archiving::load(environment, self, machine)?
-            .map_or(Ok(()), |it| it.check_blocking(environment))
+        match Archiving::load(environment, self, machine)? {
+            Some(archiving) => archiving.check_blocking(environment),
+            None => Ok(()),
+        }
     }
 
     /// Reads the certificates, tokens and secrets, which needs no data directory.
@@ -95,7 +99,8 @@ impl Config {
         let credentials = Credentials::load(files, self, cluster.unwrap_or_default())?;
         let data = &self.settings.data;
         let s3_tls = credentials.s3.clone();
-        // A standalone server generates its `s3-secret` only when it starts.
+        // A standalone server generates its `s3-secret` only when it starts. Until that file
+        // exists, load the services without S3.
         let mut loaded = self.clone();
         let is_generated = self.standalone.as_ref().is_some_and(|it| it.generates_secret);
         loaded.s3.take_if(|s3| is_generated && files.status(&s3.secret).is_none());

@@ -1,5 +1,9 @@
-//! Keeps a file server's [`ClockHistory`] in its data directory, adds the clocks that its peers have
-//! seen, and reports what the history postpones.
+//! Keeps a file server's [`ClockHistory`] in its data directory, and merges in the histories of its
+//! peers.
+//!
+//! The history records the jumps of the wall clock and the server's downtime, so that these do not
+//! make files expire early. In the history, a *clock* is a period in which the wall clock ran
+//! without a jump. This module also reports how many expiries are postponed for that reason.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -22,12 +26,13 @@ use crate::members::peer_state;
 /// The name of the history in the data directory.
 pub const FILE: &str = "clocks";
 const MAX_FILE_BYTES: u64 = 64 << 10;
-/// How soon a new clock is saved.
+/// How often the history is checked for a change that must be saved.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How often the running time is saved. What a crash loses of it counts as downtime.
+/// How often the running time is saved. Running time that a crash loses counts as downtime.
 const SAVE_INTERVAL: Duration = Duration::from_secs(300);
-/// How often a follower adopts the clocks of its leader, and how often it tries after a start.
+/// How often a follower merges the history of its leader into its own.
 const ADOPTION_INTERVAL: Duration = Duration::from_secs(5);
+/// The same interval after a start, until the peers have been consulted once.
 const FIRST_ADOPTION_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The file with the history. Clones share the history.
@@ -42,7 +47,7 @@ pub(super) struct ClockFile {
 struct PostponedCollector(ClockHistory);
 
 impl ClockFile {
-    /// Reads the file, and gives the history to a server that has not had a turn yet.
+    /// Reads the file, and gives the history to a server whose actors have not run yet.
     pub(super) fn open(
         environment: &Environment,
         data: &Path,
@@ -66,9 +71,9 @@ impl ClockFile {
         self.history.encode()
     }
 
-    /// Adopts the clocks of the leader from time to time. A server that leads before it has had a
-    /// leader asks all members instead, because a majority was running whenever a file was written.
-    /// Runs until it is dropped.
+    /// Periodically merges the leader's history into this server's. A server that becomes leader
+    /// before it has heard from another leader asks all members instead, because a majority was
+    /// running whenever a file was written. Runs until it is dropped.
     pub(super) async fn keep_adopting(&self, server: ReplicaHandle) {
         loop {
             let view = server.cluster_view();
@@ -93,7 +98,7 @@ impl ClockFile {
         }
     }
 
-    /// Adopts the clocks of a peer, and returns whether that has responded.
+    /// Merges the history of a peer into this server's, and returns whether the peer responded.
     async fn adopt(&self, server: &ReplicaHandle, peer: ServerId) -> bool {
         let Some(state) = peer_state::ask(server, peer).await else { return false };
         if let Some(history) = ClockHistory::decode(&state.clocks) {
@@ -128,7 +133,7 @@ impl ClockFile {
         matches!(written.await, Ok(Ok(())))
     }
 
-    /// Returns what this server has postponed, for its checkup.
+    /// Returns the expiries that this server has postponed, for its checkup.
     pub(super) fn postponed(&self) -> PostponedExpiry {
         let postponed = self.history.postponed();
         PostponedExpiry {

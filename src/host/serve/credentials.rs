@@ -19,13 +19,13 @@ use crate::error::ServerError;
 use crate::hosted::Services;
 use crate::http::access::tokens::{Tokens, TokensExt};
 
-/// What proves who a server is, and who its clients are. Clones share what is reloaded.
+/// The certificates of a server, and the tokens of its clients. A reload affects all clones.
 #[derive(Clone)]
 pub(crate) struct Credentials {
     pub(crate) tls: Option<Arc<Tls>>,
     pub(crate) https: Option<Arc<Https>>,
     pub(crate) tokens: Option<Arc<Tokens>>,
-    /// The certificate of the S3 port, which is that for HTTPS unless it has its own.
+    /// The certificate of the S3 port. Unless the port has its own, this is the one for HTTPS.
     pub(crate) s3: Option<Arc<Https>>,
 }
 
@@ -38,8 +38,8 @@ impl Credentials {
         let Settings { id, tls, tokens, http_settings, .. } = &config.settings;
         let load = |files| Tls::load_quietly(files, cluster, Role::Server(*id));
         let tls = tls.clone().map(load).transpose()?;
-        let https =
-            Https::load(tls.clone().filter(|_| config.serves_https()), config.https.clone())?;
+        let cluster_certificate = if config.serves_https() { tls.clone() } else { None };
+        let https = Https::load(cluster_certificate, config.https.clone())?;
         if http_settings.secure && https.is_none() {
             return Err(ConfigError::https_without_certificate().into());
         }
@@ -52,7 +52,7 @@ impl Credentials {
         Ok(Self { tls, https, tokens, s3 })
     }
 
-    /// When the first certificate that this server depends on expires, in seconds of Unix time.
+    /// The earliest expiry of any certificate that this server depends on, in seconds of Unix time.
     pub(crate) fn valid_until(&self) -> Option<i64> {
         let of_https = self.https.iter().chain(&self.s3).filter_map(|it| it.valid_until());
         self.tls.as_deref().and_then(Tls::valid_until).into_iter().chain(of_https).min()

@@ -47,6 +47,7 @@ pub(super) fn peers_config(
     config
 }
 
+/// Starts the HTTP server on the open listeners. Awaiting the returned future stops it.
 pub(super) fn start_http(
     environment: &Environment,
     settings: &Settings,
@@ -60,13 +61,14 @@ pub(super) fn start_http(
     let files = environment.files.open_file_limit();
     limits.connections = limit_connections(limits.connections, files);
     let handle = control.handle.clone();
-    let own = settings.advertise_http.iter().chain([&settings.http]).map(|it| host(it).to_owned());
+    let own_hosts =
+        settings.advertise_http.iter().chain([&settings.http]).map(|it| host(it).to_owned());
     let config = HttpConfig {
         environment: environment.clone(),
         server: settings.id,
         machine: control.machine,
         tls,
-        hosts: hosts.into_iter().chain(own).collect(),
+        hosts: hosts.into_iter().chain(own_hosts).collect(),
         origins,
         tokens,
         s3_tls,
@@ -91,8 +93,8 @@ fn limit_connections(connections: usize, files: Option<u64>) -> usize {
     connections.min(most)
 }
 
-/// The address at which HTTP clients reach this server, if it listens on this one. A name in `http`
-/// stays a name, unless the certificate has only the address.
+/// Returns the address at which HTTP clients reach this server, which listens on `own`. A host name
+/// in the setting `http` is kept, unless the certificate is valid only for the IP address.
 pub(super) fn advertised_http(
     settings: &Settings,
     credentials: &Credentials,
@@ -113,8 +115,8 @@ pub(super) fn listen_error(address: impl Display, error: io::Error) -> ServerErr
     ServerError::Http { address: address.to_string(), error }
 }
 
-/// Listens at the `wanted` addresses, and returns the acceptor with the actual ones. The S3 port
-/// may face any network, because it serves no anonymous requests.
+/// Listens on the `wanted` addresses, and returns the acceptor with the actual addresses. Only the
+/// API port is checked for access control, because the S3 port serves no anonymous requests.
 pub(super) fn listen_for_http(
     network: &dyn Network,
     Config { settings, standalone, .. }: &Config,
@@ -132,7 +134,8 @@ pub(super) fn listen_for_http(
         addresses.into_iter().map(listen).collect::<Result<_, ServerError>>()
     };
     let api = match listen(wanted.api.clone(), listen_error) {
-        // Several standalone servers can share a host if only their S3 ports differ.
+        // Fall back on any free port, so that several standalone servers on one host need to
+        // configure only different S3 ports.
         Err(taken) if standalone.as_ref().is_some_and(|it| it.may_move_http) => {
             let moved: Vec<_> = listen(vec![SocketAddr::new(wanted.api[0].ip(), 0)], listen_error)?;
             // No finding: the server works at the other address.
@@ -147,8 +150,10 @@ pub(super) fn listen_for_http(
 
 /// Fails if anyone who reaches one of these addresses would have full access.
 fn check_access(settings: &Settings, addresses: &[SocketAddr]) -> Result<(), ConfigError> {
-    let is_guarded = settings.tokens.is_some() || settings.http_settings.open;
-    match addresses.iter().find(|address| !is_guarded && !address.ip().is_loopback()) {
+    if settings.tokens.is_some() || settings.http_settings.open {
+        return Ok(());
+    }
+    match addresses.iter().find(|address| !address.ip().is_loopback()) {
         None => Ok(()),
         Some(address) => Err(ConfigError(format!(
             "anyone who reaches {address} could read and change everything: pass --tokens FILE, \

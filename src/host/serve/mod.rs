@@ -71,7 +71,7 @@ pub(crate) struct Process {
     stopping: watch::Sender<bool>,
 }
 
-/// The channels to the server's thread.
+/// The receiving ends of the channels that the server's thread waits on while it runs.
 pub(crate) struct Receivers {
     /// Receives the error with which the server fails.
     failed: oneshot::Receiver<ServerError>,
@@ -88,9 +88,9 @@ pub(crate) const DISK_RESERVE: Duration = Duration::from_millis(1000);
 const FAST_START: Duration = Duration::from_secs(2);
 
 impl Process {
-    /// Announces that the server serves, with a line of JSON on standard output. A standalone
-    /// server depends on no other, so it first waits until it is ready, which takes its background
-    /// tasks.
+    /// Announces that the server accepts requests, with a line of JSON on standard output. A
+    /// standalone server depends on no other, so it first waits until it is ready. Its background
+    /// tasks must be running for that.
     pub(crate) async fn announce(&self) {
         while self.admin.is_standalone && self.admin.ready().is_err() {
             tokio::time::sleep(STARTUP_INTERVAL).await;
@@ -186,8 +186,9 @@ impl Process {
         failure.unwrap_or_else(unexpected_end)
     }
 
-    /// Records that the disk of a removed server has shared secrets. Only the leader does so, because
-    /// a server that learns of the removal later would revive a finding that was dismissed.
+    /// Records the incident that the disk of a removed server still has shared secrets. Only the
+    /// leader records it, because a server that learns of the removal later would reopen an
+    /// incident that was dismissed.
     fn on_removal(&self, removed: ServerId) {
         let has_secrets = self.config.s3.is_some() || self.admin.archive.is_some();
         if has_secrets && self.admin.handle.cluster_view().leader == Some(self.settings.id) {
@@ -197,12 +198,13 @@ impl Process {
         }
     }
 
-    /// Reads the log filter, the certificates and the tokens again. Each that cannot be read stays
-    /// as it was.
+    /// Reads the log filter, the certificates and the tokens again. Whatever cannot be read keeps
+    /// its old value.
     pub(crate) fn reload(&self, read: impl Fn() -> Result<Config, ConfigError>) {
         match read() {
             Ok(mut config) => {
                 logging::set_filter(&config.settings.log, self.settings.log_format);
+                // Ignore the log filter and the standalone record when looking for other changes.
                 config.settings.log.clone_from(&self.settings.log);
                 config.standalone.clone_from(&self.config.standalone);
                 if config != self.config {
@@ -236,7 +238,7 @@ impl Process {
         }
 
         if let Some(log) = &self.admin.audit_log {
-            // The next start logs the changes that do not make it in time.
+            // Changes that are not written in time are logged after the next start.
             let changes = self.services.change_feed(&self.server.handle());
             let _ = tokio::time::timeout(DISK_RESERVE / 2, log.catch_up(changes.as_deref())).await;
         }
@@ -259,8 +261,8 @@ impl Process {
         Ok(())
     }
 
-    /// Drops a server that has failed. Returns when nothing uses its disk any more, which may take
-    /// for ever if that hangs.
+    /// Drops a server that has failed. Returns when nothing uses its disk any more, which may never
+    /// happen if the disk hangs.
     pub(crate) async fn abandon(self) {
         self.server.end(Duration::ZERO).await;
     }

@@ -1,6 +1,6 @@
 //! Checks for each call of a native client that its token is still valid, adds the token's scope,
-//! and records the client as the author of its changes. Only servers are trusted to do that
-//! themselves.
+//! and records the client as the author of its changes. Calls from other servers pass unchanged,
+//! because servers are trusted to have set the scope and the author themselves.
 
 use std::sync::{Arc, Mutex};
 
@@ -53,7 +53,8 @@ pub(super) fn guard(
 
             // Refuse a token with a scope unless the state machine can enforce that scope.
             let scope = token.as_ref().and_then(|token| token.native_scope());
-            if scope.is_some() && !(has_files && levels.current() >= FeatureLevel::SCOPES.get()) {
+            let can_enforce_scope = || has_files && levels.current() >= FeatureLevel::SCOPES.get();
+            if scope.is_some() && !can_enforce_scope() {
                 if let Some(left_out) = lock(&log_limiter).allow_new(format!("{ip} scope")) {
                     // No finding: the client was refused.
                     log::warn!(
@@ -71,7 +72,7 @@ pub(super) fn guard(
                 Request::Write(payload) if has_files => {
                     *payload = author.attribute(std::mem::take(payload));
                 }
-                // Clients must not read the tokens. The store refuses an empty query.
+                // Clients must not read the tokens. Clearing the query makes the store refuse it.
                 Request::Read(query, _) if has_files && reads_tokens(query) => query.clear(),
                 _ => {}
             }

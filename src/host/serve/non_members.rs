@@ -21,13 +21,14 @@ use crate::members::relay::{self, Declined, Order};
 use crate::members::removed::RemovedServers;
 use crate::monitoring::health::{HealthMonitor, HealthSample};
 
-/// An ordinary election ends well within this time, and within three election timeouts.
+/// A server that has had no leader for this long, and for three election timeouts, may have missed
+/// a membership change. An ordinary election ends much sooner.
 const MIN_TIME_WITHOUT_LEADER: Duration = Duration::from_secs(3);
 
 /// Decides which deliveries from other servers reach this one.
 pub(super) struct MemberGate {
     pub(super) server: ReplicaHandle,
-    /// Its sample has the latest configuration, but may be some 200 ms old.
+    /// The latest health sample has the latest configuration, but may be some 200 ms old.
     pub(super) health: HealthMonitor,
     pub(super) removed: RemovedServers,
     pub(super) timing: Timing,
@@ -54,8 +55,8 @@ impl MemberGate {
         }
     }
 
-    /// A follower that lags may admit a read, and learn of its sender's removal only while it catches
-    /// up for that read. So it checks again before it responds.
+    /// Arranges for a read to be checked again just before the response. A lagging follower may
+    /// admit a read, and learn of its sender's removal only while it catches up for that read.
     fn with_second_check(&self, from: ServerId, mut delivery: Delivery) -> Delivery {
         if let Delivery::Call { caller, request: Request::Read(query, _) } = &mut delivery
             && (self.is_node || !reads_tokens(query))
@@ -65,7 +66,9 @@ impl MemberGate {
         delivery
     }
 
+    /// Whether a delivery from the server `from` may pass.
     fn admits(&self, from: ServerId, delivery: &Delivery) -> bool {
+        // Admit members, and the leader.
         if self.sample_shows(|it| it.seen.raft.configuration.is_member(from)) {
             return true;
         }
@@ -73,20 +76,27 @@ impl MemberGate {
         let is_removed = self.removed.contains(from);
         // A server that has just joined knows no members.
         let may_be_member = view.members.is_empty() || view.members.contains(&from);
-        if view.leader == Some(from) || may_be_member && !is_removed {
+        if view.leader == Some(from) || (may_be_member && !is_removed) {
             return true;
         }
+
+        // The sender is not known to be a member, so only a few kinds of delivery may pass.
         match delivery {
-            Delivery::Message { message, .. } => self.sample_shows(|it| {
-                if self.may_have_missed_a_change(it) {
+            Delivery::Message { message, .. } => self.sample_shows(|sample| {
+                if self.may_have_missed_a_change(sample) {
                     !is_removed || self.is_open
                 } else {
-                    is_harmless(message, it)
+                    is_harmless(message, sample)
                 }
             }),
-            Delivery::Call { request, .. } if self.is_node => Order::of(request)
-                .is_some_and(|it| matches!(it, Order::Report) || !is_removed && it.only_adds(from)),
-            // A former member learns of revoked tokens that way. It gets only their hashes.
+            // Any node may ask for the leader's report, and a new one may ask to be added.
+            Delivery::Call { request, .. } if self.is_node => {
+                Order::of(request).is_some_and(|order| {
+                    matches!(order, Order::Report) || (!is_removed && order.only_adds(from))
+                })
+            }
+            // A former member may read the tokens, to learn of revocations. It gets only their
+            // hashes.
             Delivery::Call { request: Request::Read(query, _), .. } => reads_tokens(query),
             _ => false,
         }
@@ -98,6 +108,7 @@ impl MemberGate {
             || sample.leaderless_since.is_some_and(|since| sample.at - since >= timeout)
     }
 
+    /// Whether there is a health sample, and the latest one satisfies `condition`.
     fn sample_shows(&self, condition: impl FnOnce(&HealthSample) -> bool) -> bool {
         self.health.with_latest(condition) == Some(true)
     }
@@ -130,8 +141,9 @@ impl MemberGate {
         // A node's membership order is declined with a reason. Any other call fails as if this
         // server were unreachable.
         let why = format!("{from} is not a member: make this call on a member");
-        match Order::of(&request).filter(|_| self.is_node) {
-            Some(it) if it.only_adds(from) => {
+        let order = if self.is_node { Order::of(&request) } else { None };
+        match order {
+            Some(order) if order.only_adds(from) => {
                 relay::respond(caller, &Err(Declined::Impossible(why)));
             }
             // The sender may have been added a moment ago.
@@ -141,7 +153,8 @@ impl MemberGate {
     }
 }
 
-/// Returns the server that has sent something which it was not asked for.
+/// Returns the server whose membership must be checked for this delivery. A client's call, the
+/// answer to a call of this server, and the notice that a peer has ended need no check.
 fn sender(delivery: &Delivery) -> Option<ServerId> {
     if is_on(Bug::ServesRemovedServer) {
         return None;

@@ -20,10 +20,10 @@ use crate::environment::{Environment, FileStatus, FileSystem, Trigger};
 use crate::error::ServerError;
 use crate::hosted::Services;
 
-/// The time between two looks at the files.
+/// The time between two polls of the files.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// After so many looks, the warnings are found anew although no file has changed.
-const LOOKS_PER_REVIEW: u64 = 60;
+/// After this many polls, the warnings are recomputed even if no file has changed.
+const POLLS_PER_REVIEW: u64 = 60;
 
 /// Watches the files until it is dropped.
 pub(super) struct Reloader {
@@ -32,7 +32,8 @@ pub(super) struct Reloader {
     pub(super) warnings: Arc<Mutex<Vec<String>>>,
 }
 
-/// The files of a server, as they were before it read them.
+/// The credential files of a server. Their status is first taken before the server reads them, so
+/// that no change is missed.
 pub(super) struct WatchedFiles {
     tls: Watched,
     https: Watched,
@@ -47,7 +48,7 @@ struct Watched {
     paths: Vec<PathBuf>,
     /// The status of each file when it was last read.
     read: Vec<Option<FileStatus>>,
-    /// The status of each file at the latest look.
+    /// The status of each file at the latest poll.
     seen: Vec<Option<FileStatus>>,
     /// Why the latest contents of the files could not be loaded, if that failed.
     error: Option<String>,
@@ -126,6 +127,7 @@ impl Watched {
     ) -> Self {
         let files = environment.files.clone();
         let mut paths: Vec<_> = paths.into_iter().cloned().collect();
+        // A pipe or standard input can be read only once, so such a group is never reloaded.
         if paths.iter().any(|path| files.is_stream(path)) {
             paths.clear();
         }
@@ -133,9 +135,12 @@ impl Watched {
         Self { files, what, paths, read: seen.clone(), seen, error: None }
     }
 
-    /// Calls `reload` with the first path if it is `asked` to, or the files have changed and then
-    /// stayed the same for one look: half of a token file may be valid. After a failure it keeps
-    /// trying, because a certificate may become valid without a change.
+    /// Calls `reload` with the first path if `asked`, or if the files have changed and then stayed
+    /// the same for one poll. That delay matters because a half-written token file may be valid.
+    /// After a failure it retries at each poll, because a certificate may become valid without a
+    /// change.
+    ///
+    /// Returns whether there is a new result to report.
     fn poll<E: ToString>(
         &mut self,
         asked: bool,
@@ -145,7 +150,8 @@ impl Watched {
         let now = self.paths.iter().map(|path| self.files.status(path)).collect();
         let has_settled = mem::replace(&mut self.seen, now) == self.seen;
         let is_due = self.seen != self.read || self.error.is_some();
-        if !(asked || has_settled && is_due) {
+        let should_reload = asked || (has_settled && is_due);
+        if !should_reload {
             return false;
         }
         self.read = self.seen.clone();
@@ -177,20 +183,20 @@ impl Reloader {
     ) -> Result<Self, ServerError> {
         let Environment { files, network, .. } = environment.clone();
         let mut logged = Vec::new();
-        let mut looks = 0_u64;
+        let mut polls = 0_u64;
         let current = Arc::<Mutex<Vec<String>>>::default();
         let warnings = Arc::clone(&current);
-        let mut of_services = Vec::new();
+        let mut service_warnings = Vec::new();
 
-        let look = move |asked| {
-            let before = std::mem::replace(&mut of_services, services.warnings());
+        let poll = move |asked| {
+            let before = std::mem::replace(&mut service_warnings, services.warnings());
             let is_news =
-                watched.poll(&*files, &credentials, &peers, asked) || before != of_services;
+                watched.poll(&*files, &credentials, &peers, asked) || before != service_warnings;
 
             // Review the warnings after a change, and periodically. Early warnings are reviewed at
             // every poll, because the name of a new pod may not resolve for some seconds.
-            let is_settling = looks < LOOKS_PER_REVIEW && !logged.is_empty();
-            if is_news || is_settling || looks.is_multiple_of(LOOKS_PER_REVIEW) {
+            let is_settling = polls < POLLS_PER_REVIEW && !logged.is_empty();
+            if is_news || is_settling || polls.is_multiple_of(POLLS_PER_REVIEW) {
                 let warnings = credentials.warnings(&*network, &settings, &advertised, &*services);
                 // Log the new warnings. One about an expiry names the days that are left, and so is
                 // logged daily.
@@ -203,10 +209,10 @@ impl Reloader {
                 count.set(current.len() as i64);
                 logged = warnings;
             }
-            looks += 1;
+            polls += 1;
         };
 
-        let started = environment.threads.repeat("jangada-reload", INTERVAL, Box::new(look));
+        let started = environment.threads.repeat("jangada-reload", INTERVAL, Box::new(poll));
         started
             .map(|trigger| Self { trigger, warnings })
             .map_err(|error| ServerError::System { what: "a thread", error })

@@ -27,6 +27,7 @@ use crate::hosted::Hosted;
 use crate::monitoring::logging;
 use crate::monitoring::metrics::Metrics;
 
+/// Opens the data directory for this state machine, and logs any repairs that this needed.
 pub(super) fn open_directory(
     files: &dyn FileSystem,
     settings: &Settings,
@@ -56,12 +57,14 @@ pub(super) fn open_directory(
     Ok(directory)
 }
 
+/// How often the server checks that its data directory still exists.
 const PRESENCE_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a stopping server with peers waits for its snapshot. Its peers have its entries, too.
+/// How long a stopping server with peers waits for its final snapshot. This is short, because its
+/// peers have its entries, too.
 const MEMBER_SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Warns if others than its owner have access to a data directory. That is no error, because
-/// platforms set the modes of a volume at each mount.
+/// Warns if users other than its owner have access to a data directory. That is not an error,
+/// because platforms such as Kubernetes set the mode of a volume at each mount.
 pub(crate) fn warn_if_shared(files: &dyn FileSystem, data: &Path) {
     let mode = files.status(data).map_or(0, |it| it.mode);
     if mode & 0o077 != 0 {
@@ -133,8 +136,8 @@ fn start_recording(
     seed: u64,
 ) -> Option<BlackBox> {
     let folder = settings.data.join(blackbox::FOLDER);
-    let limit =
-        settings.black_box?.min(largest_recording(files, &settings.data).unwrap_or(u64::MAX));
+    let configured_limit = settings.black_box?;
+    let limit = configured_limit.min(largest_recording(files, &settings.data).unwrap_or(u64::MAX));
     let opened = files.open_black_box(&folder, cluster, seed, limit);
     let failed = |error| {
         // No finding: the black box has no data that a recovery needs.
@@ -146,8 +149,8 @@ fn start_recording(
     opened.map_err(failed).ok()
 }
 
-/// Returns how many bytes the recording may take, if the disk has less than 1 GiB: a sixteenth of
-/// it. It would otherwise take most of the room for files, even on an idle server.
+/// Limits the black box to a sixteenth of a disk that is smaller than 1 GiB; `None` for any other
+/// disk. The recording would otherwise take most of the space for files, even on an idle server.
 fn largest_recording(files: &dyn FileSystem, data: &Path) -> Option<u64> {
     let (_, size) = files.locate(data).space()?;
     (1..1 << 30).contains(&size).then(|| (size / 16).max(blackbox::MIN_BYTES))
@@ -193,8 +196,9 @@ pub(super) async fn watch_directory(directory: &DataDir) -> ServerError {
     }
 }
 
-/// Waits for a snapshot of all that a file server has applied. Its next start then survives the
-/// corruption of any of those entries, and does not need a block that is known to be corrupted.
+/// Waits for a snapshot that covers everything that a stopping file server has applied. Its next
+/// start then survives the corruption of any of those log entries, and does not need a block that
+/// is known to be corrupted.
 pub(super) async fn cover_log(server: &ReplicaHandle) {
     let Some(seen) = server.observe().await else { return };
     let Some(summary) = server.summary().await else { return };

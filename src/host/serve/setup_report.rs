@@ -1,5 +1,5 @@
-//! Supplies the part of a server's checkup that follows from its settings, its credentials and its
-//! clock.
+//! A *checkup* is the health report that a server gives to `jangada doctor`. This module supplies
+//! the part that follows from the server's settings, its credentials and its clock.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -15,6 +15,7 @@ use crate::environment::Environment;
 use crate::http::access::tokens::{Tokens, TokensExt};
 
 /// Returns a function that creates a checkup, with only the fields about the setup filled in.
+/// `shared` has further settings that must be the same on all servers.
 pub(super) fn examiner(
     environment: Environment,
     settings: &Settings,
@@ -61,7 +62,8 @@ pub(super) fn examiner(
     })
 }
 
-/// Returns a hash of the token file that is too short to test guesses against.
+/// Returns a short hash of the token file, for comparing servers. It is too short to verify a
+/// guessed token.
 fn fingerprint(tokens: &Tokens) -> String {
     let lines: BTreeSet<_> = tokens
         .in_file()

@@ -17,10 +17,11 @@ use crate::config::Config;
 use crate::environment::Environment;
 use crate::error::ServerError;
 
-/// The time that a caller gets to connect, on top of its backoff and an election timeout.
+/// The time that another server gets to connect, on top of its backoff and an election timeout.
 const MARGIN: Duration = Duration::from_millis(250);
 
-/// Whether this server would found a cluster alone, although a server of it has entries.
+/// Whether this server is about to bootstrap a cluster alone, although another server of that
+/// cluster already has log entries.
 pub(super) async fn hears_from_cluster(
     environment: &Environment,
     config: &Config,
@@ -28,10 +29,10 @@ pub(super) async fn hears_from_cluster(
 ) -> Result<bool, ServerError> {
     let settings = &config.settings;
     let id = settings.id;
-    // Nobody knows a port that the system has yet to choose.
-    let is_known = !settings.listen.ends_with(":0");
+    // No other server can connect to a port that the system has yet to choose.
+    let has_fixed_port = !settings.listen.ends_with(":0");
     if config.founders != [id]
-        || !is_known
+        || !has_fixed_port
         || existing(&environment.files.locate(&settings.data), id, settings.cluster)?.is_some()
     {
         return Ok(false);
@@ -41,7 +42,8 @@ pub(super) async fn hears_from_cluster(
     is_called(environment, config, &credentials, machine, cluster).await
 }
 
-/// Listens for a while, and returns whether a server with entries has called.
+/// Listens on the native port for a while, and returns whether a server with log entries has sent a
+/// Raft message.
 pub(super) async fn is_called(
     environment: &Environment,
     config: &Config,
@@ -72,6 +74,7 @@ pub(super) async fn is_called(
     Ok(hears_from_cluster)
 }
 
+/// Whether a message proves that its sender has log entries.
 fn shows_entries(message: &Message) -> bool {
     match message {
         Message::RequestVote(request) => request.last_log > Position::default(),

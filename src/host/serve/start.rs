@@ -58,7 +58,7 @@ struct Setup {
     began: Instant,
     seed: u64,
     machine: MachineName,
-    /// The same name, unless the machine is the file store.
+    /// The name of a custom state machine; `None` for the file store.
     own_machine: Option<MachineName>,
     machine_admin: Option<Arc<dyn MachineAdmin>>,
     archiving: Option<Archiving>,
@@ -143,6 +143,7 @@ impl Setup {
         // Create the data directory if it is missing, and open it.
         let settings = &config.settings;
         let mut archiving = Archiving::load(&environment, &config, machine)?;
+        // Only a standalone server that creates its directory opens the HTTP ports this early.
         let mut listeners = None;
         if config.standalone.is_none() {
             bootstrap::create_if_missing(files, &config)?;
@@ -173,8 +174,8 @@ impl Setup {
             None => None,
         };
 
-        // Check the archive. If it refuses the start, a new S3 secret may come from a wrong key,
-        // and must not be kept.
+        // Check the archive. If the check prevents the start, a new S3 secret may have been derived
+        // from a wrong archive key, and must not be kept.
         if let Some(archiving) = &mut archiving {
             let checked =
                 archiving.check_once(&environment, &config, &credentials, &directory, name).await;
@@ -304,22 +305,22 @@ impl Connections {
 
         let own_http = advertised_http(settings, credentials, setup.http.api[0]);
         let network = &*environment.network;
-        let mut of_peers =
+        let mut net_config =
             peers_config(network, settings, directory, credentials, setup.has_files());
-        of_peers.advertise.http = Some(own_http.clone());
-        of_peers.seed = setup.seed;
+        net_config.advertise.http = Some(own_http.clone());
+        net_config.seed = setup.seed;
         if config.standalone.as_ref().is_some_and(|it| !it.has_native_port) {
-            of_peers.listen = None;
+            net_config.listen = None;
         }
 
-        // If the port cannot be opened, the state machine's thread must be done with the data
-        // directory before that is unlocked.
+        // Open the port. If that fails, end the replica first: the state machine's thread must be
+        // done with the data directory before the directory is unlocked.
         let later = bootstrap::later_replicas(config, directory);
         let (inbound, orders) = inbound_filters(setup, actors, &later);
         let levels = actors.levels.clone();
         let bootstrap = setup.bootstrap.clone();
         let peers =
-            Peers::start_with(Some(setup.machine), of_peers, levels, bootstrap, inbound).await;
+            Peers::start_with(Some(setup.machine), net_config, levels, bootstrap, inbound).await;
         if peers.is_err() {
             server.end(DISK_RESERVE).await;
         }
@@ -327,7 +328,8 @@ impl Connections {
 
         // Remember the addresses of the other servers. A node saves even the configured ones,
         // because its program may name fewer at the next start.
-        let configured = settings.peers.0.keys().copied().filter(|_| setup.has_files()).collect();
+        let configured =
+            if setup.has_files() { settings.peers.0.keys().copied().collect() } else { Vec::new() };
         let book =
             AddressBook::open(environment.clone(), directory.path(), peers.clone(), configured);
         actix_rt::spawn(book.clone().keep_saving());

@@ -23,11 +23,11 @@ impl FileSystem for OperatingSystem {
     }
 
     fn status(&self, path: &Path) -> Option<FileStatus> {
-        let it = fs::metadata(path).ok()?;
-        let times = [it.mtime(), it.mtime_nsec(), it.ctime(), it.ctime_nsec()];
+        let meta = fs::metadata(path).ok()?;
+        let times = [meta.mtime(), meta.mtime_nsec(), meta.ctime(), meta.ctime_nsec()];
         let version =
-            BuildHasherDefault::<DefaultHasher>::new().hash_one((it.ino(), it.len(), times));
-        Some(FileStatus { is_file: it.is_file(), mode: it.mode() & 0o777, version })
+            BuildHasherDefault::<DefaultHasher>::new().hash_one((meta.ino(), meta.len(), times));
+        Some(FileStatus { is_file: meta.is_file(), mode: meta.mode() & 0o777, version })
     }
 
     fn open_file_limit(&self) -> Option<u64> {
@@ -46,7 +46,7 @@ impl FileSystem for OperatingSystem {
     fn append(&self, path: &Path, lines: &str) -> io::Result<()> {
         let mut file = File::options().append(true).create(true).mode(0o600).open(path)?;
         let before = file.metadata()?;
-        // Half a line would spoil the next one.
+        // After a failed write, truncate the file again: half a line would corrupt the next line.
         file.write_all(lines.as_bytes()).inspect_err(|_| drop(file.set_len(before.len())))?;
         if before.is_file() { file.sync_data() } else { Ok(()) }
     }
@@ -56,10 +56,11 @@ impl FileSystem for OperatingSystem {
         if nearest != path && !nearest.is_dir() {
             return Err(io::Error::other(format!("{} is not a directory", nearest.display())));
         }
-        let inside = fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path());
-        for path in
-            [nearest.to_owned()].into_iter().chain(inside.filter(|it| !it.ends_with("lost+found")))
-        {
+
+        // Check the path, or its nearest existing ancestor, and the entries of a directory.
+        let entries = fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path());
+        let entries = entries.filter(|entry| !entry.ends_with("lost+found"));
+        for path in [nearest.to_owned()].into_iter().chain(entries) {
             match access(&path, Access::WRITE_OK).map_err(io::Error::from) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
                     return Err(io::Error::other(format!("{}: {error}", path.display())));

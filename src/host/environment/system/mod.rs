@@ -21,7 +21,8 @@ use uuid::Uuid;
 
 use super::{Environment, Threads, Trigger};
 
-/// A server soon reports that the store of its archive fails, and then retries the whole point.
+/// How long a request to the object store is retried. This is short, so that a server soon reports
+/// a failing object store, and then retries the whole restore point.
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(4);
 
 pub(super) struct OperatingSystem;

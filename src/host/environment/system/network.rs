@@ -34,11 +34,13 @@ impl Network for OperatingSystem {
     }
 
     fn is_local(&self, mut address: SocketAddr) -> bool {
+        // Binding succeeds only for an address of this machine.
         address.set_port(0);
         UdpSocket::bind(address).is_ok()
     }
 
     fn source_for(&self, to: SocketAddr) -> io::Result<IpAddr> {
+        // Connecting a UDP socket selects a route, but sends nothing.
         let socket = UdpSocket::bind(if to.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" })?;
         socket.connect(to)?;
         Ok(socket.local_addr()?.ip())
@@ -69,7 +71,7 @@ impl Acceptor for TcpAcceptor {
             Socket::new(Domain::for_address(address), Type::STREAM, Some(socket2::Protocol::TCP))?;
         socket.set_reuse_address(true)?;
         if address.is_ipv6() {
-            // `[::]` takes IPv4, too, whatever the default of the system is.
+            // Make `[::]` accept IPv4 connections, too, whatever the system's default is.
             socket.set_only_v6(false)?;
         }
         limit_unacknowledged(&socket, silence)?;
@@ -132,7 +134,7 @@ impl ClientSocket for TcpStream {
     }
 }
 
-/// Has the system close a connection if the client does not accept sent data for this long.
+/// Tells the kernel to close a connection if the client does not accept sent data for this long.
 #[cfg(target_os = "linux")]
 fn limit_unacknowledged(socket: &Socket, limit: Duration) -> io::Result<()> {
     /// The kernel accepts up to 64 KiB more than this, and reports the socket as writable again

@@ -43,8 +43,8 @@ impl AuthContext {
         shared: &Shared,
     ) -> Result<Self, Problem> {
         // Find the token first, because some routes accept any host from a sender with a token.
-        let shown = shared.config.tokens.as_ref().zip(bearer_token(request));
-        let token = shown.and_then(|(tokens, token)| tokens.find(token));
+        let presented = shared.config.tokens.as_ref().zip(bearer_token(request));
+        let token = presented.and_then(|(tokens, token)| tokens.find(token));
         let takes_any_host = match operation.map_or(Hosts::Own, |it| it.hosts) {
             Hosts::Any => true,
             Hosts::AnyWithToken => token.is_some(),
@@ -59,7 +59,8 @@ impl AuthContext {
 
         // The host must be a name of this server, which defeats DNS rebinding.
         let host = request_host(request)?;
-        if let Some(host) = host.filter(|_| !takes_any_host)
+        if !takes_any_host
+            && let Some(host) = host
             && !host_name(host).is_some_and(|name| is_allowed_host(name, &shared.config))
         {
             let detail = format!(
@@ -72,8 +73,8 @@ impl AuthContext {
 
         // A page from another origin must be listed in `http-origins`.
         let origin = request.headers().get(ORIGIN);
-        let own = origin.is_some_and(|origin| is_same_origin(origin, host));
-        let origin = origin.filter(|_| !own).cloned();
+        let is_own_origin = origin.is_some_and(|origin| is_same_origin(origin, host));
+        let origin = if is_own_origin { None } else { origin.cloned() };
         if let Some(origin) = &origin
             && !shared.config.origins.iter().any(|known| known.as_bytes() == origin.as_bytes())
         {
@@ -86,7 +87,7 @@ impl AuthContext {
             return Err(Problem::new(Code::OriginRefused, detail));
         }
 
-        Ok(Self { has_unknown_token: shown.is_some() && token.is_none(), token, origin })
+        Ok(Self { has_unknown_token: presented.is_some() && token.is_none(), token, origin })
     }
 
     /// Checks that the sender may use this route.
@@ -153,15 +154,16 @@ impl AuthContext {
     pub(crate) fn check_rate(&self, shared: &Shared) -> Result<(), Problem> {
         let rate = shared.config.limits.rate;
         let now = Instant::now();
-        let taken = match &self.token {
+        let is_allowed = match &self.token {
             Some(token) => token.try_acquire(rate, now),
             None => rate.is_none_or(|rate| shared.anonymous_limiter.try_acquire(rate, now)),
         };
         let detail = "the limit of requests per second was exceeded: try again later";
-        if taken { Ok(()) } else { Err(Problem::new(Code::TooManyRequests, detail)) }
+        if is_allowed { Ok(()) } else { Err(Problem::new(Code::TooManyRequests, detail)) }
     }
 
-    /// Whether the sender, who was authorized for some route, has this role. Without tokens, all do.
+    /// Whether the sender has this role. The request must already have been authorized for its
+    /// route. On a server without tokens, every sender has every role.
     pub fn has_role(&self, role: Role) -> bool {
         self.token.as_ref().is_none_or(|token| token.has_role(role))
     }
@@ -171,11 +173,13 @@ impl AuthContext {
         self.token.as_ref().map_or("", |token| &token.name)
     }
 
+    /// Whether this is a CORS preflight request from an allowed origin.
     pub(crate) fn is_preflight(&self, request: &HttpRequest) -> bool {
         let asks = request.headers().contains_key(ACCESS_CONTROL_REQUEST_METHOD);
         self.origin.is_some() && asks && *request.method() == Method::OPTIONS
     }
 
+    /// Returns the response to a CORS preflight request.
     pub(crate) fn preflight(&self) -> HttpResponse {
         let headers = "authorization, content-type, idempotency-key, if-lock, if-match, \
                        if-none-match, if-modified-since, if-unmodified-since, if-range, range, \
@@ -201,31 +205,35 @@ fn bearer_token(request: &HttpRequest) -> Option<&str> {
 fn request_host(request: &HttpRequest) -> Result<Option<&str>, Problem> {
     let header = request.headers().get(HOST).map(HeaderValue::as_bytes);
     let target = request.uri().authority().map(|authority| authority.as_str().as_bytes());
-    let mut counts = None;
+    // Both must be well-formed. An authority in the request target overrides the header.
+    let mut effective = None;
     for host in header.into_iter().chain(target) {
-        counts = str::from_utf8(host).ok().filter(|host| host_name(host).is_some());
-        if counts.is_none() {
+        effective = str::from_utf8(host).ok().filter(|host| host_name(host).is_some());
+        if effective.is_none() {
             let detail = format!("`{}` is not a host with an optional port", host.escape_ascii());
             return Err(Problem::new(Code::BadRequest, detail));
         }
     }
-    Ok(counts)
+    Ok(effective)
 }
 
 /// The name or address in `HOST[:PORT]`; `None` if it has another form (RFC 3986, section 3.2.2).
 fn host_name(host: &str) -> Option<&str> {
     let (name, port) = match host.strip_prefix('[') {
         Some(rest) => {
-            // A zone follows a `%`.
+            // An IPv6 address may have a zone ID after a `%`.
             let (address, port) = rest.split_once(']')?;
             address.split('%').next()?.parse::<Ipv6Addr>().ok()?;
             (address, port)
         }
         None => host.split_at(host.find(':').unwrap_or(host.len())),
     };
-    let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~%!$&'()*+,;=:".contains(&byte);
+    let is_name_byte =
+        |byte: u8| byte.is_ascii_alphanumeric() || b"-._~%!$&'()*+,;=:".contains(&byte);
     let digits = if port.is_empty() { port } else { port.strip_prefix(':')? };
-    (name.bytes().all(fits) && digits.bytes().all(|byte| byte.is_ascii_digit())).then_some(name)
+    let is_valid =
+        name.bytes().all(is_name_byte) && digits.bytes().all(|byte| byte.is_ascii_digit());
+    is_valid.then_some(name)
 }
 
 /// Whether the server may be addressed by this name. IP addresses are always allowed: unlike a

@@ -54,8 +54,14 @@ pub(super) fn parse_roles(list: &str) -> Result<(Vec<Role>, Vec<String>), String
             _ => roles.push(Role::parse(word).ok_or_else(|| format!("`{word}` is not a role"))?),
         }
     }
-    let global = roles.iter().find(|role| !matches!(role, Role::Read | Role::Write));
-    match global.filter(|_| !prefixes.is_empty()) {
+
+    // A token with a prefix must not have a role that applies to the whole cluster.
+    let conflicting_role = if prefixes.is_empty() {
+        None
+    } else {
+        roles.iter().find(|role| !matches!(role, Role::Read | Role::Write))
+    };
+    match conflicting_role {
         Some(role) => Err(format!(
             "the role `{role}` applies to the whole cluster, so a token with a prefix can have only \
              `read` and `write`"

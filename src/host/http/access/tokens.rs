@@ -24,21 +24,23 @@ use crate::http::worker::memory::Owner;
 #[derive(Debug, Default)]
 pub struct Tokens(Mutex<Sources>);
 
+/// The two sources of tokens, and the result of merging them.
 #[derive(Debug, Default)]
 struct Sources {
+    /// The tokens of the token file.
     file: Vec<Arc<Token>>,
     /// The tokens of the replicated state, valid and revoked, as of a log index.
     replicated: (u64, Vec<BearerToken>),
-    /// Whether a leader has confirmed those, and the server has been ready since.
+    /// Whether a leader has confirmed the replicated tokens, and the server has been ready since.
     is_current: bool,
-    /// What follows from both.
+    /// The tokens that are valid now: those of both sources, without the revoked ones.
     accepted: Vec<Arc<Token>>,
 }
 
-/// A token.
+/// A bearer token, with its permissions and its rate limit.
 #[derive(Debug)]
 pub struct Token {
-    /// Names it in logs, and separates its idempotency keys from those of others.
+    /// Identifies the token in logs, and separates its idempotency keys from those of other tokens.
     pub(crate) name: String,
     roles: Vec<Role>,
     /// The text of its [`Scope`], if it reaches only some files.
@@ -49,7 +51,7 @@ pub struct Token {
     limiter: RateLimiter,
     id: TokenId,
     is_withdrawn: AtomicBool,
-    /// Limits its watches.
+    /// Limits the number of concurrent watches with this token.
     pub(crate) watches: Arc<Semaphore>,
 }
 
@@ -69,7 +71,7 @@ pub struct RateLimiter(Mutex<Option<Level>>);
 #[derive(Clone, Copy, Debug)]
 struct Level {
     at: Instant,
-    /// In nanoseconds: one request takes a second divided by the rate.
+    /// The remaining budget in nanoseconds. One request costs a second divided by the rate.
     left: u128,
 }
 
@@ -153,7 +155,7 @@ impl Tokens {
         lock(&self.0).accepted.is_empty()
     }
 
-    /// Takes over the token file that `others` were read from.
+    /// Replaces the tokens of the token file with those that `others` has read from a newer file.
     pub(crate) fn replace(&self, others: &Self) {
         let file = lock(&others.0).file.clone();
         let sources = &mut lock(&self.0);
@@ -167,7 +169,8 @@ impl Tokens {
             .filter(|token| token.has_role(Role::Read) && token.has_role(Role::Write))
     }
 
-    /// Finds the presented token. How long it takes does not say which one matches, or how nearly.
+    /// Finds the presented token. Every token is compared in constant time, so the timing reveals
+    /// neither which token matches nor how closely.
     pub(crate) fn find(&self, presented: &str) -> Option<Arc<Token>> {
         let hashes = Hash::all_of(presented);
         let mut found = None;
@@ -186,7 +189,7 @@ pub impl Tokens {
     /// The largest token file.
     const MAX_FILE_BYTES: u64 = 1 << 20;
 
-    /// Takes over the replicated tokens as of a log index, unless it has later ones.
+    /// Sets the replicated tokens as of a log index, unless those of a later index are already set.
     fn set_replicated(&self, index: u64, tokens: &[BearerToken]) {
         let sources = &mut lock(&self.0);
         if index >= sources.replicated.0 {
@@ -205,14 +208,16 @@ pub impl Tokens {
         lock(&self.0).is_current = is_current;
     }
 
-    /// Whether the server is known to have missed no revocation, as it may have while it was away.
+    /// Whether the server is known to have missed no revocation. It may miss some while it is down
+    /// or disconnected.
     fn is_current(&self) -> bool {
         lock(&self.0).is_current
     }
 }
 
 impl Sources {
-    /// Decides which tokens are accepted. One that is unchanged keeps counting towards its limits.
+    /// Recomputes the accepted tokens from both sources. A replicated token overrides or revokes a
+    /// token of the file with the same hash.
     fn combine(&mut self) {
         let by_hash = |token: Arc<Token>| (token.hash.to_string(), token);
         let mut new: BTreeMap<_, _> = self.file.iter().cloned().map(by_hash).collect();
@@ -222,6 +227,9 @@ impl Sources {
                 _ => new.remove(&record.hash),
             };
         }
+
+        // Keep the old instance of an unchanged token, so that its limits are not reset. Mark every
+        // other old token as withdrawn, for the requests that still hold it.
         for (hash, old) in self.accepted.drain(..).map(by_hash) {
             match new.get_mut(&hash).filter(|new| new.is(&old)) {
                 Some(new) => *new = old,
@@ -242,14 +250,14 @@ impl fmt::Display for Hash {
 }
 
 impl Token {
-    /// Checks a token in the form in which the store has it.
+    /// Parses and validates a token from its record in the replicated store.
     pub fn from_record(
         BearerToken { name, roles, hash, rate, .. }: &BearerToken,
     ) -> Result<Self, String> {
         Self::parse(&[name, roles, hash, &rate.map(|rate| format!("{rate}/s")).unwrap_or_default()])
     }
 
-    /// Returns it in the form in which the store has it.
+    /// Converts the token into a record for the replicated store.
     pub fn to_record(&self) -> BearerToken {
         let mut record = BearerToken::default();
         record.name = self.name.clone();
@@ -267,7 +275,8 @@ impl Token {
         self.scope.as_deref()
     }
 
-    /// Returns its scope for the native port, where a client numbers its own sessions.
+    /// Returns the token's scope for the native port. Native clients choose their own session IDs,
+    /// so the scope names this token as the owner.
     pub(crate) fn native_scope(&self) -> Option<Scope<'_>> {
         self.scope().map(|scope| Scope::new(scope).with_owner(self.id))
     }
@@ -333,11 +342,12 @@ impl Token {
         })
     }
 
-    /// Returns whose share of the memory the body of a request with this token counts towards.
+    /// Returns the owner whose memory quota is charged for the body of a request with this token.
     pub fn owner_of_request(token: Option<&Self>) -> Owner {
         token.map_or(Owner::WithoutToken, |token| Owner::token(&token.name))
     }
 
+    /// Whether both tokens have the same hash, name, roles, scope and rate.
     fn is(&self, other: &Self) -> bool {
         (self.hash, &self.name, &self.roles, &self.scope, self.rate)
             == (other.hash, &other.name, &other.roles, &other.scope, other.rate)
@@ -348,7 +358,8 @@ impl Token {
         self.roles.contains(&role) || (role == Role::Metrics && self.has_role(Role::Read))
     }
 
-    /// Counts a request; `false` if there are too many. `rate` applies if it has no own limit.
+    /// Counts a request, and returns `false` if it exceeds the rate limit. `rate` is the default
+    /// for a token without a limit of its own.
     pub(crate) fn try_acquire(&self, rate: Option<u32>, now: Instant) -> bool {
         self.rate.or(rate).is_none_or(|rate| self.limiter.try_acquire(rate, now))
     }
@@ -357,16 +368,21 @@ impl Token {
 impl RateLimiter {
     /// Counts a request; `false` if there are more than `rate` per second.
     pub fn try_acquire(&self, rate: u32, now: Instant) -> bool {
-        let full = Duration::from_secs(1).as_nanos();
-        let one = full / u128::from(rate.max(1));
+        let capacity = Duration::from_secs(1).as_nanos();
+        let cost = capacity / u128::from(rate.max(1));
+
+        // Refill the bucket for the time since the last request.
         let mut level = lock(&self.0);
-        let before = level.unwrap_or(Level { at: now, left: full });
+        let before = level.unwrap_or(Level { at: now, left: capacity });
         let gained = now.saturating_duration_since(before.at).as_nanos();
-        let left = (before.left + gained).min(full);
-        let taken = left >= one;
-        *level =
-            Some(Level { at: now.max(before.at), left: if taken { left - one } else { left } });
-        taken
+        let mut left = (before.left + gained).min(capacity);
+
+        let is_allowed = left >= cost;
+        if is_allowed {
+            left -= cost;
+        }
+        *level = Some(Level { at: now.max(before.at), left });
+        is_allowed
     }
 }
 

@@ -28,11 +28,13 @@ struct LazyPayload {
     demand: Rc<Demand>,
 }
 
+/// Tells the connection's task when the handler first reads the body.
 #[derive(Default)]
 struct Demand {
     /// The handler has begun to read the body.
     is_wanted: Cell<bool>,
-    /// The connection, which waits for that. The handler may read in a task of its own.
+    /// Wakes the connection's task, which waits for `is_wanted`. The handler may read the body in
+    /// another task.
     connection: Cell<Option<Waker>>,
 }
 
@@ -80,6 +82,8 @@ where
             }
             Some(Err(error)) => Err(error),
             None => {
+                // actix-http now sends `100 Continue`. This placeholder carries the running handler
+                // to `resume`.
                 let request = Request::new();
                 request.extensions_mut().insert(response);
                 Ok(request)

@@ -13,6 +13,10 @@
 //!   that it has parsed last, so a `HEAD` would strip the body from an earlier response. So input
 //!   is passed on in small pieces, up to the end of a request, and not at all while the client
 //!   reads no response.
+//!
+//! Here, a *bare response* is an error response without a body that actix-web generates itself, and
+//! a *problem* is this server's error response. The handlers tell the connection about the current
+//! request through its [`RequestTracker`].
 
 pub(crate) mod expect_continue;
 pub(crate) mod permit;
@@ -44,13 +48,13 @@ pub(crate) struct Connection {
     writing: Timer,
     /// Bytes passed on since the reader last had to wait.
     forwarded_bytes: u64,
-    /// Input that was read before its turn, at most [`READ_BUDGET`].
+    /// Input that was read, but may not be passed to actix-web yet. At most [`READ_BUDGET`] bytes.
     held: Bytes,
     /// When writing became blocked, if it is.
     blocked: Option<Instant>,
     /// How long writing may stay blocked.
     pace: ReadPace,
-    /// How long the system waits for the client to accept what was written.
+    /// How long the kernel waits for the client to accept what was written.
     system_timeout: Duration,
     /// What is known of the request whose headers are arriving.
     arriving: Arriving,
@@ -65,7 +69,8 @@ pub(crate) struct Connection {
 /// Puts a problem into the form that the clients of a port understand.
 pub type RefusalFormat = fn(&Problem) -> RawResponse;
 
-/// The beginning of a request that actix-web may never pass on.
+/// What is known of a request while its headers arrive, in case it must be refused before any
+/// handler sees it.
 #[derive(Default)]
 struct Arriving {
     is_head: bool,
@@ -85,14 +90,14 @@ pub struct RequestTracker {
     deadline: Cell<Option<Instant>>,
     /// The input is the rest of a body that was refused.
     refused: Cell<bool>,
-    /// The size of the input since the last request began: of the headers of the next one.
+    /// The bytes of input since the last request began, which are the headers of the next request.
     header_bytes: Cell<usize>,
     /// The latest request is a watch or waits for a lock, which lasts until the client closes it.
     is_watch: Cell<bool>,
     /// The client has closed its side of the connection.
     has_ended: Cell<bool>,
-    /// Input arrived that belongs to no known request, and nothing was written since. Only then can
-    /// a response be actix-web's own, and not a content that looks like one.
+    /// Input has arrived that belongs to no known request, and nothing has been written since. Only
+    /// then can output be a bare response of actix-web, rather than a body that looks like one.
     fresh: Cell<bool>,
     /// How many more bytes of its body the latest request waits for.
     wanted: Cell<u64>,
@@ -123,8 +128,9 @@ pub(crate) const MAX_HEADER_BYTES: usize = 32 * 1024;
 const READ_BUDGET: u64 = 2048;
 /// The most input that is passed on at a time while a handler reads a body, which should be fast.
 const BODY_READ_BUDGET: u64 = 16 * 1024;
-/// The same limit while more than [`LARGE_BODY_BYTES`] of a body are left. A busy worker gives each
-/// connection equal turns, so a small limit would starve an upload beside hundreds of other clients.
+/// Replaces [`BODY_READ_BUDGET`] while more than [`LARGE_BODY_BYTES`] of a body are left. A busy
+/// worker serves its connections round-robin, so a small budget would starve an upload that
+/// competes with hundreds of other clients.
 const LARGE_BODY_READ_BUDGET: u64 = 128 * 1024;
 const LARGE_BODY_BYTES: u64 = 1 << 20;
 /// How actix-web's own responses begin, and the problems that replace them.
@@ -133,7 +139,7 @@ const BARE_RESPONSES: [(&[u8], Code, &str); 3] = [
     (b"HTTP/1.1 408 ", Code::TooSlow, "the headers of the request did not arrive in time"),
     (b"HTTP/1.1 431 ", Code::HeadersTooLarge, HEADERS_TOO_LARGE),
 ];
-/// curl, for one, sends the query of a URL as it was typed.
+/// The hint is for clients such as curl, which send the query of a URL as it was typed.
 const NOT_VALID: &str = "this is not a valid HTTP/1.1 request: does the URL have characters that \
                          must be percent-encoded?";
 const HEADERS_TOO_LARGE: &str = "the headers of the request are too large";
@@ -212,6 +218,8 @@ impl Connection {
         // Wait while the client reads no response, or while input for a later request is held back.
         let wanted = self.requests.wanted.get();
         let forwarded = mem::take(&mut self.forwarded_bytes);
+        // Any input that arrives during a response, and is not its body, belongs to a later
+        // request.
         let is_early = wanted == 0 && self.requests.is_answering();
         if self.blocked.is_some() || (is_early && !self.held.is_empty()) {
             self.requests.blocked_reader.set(Some(context.waker().clone()));
@@ -237,7 +245,7 @@ impl Connection {
         // Take input that was held back before reading from the socket.
         let start = buffer.filled().len();
         if self.held.is_empty() {
-            // Input is read even before its turn, to notice when the client closes its side.
+            // Read even input that must be held back, to notice when the client closes its side.
             ready!(
                 Pin::new(&mut AsyncReadExt::take(&mut self.io, room)).poll_read(context, buffer)
             )?;
@@ -249,7 +257,8 @@ impl Connection {
         // Outside a body, pass on the headers of at most one request, and hold back the rest.
         let input = &buffer.filled()[start..];
         let due = match wanted {
-            // What was forwarded before may be a whole request, which has not begun yet.
+            // The bytes that were just forwarded may be a whole request whose handler has not
+            // started.
             0 if is_early || forwarded > 0 => 0,
             0 if !self.requests.refused.get() => before_second_request(input),
             _ => input.len(),
@@ -285,6 +294,7 @@ impl Connection {
         self.replacement = (self.refusal_format)(problem).encode(now, self.arriving.is_head);
     }
 
+    /// Writes the queued refusal, if there is one.
     fn poll_replacement(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.replacement.is_empty() {
             match Pin::new(&mut self.io).poll_write(context, &self.replacement) {
@@ -328,10 +338,11 @@ impl RequestTracker {
     /// `None` if the client has closed its side already.
     pub fn wait(self: Rc<Self>) -> Option<Waiting> {
         self.watch();
-        Some(Waiting(self)).filter(|waiting| !waiting.0.has_ended.get())
+        let waiting = Waiting(self);
+        if waiting.0.has_ended.get() { None } else { Some(waiting) }
     }
 
-    /// Records that the latest request waits for its body, of which this much is `left`.
+    /// Records that the handler of the latest request waits for `left` more bytes of its body.
     pub(crate) fn read_body(&self, left: u64) {
         if self.wanted.get() == 0 {
             self.wanted.set(left);
@@ -339,7 +350,8 @@ impl RequestTracker {
         }
     }
 
-    /// Records that no more than this is `left` of that body: some may have come with the headers.
+    /// Records that at most `left` bytes of the body remain. Some may have arrived with the
+    /// headers.
     pub(crate) fn limit_body(&self, left: u64) {
         self.wanted.set(self.wanted.get().min(left));
     }
@@ -359,10 +371,11 @@ impl RequestTracker {
     fn on_read(&self, bytes: usize) {
         if self.in_flight.get() == 0 {
             self.fresh.set(true);
-            let deadline =
-                Instant::now() + if self.refused.get() { LINGER } else { self.header_timeout };
-            self.deadline
-                .set(Some(self.deadline.get().map_or(deadline, |before| before.min(deadline))));
+            let timeout = if self.refused.get() { LINGER } else { self.header_timeout };
+            let deadline = Instant::now() + timeout;
+            // More input never postpones an existing deadline.
+            let earliest = self.deadline.get().map_or(deadline, |before| before.min(deadline));
+            self.deadline.set(Some(earliest));
             if !self.refused.get() {
                 self.header_bytes.set(self.header_bytes.get() + bytes);
             }
@@ -397,7 +410,8 @@ impl Drop for Waiting {
 }
 
 impl Timer {
-    /// Is ready at `at` and not before, whatever deadline it was polled with last.
+    /// Becomes ready at `at`, even if an earlier poll had another deadline. A later deadline resets
+    /// the timer only when the earlier one has expired.
     fn poll_expired(&mut self, at: Instant, context: &mut Context<'_>) -> Poll<()> {
         let sleep = self.0.get_or_insert_with(|| Box::pin(sleep_until(at)));
         if at < sleep.deadline() {
@@ -413,12 +427,16 @@ impl Timer {
     }
 }
 
-/// How much of this input certainly completes the headers of no more than one request: all of it,
-/// or up to its first empty line if it has another. It may begin in the middle of one.
+/// Returns how many bytes of `input` can be passed on without completing the headers of two
+/// requests. An empty line ends the headers, so input with two empty lines is cut after the first.
+/// The input may begin in the middle of an empty line.
 fn before_second_request(input: &[u8]) -> usize {
     let mut empty_lines = memchr::memchr_iter(b'\n', input)
         .filter(|at| matches!(input[..*at], [] | [b'\r'] | [.., b'\n'] | [.., b'\n', b'\r']));
-    empty_lines.next().filter(|_| empty_lines.next().is_some()).map_or(input.len(), |at| at + 1)
+    match (empty_lines.next(), empty_lines.next()) {
+        (Some(first), Some(_)) => first + 1,
+        _ => input.len(),
+    }
 }
 
 /// The problem to send instead, if this is a bare response of actix-web.
@@ -470,11 +488,12 @@ impl AsyncRead for Connection {
 
         // No input is available, so enforce the deadline. While a response is blocked, only the
         // pace at which the client reads it counts.
-        match this.requests.deadline.get().filter(|_| this.blocked.is_none()) {
-            Some(deadline) => {
-                this.reading.poll_expired(deadline, context).map(|()| Err(too_slow()))
-            }
-            None => Poll::Pending,
+        if this.blocked.is_none()
+            && let Some(deadline) = this.requests.deadline.get()
+        {
+            this.reading.poll_expired(deadline, context).map(|()| Err(too_slow()))
+        } else {
+            Poll::Pending
         }
     }
 }

@@ -11,18 +11,19 @@ use tokio::time::Instant;
 
 use crate::config::limits::Limits;
 
-/// What a client must read in each `silence`, on average.
+/// The fewest bytes that a client must read, on average, in each period of `Limits::silence`.
 const LEAST_BYTES: f64 = 96.0 * 1024.0;
-/// The most bytes that a client may have to read before its system accepts more.
+/// The most bytes that a client may have to read before its kernel accepts more.
 const MAX_UNSEEN_BYTES: f64 = 4.0 * 1024.0 * 1024.0;
 
-/// How long one connection may refuse to take more of a response.
+/// Tracks how long writing to one connection may stay blocked.
 pub(super) struct ReadPace {
     silence: Duration,
     min_bytes_per_second: u64,
-    /// How long it may pause whatever it was sent. Pauses use this up, written bytes restore it.
+    /// How long writing may stay blocked, regardless of how much is unread. Pauses use up this
+    /// credit, and written bytes restore it.
     credit: Duration,
-    /// When the slowest reader that is allowed has read what was written.
+    /// When the slowest permitted client will have read everything that was written.
     read_by: Instant,
 }
 
@@ -46,11 +47,12 @@ impl ReadPace {
         if unread > self.silence / 2 { longest } else { self.silence }
     }
 
-    /// When to give up a client that has taken nothing `since`.
+    /// Returns when to disconnect a client that has accepted no data since the time `since`.
     pub(super) fn deadline(&self, since: Instant) -> Instant {
         self.read_by.max(since + self.credit)
     }
 
+    /// Returns how long the slowest permitted client takes to read this many bytes.
     fn time_to_read(&self, bytes: f64) -> Duration {
         self.silence.mul_f64(bytes / LEAST_BYTES)
     }

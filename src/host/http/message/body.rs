@@ -24,10 +24,10 @@ use crate::config::limits::Limits;
 use crate::http::connection::{MAX_HEADER_BYTES, RequestTracker};
 use crate::http::problem::{Code, Problem};
 
-/// The most bytes of a content that a download fetches together with its metadata.
+/// The most bytes of a file's content that a download fetches together with its metadata.
 pub(crate) const PAGE_BYTES: u64 = CHUNK_BYTES as u64;
 
-/// The least memory with which a large upload works: the chunk that it reads, and one that is hashed.
+/// The least memory that a large upload needs: the chunk being read, and the chunk being hashed.
 const UPLOAD_MEMORY: usize = 2 * CHUNK_BYTES;
 
 /// The body of a request, which fails if it grows too large or arrives too slowly.
@@ -47,8 +47,8 @@ pub struct Body {
 }
 
 impl Body {
-    /// The body of a request, with at most `limit` bytes. That is the same on all servers, so a
-    /// retry passes wherever the first attempt did.
+    /// Opens the body of a request, which may have at most `limit` bytes. The limit is the same on
+    /// all servers, so a retry on another server is accepted if the first attempt was.
     ///
     /// # Errors
     /// If the headers announce more bytes, a content encoding, a form, or a partial content.
@@ -71,6 +71,7 @@ impl Body {
         }
     }
 
+    /// Like [`new`](Self::new), but does not compare the announced length with the limit.
     fn of_any_length(
         request: &HttpRequest,
         payload: Payload,
@@ -112,7 +113,8 @@ impl Body {
         Ok(body)
     }
 
-    /// The body of a request, of any size and whatever its headers say. Only its time is limited.
+    /// Opens the body of a request without checking its size or its headers. Only the timeouts
+    /// apply.
     pub fn raw(request: &HttpRequest, payload: Payload, limits: &Limits) -> Self {
         let length = content_length(request.headers());
         let limits = Limits { body: u64::MAX, ..limits.clone() };
@@ -122,8 +124,8 @@ impl Body {
         Self { payload, length, limits, began, read: 0, has_ended: false, rest, requests }
     }
 
-    /// The body of a request that writes or appends a content. Its length is
-    /// [yet to be checked](Self::check_length), because the request may be a retry.
+    /// Opens the body of a request that writes or appends to a file. The caller must [check its
+    /// length](Self::check_length) later, because the request may be a retry.
     ///
     /// # Errors
     /// If [`new`](Self::new) would fail, or if the request has no body at all, not even an empty
@@ -145,18 +147,21 @@ impl Body {
                           content";
             return Err(Problem::new(Code::LengthRequired, detail));
         }
-        // The replicated limit of a file refuses an announced length at once, and is the same on
-        // all servers. So this one counts only if an operator has lowered it.
-        let is_free = content_length(headers).is_some() && limits.body >= Limits::default().body;
-        Self::of_any_length(request, payload, limits, if is_free { u64::MAX } else { limits.body })
+
+        // An announced length is checked at once against the replicated limit on the size of a
+        // file, which is the same on all servers. So for such a body, this server's own limit
+        // applies only if an operator has lowered it.
+        let is_exempt = content_length(headers).is_some() && limits.body >= Limits::default().body;
+        let limit = if is_exempt { u64::MAX } else { limits.body };
+        Self::of_any_length(request, payload, limits, limit)
     }
 
-    /// Returns whether it may have more than one chunk.
+    /// Returns whether the body may be longer than one chunk.
     pub fn has_several_chunks(&self) -> bool {
         self.length.is_none_or(|length| length > CHUNK_BYTES as u64)
     }
 
-    /// The least memory that it takes to pass it on chunk by chunk, in bytes.
+    /// The least memory, in bytes, that is needed to stream the body chunk by chunk.
     pub fn memory_to_stream(&self) -> usize {
         match self.length {
             Some(length) if !self.has_several_chunks() => length as usize,
@@ -164,7 +169,7 @@ impl Body {
         }
     }
 
-    /// The memory that it takes to read all of it at once, in bytes.
+    /// The memory, in bytes, that is needed to read the whole body at once.
     pub fn memory_to_collect(&self) -> usize {
         self.length.unwrap_or(self.limits.body) as usize
     }
@@ -179,7 +184,7 @@ impl Body {
         self.length
     }
 
-    /// Whether all of it was consumed, as far as the announced length tells.
+    /// Whether the whole announced length has been consumed. False if no length was announced.
     pub fn is_complete(&self) -> bool {
         self.length == Some(self.consumed())
     }
@@ -228,7 +233,8 @@ impl Body {
         }
     }
 
-    /// Reads some bytes as they have arrived, without a copy; none at the end.
+    /// Reads the next bytes that have arrived, without copying them. The result is empty at the
+    /// end.
     ///
     /// # Errors
     /// If the body is too large, too slow, or incomplete.
@@ -249,7 +255,8 @@ impl Body {
     /// Waits for the next part of the body, of any size. Returns `None` at the end.
     pub async fn next_part(&mut self) -> Result<Option<Bytes>, Problem> {
         // With `Upgrade: websocket`, actix-web does not end the body at the announced length.
-        if self.has_ended || self.read > 0 && self.length == Some(self.read) {
+        let has_announced_bytes = self.read > 0 && self.length == Some(self.read);
+        if self.has_ended || has_announced_bytes {
             return Ok(None);
         }
 
@@ -293,8 +300,8 @@ impl Body {
         }
 
         // Enforce the minimum rate, after a grace period.
-        let slow = self.began.elapsed().saturating_sub(silence);
-        if too_slow(self.read, slow, self.limits.min_bytes_per_second) {
+        let time_past_grace = self.began.elapsed().saturating_sub(silence);
+        if too_slow(self.read, time_past_grace, self.limits.min_bytes_per_second) {
             let min_bytes_per_second = self.limits.min_bytes_per_second;
             let detail = format!(
                 "the request body is arriving too slowly, at less than {min_bytes_per_second} \
@@ -306,15 +313,16 @@ impl Body {
     }
 }
 
-/// Whether the body of a request, if nobody reads it, could be taken for headers that are too
-/// large.
+/// Whether the body of a request may exceed [`MAX_HEADER_BYTES`]. If no handler reads such a body,
+/// the connection could mistake it for oversized headers of the next request.
 pub(crate) fn is_large(request: &HttpRequest) -> bool {
     let headers = request.headers();
-    let unknown = headers.contains_key(TRANSFER_ENCODING);
-    unknown || content_length(headers).is_some_and(|length| length > MAX_HEADER_BYTES as u64)
+    let has_unknown_length = headers.contains_key(TRANSFER_ENCODING);
+    has_unknown_length
+        || content_length(headers).is_some_and(|length| length > MAX_HEADER_BYTES as u64)
 }
 
-/// The announced length of a body. actix-web has rejected values that are no numbers.
+/// The announced length of a body. actix-web has already rejected values that are not numbers.
 fn content_length(headers: &HeaderMap) -> Option<u64> {
     headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
 }

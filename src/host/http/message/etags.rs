@@ -14,7 +14,7 @@ use crate::http::problem::{Code, Problem};
 pub enum Versions {
     /// `*`: any.
     Any,
-    /// These. ETags that no file here can have are left out.
+    /// The listed versions. ETags that are not in this server's format are left out.
     These(Vec<Version>),
 }
 
@@ -31,7 +31,7 @@ impl Versions {
         let mut rest = text.trim_start_matches(separators);
         while !rest.is_empty() {
             let tag = rest.strip_prefix("W/").unwrap_or(rest).strip_prefix('"')?;
-            // It ends at the quote, not at a comma: tags of other servers may contain commas.
+            // A tag ends at its quote, not at a comma: tags of other servers may contain commas.
             let (tag, behind) = tag.split_once('"')?;
             if !behind.is_empty() && !behind.starts_with(separators) {
                 return None;
@@ -65,7 +65,7 @@ impl Versions {
         })
     }
 
-    /// Whether this version is among them.
+    /// Whether the header matches this version.
     pub fn include(&self, found: Version) -> bool {
         match self {
             Versions::Any => true,
@@ -80,8 +80,8 @@ pub fn parse_version(tag: &str) -> Option<Version> {
     Some((Uuid::try_parse(uuid).ok()?, revision.parse().ok()?))
 }
 
-/// Evaluates the conditions of a request for something that always exists and has no ETag. Returns
-/// whether the answer is 304.
+/// Evaluates the preconditions of a request for a resource that always exists and has no ETag.
+/// Returns whether the response is `304 Not Modified`.
 ///
 /// # Errors
 /// If a condition is malformed or does not hold.

@@ -9,7 +9,7 @@ pub fn preferred_wait(request: &HttpRequest) -> Option<Duration> {
     request.headers().get_all("prefer").filter_map(|it| it.to_str().ok()).find_map(wait)
 }
 
-/// Finds `wait=SECONDS` among the preferences. One that cannot be read is ignored (section 2).
+/// Finds `wait=SECONDS` among the preferences. A malformed one is ignored (RFC 7240, section 2).
 fn wait(preferences: &str) -> Option<Duration> {
     preferences.split(',').find_map(|preference| {
         let (name, value) = preference.split(';').next()?.split_once('=')?;

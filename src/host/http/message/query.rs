@@ -21,7 +21,7 @@ pub fn from_request<T: DeserializeOwned>(request: &HttpRequest) -> Result<T, Pro
 }
 
 /// Refuses a query that is not percent-encoded UTF-8. actix-web would replace the invalid bytes,
-/// and a listing would then begin after another name than the client has meant.
+/// and a listing could then start after a different name than the client meant.
 pub fn check_encoding(query: &str) -> Result<(), Problem> {
     percent_decode(query).map(drop).map_err(|reason| {
         Problem::new(Code::BadParameter, format!("the query `?{query}`: {reason}"))
@@ -35,14 +35,15 @@ pub fn parse<T: DeserializeOwned>(query: &str) -> Result<T, Problem> {
     let bad = |error: QueryPayloadError| {
         // The error does not always name the parameter. Parse each on its own to find the bad one.
         let mut parts = query.split('&').filter(|part| !part.is_empty());
-        let fault = |part| read(part).err().filter(|it| !it.to_string().contains("missing field"));
-        let (whose, error) = match parts.find_map(|part| Some((part, fault(part)?))) {
+        let own_error =
+            |part| read(part).err().filter(|it| !it.to_string().contains("missing field"));
+        let (culprit, error) = match parts.find_map(|part| Some((part, own_error(part)?))) {
             Some((part, error)) => (format!("the parameter `{part}`"), error),
             None => (format!("the query `?{query}`"), error),
         };
         // Leave out the prefix of the outer error, which only says that this is about a query.
         let reason = error.source().map_or_else(|| error.to_string(), ToString::to_string);
-        Problem::new(Code::BadParameter, format!("{whose}: {reason}"))
+        Problem::new(Code::BadParameter, format!("{culprit}: {reason}"))
     };
     read(query).map_err(bad)
 }
@@ -61,12 +62,17 @@ pub fn parse_json<T: DeserializeOwned + Serialize>(body: &[u8]) -> Result<T, Pro
         return Err(array("it"));
     }
     let parsed: T = serde_json::from_slice(body).map_err(|error| bad(error.to_string()))?;
+
+    // Serialize the result again, to see which fields `T` defines as objects.
     let meant = serde_json::to_value(&parsed).expect("invariant: requests serialize");
-    array_for_object(&sent, &meant).map_or(Ok(parsed), |field| Err(array(&format!("`{field}`"))))
+    match array_for_object(&sent, &meant) {
+        Some(field) => Err(array(&format!("`{field}`"))),
+        None => Ok(parsed),
+    }
 }
 
-/// Finds a field that was `sent` as an array, and `meant` as an object: serde takes the elements
-/// for the fields, in the order in which they happen to be declared.
+/// Finds a field that is an array in `sent`, but an object in `meant`. serde accepts an array for a
+/// struct, and assigns its elements to the fields in the order of their declaration.
 fn array_for_object<'a>(sent: &'a Value, meant: &Value) -> Option<&'a str> {
     sent.as_object()?.iter().find_map(|(field, sent)| match &meant[field] {
         meant if meant.is_object() && sent.is_array() => Some(field.as_str()),

@@ -19,10 +19,11 @@ pub(crate) struct BufferedBody {
     pub(crate) bytes: Bytes,
     /// The most bytes that are passed on at a time: actix-web copies them.
     pub(crate) piece: usize,
+    /// Counts the body towards the memory limit until it is dropped.
     pub(crate) _memory: Option<Reservation>,
 }
 
-/// The size of a body that is not sent.
+/// An empty body that only reports a size, for the response to `HEAD`.
 pub struct HeadBody(pub BodySize);
 
 /// Completes a response with a JSON body.
@@ -37,8 +38,9 @@ pub fn to_json(answer: &impl Serialize) -> Vec<u8> {
     body
 }
 
-/// The response to `HEAD`: the length of the body, but not the body itself. actix-http omits it,
-/// too, but decides that by the latest request received, which may be a pipelined one after this.
+/// Turns a response into the response to `HEAD`, which has the length of the body but no body.
+/// actix-http omits the body, too, but it looks at the latest request that it has received, which
+/// may be a later, pipelined request.
 pub fn without_body(response: HttpResponse) -> HttpResponse {
     response.map_body(|head, body| match body.size() {
         BodySize::Sized(length @ 1..) => {

@@ -135,6 +135,7 @@ impl Worker {
         Ok(HttpResponse::Accepted().finish())
     }
 
+    /// Asks the leader's archiver for a restore point, and responds with its progress.
     pub(super) async fn archive(
         &self,
         request: &HttpRequest,
@@ -150,13 +151,13 @@ impl Worker {
                 .accepted_or_forwarded(request, body, Err(Problem::not_leader(leader)))
                 .await;
         }
-        let off = || {
+        let no_archive = || {
             Problem::new(
                 Code::Refused,
                 "the leader has no archive configured: set `archive` on all servers",
             )
         };
-        let archive = admin.archive().ok_or_else(off)?;
+        let archive = admin.archive().ok_or_else(no_archive)?;
         archive.resend(resend);
         let progress = archive.ask(ticket.as_deref(), preferred_wait(request)).await;
         Ok(json(HttpResponse::Ok(), &progress.ok_or_else(|| Problem::not_leader(None))?))
@@ -209,11 +210,12 @@ impl Worker {
         result: Result<(), Problem>,
     ) -> Result<HttpResponse, Problem> {
         let Err(problem) = result else { return Ok(HttpResponse::Accepted().finish()) };
-        // If another server forwarded this, it believes that we lead: forwarding could loop.
-        let forwards =
+        // Never forward a request twice. The server that forwarded it believes that this server is
+        // the leader, so the request could loop.
+        let may_forward =
             problem.code == Code::NotLeader && !request.headers().contains_key(FORWARDED_BY);
-        match problem.leader.clone().filter(|_| forwards) {
-            Some(Leader { id, address: Some(address) }) => {
+        match problem.leader.clone() {
+            Some(Leader { id, address: Some(address) }) if may_forward => {
                 self.forward(request, body, ServerId(id), &address).await
             }
             _ => Err(problem),
@@ -243,8 +245,8 @@ impl Worker {
         })
     }
 
-    /// Connects to another server, and returns its name, too. Over HTTPS that is the name in its
-    /// certificate, whatever its address is.
+    /// Connects to another server. Returns the connection and the value for the `Host` header,
+    /// which over HTTPS is the name in the server's certificate, and otherwise its address.
     async fn connect_to(
         &self,
         server: ServerId,
@@ -296,9 +298,9 @@ impl Worker {
     }
 }
 
-/// The largest small body, in bytes.
+/// The largest body that `small_body` reads, or that a forwarded request may return, in bytes.
 const MAX_SMALL_BODY: usize = 16 * 1024;
-/// The number of the server that forwarded a request.
+/// The header that has the ID of the server that forwarded a request.
 pub(crate) const FORWARDED_BY: &str = "x-jangada-forwarded-by";
 
 /// Answers a probe with the result of a health check.

@@ -63,7 +63,7 @@ static ROUTES: &[Route<()>] = &[
     refused("POST", "/v1/revocations", "restore_revocations", Admin),
 ];
 
-/// Returns a route that accepts all parameters, and takes no place among the requests in flight.
+/// Returns a route that accepts all parameters, and is exempt from the limits on requests.
 const fn refused(
     method: &'static str,
     path: &'static str,

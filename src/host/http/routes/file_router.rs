@@ -1,7 +1,10 @@
 //! Finds the route of a request for the file API, and decodes the name in its path. The path is
 //! decoded exactly once, here, so that every file has one name however a client has encoded it. A
-//! server with a custom state machine routes such requests, too, and so refuses malformed ones
-//! alike.
+//! server with a custom state machine routes such requests, too, so that it refuses malformed ones
+//! in the same way.
+//!
+//! An *action* is a fixed suffix after the file name, such as `/stat` in `/v1/files/{name}/stat`.
+//! With `?verbatim=true`, such a suffix is part of the name instead.
 
 use actix_web::http::header::ALLOW;
 use jangada_client::internal::api::{FILES, KEYS, LOCKS, TOKENS, UPLOAD};
@@ -12,21 +15,22 @@ use super::operation::{Route, choose_by_method};
 use crate::http::message::query::{self, percent_decode};
 use crate::http::problem::{Code, Problem};
 
-/// What the placeholders in the path of a request name.
+/// The thing that the placeholders in the path of a request refer to.
 #[derive(PartialEq, Debug)]
 pub enum Subject {
     /// The path has no placeholder.
     Nothing,
     /// The name of a file or of a lock.
     File(FileName),
-    /// An upload in parts.
+    /// A multipart upload.
     Upload(Multipart),
-    /// The id of an access key.
+    /// The ID of an access key, or the name of a token.
     AccessKey(String),
 }
 
-/// The paths of a route table. Those with an action come first, so that an action is one whatever
-/// the method is. Otherwise `PUT` would store a file at a path where `GET` returns something else.
+/// The paths of a route table. Paths with an action are matched first, so that a suffix is treated
+/// as an action for every method. Otherwise `PUT` could store a file at a path where `GET` returns
+/// something else.
 pub struct FileRouter<H: 'static>(Vec<Pattern<H>>);
 
 /// One path of the route table, with the routes that have it.
@@ -53,6 +57,7 @@ impl<H> FileRouter<H> {
                 None => patterns.push(Pattern { front, action, routes: vec![route] }),
             }
         }
+        // `false` sorts first, so the patterns with an action come first.
         patterns.sort_by_key(|pattern| pattern.action.is_none_or(str::is_empty));
         Self(patterns)
     }
@@ -62,12 +67,17 @@ impl<H> FileRouter<H> {
     pub fn find(&self, method: &str, path: &str, query: &str) -> Option<Result<Found<H>, Problem>> {
         // A malformed query is refused later, once the sender is authorized.
         let verbatim = is_verbatim(query).unwrap_or(false);
-        self.0.iter().find_map(|it| Some(it.resolve(method, it.capture(path, verbatim)?, verbatim)))
+        for pattern in &self.0 {
+            if let Some(captured) = pattern.capture(path, verbatim) {
+                return Some(pattern.resolve(method, captured, verbatim));
+            }
+        }
+        None
     }
 }
 
-/// Whether a query says that the name of the file goes on to the end of the path. Encoding the `/`
-/// before an action says the same, but proxies may undo that.
+/// Whether the query has `verbatim=true`, which says that the file name extends to the end of the
+/// path. Encoding the `/` before an action has the same effect, but proxies may decode it.
 pub fn is_verbatim(query: &str) -> Result<bool, Problem> {
     #[derive(Deserialize)]
     struct Name {
@@ -83,10 +93,12 @@ impl<H> Pattern<H> {
         match self.action {
             None => rest.is_empty().then_some(rest),
             Some("") => Some(rest),
-            Some(action) => rest.strip_suffix(action).filter(|_| !verbatim),
+            Some(_) if verbatim => None,
+            Some(action) => rest.strip_suffix(action),
         }
     }
 
+    /// Selects the route for the method, and decodes the `captured` part of the path.
     fn resolve(&self, method: &str, captured: &str, verbatim: bool) -> Result<Found<H>, Problem> {
         let action = self.action.and_then(|action| action.strip_prefix('/'));
         let route = choose_by_method(&self.routes, method).map_err(|allowed| match action {
@@ -109,8 +121,8 @@ impl<H> Pattern<H> {
         }
     }
 
-    /// Whether a request with a wrong method and a bad name is refused for its name. The paths differ
-    /// in this, and keep the status codes that they were released with.
+    /// Whether a request with both a wrong method and a bad name is refused for its name. The
+    /// answer differs between paths, because each keeps the status code with which it was released.
     fn reports_name_first(&self, captured: &str) -> bool {
         match self.front {
             FILES => decode_name(captured).is_ok(),
@@ -157,15 +169,15 @@ fn decode(encoded: &str) -> Result<String, Problem> {
     percent_decode(encoded).map_err(|detail| Problem::new(Code::BadName, detail))
 }
 
-/// Decodes a file name that must not end in `/`. Such a name is far more often a shell variable
-/// that was not set than the marker of a folder.
+/// Decodes a file name that must not end in `/`. Such a name is far more often the result of an
+/// unset shell variable than an intended folder marker.
 fn decode_plain_name(encoded: &str) -> Result<FileName, Problem> {
     let name = decode_name(encoded)?;
     let detail = "the name ends in `/`: to address a folder marker, add `?verbatim=true`";
     if name.as_str().ends_with('/') { Err(Problem::new(Code::BadName, detail)) } else { Ok(name) }
 }
 
-/// Decodes `ID/NAME`, which identifies an upload in parts.
+/// Decodes `ID/NAME`, which identifies a multipart upload.
 fn decode_upload(encoded: &str) -> Result<Multipart, Problem> {
     let parts = encoded.split_once('/').and_then(|(id, name)| Some((id.parse().ok()?, name)));
     let (id, name) = parts.ok_or_else(|| {

@@ -36,7 +36,8 @@ struct RestoreParameters {
     replace: bool,
 }
 
-/// A backup on its way to a client. After an error, the connection is closed before its end.
+/// Streams a backup to a client. After an error, the connection is closed before the body is
+/// complete.
 struct BackupBody {
     first: Option<Bytes>,
     rest: mpsc::Receiver<Result<Bytes, String>>,
@@ -94,7 +95,7 @@ impl Worker {
         let mut body = Body::new(request, payload, &self.shared.config.limits, u64::MAX)?;
         let (pieces, backup) = mpsc::channel(2);
         let receive = async move {
-            // The node stops listening when it refuses.
+            // Sending fails once the node has refused the backup and dropped the receiver.
             while let Some(piece) = body.next_part().await?
                 && pieces.send(piece).await.is_ok()
             {}
@@ -102,13 +103,15 @@ impl Worker {
         };
         match tokio::join!(receive, outcome(node.import(server, backup, replace))) {
             (_, Ok(restored)) => Ok(json(HttpResponse::Ok(), &restored)),
-            // The node takes a body that has failed for a backup that is cut short.
-            (Err(of_body), Err(refused)) if refused.code == Code::Refused => Err(of_body),
+            // If the upload fails, the node refuses the truncated backup. Report the original
+            // cause.
+            (Err(body_error), Err(refused)) if refused.code == Code::Refused => Err(body_error),
             (_, Err(problem)) => Err(problem),
         }
     }
 }
 
+/// Waits for the result of a change to the state machine, and turns a failure into a problem.
 async fn outcome<T>(change: oneshot::Receiver<Result<T, Missed>>) -> Result<T, Problem> {
     let ended = |_| Err(Missed::Unfinished("the node is shutting down".to_owned()));
     change.await.unwrap_or_else(ended).map_err(|missed| match missed {

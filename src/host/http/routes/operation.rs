@@ -51,8 +51,11 @@ pub struct Operation {
     pub codes: &'static [Code],
 }
 
-/// The host names under which a route is served. Monitors use names that nobody foresees. A page
-/// that comes by DNS rebinding learns nothing from a probe, and has no token.
+/// The host names under which a route is served.
+///
+/// Monitoring systems use unpredictable names, so their routes accept any. That is safe against DNS
+/// rebinding: a malicious page learns nothing from a health probe, and has no token for the
+/// metrics.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Hosts {
     /// Only the names of the server.
@@ -101,8 +104,8 @@ impl<'a> Call<'a> {
 }
 
 impl Operation {
-    /// The values of the fields that a row leaves out. A row that forgets its role is not public,
-    /// and one that forgets scopes is closed to them.
+    /// The values of the fields that a row leaves out. They are safe defaults: the route needs the
+    /// admin role, and refuses tokens with a scope.
     pub const DEFAULT: Self = Self {
         name: "",
         method: "GET",
@@ -156,7 +159,7 @@ impl Operation {
 /// Chooses among the routes of one path.
 ///
 /// # Errors
-/// If none has this method, returns the methods that they have, as the header `Allow` lists them.
+/// If no route has this method, returns the supported methods as a value for the `Allow` header.
 pub(super) fn choose_by_method<'a, H>(
     routes: &[&'a Route<H>],
     method: &str,

@@ -16,8 +16,8 @@ pub(crate) fn home() -> HttpResponse {
         .body(include_str!("home.html"))
 }
 
-/// How much of the document is passed on at a time: a client needs no token for it, and need not
-/// read it.
+/// How much of the OpenAPI document actix-web gets, and copies, at a time. This bounds the memory
+/// for a client without a token that requests the document and never reads it.
 const PIECE_BYTES: usize = 16 * 1024;
 
 pub(super) fn openapi() -> HttpResponse {

@@ -80,7 +80,10 @@ impl Parameter {
     }
 
     pub(super) fn matches(&self, name: &str) -> bool {
-        self.name.strip_suffix('*').map_or(self.name == name, |front| name.starts_with(front))
+        match self.name.strip_suffix('*') {
+            Some(prefix) => name.starts_with(prefix),
+            None => self.name == name,
+        }
     }
 }
 

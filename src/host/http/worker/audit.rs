@@ -14,14 +14,18 @@ use crate::http::routes::cluster::FORWARDED_BY;
 use crate::http::routes::operation::Operation;
 use crate::monitoring::audit::AuditLog;
 
-/// These two keep a token without the role from filling the disk.
+/// The most refused requests that are logged per second. Together with [`MAX_TARGET`], this keeps a
+/// client whose token lacks the role from filling the disk.
 const REFUSALS_PER_SECOND: u32 = 2;
+/// The most characters of a request's URI that are logged.
 const MAX_TARGET: usize = 256;
 
-/// The short body of a request, which its handler leaves among its extensions.
+/// The short body of a request. The handler stores it in the request's extensions, for the audit
+/// log.
 pub(crate) struct ReadBody(pub(crate) Bytes);
 
-/// A request that is logged when this is dropped, so that a client cannot hide by disconnecting.
+/// An administrative request in progress. It is logged when this value is dropped, so that a client
+/// cannot avoid the audit log by disconnecting.
 pub(super) struct Act<'a> {
     log: &'a AuditLog,
     refusals: &'a RateLimiter,
@@ -32,8 +36,8 @@ pub(super) struct Act<'a> {
 }
 
 impl Worker {
-    /// Returns `None` for a request that is not logged. Anybody could send those without a valid
-    /// token.
+    /// Begins to audit a request. Returns `None` if there is no audit log, if the request is not
+    /// administrative, or if it lacks a valid token, because anybody could send such requests.
     pub(super) fn begin_act<'a>(
         &'a self,
         request: &'a HttpRequest,
@@ -42,7 +46,8 @@ impl Worker {
     ) -> Option<Act<'a>> {
         let is_administrative =
             matches!(operation.role, Some(Role::Admin | Role::Chaos)) && operation.method != "GET";
-        if !is_administrative || auth.token.is_none() && self.shared.config.tokens.is_some() {
+        let is_unauthenticated = auth.token.is_none() && self.shared.config.tokens.is_some();
+        if !is_administrative || is_unauthenticated {
             return None;
         }
         Some(Act {
@@ -70,12 +75,10 @@ impl Drop for Act<'_> {
             "kind": "request", "operation": operation, "target": target, "status": status,
             "author": { "time": log.now(), "via": "http", "name": token, "address": address },
         });
-        // The hash of a weak token would give it away.
-        if let Some(ReadBody(body)) = request
-            .extensions()
-            .get()
-            .filter(|_| !matches!(*operation, "create_token" | "restore_credentials"))
-        {
+
+        // Leave out bodies with the hash of a token, from which a weak token could be guessed.
+        let has_token_hash = matches!(*operation, "create_token" | "restore_credentials");
+        if !has_token_hash && let Some(ReadBody(body)) = request.extensions().get::<ReadBody>() {
             line["body"] = String::from_utf8_lossy(body).into();
         }
         if let Some(server) =

@@ -25,21 +25,24 @@ impl Shared {
         Exchange { shared: self, _connection: requests.map(RequestTracker::begin) }
     }
 
-    /// Decides what becomes of the connection after this response.
+    /// Marks the response as the last one of its connection, if the connection should not be
+    /// reused.
     pub fn close_if_needed(&self, request: &HttpRequest, response: &mut HttpResponse) {
         // After the response to an `Upgrade` request, actix-web closes the connection. Without this
         // header, the client would try to use it again.
         if request.head().upgrade() || self.is_crowded() {
             response.head_mut().set_connection_type(ConnectionType::Close);
         }
+
+        // The unread body of a refused request must not be mistaken for the next request's headers.
         if !response.status().is_success()
             && body::is_large(request)
             && let Some(requests) = request.conn_data::<Rc<RequestTracker>>()
         {
             requests.refuse();
             if request.headers().contains_key(TRANSFER_ENCODING) {
-                // actix-web would go on with the request behind the body, whose headers are not
-                // limited.
+                // Otherwise actix-web would parse the request after the chunked body, and no limit
+                // would apply to the headers of that request.
                 response.head_mut().set_connection_type(ConnectionType::Close);
             }
         }

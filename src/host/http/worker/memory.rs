@@ -5,7 +5,8 @@
 //!
 //! **No deadlock.** A request waits for memory only before its body is read, while it holds none.
 //! What it then gets is enough to finish. An upload takes further memory, to be faster, only if
-//! that is [spare](Purpose::Spare) at once. So a half-received body never waits for another one.
+//! that is [available](Purpose::Spare) without waiting. So a half-received body never waits for
+//! another one.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -51,9 +52,9 @@ fn hash_of(name: &str) -> u64 {
 pub(crate) enum Purpose {
     /// The least that a request needs to read its body.
     Request,
-    /// The same for a small request, from a reserve outside the limit.
+    /// Like `Request`, but for a small request, which uses a reserve outside the limit.
     SmallRequest,
-    /// Further chunks of an upload, which can also do without them.
+    /// Additional chunks that make an upload faster. The upload can finish without them.
     Spare,
     /// The body of a response.
     Response,
@@ -66,13 +67,14 @@ pub(crate) struct BodyMemory {
     ledger: Mutex<Ledger>,
 }
 
-/// Who holds memory, and who waits for it.
+/// Records which owners hold memory, and which requests wait for it.
 #[derive(Default)]
 struct Ledger {
     total: Usage,
     /// Has only the owners that hold memory.
     by_owner: BTreeMap<Owner, Usage>,
-    /// The requests that wait, for each owner that has any, by their tickets.
+    /// The queue of each owner that has waiting requests. The keys are ticket numbers, which
+    /// increase in the order of arrival.
     waiting: BTreeMap<Owner, BTreeMap<u64, Waiter>>,
     last_ticket: u64,
 }
@@ -111,8 +113,8 @@ impl BodyMemory {
         Arc::new(Self { limit, ledger: Mutex::default() })
     }
 
-    /// Returns the limit for the bodies of requests, and also that for those of responses. Without
-    /// it, clients that may only read, and do not read their responses, could block all writes.
+    /// Returns the limit that applies separately to request bodies and to response bodies. Without
+    /// it, read-only clients that never consume their responses could block all writes.
     pub(crate) fn direction_limit(&self) -> usize {
         self.limit / 4 * 3
     }
@@ -185,13 +187,15 @@ impl BodyMemory {
         candidates.min_by_key(|&(owner, ticket)| (ledger.usage_of(owner).in_requests(), ticket))
     }
 
-    /// Returns whether an owner may hold so many more bytes.
+    /// Returns whether an owner may reserve `bytes` more for this purpose.
     fn fits(&self, ledger: &Ledger, owner: Owner, purpose: Purpose, bytes: usize) -> bool {
         let own = ledger.usage_of(owner);
+        // Checks one limit, where `held` selects the bytes that count towards it.
         let fits_into = |limit: usize, held: fn(&Usage) -> usize| {
             let Some(left) = limit.checked_sub(held(&ledger.total) + bytes) else { return false };
             // The first body of an owner may exceed its share, or a large one might never fit.
             let has_no_share = owner == Owner::Nobody || held(&own) == 0;
+            // Three times what stays free is three quarters of what the other owners leave.
             has_no_share || held(&own) + bytes <= left.saturating_mul(3)
         };
         let fits_into_direction = |held| {
@@ -203,7 +207,8 @@ impl BodyMemory {
             Purpose::SmallRequest => fits_into(self.limit / 16, |usage| usage.small_requests),
             Purpose::Response => fits_into_direction(|usage| usage.responses),
             Purpose::Request => fits_into_direction(Usage::in_requests),
-            // An owner leaves as much as it takes of this, so that new uploads need not wait.
+            // As much must stay free as this owner holds in spare memory, so that new uploads need
+            // not wait.
             Purpose::Spare => {
                 let needed = ledger.total.in_requests() + own.spare + 2 * bytes;
                 needed <= self.direction_limit() && fits_into_direction(Usage::in_requests)

@@ -33,7 +33,7 @@ use super::routes::operation::{Call, Operation};
 use super::routes::parameters::{IF_LOCK, IF_MATCH};
 use super::server::{LocalFuture, Responder};
 
-/// One worker, which stays on its thread.
+/// Handles the requests of one thread of the HTTP server.
 pub struct Worker {
     /// The limits and the state that it shares with the other workers.
     pub shared: Arc<Shared>,
@@ -50,7 +50,7 @@ impl Worker {
         Self { shared, founding: OnceCell::new() }
     }
 
-    /// Answers a request that no route of the hosted machine has claimed.
+    /// Answers a request that matches none of the routes that the state machine adds.
     pub async fn answer_for_cluster(
         &self,
         request: &HttpRequest,
@@ -58,6 +58,8 @@ impl Worker {
     ) -> HttpResponse {
         let method = request.method().as_str();
         let path = request.uri().path();
+
+        // A server with a custom state machine explains that it has no file API.
         if let Some(machine) = self.shared.config.machine
             && let Some(found) = REFUSED_FILE_ROUTES.find(method, path, request.query_string())
         {
@@ -69,6 +71,8 @@ impl Worker {
             };
             return self.respond(request, operation, refuse).await;
         }
+
+        // Everything else is a cluster route, or an unknown path.
         let route = find_cluster_route(method, path);
         let operation = route.as_ref().ok().map(|route| &route.operation);
         let handle = async |auth: &AuthContext| {
@@ -94,13 +98,12 @@ impl Worker {
         // Identify the sender, and begin the audit record of an administrative request.
         let auth = AuthContext::from_request(request, operation, &self.shared);
         let origin = auth.as_ref().ok().and_then(|auth| auth.origin.clone());
-        let mut act = auth
-            .as_ref()
-            .ok()
-            .zip(operation)
-            .and_then(|(auth, it)| self.begin_act(request, it, auth));
+        let mut act = match (&auth, operation) {
+            (Ok(auth), Some(operation)) => self.begin_act(request, operation, auth),
+            _ => None,
+        };
 
-        // Run the handler, and note whether the request got as far as that.
+        // Run the checks and the handler, and note whether the request passed the checks.
         let mut is_authorized = false;
         let handle = async |auth: &AuthContext| {
             is_authorized = true;
@@ -153,8 +156,8 @@ impl Worker {
             .inspect_err(|_| auth.log_refusal(request, &self.shared))?;
 
         // Handlers need the token to apply its scope, and to name the author of a change.
-        if let Some(token) =
-            auth.token.as_ref().filter(|it| operation.method != "GET" || it.scope().is_some())
+        if let Some(token) = &auth.token
+            && (operation.method != "GET" || token.scope().is_some())
         {
             request.extensions_mut().insert(Arc::clone(token));
         }
@@ -164,6 +167,8 @@ impl Worker {
         if !operation.is_monitoring {
             auth.check_rate(&self.shared)?;
             _permit = self.shared.acquire_request()?;
+
+            // Evaluate or refuse the conditional headers that the handler does not process itself.
             if !operation.takes(&IF_MATCH) && is_not_modified(request)? {
                 return Ok(HttpResponse::NotModified().finish());
             }

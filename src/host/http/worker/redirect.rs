@@ -1,5 +1,5 @@
-//! A follower usually passes a request on to the leader. This module redirects the clients that
-//! would rather go there themselves, and names the leader in errors.
+//! A follower usually forwards a request to the leader. This module redirects the clients that
+//! prefer to contact the leader themselves, and names the leader in errors.
 
 use actix_web::HttpRequest;
 use actix_web::http::header::ORIGIN;
@@ -8,12 +8,12 @@ use super::Worker;
 use crate::http::problem::{Code, Leader, Problem};
 
 impl Worker {
-    /// Redirects the client to the leader if it asked for that (`redirect`) and this server does
-    /// not lead. Never redirects a page: after that, browsers do not say which site it is from, so
-    /// the leader would refuse it.
+    /// Redirects the client to the leader if it asked for that (`redirect`) and this server is not
+    /// the leader. A request from a web page is never redirected: after a redirect, browsers hide
+    /// the page's origin, so the leader would refuse the request.
     ///
     /// # Errors
-    /// The redirection, or that the leader or its address is unknown.
+    /// The redirection, or a problem that says that the leader or its address is unknown.
     pub fn check_redirect(&self, request: &HttpRequest, redirect: bool) -> Result<(), Problem> {
         if !redirect || request.headers().contains_key(ORIGIN) {
             return Ok(());

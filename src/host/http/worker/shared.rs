@@ -25,14 +25,14 @@ use crate::http::worker::memory::{BodyMemory, Owner, Purpose, Reservation};
 pub struct Shared {
     /// The configuration of the HTTP server.
     pub config: HttpConfig,
-    /// The way to the server's actors.
+    /// The interface through which handlers administer the server.
     pub admin: Arc<dyn Admin>,
     /// The metrics of the HTTP server.
     pub metrics: HttpMetrics,
     pub(crate) connections_by_host: Mutex<BTreeMap<IpAddr, usize>>,
     /// Limits the rate of all requests without a token together.
     pub(crate) anonymous_limiter: RateLimiter,
-    /// Limits the refused requests that the audit log gets.
+    /// Limits how many refused requests are written to the audit log.
     pub(crate) audited_refusals: RateLimiter,
     /// Limits the log lines about refused tokens.
     pub(crate) logged_refusals: Mutex<LogLimiter>,
@@ -51,11 +51,12 @@ pub type WatchPermits = (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>);
 pub enum Wait {
     /// It waits to take a lock.
     Lock,
-    /// It waits for a lock to get another holder.
+    /// It waits for the holder of a lock to change.
     Change,
 }
 
-/// Responses up to this size are not counted: actix-web has as large a buffer per connection.
+/// Responses up to this size do not count towards the memory limit, because actix-web has a buffer
+/// of this size for each connection anyway.
 const UNCOUNTED: usize = 32 * 1024;
 /// The largest request body that may use the reserve for small requests.
 const MAX_SMALL_BYTES: usize = 256 << 10;
@@ -94,12 +95,12 @@ impl Shared {
         self.reserve_for_request_of(Token::owner_of_request(token), bytes).await
     }
 
-    /// Reserves memory for the body of a request. Waits for its turn, but no longer than a request
-    /// may take: a client that is refused and tries again later would be overtaken by others. A
-    /// small request uses the reserve instead of waiting.
+    /// Reserves memory for the body of a request. If none is free, waits in a queue for up to the
+    /// request timeout, because a client that is refused and retries later would be overtaken by
+    /// others. A small request uses the reserve instead of waiting.
     ///
     /// # Errors
-    /// If bodies, or those of this owner, take too much memory all the time.
+    /// If the total limit, or this owner's share, stays exhausted until the timeout.
     pub async fn reserve_for_request_of(
         &self,
         owner: Owner,
@@ -114,14 +115,14 @@ impl Shared {
             return Ok(reservation);
         }
 
-        // This is boxed, because it would enlarge the future of every small write.
-        let turn = self.memory.wait_for(owner, bytes);
-        let turn = Box::pin(tokio::time::timeout(self.config.limits.request_timeout, turn));
-        turn.await.map_err(|_| self.out_of_memory(owner))
+        // The future is boxed, because it would otherwise enlarge the future of every small write.
+        let waiting = self.memory.wait_for(owner, bytes);
+        let waiting = Box::pin(tokio::time::timeout(self.config.limits.request_timeout, waiting));
+        waiting.await.map_err(|_| self.out_of_memory(owner))
     }
 
-    /// Returns an empty reservation for the further chunks of an upload. It grows only while memory
-    /// is spare.
+    /// Returns an empty reservation for the additional chunks that speed up an upload. It can grow
+    /// only while memory is plentiful.
     pub fn spare_memory(&self, owner: Owner) -> Reservation {
         self.memory.empty(owner, Purpose::Spare)
     }
@@ -134,7 +135,7 @@ impl Shared {
     /// Reserves memory for the body of a response, which counts towards the share of its token.
     ///
     /// # Errors
-    /// If bodies, or those of this token, take too much memory already.
+    /// If the total limit, or this token's share, is exhausted.
     pub fn reserve_for_response(
         &self,
         token: Option<&Token>,
@@ -147,7 +148,7 @@ impl Shared {
     /// Reserves memory for the body of a response.
     ///
     /// # Errors
-    /// If bodies, or those of this owner, take too much memory already.
+    /// If the total limit, or this owner's share, is exhausted.
     pub fn reserve_for_response_of(
         &self,
         owner: Owner,
@@ -172,8 +173,8 @@ impl Shared {
         self.memory.held_bytes() as u64
     }
 
-    /// The most content that a request may fetch before it reserves memory, which it can do only
-    /// when it knows the size.
+    /// The most bytes of a file that a download may fetch before it reserves memory. It can reserve
+    /// only after this first fetch, which reveals the file's size.
     pub fn first_page_bytes(&self) -> u64 {
         match self.metrics.in_flight.get() {
             0..=MANY_REQUESTS => PAGE_BYTES,
@@ -184,7 +185,7 @@ impl Shared {
     /// Completes a response with this body, and reserves memory for it until it is sent.
     ///
     /// # Errors
-    /// If bodies, or those of this token, take too much memory already.
+    /// If the total limit, or this token's share, is exhausted.
     pub fn buffered_response(
         &self,
         token: Option<&Token>,
@@ -217,7 +218,7 @@ impl Shared {
         Ok((acquire(&self.watches, self.config.limits.watches, "")?, own))
     }
 
-    /// Counts a request that waits until the permit is dropped.
+    /// Counts a waiting request until the permit is dropped.
     ///
     /// # Errors
     /// If too many wait for the same kind of thing.
@@ -253,7 +254,8 @@ impl Shared {
     }
 }
 
-/// The most requests of one kind of [`Wait`]. They must leave room for renewals and releases.
+/// The most waiting requests of one kind of [`Wait`]. They must leave capacity for the requests
+/// that renew and release locks.
 fn max_waits(limits: &Limits) -> usize {
     limits.requests.min(limits.connections) / 4
 }
