@@ -7,7 +7,7 @@ use super::cluster::{Cluster, Shortfall};
 use super::configurations::voter_sets;
 use super::violation::{Check, Property};
 
-/// The last entry that was acknowledged to a client.
+/// Tracks the highest log index that was acknowledged to a client.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct AcknowledgedIsKept {
     last: Index,
@@ -27,18 +27,22 @@ impl AcknowledgedIsKept {
         Ok(())
     }
 
-    /// Checks the property after a change of a log, or of the voters. The disk of a server that is
-    /// down counts with what it had: if it is corrupted, the server must not start from it.
+    /// Checks the property after a change of a log, or of the voters. A server that is down counts
+    /// with the entries that its disk had: if the disk is corrupted, the server must not start from
+    /// it.
     ///
     /// Majorities are those of the latest committed configuration. If that is a joint one, its old
     /// voters must have the entries up to it. Later entries may be committed by the new voters
     /// alone, as soon as their own configuration is in the leader's log (section 6).
     pub(super) fn check(&self, cluster: &Cluster) -> Check {
         let index = self.last;
-        let (at, configuration) = &cluster.configuration;
-        let sets = voter_sets(configuration).take(if index <= *at { 2 } else { 1 });
-        let short = cluster.shortfall(sets, index, cluster.committed(index));
-        let Some(Shortfall { keepers, voters }) = short else { return Ok(()) };
+        let (configured_at, configuration) = &cluster.configuration;
+        // The new voters come first. The old voters matter only up to the configuration's own
+        // entry.
+        let set_count = if index <= *configured_at { 2 } else { 1 };
+        let sets = voter_sets(configuration).take(set_count);
+        let shortfall = cluster.shortfall(sets, index, cluster.committed(index));
+        let Some(Shortfall { keepers, voters }) = shortfall else { return Ok(()) };
         Property::AcknowledgedIsKept.holds(false, || {
             format!(
                 "entry {index}, which was acknowledged to a client, is on {keepers} of {voters} \

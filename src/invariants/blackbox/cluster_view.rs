@@ -1,9 +1,16 @@
-//! During a replay, all servers report what they do to one [`ClusterView`]. It passes their facts
-//! to the monitor, writes the trace, and remembers which messages were sent.
+//! During a replay of black box recordings, all servers report what they do to one [`ClusterView`].
+//! Each report is a *fact*, such as a message sent or an entry written. The view passes the facts
+//! to the *monitor*, which checks Raft's safety invariants. It also writes the trace, and remembers
+//! which messages were sent.
 //!
-//! After a gap in a recording, a server may depend on facts that the replay has not seen. So the
-//! monitor counts the durable copies of entries only once all recordings have covered one more
-//! second.
+//! After a gap in a recording, a server may depend on facts that the replay has not seen. The view
+//! is then *unclear*, and the monitor does not count the durable copies of entries. The view
+//! becomes clear again once all recordings have covered one more second.
+//!
+//! Recordings rarely begin at the start of the log. So the view picks a log index as the *origin*,
+//! and subtracts it from every index that it passes to the monitor. A server is *grounded* if all
+//! committed entries from its log base onwards are known. A server that the monitor cannot follow,
+//! because too many of its facts are missing, is *muted*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -30,24 +37,28 @@ pub(super) struct ClusterView<'a> {
     monitor: Option<Monitor>,
     /// The index from which the monitor counts, so that it need not remember every entry before it.
     origin: u64,
-    /// Until the clocks of all servers have reached this time, a server may depend on something
-    /// that another did, and that has not been replayed.
+    /// The view is unclear until the clocks of all servers have reached this time. Until then, a
+    /// server may depend on an action of another server that has not been replayed.
     unclear_until: u64,
+    /// Whether `unclear_until` has been reached.
     clear: bool,
     /// Servers whose facts the monitor does not get, because too many are missing.
     muted: BTreeSet<ServerId>,
-    /// Servers that had writes in progress when the monitor started, and the last of those. Until
-    /// it is durable, it is not known what was on their disks before.
+    /// The servers that had writes in progress when the monitor started, each with the number of
+    /// its last write. Until that write is durable, the earlier content of the server's disk is
+    /// unknown.
     under_way: BTreeMap<ServerId, u64>,
     /// The first violation, if there was one.
     pub(super) violation: Option<Violation>,
     /// The fingerprint of every message that was sent, and its number in the trace.
     sent: BTreeMap<u64, u64>,
+    /// The number of messages sent so far.
     pub(super) messages: u64,
     trace: Option<&'a mut dyn Write>,
     pub(super) trace_failed: Option<std::io::Error>,
-    /// The current time, and that of the first record.
+    /// The current time of the replay, in nanoseconds of Unix time.
     pub(super) wall: u64,
+    /// The time of the first record.
     begun: u64,
 }
 
@@ -73,7 +84,7 @@ impl<'a> ClusterView<'a> {
         self.sent.contains_key(&fingerprint(&(from, to, message)))
     }
 
-    /// Records that a server may depend on something unknown at this time by its own clock.
+    /// Records that a server may depend on an unseen fact at the time `wall`, by its own clock.
     pub(super) fn mark_unclear_at(&mut self, wall: u64) {
         self.unclear_until = self.unclear_until.max(wall.saturating_add(SKEW));
         self.clear = false;
@@ -82,19 +93,24 @@ impl<'a> ClusterView<'a> {
         }
     }
 
-    /// Records that all servers have reached this time, each by its own clock. Returns whether it
-    /// has just become clear what they depend on.
+    /// Records that all servers have reached this time, each by its own clock. Returns whether the
+    /// view has just become clear.
     pub(super) fn advance_to(&mut self, wall: u64) -> bool {
         let clear = wall >= self.unclear_until;
         if let Some(monitor) = &mut self.monitor {
             monitor.set_partial_view(!clear);
         }
-        clear && !std::mem::replace(&mut self.clear, clear)
+        let has_become_clear = clear && !self.clear;
+        if has_become_clear {
+            self.clear = true;
+        }
+        has_become_clear
     }
 
     /// Starts or restarts the monitor with the current state of all servers; what happened before
     /// is not checked. Nothing is known about members without a recording, except that the
-    /// `new_servers` have done nothing.
+    /// `new_servers` have done nothing. The flag beside each replayer is false while its recording
+    /// has a gap.
     pub(super) fn restart_monitor(
         &mut self,
         replayers: &[(&NodeReplayer, bool)],
@@ -109,8 +125,8 @@ impl<'a> ClusterView<'a> {
 
         // Choose the origin: the lowest log base from which all committed entries are known.
         let nodes = || replayers.iter().map(|(replayer, _)| &replayer.node);
-        let (committed, gap) = committed(replayers);
-        let is_grounded = |node: &&Node| node.log_base().index >= gap;
+        let (committed, last_missing) = committed(replayers);
+        let is_grounded = |node: &&Node| node.log_base().index >= last_missing;
         let bases = nodes().filter(is_grounded).map(|node| node.log_base().index);
         // The monitor counts from the entry before the base, so that it knows the base too.
         self.origin = bases.min().unwrap_or_default().0.saturating_sub(1);
@@ -124,14 +140,14 @@ impl<'a> ClusterView<'a> {
             node.log_configurations().iter().filter(move |(at, _)| *at <= commit)
         });
         let known: BTreeMap<Index, Arc<Configuration>> = known.cloned().collect();
-        let mut before =
+        let mut up_to_origin =
             known.range(..=Index(self.origin)).filter(|(_, it)| !it.incoming().is_empty());
-        let founding =
-            before.next_back().map(|(_, it)| Configuration::clone(it)).unwrap_or_default();
-        let behind = known.range(Index(self.origin).next()..);
-        let behind: Vec<_> = behind.map(|(at, it)| (self.shift(*at), it.clone())).collect();
+        let initial =
+            up_to_origin.next_back().map(|(_, it)| Configuration::clone(it)).unwrap_or_default();
+        let later = known.range(Index(self.origin).next()..);
+        let later: Vec<_> = later.map(|(at, it)| (self.shift(*at), it.clone())).collect();
 
-        let mut monitor = Monitor::from_committed(founding, &committed, &behind);
+        let mut monitor = Monitor::from_committed(initial, &committed, &later);
         // The view counts as partial until `advance_to` decides otherwise.
         monitor.set_partial_view(true);
         self.monitor = Some(monitor);
@@ -143,7 +159,7 @@ impl<'a> ClusterView<'a> {
         for server in members.iter().filter(|id| !here.contains(id) && !new_servers.contains(id)) {
             self.tell(&Fact::Unobserved { server: *server });
         }
-        for (replayer, seen) in replayers {
+        for (replayer, is_observed) in replayers {
             let node = &replayer.node;
             let server = replayer.node.id();
             // A recovering server has lost data that the replay has not seen.
@@ -156,7 +172,7 @@ impl<'a> ClusterView<'a> {
                 continue;
             }
             self.report_current_state(replayer);
-            if !seen {
+            if !is_observed {
                 self.tell(&Fact::Unobserved { server });
             }
         }
@@ -211,8 +227,8 @@ impl<'a> ClusterView<'a> {
         }
     }
 
-    /// Whether the monitor can check a server that starts in this state: it knows what the log is
-    /// based on, and what was on the disk before.
+    /// Whether the monitor can check a server that starts in this state. For that, it must know the
+    /// entries before the server's log, and what was on the server's disk before the start.
     pub(super) fn knows_of(&self, replayer: &NodeReplayer) -> bool {
         if self.under_way.contains_key(&replayer.node.id()) {
             return false;
@@ -225,21 +241,22 @@ impl<'a> ClusterView<'a> {
         self.shift(snapshot.last_included.index) <= commit && (grounded || empty)
     }
 
+    /// Converts a log index into the monitor's numbering, which counts from the origin.
     fn shift(&self, index: Index) -> Index {
         Index(index.0.saturating_sub(self.origin))
     }
 
-    /// Whether a fact builds on something that the monitor has not seen.
+    /// Whether a fact builds on entries that the monitor has not seen, while its view is partial.
     fn is_beyond(&self, fact: &Fact<'_>) -> bool {
         let Some(monitor) = self.monitor.as_ref().filter(|monitor| !monitor.has_full_view()) else {
             return false;
         };
-        let before = |index: Index| self.origin > 0 && index.0 <= self.origin;
+        let precedes_view = |index: Index| self.origin > 0 && index.0 <= self.origin;
         match fact {
             Fact::WroteSnapshot { last_included: Position { index, .. }, .. } => {
-                before(*index) || self.shift(*index) > monitor.commit_index()
+                precedes_view(*index) || self.shift(*index) > monitor.commit_index()
             }
-            Fact::WroteEntries { first, .. } => before(*first),
+            Fact::WroteEntries { first, .. } => precedes_view(*first),
             _ => false,
         }
     }
@@ -288,6 +305,7 @@ impl<'a> ClusterView<'a> {
         }
     }
 
+    /// Takes a fact from a server, and passes it to the monitor unless the server is muted.
     pub(super) fn tell(&mut self, fact: &Fact<'_>) {
         if let Fact::Sent { server, to, message } = fact {
             self.messages += 1;
@@ -309,6 +327,7 @@ impl<'a> ClusterView<'a> {
                 monitor.mark_unobserved(id);
             }
         }
+
         if self.is_beyond(fact) {
             self.mute(fact.server());
         }
@@ -339,8 +358,8 @@ impl<'a> ClusterView<'a> {
     }
 }
 
-/// Returns the committed entries, according to the logs of the servers that know them, and the
-/// index after which none is missing.
+/// Returns the committed entries that the servers' logs contain, and the index of the last
+/// committed entry that is missing from all of them (0 if none is).
 fn committed(replayers: &[(&NodeReplayer, bool)]) -> (BTreeMap<Index, EntryDigest>, Index) {
     let nodes = || replayers.iter().map(|(replayer, _)| &replayer.node);
 
@@ -353,28 +372,29 @@ fn committed(replayers: &[(&NodeReplayer, bool)]) -> (BTreeMap<Index, EntryDiges
     let mut committed = BTreeMap::new();
     for (replayer, _) in replayers {
         // A log that has a committed entry is committed up to that entry (section 5.3).
-        let has = |it: &&Position| replayer.node.term_at(it.index) == Some(it.term);
-        let last = positions.iter().filter(has).map(|it| it.index.0).max().unwrap_or_default();
+        let is_in_log = |it: &&Position| replayer.node.term_at(it.index) == Some(it.term);
+        let last =
+            positions.iter().filter(is_in_log).map(|it| it.index.0).max().unwrap_or_default();
         let indexes = (replayer.node.log_base().index.0 + 1..=last).map(Index);
         committed.extend(indexes.zip(replayer.entry_digests()));
     }
 
     // Find the end of the last range of entries that no log has.
-    let mut before = Index(0);
-    let mut gap = Index(0);
+    let mut previous = Index(0);
+    let mut last_missing = Index(0);
     for index in committed.keys().copied() {
-        if index > before.next() {
-            gap = index.previous();
+        if index > previous.next() {
+            last_missing = index.previous();
         }
-        before = index;
+        previous = index;
     }
 
     // Only the term of a log's base is known, so it counts as missing unless another log has it.
     for Position { term, index } in nodes().map(Node::log_base).filter(|it| it.index > Index(0)) {
         committed.entry(index).or_insert_with(|| {
-            gap = gap.max(index);
+            last_missing = last_missing.max(index);
             EntryDigest { term, payload: 0 }
         });
     }
-    (committed, gap)
+    (committed, last_missing)
 }

@@ -1,3 +1,4 @@
+//! A *step* is one input to the Raft core, and its *effects* are the actions that the core returns.
 //! The black box records only a hash of the effects of each step. A replay computes the same hash,
 //! and so notices when the core behaves differently.
 
@@ -5,7 +6,7 @@ use std::hash::{Hash, Hasher};
 
 use jangada_raft::Effect;
 
-/// Folds words into a single number, in a few ns each.
+/// A fast hasher that is not cryptographic. It mixes in one 64-bit word in a few nanoseconds.
 struct Fold(u64);
 
 /// An odd number that looks random: the fractional digits of the golden ratio.
@@ -53,6 +54,7 @@ impl Hasher for Fold {
     }
 }
 
+/// Returns the 32-bit hash of a step's effects, which the recording stores.
 pub(super) fn digest(effects: &[Effect]) -> u32 {
     let hash = fingerprint(&effects);
     (hash >> 32) as u32 ^ hash as u32

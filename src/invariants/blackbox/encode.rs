@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::record::{Command, LoggedEntry, PayloadDigest, Payloads, RecordedInput};
 
-/// The variants of a [`Record`](super::record::Record) that are encoded by hand.
+/// The variant numbers of the [`Record`](super::record::Record)s that are encoded by hand.
 const DURABLE: u8 = 1;
 const APPLIED: u8 = 2;
 const STEP: u8 = 4;
@@ -25,13 +25,14 @@ pub(super) fn applied(out: &mut Vec<u8>, index: Index) {
     number(out, index.0);
 }
 
+/// Appends any value with postcard.
 pub(super) fn record(out: &mut Vec<u8>, record: &impl Serialize) {
     let bytes = postcard::to_extend(record, std::mem::take(out));
     *out = bytes.expect("invariant: numbers and lists can be written to memory");
 }
 
-/// Encodes the beginning of a step, which is known before the core runs. Sets `hashes` to those of
-/// the payloads.
+/// Encodes the beginning of a step, which is known before the core runs. Fills `hashes` with the
+/// hashes of the input's payloads.
 #[inline]
 pub(super) fn step_begins(
     out: &mut Vec<u8>,
@@ -97,7 +98,7 @@ pub(super) fn step_ends(out: &mut Vec<u8>, draws: &[u64], digest: Option<u32>) {
     }
 }
 
-/// Encodes seven bits per byte, the lowest first.
+/// Encodes a number as a varint: seven bits per byte, the lowest first.
 #[inline]
 fn number(out: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {
@@ -112,6 +113,7 @@ fn number(out: &mut Vec<u8>, mut number: u64) {
 fn entry(out: &mut Vec<u8>, entry: &Entry) -> u32 {
     if let Payload::Command(it) = &entry.payload {
         number(out, entry.term.0);
+        // The variant number of `PayloadDigest::Command`.
         out.push(0);
         return command(out, Command::of(it));
     }
@@ -121,6 +123,7 @@ fn entry(out: &mut Vec<u8>, entry: &Entry) -> u32 {
     hash
 }
 
+/// Encodes the size and the hash of a command. Returns the hash.
 #[inline]
 fn command(out: &mut Vec<u8>, command: Command) -> u32 {
     number(out, command.bytes.into());

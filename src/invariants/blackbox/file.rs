@@ -39,31 +39,37 @@ use super::record::{Checkpoint, Record};
 
 const MAGIC: [u8; 8] = *b"jangabox";
 const FORMAT: u32 = 2;
-/// The same layout as [`FORMAT`], for a core whose driver watches the links. Such a core sends more
-/// at a time, so a replay has to know.
+/// The same layout as [`FORMAT`], for a Raft core whose driver watches the links to the peers. Such
+/// a core sends more at a time, so a replay must set the same mode.
 const FORMAT_WITH_WATCHED_LINKS: u32 = 3;
 const VERSION_BYTES: usize = 16;
 pub(super) const HEADER_BYTES: usize = 104;
-/// The bytes of a block before its records.
+/// The size of a block's head, which has its length and its two checksums.
 const HEAD: usize = 12;
 
+/// The header of a file. The module's documentation gives its layout.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Header {
     pub(super) cluster: Uuid,
     pub(super) server: ServerId,
+    /// The number in the file's name.
     pub(super) number: u64,
+    /// Identifies one run of the server, from a start to the next stop.
     pub(super) life: u64,
+    /// The position of the file within that run, from 0.
     pub(super) part: u64,
-    /// Unix time in nanoseconds.
+    /// When the file begins, in nanoseconds of Unix time.
     pub(super) wall: u64,
+    /// The same moment by the server's own clock.
     pub(super) local: Time,
+    /// How many records were lost between the previous file and this one.
     pub(super) lost: u64,
     pub(super) version: String,
     /// What [`Node::are_links_watched`](jangada_raft::Node::are_links_watched) says.
     pub(super) links_watched: bool,
 }
 
-/// The checksum of the header, with which the checksums of the blocks in a file begin.
+/// The checksum of a file's header, which seeds the checksums of its blocks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Seal(u32);
 
@@ -188,6 +194,7 @@ impl Block {
         self.bytes.len() == HEAD
     }
 
+    /// Truncates the block to this many bytes, including the head.
     pub(super) fn cut(&mut self, length: usize) {
         self.bytes.truncate(length);
     }
@@ -242,6 +249,7 @@ pub(super) fn file_of(header: &Header, records: &[Record]) -> Vec<u8> {
 /// The records of a file, up to the first that cannot be used.
 pub(super) struct Records {
     bytes: Vec<u8>,
+    /// The offset of the next record, or of the next block's head.
     at: usize,
     /// The end of the current block.
     end: usize,
@@ -283,7 +291,7 @@ impl Records {
 
     fn read(&mut self) -> Result<(u64, Record), FileError> {
         if self.at == self.end {
-            let length = self.open(&self.bytes[self.at..])?;
+            let length = self.verify_block(&self.bytes[self.at..])?;
             self.at += HEAD;
             self.end = self.at + length;
             self.block += 1;
@@ -310,8 +318,8 @@ impl Records {
         Ok((number, record))
     }
 
-    /// Checks the block that begins here. Returns the length of its records.
-    fn open(&self, rest: &[u8]) -> Result<usize, FileError> {
+    /// Verifies the block at the start of `rest`. Returns the length of its records.
+    fn verify_block(&self, rest: &[u8]) -> Result<usize, FileError> {
         let number = self.number;
         let Some((mut head, rest)) = rest.split_at_checked(HEAD) else {
             return Err(FileError::Torn(number));
@@ -320,13 +328,16 @@ impl Records {
         let of_length = head.get_u32_le();
         let of_records = head.get_u32_le();
         let records = rest.get(..length as usize);
-        let sums = self.seal.sums(self.block, length, records.unwrap_or_default());
-        if sums[0] != of_length {
+
+        // Verify the length first, to tell a corrupted length from a truncated file.
+        let [length_sum, records_sum] =
+            self.seal.sums(self.block, length, records.unwrap_or_default());
+        if length_sum != of_length {
             return Err(FileError::Sum(number));
         }
         let records = records.ok_or(FileError::Torn(number))?;
         // An empty block is invalid.
-        if sums[1] != of_records || records.is_empty() {
+        if records_sum != of_records || records.is_empty() {
             return Err(FileError::Sum(number));
         }
         Ok(records.len())

@@ -1,5 +1,6 @@
-//! The writer of the black box reaches its numbered files through the trait [`RingFolder`]. A path
-//! implements it with the files of the operating system, and a simulation with files in memory.
+//! The black box stores a recording as a *ring* of numbered files, of which the oldest is deleted
+//! to make room. Its writer accesses them through the trait [`RingFolder`]. `PathBuf` implements it
+//! with the files of the operating system, and a simulation with files in memory.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
@@ -73,7 +74,9 @@ pub(super) fn files_in(folder: &Path) -> io::Result<Vec<(u64, PathBuf)>> {
         let path = entry?.path();
         let name = path.file_name().and_then(|name| name.to_str());
         let number = name.and_then(|name| name.strip_suffix(SUFFIX)).and_then(|it| it.parse().ok());
-        files.extend(number.map(|number: u64| (number, path.clone())));
+        if let Some(number) = number {
+            files.push((number, path));
+        }
     }
     files.sort_unstable();
     Ok(files)

@@ -12,9 +12,9 @@ use super::hashes::Hashes;
 use super::record::{Checkpoint, Digest, Record, Step, offset_by};
 use super::replayer::NodeReplayer;
 
-/// Replays the bytes as a file, as a single record with valid checksums, and as records after a
-/// checkpoint. They are rejected or replayed. Nothing may panic except the core, which may do so at
-/// input that no server would give it.
+/// Replays the bytes in three ways: as a file, as a single record with valid checksums, and as
+/// records after a checkpoint. Nothing may panic except the Raft core, which may do so on input
+/// that no server would give it.
 pub fn fuzz(bytes: &[u8]) {
     play(bytes.to_vec());
     if let Ok((record, _)) = postcard::take_from_bytes::<Record>(bytes) {
@@ -51,7 +51,7 @@ fn replay_after_checkpoint(mut bytes: &[u8]) {
         if let Record::Step(step) = &mut record {
             now = offset_by(now, step.delta);
             let node = replayer.node.clone();
-            if catch_unwind(AssertUnwindSafe(|| sign(step, node, now))).is_err() {
+            if catch_unwind(AssertUnwindSafe(|| make_consistent(step, node, now))).is_err() {
                 return;
             }
         }
@@ -61,8 +61,9 @@ fn replay_after_checkpoint(mut bytes: &[u8]) {
     }
 }
 
-/// Sets the draws and the digest of a step to those of the core.
-fn sign(step: &mut Step, mut node: Node, now: Time) {
+/// Sets the random numbers and the digest of a step to what the core really produces, so that the
+/// replay accepts the step.
+fn make_consistent(step: &mut Step, mut node: Node, now: Time) {
     let mut draws = Vec::new();
     let mut effects = Vec::new();
     let mut rng = || {
@@ -74,6 +75,7 @@ fn sign(step: &mut Step, mut node: Node, now: Time) {
     step.digest = Some(Digest(digest(&effects)));
 }
 
+/// Replays the bytes as one file, up to its first invalid record or divergence.
 fn play(bytes: Vec<u8>) {
     let Ok((header, mut records)) = Records::of(bytes) else { return };
     let Some(Ok((_, Record::Checkpoint(checkpoint)))) = records.next() else { return };

@@ -20,6 +20,7 @@ impl Hashes {
         Self { base, hashes: hashes.collect() }
     }
 
+    /// Replaces the hashes of all entries from the index `first` on.
     pub(super) fn replace(&mut self, first: Index, hashes: &[u32]) {
         self.hashes.truncate((first.previous() - self.base) as usize);
         for hash in hashes {
@@ -40,7 +41,7 @@ impl Hashes {
         self.hashes.truncate((last - self.base) as usize);
     }
 
-    /// Whether there is a hash for every entry of the node's log.
+    /// Whether the hashes cover exactly the entries of the node's log.
     pub(super) fn fit(&self, node: &Node) -> bool {
         let base = node.log_base().index;
         let last = node.last_log().index;
@@ -52,8 +53,9 @@ impl Hashes {
     }
 
     pub(super) fn at(&self, index: Index) -> Option<u32> {
-        let place = index.0.checked_sub(self.base.0.checked_add(1)?)?;
-        self.hashes.get(usize::try_from(place).ok()?).copied()
+        let first = self.base.0.checked_add(1)?;
+        let offset = index.0.checked_sub(first)?;
+        self.hashes.get(usize::try_from(offset).ok()?).copied()
     }
 
     /// Returns the index of the first entry whose hash differs in `other`.

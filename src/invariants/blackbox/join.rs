@@ -4,6 +4,10 @@
 //! Each server's events keep the order in which they were recorded. Between servers, Unix time
 //! decides, but no message is received before it was sent, so clocks need not agree. A message that
 //! was never sent is detected, unless the recording of its sender has a gap at about that time.
+//!
+//! A *participant* is one server with its recording, and its *place* is its index in the list of
+//! participants. A replay *diverges* if a core does not do what its recording says. The *monitor*
+//! checks Raft's safety invariants across all servers (see `cluster_view.rs`).
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -20,8 +24,8 @@ use super::replayer::{Divergence, NodeReplayer};
 use super::report::{Difference, Report, ServerReport};
 use crate::fact::Fact;
 
-/// For how long after a gap in a server's recording messages may arrive that it sent during the
-/// gap, in nanoseconds: they take up to a second, and clocks differ.
+/// For how long after a gap in a server's recording a message from that gap may still arrive, in
+/// nanoseconds. A message takes up to a second, and clocks differ.
 const MAX_MESSAGE_DELAY: u64 = 1_000_000_000 + SKEW;
 /// A server without an event for this long, in nanoseconds, may have been paused. It then receives
 /// what was sent to it meanwhile.
@@ -29,28 +33,31 @@ const PAUSE_THRESHOLD: u64 = 500_000_000;
 /// The most differences that the report names; further ones are only counted.
 const MAX_DIFFERENCES: usize = 20;
 
+/// The replay of one server's recording.
 struct Participant {
     server: ServerId,
     stream: Stream,
     lookahead: Lookahead,
+    /// The next event to replay; `None` at the end of the recording.
     next: Option<Event>,
     /// The Unix time of `next`, in nanoseconds.
     due: u64,
-    /// The start and the end of its latest pause.
+    /// The start and the end of the server's latest pause, in nanoseconds of Unix time.
     pause: (u64, u64),
     replayer: Option<NodeReplayer>,
-    /// Since when its recording is complete; `None` during a gap.
+    /// The Unix time since which the recording is complete. It is 0 for a new server, whose whole
+    /// life is recorded, and `None` during a gap.
     seen_since: Option<u64>,
     /// Whether the replay differs from the recording, so that the rest of this file is useless.
-    lost: bool,
+    has_diverged: bool,
     /// The numbers of the current file, and of the current record in it.
     file: u64,
     record: u64,
     server_report: ServerReport,
 }
 
-/// Replays the recordings of some or all servers of a cluster, and reports whether they do the same
-/// again. What happens is written to `trace`, one line per event.
+/// Replays the recordings of some or all servers of a cluster, and reports whether each Raft core
+/// behaves as it was recorded. What happens is written to `trace`, one line per event.
 ///
 /// # Errors
 /// If the recordings do not belong together, or cannot be read.
@@ -92,9 +99,9 @@ pub fn replay_watched(
 
     // A recording that begins with an empty disk belongs to a new server, or to one that has lost
     // its disk. A server that may bootstrap the cluster is assumed to be new.
-    let founds = |node: &&Node| !node.is_recovering() || node.may_bootstrap();
+    let is_new = |node: &&Node| !node.is_recovering() || node.may_bootstrap();
     let mut new_servers = BTreeSet::new();
-    for participant in participants.iter_mut().filter(|it| it.initial().filter(founds).is_some()) {
+    for participant in participants.iter_mut().filter(|it| it.initial().filter(is_new).is_some()) {
         new_servers.insert(participant.server);
         participant.seen_since = Some(0);
     }
@@ -125,6 +132,7 @@ pub fn replay_watched(
     Ok(join.report())
 }
 
+/// Merges the replays of all participants into one order of events.
 struct Join<'a> {
     participants: Vec<Participant>,
     /// Servers whose recordings have not begun yet, and do not begin with an empty disk. Until they
@@ -134,7 +142,7 @@ struct Join<'a> {
     new_servers: BTreeSet<ServerId>,
     cluster_view: ClusterView<'a>,
     differences: Vec<Difference>,
-    /// How many differences are not named.
+    /// How many differences there were beyond [`MAX_DIFFERENCES`].
     more: u64,
     violation: Option<Difference>,
 }
@@ -150,7 +158,7 @@ impl Participant {
             pause: (0, 0),
             replayer: None,
             seen_since: None,
-            lost: false,
+            has_diverged: false,
             file: 0,
             record: 0,
             server_report: ServerReport::new(recording),
@@ -159,6 +167,7 @@ impl Participant {
         Ok(participant)
     }
 
+    /// Reads the next event and its time, and notes whether the server paused before it.
     fn fetch(&mut self) -> Result<(), RecordingError> {
         self.next = self.stream.next()?;
         let before = self.due;
@@ -178,56 +187,63 @@ impl Participant {
         match &self.next {
             Some(Event::Begin { header, checkpoint, .. }) => {
                 let node = &checkpoint.node;
-                let nothing = (node.term(), node.last_log().index) == (Term(0), Index(0));
-                (header.part == 0 && nothing).then_some(node)
+                let is_empty = node.term() == Term(0) && node.last_log().index == Index(0);
+                let is_first_file = header.part == 0;
+                (is_first_file && is_empty).then_some(node)
             }
             _ => None,
         }
     }
 
     /// Returns since when the message that the server receives next may have been in flight.
+    /// Shortly after a pause, that is the start of the pause.
     fn in_flight_since(&self) -> u64 {
-        let (stopped, went_on) = self.pause;
-        if self.due <= went_on.saturating_add(MAX_MESSAGE_DELAY) { stopped } else { self.due }
+        let (paused_at, resumed_at) = self.pause;
+        if self.due <= resumed_at.saturating_add(MAX_MESSAGE_DELAY) { paused_at } else { self.due }
     }
 
     /// Returns the message that the server receives next, and the sender.
     fn awaits(&self) -> Option<(ServerId, &Message)> {
         match &self.next {
-            Some(Event::Record(_, record)) if !self.lost => sender(record),
+            Some(Event::Record(_, record)) if !self.has_diverged => sender(record),
             _ => None,
         }
     }
 }
 
 impl Join<'_> {
-    /// Returns whose turn it is: the earliest server that does not wait for a message to be sent.
-    /// If all wait, it is the earliest one whose message may have been sent during a gap, or else
-    /// the earliest of all.
+    /// Returns the place of the participant whose event is replayed next; `None` at the end.
+    ///
+    /// That is the earliest one that does not wait for a message to be sent. If all wait, it is the
+    /// earliest one whose message may have been sent during a gap, or else the earliest of all.
     fn choose(&self) -> Option<usize> {
-        let there = || self.participants.iter().enumerate().filter(|(_, it)| it.next.is_some());
-        let free = there().filter(|(_, participant)| !self.waits(participant));
+        let unfinished =
+            || self.participants.iter().enumerate().filter(|(_, it)| it.next.is_some());
+        let ready = unfinished().filter(|(_, participant)| !self.waits(participant));
         let earliest =
             |(_, participant): &(usize, &Participant)| (participant.due, participant.server);
-        let may_be_from_gap = || there().filter(|(_, participant)| !self.never_sent(participant));
-        let first = free.min_by_key(earliest);
+        let may_be_from_gap =
+            || unfinished().filter(|(_, participant)| !self.never_sent(participant));
+        let first = ready.min_by_key(earliest);
         let first = first.or_else(|| may_be_from_gap().min_by_key(earliest));
-        first.or_else(|| there().min_by_key(earliest)).map(|(place, _)| place)
+        first.or_else(|| unfinished().min_by_key(earliest)).map(|(place, _)| place)
     }
 
-    /// Whether the participant receives a message next that has not been sent yet in the replay. If
-    /// the recording of the sender had a gap just before, the message may be missing, so it is
-    /// waited for only if the sender is going to send it.
+    /// Whether the participant must wait, because its next event receives a message that has not
+    /// been sent yet in the replay. If the sender's recording had a gap just before, the sending
+    /// may never appear. The participant then waits only if the lookahead shows that the sender
+    /// will send the message.
     fn waits(&self, participant: &Participant) -> bool {
-        let is_coming = |(sender, (_, message)): (usize, (ServerId, &Message))| {
-            self.participants[sender].lookahead.has_seen(participant.server, message)
-        };
-        self.never_sent(participant)
-            || self.possible_sender(participant).zip(participant.awaits()).is_some_and(is_coming)
+        if self.never_sent(participant) {
+            return true;
+        }
+        let Some(sender) = self.possible_sender(participant) else { return false };
+        let Some((_, message)) = participant.awaits() else { return false };
+        self.participants[sender].lookahead.has_seen(participant.server, message)
     }
 
-    /// Returns who may yet send the message that the participant receives next, unless it was sent
-    /// in a gap.
+    /// Returns the place of the sender of the participant's next message, if only a lookahead can
+    /// tell whether that message was sent during a gap or is still to be sent.
     fn possible_sender(&self, participant: &Participant) -> Option<usize> {
         let (from, _) = participant.awaits()?;
         if self.is_known(from, participant.in_flight_since()) || self.has_been_sent(participant) {
@@ -235,9 +251,10 @@ impl Join<'_> {
         }
         let place = self.participants.iter().position(|sender| sender.server == from)?;
         let sender = &self.participants[place];
-        let sees =
-            matches!(sender.next.as_ref()?, Event::Begin { .. }) || sender.seen_since.is_some();
-        (sees && sender.due <= participant.due.saturating_add(SKEW)).then_some(place)
+        let begins_file = matches!(sender.next.as_ref()?, Event::Begin { .. });
+        let is_recorded = begins_file || sender.seen_since.is_some();
+        let may_send_in_time = sender.due <= participant.due.saturating_add(SKEW);
+        (is_recorded && may_send_in_time).then_some(place)
     }
 
     /// Advances the lookaheads as far as [`waits`](Self::waits) needs them.
@@ -252,20 +269,22 @@ impl Join<'_> {
         Ok(())
     }
 
+    /// Whether the participant's next message has been sent in the replay. True if it awaits none.
     fn has_been_sent(&self, participant: &Participant) -> bool {
         let sent = |(from, message)| self.cluster_view.was_sent(from, participant.server, message);
         participant.awaits().is_none_or(sent)
     }
 
-    /// Whether the participant receives a message next that was never sent, by a server whose
-    /// messages are all known.
+    /// Whether the participant's next event receives a message that has not been sent in the
+    /// replay, although no gap in the sender's recording can explain that.
     fn never_sent(&self, participant: &Participant) -> bool {
         let sent_from = participant.in_flight_since();
         let known = participant.awaits().is_some_and(|(from, _)| self.is_known(from, sent_from));
         known && !self.has_been_sent(participant)
     }
 
-    /// Whether all messages that this server had sent by then are known.
+    /// Whether the server's recording has every message of it that can still be in flight at the
+    /// time `wall`.
     fn is_known(&self, server: ServerId, wall: u64) -> bool {
         let participant = self.participants.iter().find(|participant| participant.server == server);
         let since = participant.and_then(|participant| participant.seen_since);
@@ -299,13 +318,13 @@ impl Join<'_> {
 
                 // If no record is missing, the checkpoint must equal the replayed state. Otherwise,
                 // or if the two differ, the replay starts anew from the checkpoint.
-                if continues && !participant.lost {
+                if continues && !participant.has_diverged {
                     participant.server_report.checkpoints += 1;
-                    let met = match &mut participant.replayer {
+                    let compared = match &mut participant.replayer {
                         Some(replayer) => replayer.check_checkpoint(&header, &checkpoint),
                         None => Ok(()),
                     };
-                    if let Err(Divergence(text)) = met {
+                    if let Err(Divergence(text)) = compared {
                         self.record_divergence(place, text);
                         self.begin(place, &header, *checkpoint);
                     } else if self.cluster_view.mutes_any() {
@@ -316,7 +335,7 @@ impl Join<'_> {
                 }
             }
             // After a divergence, the records up to the next checkpoint cannot be replayed.
-            Event::Record(..) if participant.lost => {}
+            Event::Record(..) if participant.has_diverged => {}
             Event::Record(number, record) => {
                 participant.record = number;
                 self.play(place, &record, unsent);
@@ -335,18 +354,22 @@ impl Join<'_> {
 
         // Decide whether the replay has seen all that led to this state. It has if the server is
         // new, or if it restarts with the disk that it had at a clean stop.
-        let starts = header.part == 0;
-        let born = participant.replayer.is_none() && self.new_servers.contains(&participant.server);
+        let is_server_start = header.part == 0;
+        let is_new =
+            participant.replayer.is_none() && self.new_servers.contains(&participant.server);
         let ended_well = std::mem::take(&mut participant.server_report.ended_well);
         // If the disk has changed since the stop, the server has run without a recording.
-        let before = participant.replayer.as_ref().filter(|_| starts && ended_well);
-        let continues =
-            before.is_some_and(|it| it.persistent_state() == replayer.persistent_state());
+        let has_same_disk = is_server_start
+            && ended_well
+            && participant
+                .replayer
+                .as_ref()
+                .is_some_and(|previous| previous.persistent_state() == replayer.persistent_state());
 
-        participant.lost = false;
+        participant.has_diverged = false;
         // Even if its disk has not changed, it may have sent messages without a recording.
-        participant.seen_since = Some(if born { 0 } else { header.wall });
-        let complete = continues || born;
+        participant.seen_since = Some(if is_new { 0 } else { header.wall });
+        let complete = has_same_disk || is_new;
         if !complete {
             participant.pause = (0, header.wall);
             self.cluster_view.mark_unclear_at(header.wall);
@@ -366,7 +389,10 @@ impl Join<'_> {
             return;
         }
         let Some(replayer) = &self.participants[place].replayer else { return };
-        if starts && self.cluster_view.is_monitored() && self.cluster_view.knows_of(replayer) {
+        if is_server_start
+            && self.cluster_view.is_monitored()
+            && self.cluster_view.knows_of(replayer)
+        {
             self.cluster_view.started(replayer);
         } else {
             self.restart_monitor();
@@ -381,6 +407,7 @@ impl Join<'_> {
         self.cluster_view.restart_monitor(&replayers, &self.new_servers);
     }
 
+    /// Replays one record. `unsent` says that it receives a message which its sender never sent.
     fn play(&mut self, place: usize, record: &Record, unsent: bool) {
         let participant = &mut self.participants[place];
         let server = participant.server;
@@ -432,7 +459,7 @@ impl Join<'_> {
     /// its next file.
     fn record_divergence(&mut self, place: usize, text: String) {
         let participant = &mut self.participants[place];
-        participant.lost = true;
+        participant.has_diverged = true;
         participant.seen_since = None;
         let server = participant.server;
         if self.differences.len() < MAX_DIFFERENCES {
@@ -450,7 +477,7 @@ impl Join<'_> {
         }
     }
 
-    /// Describes something about the current record of this server.
+    /// Returns a difference with this text, located at the server's current record.
     fn difference(&self, place: usize, text: String) -> Difference {
         let Participant { server, file, record, .. } = self.participants[place];
         Difference { server, at: self.cluster_view.elapsed(), file, record, text }

@@ -11,7 +11,7 @@ use super::cluster_view::ClusterView;
 use super::reader::{Event, Recording, RecordingError, Stream};
 use super::replayer::NodeReplayer;
 
-/// A second replay of a server, which goes on only when it is asked.
+/// A second replay of a server, which runs ahead of the main replay on demand.
 pub(super) struct Lookahead {
     server: ServerId,
     stream: Stream,
@@ -29,8 +29,8 @@ impl Lookahead {
         Self { server, stream, replayer: None, reached: 0, view: ClusterView::default() }
     }
 
-    /// Replays the recording beyond this Unix time. Files before the one with the number `file` are
-    /// skipped.
+    /// Replays the recording until it has passed the Unix time `wall`. Files with a number below
+    /// `file` are skipped.
     pub(super) fn advance(&mut self, file: u64, wall: u64) -> Result<(), RecordingError> {
         while self.reached <= wall {
             match (self.stream.next()?, &mut self.replayer) {
@@ -39,14 +39,19 @@ impl Lookahead {
                     self.replayer = None;
                 }
                 (Some(Event::Begin { header, checkpoint, continues }), replayer) => {
-                    let goes_on = replayer.as_mut().filter(|_| continues);
-                    if goes_on.is_none_or(|it| it.check_checkpoint(&header, &checkpoint).is_err()) {
+                    // Keep the replayer if this file continues its state. Otherwise start anew from
+                    // the checkpoint.
+                    let can_continue = continues
+                        && replayer
+                            .as_mut()
+                            .is_some_and(|it| it.check_checkpoint(&header, &checkpoint).is_ok());
+                    if !can_continue {
                         *replayer = Some(NodeReplayer::new(&header, *checkpoint));
                     }
                 }
                 (Some(Event::Record(_, record)), Some(replayer)) => {
                     self.reached = replayer.wall_at(&record);
-                    // The replay itself reports a difference.
+                    // The main replay reports the difference, so it is ignored here.
                     if replayer.play(&record, &mut self.view).is_err() {
                         self.replayer = None;
                     }

@@ -2,12 +2,15 @@
 //! core, so that what happened in a real cluster can be replayed and checked later. A server never
 //! waits for its black box.
 //!
-//! The core is a pure function of its inputs, so a recording of these (messages, proposals, disk
-//! reports, the time by the server's clock, random numbers) is all that it takes to reproduce what
-//! it did. A [`BlackBox`] records them beside the core, in a ring of files. [`replay`] joins the
-//! recordings of a cluster's servers, gives each core exactly its recorded inputs, reports the
-//! resulting facts to the monitor of `invariants/`, and compares: every step must have the same
-//! effects as in the recording, and every checkpoint must equal the replayed state.
+//! The core is a pure function of its inputs: messages, proposals, disk reports, the time by the
+//! server's clock, and random numbers. So a recording of these is enough to reproduce what it did.
+//! A [`BlackBox`] records them beside the core, in a ring of files. Each file begins with a
+//! *checkpoint*, which is the whole state of the core.
+//!
+//! [`replay`] merges the recordings of a cluster's servers, and gives each core exactly its
+//! recorded inputs. Every step must have the same effects as in the recording, and every checkpoint
+//! must equal the replayed state. The replay also reports what each core does to the *monitor* of
+//! `invariants/`, which checks Raft's safety properties.
 //!
 //! **What is not recorded**: payloads. The core never sees them; for each there is its size and a
 //! hash, by which the monitor tells entries apart. Responses to clients and the state machine's

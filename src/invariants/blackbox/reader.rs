@@ -67,6 +67,7 @@ pub enum RecordingError {
     Incompatible(String),
 }
 
+/// An item of a [`Stream`].
 pub(super) enum Event {
     /// A file begins, with the whole state of the core.
     Begin {
@@ -77,10 +78,11 @@ pub(super) enum Event {
     },
     /// The record with this number in the file.
     Record(u64, Record),
-    /// What follows is missing.
+    /// The recording is interrupted here.
     Gap(Gap),
 }
 
+/// Why a recording is interrupted.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Gap {
     /// The server stopped and recorded that, so nothing is missing.
@@ -93,12 +95,14 @@ pub(super) enum Gap {
     Damaged(String),
 }
 
+/// Reads the files of a recording in order, one [`Event`] at a time.
 pub(super) struct Stream {
     files: VecDeque<PathBuf>,
     /// The current file, and its name.
     open: Option<(Records, String)>,
+    /// The header of the file that was opened last.
     latest: Option<Header>,
-    /// Whether it is known and reported that the next file does not continue the previous one.
+    /// Whether a gap has been reported since the last file began, or no file has begun yet.
     broken: bool,
     /// The files that could not be used at all, and why.
     pub(super) unusable: Vec<String>,
@@ -121,11 +125,11 @@ impl Recording {
         // Keep the files that have a valid header. They must all belong to one server.
         let mut files = VecDeque::new();
         let mut unusable = Vec::new();
-        let mut whose = None;
+        let mut owner = None;
         for (_, file) in all {
             match header_of(&file).map_err(|error| io(&file, error))? {
                 Ok(Header { server, cluster, .. }) => {
-                    if *whose.get_or_insert((server, cluster)) != (server, cluster) {
+                    if *owner.get_or_insert((server, cluster)) != (server, cluster) {
                         return Err(RecordingError::Mixed { path: file, server, cluster });
                     }
                     files.push_back(file);
@@ -136,7 +140,7 @@ impl Recording {
             }
         }
 
-        let Some((server, cluster)) = whose else {
+        let Some((server, cluster)) = owner else {
             return Err(match unusable.into_iter().next() {
                 Some(why) => RecordingError::Unusable { folder, why },
                 None => RecordingError::None(path.to_owned()),
@@ -223,9 +227,11 @@ impl Stream {
                 _ => continue,
             };
 
-            let before = self.latest.replace(header.clone());
-            let gap = before.filter(|_| !self.broken).and_then(|before| gap(&before, &header));
-            if let Some(gap) = gap {
+            let previous = self.latest.replace(header.clone());
+            if !self.broken
+                && let Some(previous) = previous
+                && let Some(gap) = gap(&previous, &header)
+            {
                 // Report the gap first, and begin this file after that.
                 self.files.push_front(path);
                 self.broken = true;
@@ -233,24 +239,28 @@ impl Stream {
             }
 
             self.open = Some((records, name(&path)));
-            let continues = !std::mem::replace(&mut self.broken, false);
+            let continues = !self.broken;
+            self.broken = false;
             return Ok(Some(Event::Begin { header, checkpoint, continues }));
         }
 
         // A recording that ends without an `End` record, or another gap, means that the process was
         // killed.
-        let killed = !std::mem::replace(&mut self.broken, true);
+        let killed = !self.broken;
+        self.broken = true;
         Ok(killed.then_some(Event::Gap(Gap::Killed)))
     }
 
-    /// A process that was killed leaves a truncated record at the end of its recording. Everything
-    /// else is corruption.
+    /// Decides what an unreadable record means. A process that was killed leaves a truncated record
+    /// at the end of the last file of its run. Everything else is corruption.
     fn classify_corruption(&self, fault: &FileError, text: String) -> Gap {
+        // `life` identifies one run of the server.
         let life = |path: &PathBuf| header_of(path).ok()?.ok().map(|header| header.life);
-        let next = self.files.front().and_then(life);
-        let goes_on = next.is_some() && next == self.latest.as_ref().map(|latest| latest.life);
+        let next_life = self.files.front().and_then(life);
+        let current_life = self.latest.as_ref().map(|latest| latest.life);
+        let run_continues = next_life.is_some() && next_life == current_life;
         match fault {
-            FileError::Torn(_) if !goes_on => Gap::Killed,
+            FileError::Torn(_) if !run_continues => Gap::Killed,
             _ => Gap::Damaged(text),
         }
     }

@@ -18,6 +18,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::hashes::Hashes;
 use crate::fact::EntryDigest;
 
+/// One item of a recording.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(super) enum Record {
     /// The whole state of the core. Every file begins with one.
@@ -28,7 +29,9 @@ pub(super) enum Record {
     Applied(Index),
     /// The hash of the state after this entry.
     State(Index, u64),
+    /// One input to the core.
     Step(Step),
+    /// A periodic summary, which lets a replay notice a difference before the next checkpoint.
     StateSummary(StateSummary),
     /// The server stopped, and nothing is missing since it started.
     End,
@@ -44,6 +47,7 @@ pub(super) struct Checkpoint {
     pub(super) durable: u64,
 }
 
+/// One input to the core, with what is needed to repeat it and to check its effects.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(super) struct Step {
     /// The time by the server's clock, in nanoseconds since the previous step in the same file. For
@@ -85,6 +89,7 @@ pub(super) struct LoggedEntry {
     pub(super) payload: PayloadDigest,
 }
 
+/// What is recorded of an entry's payload.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) enum PayloadDigest {
     Command(Command),
@@ -92,10 +97,11 @@ pub(super) enum PayloadDigest {
     Configuration(Arc<Configuration>),
 }
 
+/// The size and the hash of a client's command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct Command {
     pub(super) bytes: u32,
-    /// Half of its xxh3 hash: it tells commands apart, and is no proof against forgery.
+    /// The lower half of its xxh3 hash. It tells commands apart, but does not resist forgery.
     #[serde(with = "postcard::fixint::le")]
     pub(super) hash: u32,
 }
@@ -206,7 +212,7 @@ impl RecordedInput {
         }
     }
 
-    /// Calls `step` with the input.
+    /// Rebuilds the core's [`Input`], which borrows temporary lists, and calls `step` with it.
     pub(super) fn with<T>(&self, step: impl FnOnce(Input<'_>) -> T) -> T {
         match self {
             Self::Message { from, message, entries } => {

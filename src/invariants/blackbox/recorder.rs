@@ -30,11 +30,13 @@ pub struct BlackBox {
     /// After how many bytes a file is full, not counting its checkpoint.
     file_bytes: u64,
     cluster: Uuid,
+    /// Identifies this run of the server.
     life: u64,
     /// Returns the Unix time in nanoseconds, given the time by the server's clock.
     pub(super) wall: fn(Time) -> u64,
-    /// The number of the next file, and its number since the server started.
+    /// The number of the next file.
     next_file: u64,
+    /// The position of the next file within this run, from 0.
     part: u64,
     /// The number of the next record.
     number: u64,
@@ -50,23 +52,24 @@ pub struct BlackBox {
     unsynced: std::collections::VecDeque<u64>,
     /// Whether the core is being stepped, so that the last record is incomplete.
     stepping: bool,
-    /// How many records were left out since the last one that was not.
+    /// How many records were left out since the last one that was kept.
     lost: u64,
-    /// Whether nothing is recorded until the next checkpoint.
+    /// Whether the recording has a gap, so that nothing is recorded until the next checkpoint.
     pub(super) broken: bool,
     /// The hashes of the payloads that came with the latest input, and the random numbers that it
     /// drew. The buffers are reused.
     given: Vec<u32>,
     draws: Vec<u64>,
-    /// Records that the writer does not have yet.
+    /// Records that have not been handed to the writer yet.
     block: Block,
     flushed_at: Time,
-    /// The last index whose state's hash was recorded.
+    /// The last log index at which a hash of the state machine was due to be recorded.
     state: Index,
 }
 
-/// Records are handed to the writer after this much time or this many bytes, because waking it is
-/// what costs most. If the process is killed, the records that were not handed over are lost.
+/// Records are handed to the writer in batches, after this much time or this many bytes, because
+/// waking its thread is the main cost. If the process is killed, the records that were not handed
+/// over are lost.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(100);
 const FLUSH_BYTES: usize = 256 << 10;
 /// Records between two [`StateSummary`]s.
@@ -126,7 +129,8 @@ impl BlackBox {
         self.wrote_record(before, now, node);
     }
 
-    /// Completes a record. `before` is the length of the block without it.
+    /// Completes the record that was just encoded, or discards it during a gap. `before` is the
+    /// length of the block without that record.
     fn wrote_record(&mut self, before: usize, now: Time, node: &Node) {
         if self.broken {
             self.block.cut(before);
@@ -141,6 +145,7 @@ impl BlackBox {
         self.flush(now);
     }
 
+    /// Counts the record that begins at the offset `before` in the block.
     fn count(&mut self, before: usize) {
         self.bytes += (self.block.len() - before) as u64;
         self.block.count += 1;
@@ -252,7 +257,7 @@ pub impl BlackBox {
 
         // Run the core, and capture the random numbers that it draws.
         self.draws.clear();
-        let already = effects.len();
+        let earlier_effects = effects.len();
         let mut drawing = || {
             let drawn = rng.next_u64();
             self.draws.push(drawn);
@@ -264,25 +269,28 @@ pub impl BlackBox {
         self.stepping = false;
 
         // Complete the record with a digest of the effects, which the replay must reproduce.
-        let asked = &effects[already..];
-        follow(&mut self.hashes, asked, &self.given, node);
-        encode::step_ends(self.block.records(), &self.draws, Some(digest(asked)));
+        let new_effects = &effects[earlier_effects..];
+        follow(&mut self.hashes, new_effects, &self.given, node);
+        encode::step_ends(self.block.records(), &self.draws, Some(digest(new_effects)));
         if !self.broken {
             self.before = now;
         }
         self.wrote_record(before, now, node);
     }
 
-    /// Records that the core was told the applied index. `hash` returns the hashes of the state
-    /// machine's latest states.
+    /// Records that the core was told the applied index. `hash` returns the state machine's hash at
+    /// a recent index, if it is known.
     fn applied(&mut self, now: Time, node: &Node, hash: impl FnOnce(Index) -> Option<u64>) {
         let applied = node.applied();
         self.write(now, node, |out| encode::applied(out, applied));
-        let round = Index(applied.0 - applied.0 % STATE_HASH_INTERVAL);
-        if round > self.state {
-            self.state = round;
-            if let Some(hash) = hash(round) {
-                let record = Record::State(round, hash);
+
+        // All servers record the state's hash at the same indexes, so that a replay can compare
+        // them.
+        let hashed_index = Index(applied.0 - applied.0 % STATE_HASH_INTERVAL);
+        if hashed_index > self.state {
+            self.state = hashed_index;
+            if let Some(hash) = hash(hashed_index) {
+                let record = Record::State(hashed_index, hash);
                 self.write(now, node, |out| encode::record(out, &record));
             }
         }

@@ -1,5 +1,6 @@
-//! A [`NodeReplayer`] replays one server. It gives the recorded inputs to a Raft core, checks that
-//! the core has the recorded effects, and reports these as facts.
+//! A [`NodeReplayer`] replays the black box recording of one server. It gives the recorded inputs
+//! to a Raft core, and checks that the core has the recorded effects. It reports these effects as
+//! *facts* to the [`ClusterView`], whose *monitor* checks Raft's safety invariants.
 
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -30,14 +31,19 @@ pub(super) struct NodeReplayer {
     /// How many writes the core has asked for, and how many of them are durable.
     writes: u64,
     durable: u64,
-    /// The write of a vote that is not durable yet, and the messages that wait for it.
+    /// The number of a write that must be durable before messages may be sent: that of a vote, or
+    /// of the end of a recovery.
     gate: Option<u64>,
+    /// The messages that wait for that write.
     outbox: Vec<(ServerId, Message)>,
     /// The applied index that the monitor knows.
     pub(super) applied: Index,
     /// The index of an installed snapshot that is not in the state machine yet.
     restoring: Option<Index>,
+    /// The time of the latest step, by the server's clock.
     pub(super) now: Time,
+    /// The start of the current file, in nanoseconds of Unix time and by the server's clock. It
+    /// serves to convert between the two.
     wall: (u64, Time),
 }
 
@@ -90,7 +96,8 @@ impl NodeReplayer {
         (node.term(), node.voted_for(), node.last_log(), hashes)
     }
 
-    /// Returns the last write that the core has asked for, if that is not durable.
+    /// Returns the number of the last write that the core has asked for, unless that write is
+    /// durable.
     pub(super) fn under_way(&self) -> Option<u64> {
         (self.writes > self.durable).then_some(self.writes)
     }
@@ -100,7 +107,7 @@ impl NodeReplayer {
         self.wall_of(self.now)
     }
 
-    /// Returns the time of the record that comes next.
+    /// Returns the time of `record`, which must be the next one, in nanoseconds of Unix time.
     pub(super) fn wall_at(&self, record: &Record) -> u64 {
         match record {
             Record::Step(step) => self.wall_of(offset_by(self.now, step.delta)),
@@ -108,6 +115,7 @@ impl NodeReplayer {
         }
     }
 
+    /// Converts a time by the server's clock into nanoseconds of Unix time.
     fn wall_of(&self, local: Time) -> u64 {
         let (wall, begun) = self.wall;
         let since = local.as_nanos() as i64 - begun.as_nanos() as i64;
@@ -129,8 +137,9 @@ impl NodeReplayer {
         if let Some(index) = self.hashes.difference(&checkpoint.hashes) {
             return Err(Divergence(format!("entry {index} differs from the recorded one")));
         }
-        let counts = (self.writes, self.durable) == (checkpoint.writes, checkpoint.durable);
-        if !counts || self.node != checkpoint.node || self.hashes != checkpoint.hashes {
+        let has_same_counts =
+            self.writes == checkpoint.writes && self.durable == checkpoint.durable;
+        if !has_same_counts || self.node != checkpoint.node || self.hashes != checkpoint.hashes {
             let text = "term, vote, log and indexes are as recorded, but timers, the progress of \
                         peers or pending operations are not";
             return Err(Divergence(text.to_owned()));
@@ -162,6 +171,7 @@ impl NodeReplayer {
         }
     }
 
+    /// Records that this many writes are durable, and sends the messages that have waited for them.
     fn synced(&mut self, writes: u64, cluster: &mut ClusterView<'_>) -> Result<(), Divergence> {
         if writes > self.writes {
             let asked = self.writes;
@@ -179,6 +189,7 @@ impl NodeReplayer {
         Ok(())
     }
 
+    /// Tells the core the applied index, and reports each newly applied entry or restored snapshot.
     fn step_applied(&mut self, index: Index, cluster: &mut ClusterView<'_>) {
         let server = self.node.id();
         self.node.step(self.now, Input::Applied(index), &mut || 0, &mut Vec::new());
@@ -227,10 +238,10 @@ impl NodeReplayer {
 
         // Run the core with the recorded random numbers.
         let mut draws = step.draws.iter().copied();
-        let mut missing = false;
+        let mut ran_out_of_draws = false;
         let mut rng = || {
             draws.next().unwrap_or_else(|| {
-                missing = true;
+                ran_out_of_draws = true;
                 0
             })
         };
@@ -259,8 +270,8 @@ impl NodeReplayer {
                 ));
             }
             (Ok(()), Some(recorded)) => {
-                let drawn = !missing && draws.next().is_none();
-                if !drawn || digest(&effects) != recorded.0 {
+                let has_same_draws = !ran_out_of_draws && draws.next().is_none();
+                if !has_same_draws || digest(&effects) != recorded.0 {
                     let given = step.input.with(|input| described(&input));
                     let all = effects.iter().map(|effect| format!("{effect:?}"));
                     let all = all.collect::<Vec<_>>().join(", ");
@@ -320,7 +331,7 @@ impl NodeReplayer {
         }
     }
 
-    /// Adds an effect to the trace, as the events of a server are written there.
+    /// Adds an effect to the trace, in the wording that traces use for a server's events.
     fn trace(&self, effect: &Effect, cluster: &mut ClusterView<'_>) {
         let server = self.node.id();
         match effect {
@@ -366,8 +377,8 @@ impl NodeReplayer {
         self.restoring = Some(last_included.index);
     }
 
-    /// Returns the entries that are appended, out of those that were `given`, and the
-    /// configurations among them.
+    /// Returns the digests of the entries in `range` of the input `given`, which are appended at
+    /// the index `first`, and the configurations among them.
     fn appended(
         &self,
         given: &RecordedInput,
@@ -397,6 +408,7 @@ impl NodeReplayer {
         }
     }
 
+    /// Counts a write to the disk, and returns its number.
     fn write(&mut self) -> u64 {
         self.writes += 1;
         self.writes
@@ -418,6 +430,7 @@ impl NodeReplayer {
     }
 }
 
+/// Fails with a list of the differences if the two summaries are not equal.
 fn same(replayed: &StateSummary, recorded: &StateSummary) -> Result<(), Divergence> {
     let differences = replayed.differences(recorded);
     if differences.is_empty() { Ok(()) } else { Err(Divergence(differences.join("; "))) }
