@@ -1,5 +1,8 @@
-//! The store remembers two things that no file shows, and that a recovery depends on: which
-//! procedures are unfinished, and which access an administrator has removed.
+//! Records that the store keeps for disaster recovery, because the files alone do not show them:
+//!
+//! - A `Procedure` marks an operator's multi-step command, such as a restore, as unfinished.
+//! - A `Revocation` marks access that an administrator has removed, so that a restore does not
+//!   grant it again.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,7 +10,7 @@ use super::attributes::check_text;
 use super::name::printable;
 use super::refusal::Refusal;
 
-/// The most bytes of each text in these records.
+/// The maximum length of each text field in these records, in bytes.
 const MAX_TEXT: usize = 255;
 
 /// An operator's command with many steps that has begun, and has not succeeded yet.
@@ -24,15 +27,15 @@ pub struct Procedure {
     pub failures: u64,
 }
 
-/// Access that was removed, and that a restore or a setting must not bring back by itself. A revoked
-/// token stays in the table of tokens instead.
+/// Access that was removed, and that a restore or a setting must not grant again automatically.
+/// Revoked tokens are not recorded here: they stay in the token table, marked as revoked.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Revocation {
     /// The access key with this ID was revoked.
     AccessKey(String),
-    /// The bucket with this name was made private, and has no settings that show this: it was deleted,
-    /// or belonged to an earlier cluster.
+    /// The bucket with this name was made private, but no bucket settings record that, because the
+    /// bucket was deleted or belonged to an earlier cluster.
     PublicAccess(String),
     /// An earlier cluster has limited the access that `NAME:public` in the setting `buckets` had given to
     /// the bucket with this name.

@@ -1,7 +1,8 @@
 //! The reasons for which the store refuses a command or a query, each with its message for people.
 //! A refusal is an ordinary response, and leaves the files unchanged.
 //!
-//! Scenarios match these messages with `expect refused because`, so only append to a released one.
+//! Scenarios match these messages with `expect refused because`. Once a message is released, its
+//! text may therefore be extended at the end, but not changed.
 
 use std::time::Duration;
 
@@ -16,9 +17,9 @@ use super::metadata::ContentHash;
 use super::name::{FileName, NameError, printable};
 use super::nested;
 
-/// A request that changed nothing, and why. This is an answer like any other: it depends on the
-/// store and the request alone, and is the same on all servers. New variants are only ever added at
-/// the end.
+/// The reason why a request was refused and changed nothing. A refusal is deterministic like any
+/// other response: it depends only on the store and the request, so it is the same on all servers.
+/// New variants are only ever added at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Refusal {
@@ -38,7 +39,7 @@ pub enum Refusal {
         /// How many bytes were received.
         bytes: u64,
     },
-    /// The session was closed, or expired in favour of others.
+    /// The session was closed, or was evicted to make room for other sessions.
     #[error("session {session} has expired: open a new one and check what was applied before")]
     SessionExpired {
         /// Its ID.
@@ -145,8 +146,8 @@ pub enum Refusal {
         /// The offset of the chunk.
         offset: u64,
     },
-    /// Too many chunks of the upload are waiting for an earlier one, or too many bytes of its
-    /// session or of all uploads.
+    /// Too much out-of-order data is waiting for an earlier chunk: too many chunks of this upload,
+    /// or too many bytes in its session or in all uploads.
     #[error("upload {upload} is too far ahead: the chunk at {received} must come first")]
     TooFarAhead {
         /// The upload.
@@ -221,8 +222,8 @@ pub enum Refusal {
         #[serde(deserialize_with = "nested::deserialize")]
         reason: Box<Refusal>,
     },
-    /// A command that cannot be in a batch: a batch, the rename of a folder, a chunk of an upload,
-    /// or another that does not change one file.
+    /// A batch contains a command that is not allowed there: another batch, a folder rename, an
+    /// upload chunk, or any other command that does not change a single file.
     #[error(
         "a batch can hold no batch, no rename of a folder and no chunk of an upload: send that on \
          its own"
@@ -377,7 +378,7 @@ pub enum Refusal {
         /// The size it has.
         found: u64,
     },
-    /// No name begins with that of the bucket and a `/`.
+    /// The bucket does not exist: no file name begins with the bucket's name and a `/`.
     #[error("there is no bucket `{}`: create it first", printable(bucket))]
     NoSuchBucket {
         /// Its name.
@@ -389,7 +390,7 @@ pub enum Refusal {
         /// Its name.
         bucket: String,
     },
-    /// No upload in parts has this ID and this name.
+    /// No multipart upload has this ID and this name.
     #[error("no upload {id} for this name: it was completed or aborted, or has expired")]
     NoSuchMultipart {
         /// Its ID.
@@ -401,7 +402,7 @@ pub enum Refusal {
         /// Its number.
         number: u32,
     },
-    /// No parts are to be joined, or not by ascending numbers.
+    /// The list of parts to join is empty, or its part numbers are not strictly ascending.
     #[error("name at least one part, and each once, in ascending order")]
     PartsOutOfOrder,
     /// A part other than the last is smaller than the completion allows.
@@ -428,7 +429,7 @@ pub enum Refusal {
         /// The maximum.
         limit: u64,
     },
-    /// An attribute, the label of a part, a field of an access key or a limit is not possible.
+    /// An attribute, a part label, a field of an access key or a limit has an invalid value.
     #[error("{reason}")]
     BadValue {
         /// Which, and why. Servers store and compare this text, so it never changes.
@@ -455,14 +456,14 @@ pub enum Refusal {
         /// The ID.
         id: String,
     },
-    /// The access key lacks the right.
+    /// The access key lacks the required permission.
     #[error("the access key may not do this in the bucket `{}`", printable(bucket))]
     NotGranted {
         /// The bucket.
         bucket: String,
     },
-    /// The server that took the request from its client refused it before it sent a command, and
-    /// had the store remember that.
+    /// The server that received the client's request rejected it before sending a command, and
+    /// recorded the rejection in the store, so that a retry gets the same response.
     #[error("{detail}")]
     Declined {
         /// The code of the error, in the protocol of that client.
@@ -500,11 +501,11 @@ pub enum Refusal {
 }
 
 impl Refusal {
-    /// Returns whether a change that is refused for this reason stays refused: every attempt with
-    /// the same [key](crate::IdempotencyKey) gets this answer. Otherwise the attempt has failed for
-    /// want of a session or an upload, and the change can be sent again with the same key.
+    /// Returns whether this refusal is permanent, so that every retry with the same [idempotency
+    /// key](crate::IdempotencyKey) gets it too. Otherwise the attempt failed only because of its
+    /// session or its upload, and the change can be retried with the same key.
     pub fn is_final(&self) -> bool {
-        let is_passing = matches!(
+        let is_transient = matches!(
             self,
             Self::SessionExpired { .. }
                 | Self::AlreadyAcknowledged { .. }
@@ -513,7 +514,7 @@ impl Refusal {
                 | Self::TooFarAhead { .. }
                 | Self::UnknownAnswer { .. }
         );
-        !is_passing && !self.lacks_upload()
+        !is_transient && !self.lacks_upload()
     }
 
     /// Returns whether the only reason is that an upload is missing or incomplete: the same request

@@ -163,9 +163,10 @@ pub enum Answer {
     },
     /// The lock is still held, and its time to live has begun anew.
     Renewed(LockInfo),
-    /// An entry of the leader about the ages of locks, files or uploads in parts was applied.
+    /// The leader's entry that reports or expires old locks, files or multipart uploads was
+    /// applied.
     Expired {
-        /// How many of them it has deleted.
+        /// How many of these the entry deleted.
         files: u64,
     },
     /// The answer to a query, and the locks among its files.
@@ -180,8 +181,8 @@ pub enum Answer {
     Turn {
         /// Whether to try now. Otherwise, ask again.
         free: bool,
-        /// The client's place in the queue, which holds at any server: the index that was applied
-        /// when it first asked.
+        /// The client's position in the queue, which is valid at any server: the last applied log
+        /// index at the time of the client's first request.
         place: u64,
     },
     /// The command was executed.
@@ -190,7 +191,7 @@ pub enum Answer {
     Written(Written),
     /// What has become of each of the files that were to be deleted, in order.
     Removals(Vec<Removal>),
-    /// The upload in parts has begun.
+    /// The multipart upload has begun.
     Begun(Multipart),
     /// The part was added.
     Part(PartInfo),
@@ -207,11 +208,12 @@ pub enum Answer {
     },
     /// A page of files and folders.
     Listing(Listing),
-    /// A page of uploads in parts.
+    /// A page of multipart uploads.
     Multiparts(MultipartListing),
     /// A page of the parts of an upload.
     Parts(Box<PartListing>),
-    /// The parts that a file was joined from, in order; none if it was not.
+    /// The parts that a file was assembled from, in order. Empty unless it came from a multipart
+    /// upload.
     Layout(Vec<JoinedPart>),
     /// Access keys, by ID.
     AccessKeys(Vec<AccessKey>),
@@ -322,21 +324,22 @@ pub impl Answer {
     }
 }
 
-/// How an encoded [`Answer::Content`] begins.
+/// The first bytes of an encoded [`Answer::Content`]: the variant indexes of `Ok` and `Content`.
 const CONTENT: [u8; 2] = [0, 10];
 
-/// The size in which most answers fit: that to a new file has two uuids and a hash.
+/// A size that fits most encoded answers. For example, `Created` has two uuids and a hash.
 const INLINE_BYTES: usize = 128;
 
 /// An encoded answer, in most cases without a heap allocation.
 pub(crate) type EncodedReply = SmallVec<[u8; INLINE_BYTES]>;
 
-/// Returns how much a stored answer counts: its size, and roughly what else it takes in memory. The
-/// same on all servers.
+/// Returns how many bytes a stored answer counts towards memory limits: its size plus an estimate
+/// of its overhead. The result is the same on all servers.
 pub(crate) fn memory_cost(reply: &[u8]) -> u64 {
     (INLINE_BYTES + reply.len()) as u64
 }
 
+/// Encodes a reply, without a heap allocation if it fits into `INLINE_BYTES`.
 pub(crate) fn encode_inline(reply: &Reply) -> EncodedReply {
     let mut buffer = [0; INLINE_BYTES];
     match postcard::to_slice(reply, &mut buffer) {

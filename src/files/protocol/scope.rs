@@ -14,9 +14,9 @@ use super::name::{FileName, printable, truncated_name};
 use super::refusal::Refusal;
 use super::tokens::TokenId;
 
-/// The most prefixes of a scope.
+/// The maximum number of prefixes in a scope.
 const MAX_PREFIXES: usize = 16;
-/// The first byte of a query with a scope, which no other query has.
+/// The first byte of a scoped query. No unscoped query begins with this byte.
 const SCOPED_QUERY: u8 = 126;
 
 /// The part of the store that a client may use.
@@ -24,7 +24,8 @@ const SCOPED_QUERY: u8 = 126;
 pub struct Scope<'a> {
     /// The prefixes in ascending order, one per line. None of them begins with another.
     prefixes: &'a str,
-    /// The token of a client that chooses its own sessions and idempotency keys.
+    /// The client's token, if the client chooses its own session IDs and idempotency keys. See
+    /// `with_owner`.
     owner: Option<TokenId>,
 }
 
@@ -32,7 +33,7 @@ impl<'a> Scope<'a> {
     /// The scope of a client without restrictions. Its only prefix is the empty one.
     pub(crate) const ALL: Self = Self::new("");
 
-    /// Returns the scope of a text from [`Scope::join`].
+    /// Creates a scope from the text that [`Scope::join`] returned.
     pub const fn new(prefixes: &'a str) -> Self {
         Self { prefixes, owner: None }
     }
@@ -50,6 +51,7 @@ impl<'a> Scope<'a> {
                 || prefix.contains(is_control)
                 || prefix.ends_with('*')
                 || prefix.contains("/,")
+                // A prefix need not be a valid name itself (`app/`), but must be able to begin one.
                 || FileName::extended(&format!("{prefix}x")).is_err()
         };
         if let Some(prefix) = prefixes.iter().find(is_invalid) {
@@ -60,12 +62,14 @@ impl<'a> Scope<'a> {
             ));
         }
         prefixes.sort();
+        // Drop each prefix that a shorter one already covers.
         prefixes.dedup_by(|longer, shorter| longer.starts_with(&**shorter));
         Ok(prefixes.join("\n"))
     }
 
-    /// Gives this token sessions and idempotency keys of its own. Their numbers are easy to guess,
-    /// so a client could otherwise read or forge the stored responses of another client.
+    /// Gives this token its own namespace of sessions and idempotency keys. Session IDs and keys
+    /// are easy to guess, so a client could otherwise read or forge the stored responses of another
+    /// client.
     #[must_use]
     pub fn with_owner(self, owner: TokenId) -> Self {
         Self { owner: Some(owner), ..self }
@@ -76,7 +80,7 @@ impl<'a> Scope<'a> {
         self.prefixes.split('\n')
     }
 
-    /// Returns whether the scope has this name, and so all names that begin with it.
+    /// Returns whether this name is in the scope. If so, all names that begin with it are too.
     pub fn covers(self, name: &str) -> bool {
         self.prefixes.is_empty() || self.prefixes().any(|prefix| name.starts_with(prefix))
     }
@@ -87,8 +91,9 @@ impl<'a> Scope<'a> {
             if self.covers(from.as_str()) != self.covers(change.name.as_str()))
     }
 
-    /// Returns a change of a file of this size as a client with this scope sees it, if it sees it
-    /// at all. A rename into the scope looks like a creation, and one out of it like a deletion.
+    /// Returns `change` as a client with this scope sees it, or `None` if it is outside the scope.
+    /// A rename into the scope looks like a creation, and a rename out of it like a deletion, of a
+    /// file with `size` bytes.
     pub(crate) fn view(self, change: &Change, size: u64) -> Option<Change> {
         let is_inside = self.covers(change.name.as_str());
         match &change.kind {
@@ -147,8 +152,9 @@ impl<'a> Scope<'a> {
         Refusal::Declined { code: "forbidden".to_owned(), detail }
     }
 
-    /// Returns the ID under which the store keeps a client's session. The IDs of clients without an
-    /// owner are log indexes, which never have the highest bit set.
+    /// Returns the ID under which the store keeps a client's session. In a scope with an owner,
+    /// that ID has the highest bit set. Other session IDs are log indexes, which never have that
+    /// bit set, so the two kinds cannot collide.
     pub(crate) fn session(self, id: u64) -> u64 {
         self.owner.map_or(id, |owner| owner.scramble(id) | 1 << 63)
     }
@@ -156,6 +162,7 @@ impl<'a> Scope<'a> {
     /// Returns the key under which the store keeps the response to a client's request.
     pub(crate) fn key(self, key: IdempotencyKey) -> IdempotencyKey {
         const KIND: u64 = IdempotencyKey::ONE_SHOT;
+        // Scramble the client ID, but preserve the bit that marks a one-shot key.
         let own = |owner: TokenId| owner.scramble(key.client) & !KIND | key.client & KIND;
         IdempotencyKey { client: self.owner.map_or(key.client, own), ..key }
     }

@@ -1,6 +1,8 @@
-//! The tags of a file, and its ACL `public-read`. The encoding of [`Attributes`] cannot grow, so
-//! both are kept among its headers, under the names that S3 has for them. Thus whatever carries
-//! attributes carries them, too: copies, multipart uploads, snapshots and backups.
+//! The tags of a file, and its ACL `public-read`.
+//!
+//! The encoding of [`Attributes`] cannot get new fields, so the tags and the ACL are stored as
+//! headers, under their S3 header names. Everything that preserves attributes therefore preserves
+//! them too: copies, multipart uploads, snapshots and backups.
 
 use std::collections::BTreeMap;
 
@@ -11,16 +13,17 @@ use super::refusal::Refusal;
 /// The values of tags, by their keys. A key has 1 to 128 characters, and a value up to 256.
 pub type Tags = BTreeMap<String, String>;
 
-/// The most tags of a file.
+/// The maximum number of tags on a file.
 pub const MAX_TAGS: usize = 10;
-/// The most tags of a bucket.
+/// The maximum number of tags on a bucket.
 pub const MAX_BUCKET_TAGS: usize = 50;
 
 const TAGGING: &str = "x-amz-tagging";
 const ACL: &str = "x-amz-acl";
 const PUBLIC_READ: &str = "public-read";
 
-/// Only what would be ambiguous in `KEY=VALUE&...` is escaped, because headers have little room.
+/// The characters that would be ambiguous in `KEY=VALUE&...`, with their escape codes. No others
+/// are escaped, because the size of the headers is limited.
 const ESCAPES: [(&str, &str); 4] = [("%", "%25"), ("&", "%26"), ("=", "%3D"), ("+", "%2B")];
 
 impl Attributes {
@@ -60,6 +63,7 @@ impl Attributes {
         self.set_header(ACL, if is_public { PUBLIC_READ } else { "" });
     }
 
+    /// Sets a header, or removes it if `value` is empty.
     fn set_header(&mut self, name: &str, value: &str) {
         match value {
             "" => self.headers.remove(name),

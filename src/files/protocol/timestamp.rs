@@ -7,11 +7,12 @@ use std::num::NonZeroU64;
 use serde::{Deserialize, Serialize};
 
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
-/// Flipping this bit keeps the order of numbers, and makes zero one that no file needs.
+/// The sign bit. Flipping it maps `i64` to `u64` in the same order. Zero then stands for
+/// `i64::MIN`, a time that no file needs, so a timestamp fits into a `NonZeroU64`.
 const SIGN: u64 = 1 << 63;
 
 /// A moment between the years 1678 and 2262, to the nanosecond. It comes from the clock of a leader
-/// or from a client, so the times of later changes need not be later.
+/// or from a client, so timestamps are not monotonic.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(from = "i64", into = "i64")]
 pub struct Timestamp(NonZeroU64);
@@ -22,7 +23,7 @@ impl Timestamp {
         Self(NonZeroU64::new(nanos.cast_unsigned() ^ SIGN).unwrap_or(NonZeroU64::MIN))
     }
 
-    /// Returns the moment this many seconds after the Unix epoch, or the nearest one there is.
+    /// Returns the moment this many seconds after the Unix epoch, clamped to the supported range.
     pub fn from_seconds(seconds: i64) -> Self {
         Self::from_nanos(seconds.saturating_mul(NANOS_PER_SECOND))
     }

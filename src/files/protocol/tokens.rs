@@ -1,5 +1,6 @@
-//! The store keeps the hashes of the HTTP API's tokens, so that all servers know the same ones.
-//! What their roles allow is up to the servers.
+//! The bearer tokens of the HTTP API, as the store keeps them. The store replicates the hashes of
+//! the tokens, so that all servers accept the same tokens. The servers, not the store, decide what
+//! each role allows.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,7 +9,7 @@ use super::level::FeatureLevel;
 use super::refusal::Refusal;
 use super::timestamp::Timestamp;
 
-/// The most bytes of a token's roles, including its prefixes.
+/// The maximum length of a token's role list in bytes, including its scope prefixes.
 pub const MAX_ROLES_BYTES: usize = 1024;
 
 /// A token of the HTTP API, without its secret.
@@ -17,21 +18,22 @@ pub const MAX_ROLES_BYTES: usize = 1024;
 pub struct BearerToken {
     /// Its name, of at most 128 bytes.
     pub name: String,
-    /// Its roles, with commas between them. Each prefix of its scope is a role `prefix=PREFIX`, so
-    /// that a program without scopes refuses the token, and cannot drop its scope.
+    /// Its roles, separated by commas. Each prefix of its scope is stored as a role
+    /// `prefix=PREFIX`, so that a release that does not support scopes rejects the token instead of
+    /// ignoring its scope.
     pub roles: String,
     /// The hash of its secret, as in a token file.
     pub hash: String,
     /// Its own limit of requests per second.
     pub rate: Option<u32>,
-    /// When it was added. The store sets this, so one from a token file has no time.
+    /// When it was added. The store sets this, so it is `None` for a token from a token file.
     pub created: Option<Timestamp>,
     /// Whether it has been revoked. Then no server accepts it, even if its token file has it.
     pub is_revoked: bool,
 }
 
 impl BearerToken {
-    /// Returns whether it may manage tokens.
+    /// Returns whether the token is an unrevoked `admin` token, which may manage other tokens.
     pub fn is_administrator(&self) -> bool {
         !self.is_revoked && self.roles.split(',').any(|role| role == "admin")
     }
@@ -44,7 +46,7 @@ impl BearerToken {
     }
 }
 
-/// Stands for a token in the log entries of its changes.
+/// A short ID of a token. A log entry carries it to identify the token that made the change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct TokenId([u8; 8]);
 
@@ -55,7 +57,8 @@ impl TokenId {
         Self(std::array::from_fn(|place| digest.as_bytes()[place]))
     }
 
-    /// Maps a number to one that no holder of another token can predict. The result is stored.
+    /// Hashes a number with this token's ID, so that the holder of another token cannot predict the
+    /// result. Results are stored, so this function must never change.
     pub(crate) fn scramble(self, number: u64) -> u64 {
         let digest = blake3::hash([self.0, number.to_le_bytes()].as_flattened());
         u64::from_le_bytes(std::array::from_fn(|place| digest.as_bytes()[place]))

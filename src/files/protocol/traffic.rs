@@ -9,15 +9,15 @@ use super::operation::{Operation, renews};
 use super::query::Query;
 use super::scope::Scope;
 
-/// What a request is to the leader's flow control.
+/// The class of a request in the leader's flow control.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Traffic {
     /// A chunk of an upload, which can wait.
     Bulk,
     /// A request whose latency matters to a client.
     Small,
-    /// A request that accompanies a transfer, or the upkeep of the store. It never waits for
-    /// admission, but is no reason to delay chunks.
+    /// A request that is part of a transfer, or of the store's background work. It never waits for
+    /// admission, and it does not delay upload chunks either.
     Incidental,
 }
 
@@ -33,6 +33,7 @@ pub struct SessionSerial {
 impl Traffic {
     /// Classifies the payload of a write. Also returns its serial number, if it has a session.
     pub fn of_write(payload: &Bytes) -> (Self, Option<SessionSerial>) {
+        // A lock renewal is latency-sensitive, and has no session.
         if renews(payload) {
             return (Self::Small, None);
         }
@@ -53,7 +54,8 @@ impl Traffic {
 
     /// Classifies an encoded query.
     pub fn of_read(query: &[u8]) -> Self {
-        match Query::innermost(Scope::of_query(query).1) {
+        let (_scope, query) = Scope::of_query(query);
+        match Query::innermost(query) {
             Some(
                 Query::Stat { .. }
                 | Query::Fetch { .. }

@@ -18,27 +18,28 @@ use crate::store::FileStore;
 pub struct Corruption {
     /// How many files are missing, because their records are lost.
     pub missing_files: u64,
-    /// The names of those of them whose names are known.
+    /// The names of the missing files, as far as they are known.
     pub missing_names: Vec<FileName>,
-    /// How many uploads in parts are missing.
+    /// How many multipart uploads are missing.
     pub missing_uploads: u64,
     /// How many parts of uploads are missing.
     pub missing_parts: u64,
-    /// How many contents are missing or corrupted that were staged for a write that is not made
-    /// yet.
+    /// How many staged uploads are missing or corrupted. A staged upload holds the content for a
+    /// write that has not been made yet.
     pub staged: u64,
-    /// The sessions that have staged the corrupted ones.
+    /// The sessions that own the corrupted staged uploads.
     pub sessions: BTreeSet<u64>,
-    /// The files whose content is lost in part.
+    /// The files that have lost some of their content.
     pub files: Vec<FileName>,
-    /// The uploads in parts that have lost content, and the numbers of the corrupted parts.
+    /// The multipart uploads that have lost content, each with the numbers of its corrupted parts.
     pub uploads: Vec<(Multipart, Vec<u32>)>,
-    /// How many entries after the snapshot are lost. Nothing tells which writes they were.
+    /// How many log entries after the snapshot are lost. It is unknown which writes they held.
     pub lost_entries: u64,
     /// Whether idempotency keys may be lost, so that the retry of a write is applied again.
     pub may_lack_keys: bool,
-    /// How many entries after the snapshot may have had another effect than at their time. The first
-    /// of them may depend on something that is lost, and the others on the first.
+    /// How many log entries after the snapshot may have had a different effect on replay than they
+    /// had originally. The first such entry may depend on lost data, and the later ones on the
+    /// first.
     pub uncertain_writes: u64,
     /// The files that those entries have changed.
     pub uncertain_files: BTreeSet<FileName>,
@@ -46,7 +47,7 @@ pub struct Corruption {
     pub uncertain_refusals: Vec<String>,
 }
 
-/// What a store lacks that was restored only so that its files can be read.
+/// What is missing from a store that was restored only for reading its files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Losses {
     /// The number of missing files; `None` if the block with the totals is lost, too.
@@ -60,14 +61,15 @@ pub struct Losses {
 }
 
 impl Corruption {
-    /// Adds everything in a store whose content includes a lost chunk.
+    /// Records every file, multipart upload and staged upload of `store` whose content includes a
+    /// lost chunk.
     pub fn add_contents(&mut self, store: &FileStore, is_lost: impl Fn(ContentHash) -> bool) {
         let is_corrupted = |content: &Content| {
             let mut pieces = content.pieces_from(0);
             let has_lost_piece =
                 pieces.any(|piece| piece.bytes().is_none() && is_lost(piece.hash()));
             let is_in_lost_block = content.block().is_some_and(|block| is_lost(block.id));
-            has_lost_piece || is_in_lost_block && content.tail(&store.files.cache).is_err()
+            has_lost_piece || (is_in_lost_block && content.tail(&store.files.cache).is_err())
         };
         let files = store.files.catalogue.after(None).map(|(_, file)| file);
         let files = files.filter(|file| is_corrupted(file.content()));

@@ -1,5 +1,14 @@
 //! Writes a snapshot. A [`FrozenStore`] is a cheap copy of the store at one log index, which is
 //! handed out chunk by chunk while the live store continues applying entries.
+//!
+//! The parent module describes the order of the chunks. This file uses these terms:
+//!
+//! - The *tail* of a content is the bytes after its last piece. It is stored inside a block.
+//! - A *run* is `RUN_PIECES` consecutive pieces of one content, with a block that describes them.
+//! - A *group* is several consecutive blocks of files, with the pieces of those files.
+//! - A *subtree* is a run, a group or a block of multipart parts whose chunks are named by a
+//!   single ID. The next snapshot reuses an unchanged subtree by handing out only that ID.
+//! - The *chunk store* holds the chunks of durable snapshots on disk.
 
 use std::any::Any;
 use std::borrow::Cow;
@@ -57,45 +66,47 @@ pub struct FrozenStore {
     keys: IdempotencyKeys,
     locks: VecDeque<Lock>,
     multiparts: VecDeque<Item>,
-    /// The access keys, each with its place among them.
+    /// The access keys, each with its position in the list.
     access_keys: VecDeque<(u64, Rc<AccessKey>)>,
-    /// The buckets with settings, each with its place among them.
+    /// The buckets with settings, each with its position in the list.
     buckets: VecDeque<(u64, String, Rc<BucketSettings>)>,
     /// The tokens, the procedures and the revocations.
     administrative: VecDeque<Record<'static>>,
     settings_count: Option<Record<'static>>,
     /// The version of the format.
     version: u32,
-    /// The record of the feature level, unless that is the first.
+    /// The record of the feature level; `None` at the first level.
     level: Option<Record<'static>>,
-    /// The record of the limits, at the levels at which they can change.
+    /// The record of the limits; `None` at feature levels whose limits cannot change.
     capacity: Option<Record<'static>>,
-    /// How many records of the first session, or else of the first client, were written: one for
-    /// itself, then one for each of its answers.
+    /// How many records of the current session or idempotency client were written. Each has one
+    /// record for itself and one for each stored answer, and these may span blocks.
     records_written: usize,
     /// The files, uploads and parts of the last block whose pieces are yet to be handed out.
     pending: VecDeque<PieceSource>,
-    /// How many pieces of the first of them were handed out, and the run that has begun, with its
-    /// end.
+    /// How many pieces of the first pending content were handed out.
     pieces_sent: usize,
+    /// The run that is being handed out, and the value of `pieces_sent` at which it ends.
     run: Option<(Rc<Run>, usize)>,
     /// The checksum of the hashes of all pieces that were handed out.
     piece_hashes: PieceHashes,
     /// How many IDs a list has on average, which also determines the size of blocks of files.
     list_length: usize,
     lists: Option<Lists>,
-    /// The runs whose pieces were handed out. They are found by their addresses, which copies have
-    /// in common, and which the weak references keep from being used again.
+    /// The runs whose pieces were handed out, by address, because copies of a file share their
+    /// runs. The weak reference keeps the address from being reused.
     sent_runs: BTreeMap<*const Run, (Weak<Run>, Option<Subtree>)>,
-    /// The pieces that were handed out with their bytes, by address, except for those after a gap.
+    /// The pieces that were handed out with their bytes, by address. Out-of-order chunks of uploads
+    /// are not included.
     sent_pieces: BTreeMap<*const Piece, Weak<Piece>>,
     /// The blocks of files that were handed out with their bytes.
     sent_blocks: Vec<DurableBlock>,
     /// Where the live store finds these blocks when the snapshot is durable.
     durable_blocks: DurableBlocks,
     cache: ChunkCache,
-    /// How often chunks were lost or came back, if that has happened since the previous snapshot.
-    /// No subtree of that snapshot is reused then, because it may hide a corrupted block.
+    /// The change count of the set of lost chunks, if that set has changed since the previous
+    /// snapshot. In that case no subtree of the previous snapshot is reused, because a subtree may
+    /// hide a corrupted block.
     unsaved_losses: Option<u64>,
     /// The totals for the last block; `None` once that was handed out.
     totals: Option<Totals>,
@@ -105,24 +116,28 @@ pub struct FrozenStore {
 #[derive(Debug)]
 struct Lists {
     tree: Tree,
-    /// The subtree that has begun, other than a run.
+    /// The group or block of parts that is being handed out. Runs are tracked in
+    /// `FrozenStore::run`.
     open: Option<OpenSubtree>,
     /// The blocks of parts in the previous snapshot.
     previous_parts: PartBlocks,
     /// The groups and blocks of this snapshot so far.
     contents: Contents,
-    /// Where the next snapshot finds that, and how many changes this one includes.
+    /// The live store's layout, which receives `contents` for the next snapshot to reuse, and the
+    /// number of file changes that this snapshot includes.
     layout: (Layout, u64),
 }
 
 #[derive(Debug)]
 enum OpenSubtree {
-    /// A group with these files so far, and whether it ends with the last block.
+    /// A group: the keys of its files so far, and whether the latest block completes it.
     Files(Vec<Key>, bool),
-    /// A block of parts, if it can be reused.
+    /// A block of parts. If it can be reused, this has its first key and the identities of its
+    /// items.
     Parts(Option<(PartKey, Vec<Weak<dyn Any>>)>),
 }
 
+/// A file, staged upload or part whose pieces follow the block that describes it.
 #[derive(Debug)]
 enum PieceSource {
     File(Rc<File>),
@@ -130,6 +145,7 @@ enum PieceSource {
     Part(Rc<Part>),
 }
 
+/// A block that is being filled with encoded records.
 #[derive(Default)]
 struct BlockBuilder {
     bytes: Vec<u8>,
@@ -146,7 +162,8 @@ impl PieceSource {
         }
     }
 
-    /// Returns the piece with this number, and whether it is after a gap.
+    /// Returns the piece with this number, and whether it is an out-of-order chunk of an upload.
+    /// Such chunks are numbered after the pieces of the content.
     fn get(&self, number: usize) -> Option<(Rc<Piece>, bool)> {
         if let Some(piece) = self.content().piece(number) {
             return Some((piece, false));
@@ -158,8 +175,8 @@ impl PieceSource {
 }
 
 impl BlockBuilder {
-    /// Adds the records if there is space for all of them. Records that belong together fit into an
-    /// empty block.
+    /// Adds all the records, or none if they do not fit, and returns whether they were added. An
+    /// empty block always accepts them, because records that belong together fit into one block.
     fn push<'a>(&mut self, records: impl IntoIterator<Item = &'a Record<'a>>) -> bool {
         let before = self.bytes.len();
         for record in records {
@@ -173,7 +190,7 @@ impl BlockBuilder {
         fits
     }
 
-    /// Adds the records of an upload in parts, or of one of its parts, if there is space.
+    /// Adds the records of a multipart upload or of one of its parts. Returns whether they fit.
     fn push_item(&mut self, item: &Item) -> bool {
         match *item {
             Item::Upload(id, ref upload) => {
@@ -193,11 +210,14 @@ impl BlockBuilder {
                     Record::Part { upload, info, at, hash: &hash, content },
                     Record::Pieces { list: &list, hash: &[] },
                 ];
-                self.push(&records[..1 + usize::from(part.info.size > 0)])
+                // An empty part has no pieces, and so no `Pieces` record.
+                let count = if part.info.size > 0 { 2 } else { 1 };
+                self.push(&records[..count])
             }
         }
     }
 
+    /// Returns whether this block should end after the item with this ID.
     fn ends_at(&self, id: (u64, u64)) -> bool {
         is_block_boundary(self.bytes.len(), id)
     }
@@ -282,8 +302,9 @@ impl FrozenStore {
         }
     }
 
-    /// Does part of what would take long for the first chunk of files: sorts them. Returns whether
-    /// there is more to do. Whatever is left is done by [`next_chunk`](Self::next_chunk).
+    /// Does one step of sorting the files, so that the first chunk of files does not take long.
+    /// Returns whether there is more to do. [`next_chunk`](Self::next_chunk) does any remaining
+    /// steps.
     pub fn prepare(&mut self) -> bool {
         self.files.sort_some()
     }
@@ -375,8 +396,8 @@ impl FrozenStore {
     }
 
     /// Declares that the snapshot is durable, and that the chunk store of the live store has all
-    /// its chunks. Content that was handed out is evicted from memory, wherever it is still in use,
-    /// and is read from there. That of small files is evicted step by step, with
+    /// its chunks. The content that was handed out is evicted from memory, and is read from the
+    /// chunk store from now on. The content of small files is evicted step by step, with
     /// [`FileStore::evict_next_block`].
     pub fn mark_durable(self) {
         if self.cache.has_store() {
@@ -386,7 +407,7 @@ impl FrozenStore {
             self.durable_blocks.borrow_mut().extend(self.sent_blocks);
             self.cache.clear();
             self.cache.forget_stored_pieces();
-            if let Some((lost, changes)) = self.cache.lost().zip(self.unsaved_losses) {
+            if let (Some(lost), Some(changes)) = (self.cache.lost(), self.unsaved_losses) {
                 lost.mark_saved(changes);
             }
             for (run, subtree) in self.sent_runs.into_values() {
@@ -482,9 +503,11 @@ impl FrozenStore {
         true
     }
 
-    /// Adds the files of the next block to their group, once their pieces are pending. The more it
-    /// takes to visit these, the more likely the group ends there, if the block ends regardless of
-    /// what follows.
+    /// Adds the files of a block to the open group, and decides whether that completes the group.
+    /// The pieces of the files must already be in `pending`.
+    ///
+    /// The group can end only if `may_end`, which says that the block's boundary does not depend on
+    /// the files that follow.
     fn add_to_group(&mut self, block: &[Key], may_end: bool) {
         let (Some(lists), Some((_, last))) = (&mut self.lists, block.last()) else { return };
         if lists.open.is_none() {
@@ -493,6 +516,10 @@ impl FrozenStore {
         let open = lists.open.get_or_insert_with(|| OpenSubtree::Files(Vec::new(), false));
         let OpenSubtree::Files(files, is_complete) = open else { return };
         files.extend(block);
+
+        // The more work it takes to visit this block's files, runs and pieces, the more likely the
+        // group ends here. The draw is a hash of the last uuid, so it is the same in every
+        // snapshot.
         let pieces = self.pending.iter().map(|source| source.content().frozen().0 as usize);
         let visits =
             block.len() + pieces.map(|it| it / RUN_PIECES + it % RUN_PIECES).sum::<usize>();
@@ -527,8 +554,8 @@ impl FrozenStore {
     }
 
     /// Skips the next files if they are exactly one block that the chunk store has, and returns its
-    /// ID. The larger blocks of an earlier format stay until one of their files changes: writing
-    /// all again would take as much time and space as the store has.
+    /// ID. The larger blocks of an earlier format are reused until one of their files changes,
+    /// because rewriting them all would copy the whole store.
     fn reuse_block(&mut self) -> Option<ContentHash> {
         let (_, first) = self.files.peek(0)?;
         let block = Rc::clone(first.content().block()?);
@@ -544,7 +571,8 @@ impl FrozenStore {
         for place in 0..block.files {
             let (uuid, file) = self.files.peek(place).filter(|(_, file)| is_as_described(file))?;
             let ends_here = || block.version >= TREE_VERSION && self.ends_block(uuid, &file);
-            if place + 1 == block.files && !block.is_complete && !ends_here() {
+            let is_last = place + 1 == block.files;
+            if is_last && !block.is_complete && !ends_here() {
                 return None;
             }
             keys.push((file.index(), uuid));
@@ -558,7 +586,7 @@ impl FrozenStore {
         Some(block.id)
     }
 
-    /// Whether a block ends after this file, whatever comes before it.
+    /// Returns whether a block must end after this file, regardless of the files before it.
     fn ends_block(&self, uuid: Uuid, file: &File) -> bool {
         self.version >= TREE_VERSION && ends_block(uuid, file, self.list_length)
     }
@@ -615,6 +643,7 @@ impl FrozenStore {
         self.add_to_group(&block.files, is_last);
     }
 
+    /// Fills a block with the records of the next sessions and their stored answers.
     fn write_sessions(&mut self, block: &mut BlockBuilder) {
         while let Some((id, session)) = self.sessions.first() {
             let last_used = session.last_used;
@@ -658,9 +687,14 @@ impl FrozenStore {
                 Record::Pieces { list: &list, hash: &[] },
                 Record::UploadHash { after, pieces, at, size, hash: &hash },
             ];
-            let of_pieces = if self.version < TREE_VERSION { 1 } else { 2 };
-            if !block.push(&records[..1 + if upload.content.has_pieces() { of_pieces } else { 0 }])
-            {
+            let count = if !upload.content.has_pieces() {
+                1
+            } else if self.version < TREE_VERSION {
+                2
+            } else {
+                3
+            };
+            if !block.push(&records[..count]) {
                 return;
             }
 
@@ -674,6 +708,8 @@ impl FrozenStore {
         }
     }
 
+    /// Fills a block with the records of the next clients that use idempotency keys, and their
+    /// stored answers.
     fn write_clients(&mut self, block: &mut BlockBuilder) {
         while let Some((client, known)) = self.keys.first() {
             let itself = Record::Client { client, last_used: known.last_used, first: known.first };
@@ -707,6 +743,8 @@ impl FrozenStore {
         }
     }
 
+    /// Fills a block with the records of the next multipart uploads and parts, and begins a subtree
+    /// for it.
     fn write_multiparts(&mut self, block: &mut BlockBuilder) {
         let Some(first) = self.multiparts.front().map(Item::key) else { return };
         let mut items = Vec::new();
@@ -745,8 +783,9 @@ impl FrozenStore {
     }
 }
 
-/// Whether a store is so large that naming all its chunks would take much, or has been. Runs rely
-/// on their lists being in every later snapshot.
+/// Returns whether the snapshot should gather its chunks in lists, because the store is too large
+/// to name every chunk. A store that has used lists once keeps using them, since runs rely on their
+/// lists being in every later snapshot.
 fn needs_lists(store: &FileStore, format: &ListFormat) -> bool {
     let (files, bytes) = store.size();
     let is_large = files + bytes / CHUNK_BYTES as u64 >= format.length.pow(2) as u64 / 4;

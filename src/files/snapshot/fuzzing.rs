@@ -19,20 +19,29 @@ use crate::{
     Selection, Span, Timestamp, open_session, renew,
 };
 
-/// Restores a store from chunks: either valid ones with some of their bytes changed, or arbitrary
-/// bytes after a header. They are refused, or make up a store that works; they never cause a panic.
-/// Half of the time, the totals at the end are corrected, because nothing else would get past them.
-/// Half of the time, there is a chunk store, and pieces are read only when they are needed.
+/// Restores a store from fuzzed chunks. The restore must either fail or produce a working store,
+/// and must never panic.
+///
+/// The low bits of the first byte of `data` select the mode:
+///
+/// - Bit 0: use arbitrary bytes after a header, instead of valid chunks with some bytes changed.
+/// - Bit 1: forge matching totals at the end. Otherwise the totals reject nearly every input.
+/// - Bit 2: use a chunk store, so that pieces are read only when they are needed.
 pub fn snapshot(data: &[u8]) {
     let Some((mode, bytes)) = data.split_first() else { return };
-    let chunks = if mode & 1 == 0 { corrupted_chunks(bytes) } else { arbitrary_chunks(bytes) };
+    let is_arbitrary = mode & 1 != 0;
+    let forge_totals = mode & 2 != 0;
+    let has_chunk_store = mode & 4 != 0;
+
+    let chunks = if is_arbitrary { arbitrary_chunks(bytes) } else { corrupted_chunks(bytes) };
     let disk = Disk::default();
-    let disk = (mode & 4 != 0).then_some(&disk);
-    if let Ok(store) = restore_from(&chunks, mode & 2 != 0, disk) {
-        check_usable(store, mode & 2 != 0, disk);
+    let disk = has_chunk_store.then_some(&disk);
+    if let Ok(store) = restore_from(&chunks, forge_totals, disk) {
+        check_usable(store, forge_totals, disk);
     }
 }
 
+/// An in-memory chunk store.
 #[derive(Clone, Default)]
 struct Disk(Rc<RefCell<BTreeMap<ContentHash, Bytes>>>);
 
@@ -46,7 +55,7 @@ impl ChunkStore for Disk {
     }
 }
 
-/// The index of the snapshots.
+/// The log index at which the snapshots are taken.
 const INDEX: u64 = 100;
 
 /// Returns the snapshot chunks of a store that has files, uploads, locks and settings.
@@ -119,6 +128,7 @@ fn complete(number: u128) -> Command {
     Command::CompleteMultipart { upload: multipart(number), completion }
 }
 
+/// Takes a snapshot of `store`, and returns the bytes of its chunks.
 fn chunks(store: &FileStore, disk: Option<&Disk>) -> Vec<Bytes> {
     let mut frozen = store.freeze();
     let chunks = std::iter::from_fn(|| frozen.next_chunk());
@@ -126,8 +136,8 @@ fn chunks(store: &FileStore, disk: Option<&Disk>) -> Vec<Bytes> {
     chunks.filter_map(|(id, chunk)| chunk.or_else(|| disk?.chunk(&id))).collect()
 }
 
-/// Returns valid chunks after some edits. Each consists of the chunk, the offset (two bytes), and
-/// the new byte.
+/// Returns the valid chunks with `edits` applied. An edit is four bytes: the number of the chunk,
+/// the offset (two bytes), and the new byte.
 fn corrupted_chunks(edits: &[u8]) -> Vec<Bytes> {
     let mut chunks: Vec<Vec<u8>> = valid_chunks().iter().map(|chunk| chunk.to_vec()).collect();
     let count = chunks.len();
@@ -153,9 +163,10 @@ fn arbitrary_chunks(mut bytes: &[u8]) -> Vec<Bytes> {
     chunks
 }
 
+/// Restores a store from `chunks`. With `forge_totals`, the totals are made to match the result.
 fn restore_from(
     chunks: &[Bytes],
-    end: bool,
+    forge_totals: bool,
     disk: Option<&Disk>,
 ) -> Result<FileStore, RestoreError> {
     let mut store = FileStore::default();
@@ -172,7 +183,7 @@ fn restore_from(
             restore.feed(id, chunk)?;
         }
     }
-    if end {
+    if forge_totals {
         restore.set_valid_end();
     }
     restore.finish(INDEX)
@@ -199,9 +210,10 @@ fn check_usable(mut store: FileStore, is_forged: bool, disk: Option<&Disk>) {
     store.apply(INDEX + 9, &request.encode(b""));
     store.apply(INDEX + 10, &renew(LockToken::new(Uuid::nil(), 8)));
     store.apply(INDEX + 11, &expire_locks(vec![(Uuid::from_u128(5), 9)]));
-    match restore_from(&chunks(&store, disk), false, disk) {
-        // Only the totals protect the hash of a part. If they were forged to fit a wrong one, it is
-        // noticed once the part belongs to a file.
+    let forge_totals = false;
+    match restore_from(&chunks(&store, disk), forge_totals, disk) {
+        // Only the totals protect the hash of a part. Forged totals let a wrong hash through, and
+        // the error shows only once the part belongs to a file.
         Err(error) if is_forged && error.to_string().contains("not have the expected hash") => {}
         again => {
             assert_eq!(again.expect("it is a sound snapshot").state_hash(), store.state_hash());

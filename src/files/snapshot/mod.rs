@@ -4,14 +4,14 @@
 //! sequence is
 //!
 //! 1. a block with the version of the format;
-//! 2. blocks of files, by their last change (`order.rs`), each followed by the pieces of its files,
-//!    in order. What is not in pieces, up to the last 64 KiB of a file, is in the block. In a file
-//!    with many pieces, a block that describes the next 1024 comes before them;
+//! 2. blocks of files, ordered by their last change (`order.rs`), each followed by the pieces of
+//!    its files. The *tail* of a file, up to 64 KiB after its last piece, is inside the block. In
+//!    a large file, each *run* of 1024 pieces is preceded by a block that describes the run;
 //! 3. blocks of sessions, with the responses that are stored for them;
-//! 4. blocks of uploads, each followed by their pieces, and by the chunks after a gap;
+//! 4. blocks of staged uploads, each followed by their pieces and their out-of-order chunks;
 //! 5. blocks of clients that use idempotency keys, with the responses that are stored for them;
 //! 6. blocks of locks;
-//! 7. blocks of multipart uploads and their parts, each followed by the pieces of these;
+//! 7. blocks of multipart uploads and their parts, each followed by the pieces of the parts;
 //! 8. blocks of access keys, of the settings of buckets, and of tokens, procedures and revocations;
 //! 9. a block with the feature level, the limits, the totals, the checksum of the state, and
 //!    that of the hashes of all pieces.
@@ -20,9 +20,10 @@
 //! changes only the block that it leaves, the last one, and perhaps a piece. All other chunks are
 //! the same as in the previous snapshot.
 //!
-//! For a chunk store that knows lists of chunks, a large store gathers the same sequence in a tree
-//! (`tree.rs`). Then a snapshot does not even look at what has not changed: groups of files
-//! (`tables/layout.rs`), runs of pieces and blocks of parts (`parts.rs`) are each named by one ID.
+//! The *chunk store* holds the chunks of durable snapshots on disk. If it supports lists of chunks,
+//! a large store arranges the same sequence in a tree of lists (`tree.rs`). A snapshot then skips
+//! unchanged data without visiting it, because a single ID names each group of files
+//! (`tables/layout.rs`), each run of pieces and each block of parts (`parts.rs`).
 //!
 //! Blocks contain the length and the checksum of each piece, so a store whose chunk store has the
 //! pieces can be [restored](Restore::skip) without reading them. Blocks do not contain the hashes
@@ -82,9 +83,10 @@ impl FileStore {
         FrozenStore::new(self, None)
     }
 
-    /// Evicts some of the small contents that a snapshot holds, now that it [is
-    /// durable](FrozenStore::mark_durable). Returns whether there is more to do. All of it must be
-    /// done before the next snapshot is taken, whose chunks may replace those that are read here.
+    /// Evicts from memory the file tails in one block of a snapshot that [is
+    /// durable](FrozenStore::mark_durable). Returns whether there may be more to do. The eviction
+    /// must finish before the next snapshot is taken, because that snapshot may replace the chunks
+    /// that are read here.
     pub fn evict_next_block(&mut self) -> bool {
         let Some(block) = self.durable_blocks.borrow_mut().pop_front() else { return false };
         let Files { catalogue, cache, .. } = &mut self.files;
@@ -99,8 +101,8 @@ impl FileStore {
         true
     }
 
-    /// Begins to rebuild a store from a snapshot, with the limits of this store, which does not
-    /// change.
+    /// Begins to rebuild a new store from a snapshot. The new store has the limits of this store,
+    /// and this store is not modified.
     pub fn restore(&self) -> Restore {
         let limits = self.history.limits().clone();
         let mut empty = Self::new(self.first_limits.clone()).with_history(limits);
@@ -113,9 +115,11 @@ impl FileStore {
 /// The methods of [`FileStore`] that are for the other crates, and not for programs.
 #[ext(FileStoreSnapshotExt)]
 pub impl FileStore {
-    /// Like [`freeze`](FileStore::freeze), for a chunk store that knows lists of chunks, with `length`
-    /// IDs on average, each named by `id`. If the store is large, lists are handed out right after
-    /// what is in them, and those of the last durable snapshot without what is in them.
+    /// Like [`freeze`](FileStore::freeze), for a chunk store that supports lists of chunks. A list
+    /// has `length` IDs on average, and the function `id` computes the ID of a list.
+    ///
+    /// If the store is large, each list is handed out right after the chunks that it refers to. A
+    /// list that the last durable snapshot already has is handed out without those chunks.
     fn freeze_with_lists(&self, length: usize, id: fn(&[u8]) -> ContentHash) -> FrozenStore {
         FrozenStore::new(self, Some(ListFormat { length, id }))
     }

@@ -17,29 +17,36 @@ use crate::tables::shards::Shards;
 /// How many files are sorted in one step.
 const SORT_STEP: usize = 4096;
 
+/// A sorted run of the merge sort, in descending order, so that `pop` returns the next file. It is
+/// unrelated to a run of pieces.
 type Run = Vec<(Key, Rc<File>)>;
 
-/// Hands out files in this order. It is a merge sort, so that no step takes long, and writes need
-/// not maintain an index. After an earlier snapshot, it merges the changed files with its groups.
+/// Hands out files in snapshot order. It uses an incremental merge sort, so that no step takes
+/// long, and writes need not maintain an index.
+///
+/// If the previous snapshot recorded its *groups* (sorted ranges of files), only the files that
+/// have changed since are sorted, and are then merged with those groups.
 #[derive(Debug)]
 pub(super) struct FilesInOrder {
     files: Shards,
     unsorted: Unsorted,
-    /// The groups whose files are in no run yet, and whether one of these has changed.
+    /// The previous snapshot's groups that have not been skipped or turned into runs yet, each with
+    /// whether one of its files has changed.
     groups: VecDeque<(Rc<Group>, bool)>,
-    /// The end of the group before them.
+    /// The last key of the most recent group that was removed from `groups`.
     passed: Option<Key>,
-    /// Sorted runs, each with its next file at the end, by the key of that file.
+    /// The sorted runs, each under the key of its next file.
     runs: BTreeMap<Key, Run>,
-    /// The next files, as far as they were looked at.
+    /// The next files in order, as far as `peek` has merged them.
     merged: VecDeque<(Uuid, Rc<File>)>,
 }
 
+/// The files that still have to be sorted.
 #[derive(Debug)]
 enum Unsorted {
     /// All files from this uuid on.
     From(Uuid),
-    /// The files that have changed, by the places that they had.
+    /// The files that have changed since the previous snapshot, by their keys before the change.
     Changed(Vec<Key>),
     Nothing,
 }
@@ -49,7 +56,8 @@ fn with_key(uuid: Uuid, file: &Rc<File>) -> (Key, Rc<File>) {
 }
 
 impl FilesInOrder {
-    /// `previous` are the groups of an earlier snapshot, and the changes since.
+    /// `previous` has the groups of the previous snapshot, and the old keys of the files that have
+    /// changed since.
     pub(super) fn new(files: Shards, previous: Option<(Vec<Rc<Group>>, Vec<Key>)>) -> Self {
         let (groups, unsorted) = match previous {
             Some((groups, changes)) => (groups, Unsorted::Changed(changes)),
@@ -89,7 +97,8 @@ impl FilesInOrder {
         !matches!(self.unsorted, Unsorted::Nothing)
     }
 
-    /// Skips the next files if they are exactly a complete group, and returns that.
+    /// If the next files are exactly an unchanged, complete group, skips them and returns the
+    /// group.
     pub(super) fn skip_group(&mut self) -> Option<Rc<Group>> {
         while self.sort_some() {}
         let (group, has_changed) = self.groups.front()?;
@@ -101,17 +110,19 @@ impl FilesInOrder {
         self.groups.pop_front().map(|(group, _)| group)
     }
 
-    /// Returns the file that comes after this many others.
+    /// Returns an upcoming file without consuming it. `place` is 0 for the next file.
     pub(super) fn peek(&mut self, place: usize) -> Option<(Uuid, Rc<File>)> {
         while self.sort_some() {}
         while self.merged.len() <= place {
+            // Load every group that may hold a file before the smallest key of the runs.
             while self.next_key().is_none_or(|key| Some(key) > self.passed)
                 && let Some((group, _)) = self.groups.pop_front()
             {
                 self.add_group(&group);
             }
             let Some((_, mut run)) = self.runs.pop_first() else {
-                // From now on, the live store need not copy what it changes.
+                // All files are merged. Release the shared table, so that the live store need not
+                // copy on write any more.
                 self.files = Shards::default();
                 return None;
             };
@@ -130,7 +141,7 @@ impl FilesInOrder {
         self.runs.first_key_value().map(|(key, _)| *key)
     }
 
-    /// Adds the files that are still in a group.
+    /// Adds a run with the files of `group`, except for those that a change has moved out of it.
     fn add_group(&mut self, group: &Group) {
         let files = group.files.iter().rev();
         let mut run: Run =

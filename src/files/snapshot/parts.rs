@@ -10,7 +10,8 @@ use uuid::Uuid;
 use crate::tables::layout::{PartBlock, PartKey};
 use crate::tables::multiparts::{Multiparts, OpenMultipart, Part};
 
-/// What a record describes. Either is replaced by another allocation when it changes.
+/// A multipart upload or one of its parts, with the ID of the upload. A change replaces the `Rc`
+/// with a new allocation, so an equal pointer proves that the item is unchanged.
 #[derive(Clone, Debug)]
 pub(super) enum Item {
     Upload(Uuid, Rc<OpenMultipart>),
@@ -18,7 +19,7 @@ pub(super) enum Item {
 }
 
 impl Item {
-    /// Returns all of them, in the order of a snapshot.
+    /// Returns all uploads, each followed by its parts, in snapshot order.
     pub(super) fn all(multiparts: &Multiparts) -> VecDeque<Self> {
         let mut items = VecDeque::new();
         for (id, upload) in multiparts.iter() {
@@ -35,6 +36,7 @@ impl Item {
         }
     }
 
+    /// Returns a weak pointer by which a later snapshot can tell whether the item is unchanged.
     pub(super) fn identity(&self) -> Weak<dyn Any> {
         match self {
             Self::Upload(_, upload) => Rc::downgrade(upload) as _,
@@ -44,7 +46,7 @@ impl Item {
 }
 
 impl PartBlock {
-    /// Returns whether it describes the first of these items.
+    /// Returns whether `items` begins with exactly the items of this block, all unchanged.
     pub(super) fn describes(&self, items: &VecDeque<Item>) -> bool {
         let mut pairs = self.items.iter().zip(items);
         self.items.len() <= items.len() && pairs.all(|(old, item)| old.ptr_eq(&item.identity()))

@@ -1,4 +1,8 @@
-//! Tells an archive what a block of a snapshot describes, without a restore.
+//! Inspects single blocks of a snapshot without restoring it. The archive uses this to learn which
+//! files and pieces a block describes.
+//!
+//! The content of a file or upload is a sequence of pieces, followed by a *tail* that is stored
+//! inside the block. A *run* is `RUN_PIECES` consecutive pieces, and has a block of its own.
 
 use std::collections::BTreeMap;
 
@@ -10,16 +14,18 @@ use crate::protocol::name::FileName;
 /// Some pieces that follow a block.
 #[derive(Debug, PartialEq, Eq)]
 pub struct DescribedPieces {
-    /// Whether the block describes one run of a content. The block of that content has come before,
-    /// and describes the pieces after its last run.
+    /// Whether the block describes one run of a large content. The content's own block comes
+    /// earlier, and describes only the pieces after the last run.
     pub is_run: bool,
     /// The checksum of each piece, and whether it is the last of its content.
     pub pieces: BTreeMap<u64, bool>,
 }
 
-/// Returns the pieces that a block describes of its contents with at least `large` bytes. Returns
-/// `None` if there are none, or if the chunk is no block.
+/// Returns the pieces that a block describes, for each content of at least `large` bytes. Returns
+/// `None` if there are no such pieces, or if the chunk is not a block.
 pub fn pieces_of_large_contents(block: &[u8], large: u64) -> Option<DescribedPieces> {
+    // The size of the content that the next `Pieces` record belongs to. It stays `None` in the
+    // block of a run, which has no other record.
     let mut size = None;
     let mut pieces = BTreeMap::new();
     for read in records(block) {
@@ -29,8 +35,11 @@ pub fn pieces_of_large_contents(block: &[u8], large: u64) -> Option<DescribedPie
             | Record::Part { content, .. } => size = Some(content.bytes),
             Record::Pieces { list, .. } if size.is_none_or(|size| size >= large) => {
                 let list = PieceSummary::read_list(list)?;
-                let last = size.map(|_| list.len());
-                pieces.extend(list.zip(1..).map(|(it, count)| (it.checksum, Some(count) == last)));
+                let last_number = size.map(|_| list.len());
+                for (piece, number) in list.zip(1..) {
+                    let is_last = Some(number) == last_number;
+                    pieces.insert(piece.checksum, is_last);
+                }
             }
             _ => {}
         }
@@ -47,6 +56,7 @@ pub fn files_of_block(block: &[u8]) -> Option<(Vec<FileName>, u64)> {
         match read.ok()?.0 {
             Record::File { name, content: ContentSummary { pieces, .. }, .. } => {
                 names.push(name);
+                // Each piece is a chunk, and each run adds the block that describes it.
                 chunks = chunks.checked_add(pieces)?.checked_add(pieces / RUN_PIECES as u64)?;
             }
             Record::Pieces { .. }
@@ -63,7 +73,7 @@ pub fn files_of_block(block: &[u8]) -> Option<(Vec<FileName>, u64)> {
 /// Returns the metadata in a chunk of a snapshot, or `None` if the chunk is file content.
 ///
 /// The result is the block itself, except that the tail of each file is cut to one byte. A restore
-/// accepts it in place of the block. It then has all files intact except [those with a
+/// accepts it in place of the block, and then restores all files intact except [those with a
 /// tail](files_with_tail).
 pub fn block_without_contents(chunk: &[u8]) -> Option<Vec<u8>> {
     let mut block = Vec::new();

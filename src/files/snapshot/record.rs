@@ -1,6 +1,9 @@
 //! The stored format of a snapshot's blocks. A block is a sequence of postcard records, each of
 //! which describes a file, a session, an upload or another item of the store. The rules for where a
 //! block ends are here, too.
+//!
+//! The content of a file is a sequence of pieces, which follow the block as chunks of their own,
+//! and a *tail*: the remaining bytes, which are stored inside the block.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -44,17 +47,20 @@ pub(super) const MAX_CHUNK: usize = MAX_DATA;
 /// Their uuids or IDs decide where.
 const BLOCK_ITEMS: u64 = 256;
 
-/// A block that has reached this size ends sooner, after this many on average: all of it is written
-/// again when one of its files changes. It must not become full, either, or the next block would
-/// begin wherever the contents of this one happened to end.
+/// A size in bytes and an item count. Once a block has reached that size, it ends after that many
+/// more items on average, instead of after `BLOCK_ITEMS`.
+///
+/// Blocks should stay small, because a whole block is rewritten when one of its files changes. A
+/// block must not become full either, or its boundary would depend on sizes instead of IDs.
 const LARGE_BLOCK: (usize, u64) = (32 << 10, 4);
 
 /// From this version on, blocks of files are smaller, and a snapshot may have lists of chunks.
 pub(super) const TREE_VERSION: u32 = 5;
 
-/// From that version on, a block of files has about this many bytes for each ID that a list has on
-/// average: 4 KiB, unless the chunk store asks for lists of another length.
+/// From `TREE_VERSION` on, the average size of a block of files is this many bytes times the
+/// average list length: 4 KiB, unless the chunk store asks for another list length.
 const BLOCK_BYTES_PER_ID: usize = 64;
+/// The default for the average number of IDs in a list.
 pub(super) const LIST_LENGTH: usize = 64;
 
 /// A record of a block, encoded with postcard. New variants are only ever added at the end.
@@ -77,7 +83,7 @@ pub(super) enum Record<'a> {
         last_used: u64,
         acknowledged: u64,
     },
-    /// An answer that is stored for the session before it.
+    /// A stored answer of the preceding `Session`.
     Reply {
         serial: u64,
         #[serde(serialize_with = "raw")]
@@ -93,21 +99,21 @@ pub(super) enum Record<'a> {
         ahead: Vec<u64>,
     },
     End(Totals),
-    /// A client that uses keys. It comes before the end.
+    /// A client that uses idempotency keys. Comes before `End`.
     Client {
         client: u64,
         last_used: u64,
         first: u64,
     },
-    /// An answer that is stored for the client before it.
+    /// A stored answer of the preceding `Client`.
     KeyedReply {
         serial: u64,
         fingerprint: u64,
         #[serde(serialize_with = "raw")]
         reply: &'a [u8],
     },
-    /// Describes pieces: the last ones of the file or upload before this record or, if it is alone
-    /// in its block, the next ones.
+    /// Describes the pieces after the last run of the preceding file, upload or part. If the record
+    /// is alone in its block, it describes the run of pieces that follows the block.
     Pieces {
         /// A list of [`PieceSummary`].
         #[serde(serialize_with = "raw")]
@@ -130,7 +136,7 @@ pub(super) enum Record<'a> {
         locks: u64,
         ages: Vec<(u64, u64)>,
     },
-    /// The attributes of the file before it, if that has any.
+    /// The attributes of the preceding `File`. Omitted if the file has none.
     Attributes {
         modified: Option<Timestamp>,
         #[serde(serialize_with = "raw")]
@@ -145,34 +151,36 @@ pub(super) enum Record<'a> {
         began: Option<Timestamp>,
         touched: Option<Timestamp>,
     },
-    /// A part of the upload before it.
+    /// A part of the preceding `Multipart`.
     Part {
         upload: Uuid,
         info: PartInfo,
-        /// The offset that it was hashed for, if it was, and its `TreeHash`.
+        /// The file offset that the part was hashed for, if any. `hash` is the resulting
+        /// `TreeHash`.
         at: Option<u64>,
         #[serde(serialize_with = "raw")]
         hash: &'a [u8],
         content: ContentSummary<'a>,
     },
     AccessKey {
-        /// How many come before it.
+        /// Its position among the access keys, from 0.
         place: u64,
         key: Box<AccessKey>,
     },
     /// The limits of the store. Comes after the level, from the third level on.
     Capacity {
         capacity: Capacity,
-        /// How many uploads in parts, parts and access keys there are.
+        /// The numbers of multipart uploads, of parts and of access keys.
         counts: [u64; 3],
     },
-    /// How far the upload before it is hashed, if it has pieces. Otherwise a server that restores
-    /// it would read them all.
+    /// The progress of hashing the preceding `Upload`, if that upload has pieces. Without this
+    /// record, a server that restores the upload would have to read all its pieces.
     UploadHash {
         /// The hash of the content that it continues.
         after: ContentHash,
         pieces: u64,
-        /// The offset that it was hashed for, if it was, how many bytes, and their `TreeHash`.
+        /// The file offset that the upload was hashed for, if any. `size` is the number of bytes
+        /// hashed, and `hash` is their `TreeHash`.
         at: Option<u64>,
         size: u64,
         #[serde(serialize_with = "raw")]
@@ -180,7 +188,7 @@ pub(super) enum Record<'a> {
     },
     /// The settings of a bucket. They come after the access keys.
     Bucket {
-        /// How many come before it.
+        /// Its position among the buckets, from 0.
         place: u64,
         name: &'a str,
         settings: Rc<BucketSettings>,
@@ -188,7 +196,7 @@ pub(super) enum Record<'a> {
     /// The number of the records of buckets, tokens, procedures and revocations. Comes after the
     /// limits, from the fourth level on.
     SettingsCount(u64),
-    /// Who has last changed the file before it, and when.
+    /// The time and the author of the last change to the preceding `File`.
     Stamp {
         time: Timestamp,
         #[serde(serialize_with = "raw")]
@@ -196,22 +204,22 @@ pub(super) enum Record<'a> {
     },
     /// A token of the HTTP API. They come after the buckets.
     Token {
-        /// How many come before it.
+        /// Its position among the tokens, from 0.
         place: u64,
         token: Box<BearerToken>,
     },
-    /// The tail of the file right before it is in a corrupted block of an earlier snapshot. This
-    /// record may occur in any version of the format, but releases up to 0.1.2 cannot read it.
+    /// The tail of the preceding `File` is in a corrupted block of an earlier snapshot. This record
+    /// may occur in any version of the format, but releases up to 0.1.2 cannot read it.
     LostTail(LostTail),
     /// An unfinished procedure. They come after the tokens.
     Procedure {
-        /// How many come before it.
+        /// Its position among the procedures, from 0.
         place: u64,
         procedure: Box<Procedure>,
     },
     /// A revocation. They come after the procedures.
     Revocation {
-        /// How many come before it.
+        /// Its position among the revocations, from 0.
         place: u64,
         revocation: Revocation,
         index: u64,
@@ -246,6 +254,7 @@ pub(super) fn counts_of(store: &FileStore) -> [u64; 3] {
     [uploads, parts, store.files.access_keys.len()].map(|count| count as u64)
 }
 
+/// The counts and the state hash that end a snapshot. A restore checks its result against them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct Totals {
     files: u64,
@@ -255,7 +264,7 @@ pub(super) struct Totals {
 }
 
 impl Record<'_> {
-    /// The first version of the format that may have it.
+    /// Returns the first version of the format in which this record may occur.
     pub(super) fn since(&self) -> u32 {
         match self {
             Self::Lock(_) | Self::Level { .. } => 4,
@@ -288,15 +297,20 @@ impl Totals {
         self.files.saturating_sub(found.files)
     }
 
-    /// Returns how many files and how many uploads `found` lacks; `None` if it lacks sessions.
+    /// Returns how many files and how many uploads `found` lacks. Returns `None` if `found` has a
+    /// different number of sessions, or more files or uploads than expected.
     pub(super) fn missing(&self, found: &Self) -> Option<(u64, u64)> {
-        let missing =
-            self.files.checked_sub(found.files).zip(self.uploads.checked_sub(found.uploads));
-        missing.filter(|_| self.sessions == found.sessions)
+        if self.sessions != found.sessions {
+            return None;
+        }
+        let files = self.files.checked_sub(found.files)?;
+        let uploads = self.uploads.checked_sub(found.uploads)?;
+        Some((files, uploads))
     }
 }
 
-/// What a list contains about a piece. Its hash is in the list of chunks.
+/// What a `Pieces` record says about one piece. The piece's hash is not included, because the
+/// snapshot's list of chunks has it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct PieceSummary {
     pub(super) length: usize,
@@ -348,9 +362,10 @@ impl PieceHashes {
     }
 }
 
-/// Content, except for the pieces that follow the block.
+/// The description of a content in a block. Its pieces follow the block as separate chunks.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct ContentSummary<'a> {
+    /// The number of pieces.
     pub(super) pieces: u64,
     /// Their total size.
     pub(super) bytes: u64,
@@ -392,9 +407,9 @@ pub(super) fn is_block_boundary(bytes: usize, (high, low): (u64, u64)) -> bool {
     checksum::of_words(&[high, low]).is_multiple_of(length)
 }
 
-/// Returns whether a block ends after this file, from [`TREE_VERSION`] on: the more likely, the
-/// larger its records are. It does not depend on the files before, so one that leaves a block
-/// changes no other.
+/// Returns whether a block ends after this file, from [`TREE_VERSION`] on. The larger the file's
+/// records are, the more likely the block ends. The decision does not depend on the preceding
+/// files, so a file that leaves one block changes no other block.
 pub(super) fn ends_block(uuid: Uuid, file: &File, list_length: usize) -> bool {
     let (pieces, in_pieces, _) = file.content().frozen();
     let tail = (file.size() - in_pieces) as usize;
@@ -402,18 +417,24 @@ pub(super) fn ends_block(uuid: Uuid, file: &File, list_length: usize) -> bool {
     let bytes = FILE_BYTES + file.name.as_str().len() + file.attributes.bytes() + tail + list;
     let average = BLOCK_BYTES_PER_ID * list_length;
     let (high, low) = uuid.as_u64_pair();
-    // Each block takes memory, so on average it has two files at least.
-    checksum::of_words(&[high, low]) % (average as u64) < bytes.min(average / 2) as u64
+    // Each block takes memory. Capping the probability at one half gives a block at least two files
+    // on average.
+    let weight = bytes.min(average / 2) as u64;
+    let draw = checksum::of_words(&[high, low]) % average as u64;
+    draw < weight
 }
 
-/// Returns what to remember of a block that describes this many files, the last with this uuid.
+/// Returns what the store remembers about a block of files, so that a later snapshot can reuse the
+/// block. `files` is the number of its files, and `last_change` and `last` are the log index and
+/// the uuid of its last file.
 pub(super) fn durable_block(
     (id, bytes): (ContentHash, &[u8]),
     (files, last_change): (usize, u64),
     last: Uuid,
     version: u32,
 ) -> DurableBlock {
-    // Earlier formats order files differently, and later ones tell by the last file.
+    // Formats before 3 order files differently. From `TREE_VERSION` on, `ends_block` decides from
+    // the last file alone, so the flag is not needed.
     let is_complete =
         (3..TREE_VERSION).contains(&version) && is_block_boundary(bytes.len(), last.as_u64_pair());
     DurableBlock { id, files, last_change, version, is_complete }

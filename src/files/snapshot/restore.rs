@@ -1,6 +1,14 @@
 //! Rebuilds a store from the chunks of a snapshot, when a server starts or has fallen behind its
 //! leader. It checks the order of the records and the final checksums, and refuses a snapshot that
 //! is inconsistent.
+//!
+//! The parent module describes the order of the chunks. A block describes several *contents*:
+//! files, staged uploads or multipart parts. It holds the *tail* of each content, which is the
+//! bytes after the last piece, and the pieces follow as separate chunks. A content is *pending*
+//! until all its pieces have arrived.
+//!
+//! A salvage can continue without lost chunks (`skip_lost`). The restore then records what is
+//! missing, instead of refusing the snapshot.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -46,34 +54,37 @@ pub struct Restore {
     version: u32,
     /// How many chunks were fed or skipped so far.
     chunks: u64,
+    /// The position of the last record that was read.
     last: Position,
-    /// The content that the last block announced, of which pieces are missing.
+    /// The contents that the last block described, and that still wait for pieces.
     pending: VecDeque<PendingContent>,
-    /// The block that describes it, if the chunk store has that.
+    /// That block, if it is a block of files that the chunk store has.
     block: Option<Rc<DurableBlock>>,
     shared: Shared,
     shared_attributes: SharedAttributes,
     /// The checksum of the hashes of all pieces so far.
     piece_hashes: PieceHashes,
-    /// Whether pieces were skipped, and the snapshot has not confirmed their hashes yet.
+    /// Whether pieces were skipped, and the `PieceHashes` record has not confirmed their hashes
+    /// yet.
     has_unconfirmed: bool,
     /// Whether chunks were [lost](Self::skip_lost): the next ones may be pieces of unknown files.
     has_lost: bool,
-    /// Whether a chunk was lost since the last block, at a position that is not after the clients.
+    /// Whether a chunk was lost since the last block, at a point where records of idempotency
+    /// clients could still follow.
     is_in_gap_before_clients: bool,
     /// How many locks were read, including those of files that were lost.
     locks: u64,
-    /// Whether some were lost. Their files would never expire.
+    /// Whether some locks were lost. Their files would never expire.
     lacks_locks: bool,
     /// Whether access keys, tokens or the settings of buckets were lost.
     lacks_settings: bool,
     /// What else is known to be missing.
     corruption: Corruption,
-    /// What the snapshot contains, according to its end.
+    /// The totals from the snapshot's `End` record, once that was read.
     end: Option<Totals>,
 }
 
-/// The position of a record in a snapshot, where each is after the one before.
+/// The position of a record in a snapshot. Positions must increase strictly from record to record.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Position {
     Start,
@@ -83,11 +94,11 @@ enum Position {
     /// A session, or an answer that is stored for it.
     Session(u64, Option<u64>),
     Upload(UploadKey),
-    /// A client that uses keys, or an answer that is stored for it.
+    /// A client that uses idempotency keys, or an answer that is stored for it.
     Client(u64, Option<u64>),
     /// A lock, by the index of its token.
     Lock(u64),
-    /// An upload in parts, or one of its parts.
+    /// A multipart upload, or one of its parts.
     Multipart(Uuid, Option<u32>),
     AccessKey(u64),
     Bucket(u64),
@@ -101,8 +112,8 @@ enum Position {
     End,
 }
 
-/// Why chunks are not a snapshot. The store that was being rebuilt cannot be used then; the one
-/// that began to restore it is unchanged.
+/// Why a restore has failed. The store that was being rebuilt is unusable afterwards. The store on
+/// which `restore` was called is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum RestoreError {
@@ -115,7 +126,7 @@ pub enum RestoreError {
         /// The version of its format.
         found: u32,
     },
-    /// A chunk cannot be at its position.
+    /// A chunk is malformed, or is not valid at its position.
     #[error("chunk {number} of the snapshot is bad: {reason}; the snapshot cannot be restored")]
     BadChunk {
         /// The number of the chunk, from 1.
@@ -134,23 +145,25 @@ pub enum RestoreError {
     StateMismatch,
 }
 
+/// A file, staged upload or part whose record was read, and whose pieces are still arriving.
 #[derive(Debug)]
 struct PendingContent {
     owner: ContentOwner,
-    /// What its pieces must amount to: number, size and checksum.
+    /// The expected number, total size and checksum of its pieces, as in `Content::frozen`.
     frozen: (u64, u64, u64),
-    /// The offsets of the missing chunks after a gap, which follow the pieces of an upload.
+    /// The offsets of an upload's out-of-order chunks that have not arrived yet. These chunks
+    /// follow the upload's pieces.
     ahead: VecDeque<u64>,
     /// What the snapshot says about each missing piece; `None` in version 1 of the format.
     announced: Option<AnnouncedPieces>,
 }
 
-/// The summaries of pieces that are missing.
+/// The summaries of the pieces that have not arrived yet.
 #[derive(Debug)]
 struct AnnouncedPieces {
-    /// The next pieces, from a list of their own.
+    /// The pieces of the current run, from the separate block that lists them.
     next: VecDeque<PieceSummary>,
-    /// The last pieces, from the block of the file. They come after those of all other lists.
+    /// The pieces after the last run, from the block that has the content's own record.
     last: VecDeque<PieceSummary>,
     /// The hash of all pieces of a file, unless it consists of one piece.
     hash: Option<TreeHash>,
@@ -160,12 +173,13 @@ struct AnnouncedPieces {
 enum ContentOwner {
     /// A file, and the offset of its tail in the block.
     File(Uuid, File, usize),
-    /// An upload, and the hash of so many of its pieces.
+    /// A staged upload, its hash so far, and the number of pieces that this hash covers.
     Upload(UploadKey, Upload, Option<(TreeHash, usize)>),
     /// A part of the upload with this ID, and its hash.
     Part(Uuid, Part, TreeHash),
 }
 
+/// The reason for a `RestoreError::BadChunk`.
 type Fault = &'static str;
 
 const BAD_LENGTH: Fault = "its length is invalid";
@@ -248,26 +262,29 @@ impl PendingContent {
         }
     }
 
-    /// Returns whether no piece of the content is missing.
+    /// Returns whether all pieces of the content have arrived.
     ///
     /// # Errors
-    /// If the pieces are not those that were announced.
-    fn complete(&self) -> Result<bool, Fault> {
+    /// If the pieces are not those that the block announced.
+    fn is_complete(&self) -> Result<bool, Fault> {
         let (pieces, bytes, checksum) = self.content().frozen();
-        if pieces < self.frozen.0 {
+        let (expected_pieces, ..) = self.frozen;
+        if pieces < expected_pieces {
             return Ok(false);
         }
         let as_announced = (pieces, bytes, checksum) == self.frozen;
         if as_announced { Ok(true) } else { Err("its content does not match its hash") }
     }
 
-    /// Sets the list of the last pieces, and the hash of all pieces.
+    /// Applies a `Pieces` record, which lists the last pieces and has the hash of all pieces.
     fn announce(&mut self, list: &[u8], hash: &[u8]) -> Result<(), Fault> {
         let (pieces, bytes, _) = self.frozen;
         let last: VecDeque<_> = PieceSummary::read_list(list).ok_or(NO_LIST)?.collect();
         if self.announced.is_some() || pieces == 0 || last.len() as u64 > pieces {
             return Err("it refers to pieces that do not exist");
         }
+        // A file that is exactly one piece has the hash of that piece. No piece has arrived yet, so
+        // `file.size()` is the size of the tail.
         let needs_hash = match &self.owner {
             ContentOwner::File(_, file, _) => pieces > 1 || file.size() > 0,
             ContentOwner::Upload(..) | ContentOwner::Part(..) => false,
@@ -283,11 +300,12 @@ impl PendingContent {
         Ok(())
     }
 
-    /// Whether the next chunk is a list of pieces, and not a piece.
+    /// Returns whether the next chunk must be a block that lists pieces, rather than a piece.
     fn awaits_list(&self) -> bool {
-        let (pieces, ..) = self.content().frozen();
+        let (received, ..) = self.content().frozen();
+        let (expected, ..) = self.frozen;
         self.announced.as_ref().is_some_and(|announced| {
-            announced.next.is_empty() && pieces + (announced.last.len() as u64) < self.frozen.0
+            announced.next.is_empty() && received + (announced.last.len() as u64) < expected
         })
     }
 
@@ -318,8 +336,8 @@ impl PendingContent {
     /// Adds the next piece without its bytes, which the chunk store has. Returns whether it was
     /// added.
     fn skip(&mut self, id: ContentHash) -> Result<bool, Fault> {
-        // Chunks after a gap are always in memory.
-        if self.complete()? || self.awaits_list() {
+        // The out-of-order chunks of an upload always stay in memory, so they cannot be skipped.
+        if self.is_complete()? || self.awaits_list() {
             return Ok(false);
         }
         let Some(PieceSummary { length, checksum }) = self.next_announced() else {
@@ -332,14 +350,15 @@ impl PendingContent {
         Ok(true)
     }
 
-    fn take(
+    /// Adds the next piece. Once all pieces have arrived, adds an out-of-order chunk of an upload.
+    fn add_piece(
         &mut self,
         id: ContentHash,
         piece: &Bytes,
         cache: &ChunkCache,
         shared: &mut Shared,
     ) -> Result<(), Fault> {
-        if !self.complete()? {
+        if !self.is_complete()? {
             if self.next_announced().is_some_and(|it| it != PieceSummary::of_bytes(piece)) {
                 return Err("it is not the expected piece");
             }
@@ -382,11 +401,11 @@ impl Restore {
     }
 
     /// Adds the next chunk without its bytes, if it is a piece of content that the chunk store has
-    /// and the snapshot describes. It is read when it is needed. Returns whether it was added;
-    /// otherwise the chunk must be [fed](Self::feed).
+    /// and the snapshot describes. The piece is read later, on demand. Returns whether the chunk
+    /// was added; otherwise it must be [fed](Self::feed).
     ///
     /// # Errors
-    /// It cannot be the next chunk of a snapshot.
+    /// If the chunk cannot be the next one of a snapshot.
     pub fn skip(&mut self, id: ContentHash) -> Result<bool, RestoreError> {
         let number = self.chunks + 1;
         let bad = |reason| RestoreError::BadChunk { number, reason };
@@ -421,7 +440,8 @@ impl Restore {
             if pending.awaits_list() {
                 return pending.take_list(chunk).map_err(bad);
             }
-            pending.take(id, chunk, &self.store.files.cache, &mut self.shared).map_err(bad)?;
+            let cache = &self.store.files.cache;
+            pending.add_piece(id, chunk, cache, &mut self.shared).map_err(bad)?;
             self.piece_hashes.add(&id, self.version);
             return self.complete_pending().map_err(bad);
         }
@@ -433,11 +453,15 @@ impl Restore {
 
         // The chunk is a block of records.
         let mut only_files = true;
-        let mut files = (0, 0);
+        let mut file_count = 0;
+        let mut last_change = 0;
         for read in records(chunk) {
             let (record, end) = read.map_err(|_| bad("it is not a block of records"))?;
             match record {
-                Record::File { index, .. } => files = (files.0 + 1, index.max(files.1)),
+                Record::File { index, .. } => {
+                    file_count += 1;
+                    last_change = index.max(last_change);
+                }
                 Record::Pieces { .. }
                 | Record::Attributes { .. }
                 | Record::Stamp { .. }
@@ -450,12 +474,13 @@ impl Restore {
                 }
                 _ => only_files = false,
             }
-            self.take(record, end).map_err(bad)?;
+            self.add_record(record, end).map_err(bad)?;
         }
 
         // If the chunk store has this block of files, their tails need not stay in memory.
         self.block = match self.last {
             Position::File(_, last) if only_files && self.store.files.cache.has_store() => {
+                let files = (file_count, last_change);
                 Some(Rc::new(durable_block((id, chunk), files, last, self.version)))
             }
             _ => None,
@@ -474,9 +499,11 @@ impl Restore {
         if is_on(Bug::RestoreForgetsRevisions) {
             adds_up = true;
         }
-        // Its next snapshot would have records that its format does not.
-        let is_too_low = self.version >= 5 && self.store.level.snapshot_format() < self.version;
-        if !adds_up || self.has_unconfirmed || is_too_low && !self.has_lost {
+        // A store whose feature level is too low for this format would put records into its next
+        // snapshot that the older format does not allow.
+        let is_level_too_low =
+            self.version >= 5 && self.store.level.snapshot_format() < self.version;
+        if !adds_up || self.has_unconfirmed || (is_level_too_low && !self.has_lost) {
             return Err(RestoreError::StateMismatch);
         }
         let mut store = self.store;
@@ -487,13 +514,13 @@ impl Restore {
         Ok(store.with_history(limits))
     }
 
-    /// Returns what the end of the snapshot has to state if it contains exactly what was fed so
-    /// far.
+    /// Returns the totals of what was restored so far.
     fn totals(&self) -> Totals {
         Totals::of(&self.store, &self.store.files.uploads, &self.store.sessions)
     }
 
-    /// Ends the snapshot with the right totals, whatever was fed.
+    /// Replaces the expected totals with the actual ones, so that `finish` accepts whatever was
+    /// fed.
     pub(super) fn set_valid_end(&mut self) {
         self.end = Some(self.totals());
         self.has_unconfirmed = false;
@@ -507,25 +534,26 @@ impl Restore {
             && last > self.last
     }
 
-    /// Adds a record that ends at this offset in its block.
-    fn take(&mut self, record: Record<'_>, end: usize) -> Result<(), Fault> {
+    /// Adds a record. `end` is the offset in its block at which the record ends.
+    fn add_record(&mut self, record: Record<'_>, end: usize) -> Result<(), Fault> {
         self.last.advance(&record, self.version)?;
 
-        // The totals do not count the clients, so only the position of a gap shows that it may have
-        // contained some.
+        // The totals do not count the idempotency clients. Only the position of a lost chunk shows
+        // that it may have contained some.
         if std::mem::take(&mut self.is_in_gap_before_clients) {
             self.corruption.may_lack_keys |= self.last >= Position::Client(0, None);
         }
 
         match record {
             Record::Header { .. } => {}
-            Record::File { uuid, name, mut revision, index, content: parts } => {
+            Record::File { uuid, name, mut revision, index, content } => {
                 if is_on(Bug::RestoreForgetsRevisions) {
                     revision = 1;
                 }
                 let file = File::restored(name, Content::default(), revision, index);
-                let owner = ContentOwner::File(uuid, file, end - parts.tail.len());
-                self.await_pieces(&parts, owner, VecDeque::new())?;
+                let tail_offset = end - content.tail.len();
+                let owner = ContentOwner::File(uuid, file, tail_offset);
+                self.await_pieces(&content, owner, VecDeque::new())?;
             }
             Record::Session { id, last_used, acknowledged } => {
                 self.store.sessions.insert(id, Session::new(last_used, acknowledged));
@@ -534,14 +562,15 @@ impl Restore {
                 let Position::Session(session, _) = self.last else { return Ok(()) };
                 self.store.sessions.record(session, serial, EncodedReply::from_slice(reply));
             }
-            Record::Upload { session, upload, onto, base, content: parts, ahead } => {
+            Record::Upload { session, upload, onto, base, content, ahead } => {
                 let key = (session, upload);
                 let Files { catalogue, cache, .. } = &self.store.files;
                 let file = onto.and_then(|uuid| catalogue.get(uuid));
                 let following = file.map(|it| Content::based_on(it.content(), cache));
                 let base = Base { file: onto, hash: base };
                 let upload = Upload::resume(base, following.unwrap_or_default());
-                self.await_pieces(&parts, ContentOwner::Upload(key, upload, None), ahead.into())?;
+                let owner = ContentOwner::Upload(key, upload, None);
+                self.await_pieces(&content, owner, ahead.into())?;
             }
             Record::UploadHash { after, pieces, at, size, hash } => {
                 let Some(PendingContent {
@@ -554,7 +583,8 @@ impl Restore {
                 };
                 let decode = |at| TreeHash::part_from_bytes(at, size, hash);
                 let hash = at.map_or(Some(TreeHash::unknown()), decode);
-                let hash = hash.filter(|_| pieces <= frozen.0 && size < 1 << 62);
+                let is_plausible = pieces <= frozen.0 && size < 1 << 62;
+                let hash = hash.filter(|_| is_plausible);
                 *hashed = Some((hash.ok_or("it has no hash of its pieces")?, pieces as usize));
                 upload.hashed_after = after;
             }
@@ -602,13 +632,15 @@ impl Restore {
                 upload.is_restored = true;
                 self.store.files.multiparts.insert(id, upload);
             }
-            Record::Part { upload, info, at, hash, content: parts } => {
-                let decode = |at| TreeHash::part_from_bytes(at, parts.bytes, hash);
+            Record::Part { upload, info, at, hash, content } => {
+                let decode = |at| TreeHash::part_from_bytes(at, content.bytes, hash);
                 let hash = at.map_or(Some(TreeHash::unknown()), decode);
-                let hash = hash.filter(|_| parts.tail.is_empty() && parts.bytes == info.size);
+                let has_right_size = content.tail.is_empty() && content.bytes == info.size;
+                let hash = hash.filter(|_| has_right_size);
                 let hash = hash.ok_or("it has a part with a wrong size")?;
                 let part = Part { info, content: Content::without_hash() };
-                self.await_pieces(&parts, ContentOwner::Part(upload, part, hash), VecDeque::new())?;
+                let owner = ContentOwner::Part(upload, part, hash);
+                self.await_pieces(&content, owner, VecDeque::new())?;
             }
             Record::AccessKey { key, .. } => {
                 if !self.store.files.access_keys.insert(*key) {
@@ -618,10 +650,10 @@ impl Restore {
             Record::Capacity { capacity, counts } => {
                 self.store.files.limits.set_capacity(capacity);
                 let [uploads, parts, keys] = counts;
-                let found = counts_of(&self.store);
-                self.corruption.missing_uploads = uploads.saturating_sub(found[0]);
-                self.corruption.missing_parts = parts.saturating_sub(found[1]);
-                self.lacks_settings = keys != found[2];
+                let [found_uploads, found_parts, found_keys] = counts_of(&self.store);
+                self.corruption.missing_uploads = uploads.saturating_sub(found_uploads);
+                self.corruption.missing_parts = parts.saturating_sub(found_parts);
+                self.lacks_settings = keys != found_keys;
             }
             Record::Bucket { name, settings, .. } => {
                 self.store.files.buckets.set(name, Rc::unwrap_or_clone(settings));
@@ -644,6 +676,8 @@ impl Restore {
                 }
                 file.content_mut().restore_lost_tail(tail);
 
+                // Mark the tail's block as lost. If the store that is being replaced still has the
+                // bytes, keep them for the operator.
                 let cache = &self.store.files.cache;
                 if let Some(lost) = cache.lost() {
                     lost.insert_unconfirmed(tail.block());
@@ -671,19 +705,20 @@ impl Restore {
         Ok(())
     }
 
-    /// Restores the tail, and awaits the pieces before it and the chunks after a gap.
+    /// Restores the tail of a content, and queues the content until its pieces and out-of-order
+    /// chunks have arrived.
     fn await_pieces(
         &mut self,
-        parts: &ContentSummary<'_>,
+        summary: &ContentSummary<'_>,
         owner: ContentOwner,
         ahead: VecDeque<u64>,
     ) -> Result<(), Fault> {
-        if parts.tail.len() > TAIL_BYTES {
+        if summary.tail.len() > TAIL_BYTES {
             return Err("it has a tail that is too long");
         }
-        let frozen = (parts.pieces, parts.bytes, parts.checksum);
+        let frozen = (summary.pieces, summary.bytes, summary.checksum);
         let mut pending = PendingContent { owner, frozen, ahead, announced: None };
-        pending.content_mut().append_to_tail(parts.tail);
+        pending.content_mut().append_to_tail(summary.tail);
         self.pending.push_back(pending);
         Ok(())
     }
@@ -691,7 +726,7 @@ impl Restore {
     /// Moves the pending files, uploads and parts that are complete into the store, in order.
     fn complete_pending(&mut self) -> Result<(), Fault> {
         while let Some(pending) = self.pending.front()
-            && pending.complete()?
+            && pending.is_complete()?
             && pending.ahead.is_empty()
             && let Some(PendingContent { owner, announced, .. }) = self.pending.pop_front()
         {
@@ -704,8 +739,8 @@ impl Restore {
                     }
                     file.content_mut().share_pieces(&mut self.shared);
 
-                    // The tail can be read from its block, so it leaves memory. Only a lost tail
-                    // has a block already.
+                    // The tail can be read from its block, so evict it from memory. A lost tail
+                    // already refers to an older block, and keeps that reference.
                     if let Some(block) = &self.block
                         && file.content().block().is_none()
                     {
@@ -739,8 +774,8 @@ impl Restore {
 /// The methods of [`Restore`] that are for the other crates, and not for programs.
 #[ext(RestoreExt)]
 pub impl Restore {
-    /// Goes on without the next chunk, which is lost and describes files or other content. They are
-    /// left out.
+    /// Continues without the next chunk, a lost block. The files and other items that the block
+    /// describes are left out of the store.
     fn skip_lost(&mut self) {
         for pending in self.pending.drain(..) {
             if let ContentOwner::File(_, file, _) = pending.owner {
@@ -753,11 +788,12 @@ pub impl Restore {
     }
 
     /// Prepares to [finish](Restore::finish) without the chunks that were [lost](Self::skip_lost).
-    /// Returns which files and uploads are missing; `None` if something else is, too.
+    /// Returns which files and uploads are missing, or `None` if anything else is missing too.
     fn accept_losses(&mut self) -> Option<Corruption> {
-        let missing = self.end?.missing(&self.totals());
-        let (missing_files, staged) =
-            missing.filter(|_| !self.lacks_locks && !self.lacks_settings)?;
+        let (missing_files, staged) = self.end?.missing(&self.totals())?;
+        if self.lacks_locks || self.lacks_settings {
+            return None;
+        }
         self.set_valid_end();
         Some(Corruption { missing_files, staged, ..self.corruption.clone() })
     }

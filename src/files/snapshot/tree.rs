@@ -1,8 +1,9 @@
-//! Gathers the chunks of a snapshot in lists, and these in further lists.
+//! Arranges the chunks of a snapshot in a tree of lists, so that the next snapshot can refer to an
+//! unchanged subtree by one ID.
 //!
-//! A list is a chunk that consists of the IDs of others, and stands for them. It is handed out
-//! right after the last of them. Where it ends is decided by the IDs, not by counting, so a chunk
-//! that changes alters only the few lists above it.
+//! A list is a chunk that consists of the IDs of other chunks, which may be lists themselves. It is
+//! handed out right after the last of those chunks. The IDs, not their count, decide where a list
+//! ends, so a changed chunk alters only the few lists above it.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -16,20 +17,20 @@ use crate::protocol::metadata::ContentHash;
 /// No list has more than this many times the average number of IDs.
 const LONGEST: usize = 16;
 
-/// The lists that a chunk store knows.
+/// The format of the lists that a chunk store supports.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ListFormat {
-    /// How many IDs one should have on average.
+    /// How many IDs a list should have on average.
     pub(super) length: usize,
     /// Returns the ID of the list with these bytes.
     pub(super) id: fn(&[u8]) -> ContentHash,
 }
 
-/// The lists that are not complete yet.
+/// Builds the tree of lists while the chunks of a snapshot are handed out.
 #[derive(Debug)]
 pub(super) struct Tree {
     format: ListFormat,
-    /// The whole snapshot, and the subtrees that were begun, the innermost last.
+    /// A stack of unfinished trees: the whole snapshot, then the nested subtrees that were begun.
     open: Vec<OpenTree>,
     /// The lists that are complete, and were not handed out yet.
     complete: VecDeque<(ContentHash, Bytes)>,
@@ -37,9 +38,10 @@ pub(super) struct Tree {
 
 #[derive(Debug, Default)]
 struct OpenTree {
-    /// The last list of chunks, the last list of such lists, and so on.
+    /// The unfinished list at each level. Level 0 lists chunks, level 1 lists such lists, and so
+    /// on.
     levels: Vec<Vec<ContentHash>>,
-    /// The pieces before it.
+    /// The checksum of the hashes of all pieces before this subtree.
     before: PieceHashes,
 }
 
@@ -56,6 +58,7 @@ impl Tree {
     /// Adds a chunk or a list that is being handed out.
     pub(super) fn add(&mut self, mut id: ContentHash) {
         let length = self.format.length;
+        // A list that ends here becomes an entry of the list one level up.
         for level in 0.. {
             let levels = &mut self.open.last_mut().expect("invariant: the top stays open").levels;
             levels.resize(levels.len().max(level + 1), Vec::new());
@@ -70,14 +73,16 @@ impl Tree {
         }
     }
 
-    /// Begins a subtree after these pieces.
+    /// Begins a subtree. `before` covers all pieces that were handed out so far.
     pub(super) fn begin(&mut self, before: PieceHashes) {
         self.open.push(OpenTree { levels: Vec::new(), before });
     }
 
-    /// Ends the last subtree that was begun. `pieces` are all so far.
+    /// Ends the innermost subtree. `pieces` covers all pieces that were handed out so far.
     pub(super) fn end(&mut self, pieces: PieceHashes) -> Subtree {
         let OpenTree { levels, before } = self.open.pop().expect("invariant: it was begun");
+
+        // Close the lists from the bottom up. A single ID needs no list, and moves up unchanged.
         let mut last = None;
         for mut list in levels {
             list.extend(last);
@@ -88,6 +93,7 @@ impl Tree {
         Subtree { id, pieces: pieces.since(before) }
     }
 
+    /// Encodes a finished list, queues it to be handed out, and returns its ID.
     fn close(&mut self, list: &[ContentHash]) -> ContentHash {
         let bytes: Vec<u8> = list.iter().flat_map(|id| id.0).collect();
         let id = (self.format.id)(&bytes);

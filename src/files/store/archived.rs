@@ -17,17 +17,17 @@ use crate::protocol::multipart::JoinedPart;
 pub struct ArchivedFile {
     /// Its name, size and attributes.
     pub details: FileDetails,
-    /// The parts that it was joined from.
+    /// The parts that it was assembled from, if it came from a multipart upload.
     pub layout: Vec<JoinedPart>,
-    /// Its content is these ranges of these chunks, in order.
+    /// Where its content is stored: a sequence of chunk IDs, each with a byte range of that chunk.
     pub extents: Vec<(ContentHash, Range<usize>)>,
 }
 
 /// The methods of [`FileStore`] that are for the other crates, and not for programs.
 #[ext(FileStoreArchiveExt)]
 pub impl FileStore {
-    /// Returns the number of files, their size, and a checksum of all that a restore brings back.
-    /// Locks, sessions and unfinished uploads do not count.
+    /// Returns the number of files, their total size, and a checksum of everything that a restore
+    /// brings back. Locks, sessions and unfinished uploads do not count.
     fn restorable(&self) -> (u64, u64, u64) {
         let all = &self.files;
         let catalogue = &self.files.catalogue;
@@ -46,8 +46,8 @@ pub impl FileStore {
         (count, bytes, checksum::with_words(sum, &[file_bytes, store_bytes, files]))
     }
 
-    /// Returns the files with this prefix, by name. The store must have a chunk store, and must
-    /// not have changed since it was restored.
+    /// Returns the files with this prefix, sorted by name. The store must have a chunk store, and
+    /// must not have changed since it was restored.
     fn archived_files(&self, prefix: &str) -> impl Iterator<Item = ArchivedFile> {
         let files = self.files.catalogue.from(Bound::Included(prefix));
         files.take_while(move |(_, file)| file.name.as_str().starts_with(prefix)).map(

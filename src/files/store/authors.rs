@@ -1,5 +1,6 @@
-//! Answers the queries about who has made a change. A file knows the author of its last change, and
-//! the history those of recent entries.
+//! Answers the queries about who made a change. A *stamp* is the author and the time of a change.
+//! Each file has the stamp of its last change, and the history has the stamps of recent log
+//! entries.
 
 use uuid::Uuid;
 
@@ -10,6 +11,7 @@ use crate::protocol::scope::Scope;
 use crate::tables::stamp::Stamp;
 
 impl FileStore {
+    /// Returns a page of the changes after the log index `after`, with their authors.
     pub(super) fn attributed_changes(
         &self,
         scope: Option<Scope<'_>>,
@@ -18,6 +20,7 @@ impl FileStore {
     ) -> Reply {
         let (changes, next) =
             self.history.changes(scope.unwrap_or(Scope::ALL), after, limit, self.applied)?;
+        // A client with a scope sees only the authors of the changes that it can see.
         let is_shown =
             |index| scope.is_none() || changes.binary_search_by_key(&index, |it| it.index).is_ok();
         let entries = self.history.stamps_after(after).take_while(|entry| entry.index <= next);
@@ -29,25 +32,27 @@ impl FileStore {
         Ok(Answer::AttributedChanges { attributions: attributions.collect(), changes, next })
     }
 
+    /// Returns who made the change to this file at the log index `index`, if that is still known.
     pub(super) fn author_of(&self, uuid: Uuid, index: u64) -> Option<Attribution> {
         let file =
             self.files.catalogue.get(uuid).or_else(|| Some(self.history.last_removed(uuid)?));
-        let stamp = match file.filter(|file| file.index() == index) {
-            Some(file) => file.stamp.as_ref()?,
-            None => {
-                &self
-                    .history
-                    .stamps_after(index.checked_sub(1)?)
-                    .next()
-                    .filter(|it| it.index == index)?
-                    .stamp
-            }
-        };
-        self.attribution(index, stamp)
+        if let Some(file) = file
+            && file.index() == index
+        {
+            return self.attribution(index, file.stamp.as_ref()?);
+        }
+
+        // Only the history has the stamp of an earlier change.
+        let entry = self.history.stamps_after(index.checked_sub(1)?).next()?;
+        if entry.index != index {
+            return None;
+        }
+        self.attribution(index, &entry.stamp)
     }
 
     fn attribution(&self, index: u64, stamp: &Stamp) -> Option<Attribution> {
         let Author { via, name, address, .. } = stamp.author()?;
+        // The stamp of an S3 request names the access key, whose label serves as the author's name.
         let (name, key) = match via {
             Via::S3 => {
                 (self.files.access_keys.label_of(name).unwrap_or_default(), Some(name.to_owned()))

@@ -13,6 +13,7 @@ use crate::protocol::refusal::Refusal;
 use crate::protocol::reply::{Answer, Reply};
 
 impl Files {
+    /// Checks that a file has the `expected` revision. A file that does not exist has revision 0.
     pub(crate) fn check_revision(&self, file: &str, expected: u64) -> Result<(), Refusal> {
         let found = match self.catalogue.resolve(file) {
             Ok((_, found)) => found.revision(),
@@ -28,13 +29,13 @@ impl Files {
         Ok(())
     }
 
-    /// Checks that a file is one of these versions or, unless `is`, that it is none of them. An
-    /// empty list stands for any version.
+    /// Checks that a file is one of `versions` if `must_match`, and otherwise that it is none of
+    /// them. An empty list matches any existing file.
     pub(crate) fn check_version(
         &self,
         file: &str,
         versions: &[(Uuid, u64)],
-        is: bool,
+        must_match: bool,
     ) -> Result<(), Refusal> {
         let count = versions.len() as u64;
         let limit = MAX_VERSIONS as u64;
@@ -46,8 +47,8 @@ impl Files {
             Err(Refusal::NoSuchFile { .. }) => None,
             Err(refusal) => return Err(refusal),
         };
-        let known = found.is_some_and(|found| versions.is_empty() || versions.contains(&found));
-        if known == is {
+        let is_match = found.is_some_and(|found| versions.is_empty() || versions.contains(&found));
+        if is_match == must_match {
             return Ok(());
         }
         Err(Refusal::OtherVersion { file: truncated_name(file), found })
@@ -79,23 +80,24 @@ impl Files {
 
         // Execute the commands with the undo logs on, and roll back if one is refused.
         self.begin();
-        let done = self.execute_all(entry, parts);
-        let mut stands = done.is_ok();
+        let result = self.execute_all(entry, parts);
+        let mut keep_changes = result.is_ok();
         if is_on(Bug::BatchNotUndone) {
-            stands = true;
+            keep_changes = true;
         }
-        if stands {
+        if keep_changes {
             self.catalogue.undo_log.end();
             self.uploads.undo_log.end();
             self.locks.undo_log.end();
         } else {
             self.rollback();
         }
-        done.map(Answer::Batch)
+        result.map(Answer::Batch)
     }
 
-    /// Runs something to see whether it would be refused, and rolls it back. Only its own data is
-    /// hashed meanwhile: otherwise, a refused request could be repeated to keep all servers busy.
+    /// Calls `run` to see whether it would be refused, and rolls back its changes. A dry run hashes
+    /// only the entry's own data, and no staged uploads. Otherwise a client could repeat a refused
+    /// request to keep all servers busy.
     pub(crate) fn dry_run<T>(
         &mut self,
         run: impl FnOnce(&mut Self) -> Result<T, Refusal>,
@@ -121,6 +123,8 @@ impl Files {
         self.changes.clear();
     }
 
+    /// Executes the commands in order, each with its slice of the entry's data, until one is
+    /// refused.
     fn execute_all(
         &mut self,
         entry: Entry<'_>,

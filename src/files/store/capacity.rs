@@ -5,7 +5,7 @@ use crate::protocol::capacity::{Capacity, Usage};
 use crate::protocol::refusal::Refusal;
 use crate::protocol::reply::{Answer, Reply};
 
-/// The highest limit: sums of a few of them do not overflow.
+/// The maximum value of a limit. It is low enough that adding a few limits cannot overflow.
 const HIGHEST: u64 = 1 << 60;
 
 impl Files {
@@ -14,6 +14,7 @@ impl Files {
         Usage { capacity: self.limits.capacity(), files: self.catalogue.len() as u64, bytes }
     }
 
+    /// Sets the limits that are given, and keeps the others.
     pub(crate) fn set_capacity(
         &mut self,
         file_bytes: Option<u64>,

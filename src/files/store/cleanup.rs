@@ -21,8 +21,8 @@ pub impl FileStore {
     }
 
     /// Returns whether a payload that [makes room](crate::makes_room) would remove anything if it
-    /// were applied now, or has to be answered for its client to go on: it was applied before, or
-    /// its session has expired.
+    /// were applied now. It also returns `true` for a retry, and for a request in an expired
+    /// session, because the client needs that response before it can continue.
     fn would_remove(&self, payload: &Bytes) -> bool {
         let Ok((operation, _)) = Operation::decode(payload) else { return false };
         match (operation.request(), &operation) {
@@ -30,6 +30,7 @@ pub impl FileStore {
                 self.files.would_remove(request.session, &request.command)
             }
             (Some(request), _) => {
+                // The request would not be executed, but its client may need the response.
                 self.sessions.is_duplicate(request) || !self.sessions.has(request.session)
             }
             (_, Operation::CloseSession { session }) => self.sessions.has(*session),
@@ -47,20 +48,21 @@ impl Files {
     /// Returns whether `command` would remove anything if it were executed now.
     fn would_remove(&self, session: u64, command: &Command) -> bool {
         let is_held = |token: &LockToken| self.held_lock(*token, token.cluster()).is_ok();
-        let then = |command| self.would_remove(session, command);
+        let nested_removes = |command| self.would_remove(session, command);
         match command {
             Command::If { file, revision, command } => {
-                self.check_revision(file, *revision).is_ok() && then(command)
+                self.check_revision(file, *revision).is_ok() && nested_removes(command)
             }
             Command::IfVersion { file, versions, is, command } => {
-                self.check_version(file, versions, *is).is_ok() && then(command)
+                self.check_version(file, versions, *is).is_ok() && nested_removes(command)
             }
-            Command::IfLock { token, command } => is_held(token) && then(command),
+            Command::IfLock { token, command } => is_held(token) && nested_removes(command),
             Command::When { conditions, command } => {
-                self.check_conditions(conditions, false).is_ok() && then(command)
+                let is_done = false;
+                self.check_conditions(conditions, is_done).is_ok() && nested_removes(command)
             }
             Command::Batch { parts } => {
-                !parts.is_empty() && parts.iter().all(|part| then(&part.command))
+                !parts.is_empty() && parts.iter().all(|part| nested_removes(&part.command))
             }
             Command::Delete { file } => self.catalogue.resolve(file).is_ok(),
             Command::DeleteEach { files } => {

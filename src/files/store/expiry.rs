@@ -22,22 +22,22 @@ use crate::tables::bucket_sizes::bucket_of;
 use crate::tables::file::File;
 use crate::tables::multiparts::OpenMultipart;
 
-/// The time from which the age of a file or an upload counts, up to the time at which it expires.
+/// The span from when the age of a file or an upload starts counting to when it expires.
 type Lifetime = Range<Timestamp>;
 
 /// A rule with a date counts as a lifetime of this many seconds that ends at that date.
 const LIFETIME_BEFORE_DATE: i64 = 7 * 24 * 60 * 60;
 
-/// How far a search for expired uploads and files has got. It begins with the uploads.
+/// The cursor of a search for expired uploads and files. The search begins with the uploads.
 #[derive(Debug)]
 pub enum Sweep {
-    /// It goes on with the uploads in parts after this one.
+    /// The search continues with the multipart uploads after this ID, or from the start if `None`.
     Uploads(Option<Uuid>),
-    /// It goes on with the files after this name, and then with the buckets after this one.
+    /// The search continues with the files of a bucket, and then with the following buckets.
     Files {
         /// The bucket.
         bucket: String,
-        /// The name.
+        /// The name after which to continue.
         after: String,
     },
 }
@@ -57,8 +57,10 @@ pub impl FileStore {
     }
 
     /// Takes one short step of a sweep. Returns the files or uploads that have expired at `now`,
-    /// which fit into one entry, and the rest of the sweep. `confirms` is asked about each expired
-    /// file or upload, with its lifetime under each rule that deletes it.
+    /// few enough for one log entry, and the cursor for the next step, if any.
+    ///
+    /// `confirms` can veto each expired file or upload. It gets the item's lifetime under each rule
+    /// that would delete the item.
     fn sweep(
         &self,
         sweep: Sweep,
@@ -67,10 +69,10 @@ pub impl FileStore {
     ) -> (Vec<Uuid>, Option<Sweep>) {
         let files = &self.files;
         let mut is_due = |ended: Vec<Lifetime>| !ended.is_empty() && confirms(&ended);
+
+        // Look at one page of uploads or files. After a full page, the sweep continues behind it.
         let (due, rest, bucket) = match sweep {
             Sweep::Uploads(after) => {
-                // Look at one page of uploads or files. After a full page, the sweep continues
-                // behind it.
                 let uploads = files.multiparts.iter().filter(|(id, _)| Some(*id) > after);
                 let seen: Vec<_> = uploads.take(MAX_DELETIONS).collect();
                 let rest = seen.get(MAX_DELETIONS - 1).map(|(id, _)| Sweep::Uploads(Some(*id)));
@@ -93,32 +95,34 @@ pub impl FileStore {
             }
         };
 
-        // Otherwise it moves on to the next bucket in which files can expire.
+        // After a page that is not full, move on to the next bucket in which files can expire.
         (due, rest.or_else(|| files.sweep_after(&bucket)))
     }
 
-    /// Returns, for each multipart upload, the time from its last part until it is abandoned.
+    /// Returns, for each multipart upload, the span from its last part until it counts as
+    /// abandoned.
     fn idle_lifetimes(&self) -> impl Iterator<Item = Lifetime> {
         let seconds = MULTIPART_LIFETIME.as_secs().cast_signed();
         let starts = self.files.multiparts.iter().filter_map(|(_, upload)| upload.touched);
         starts.map(move |start| start..Timestamp::from_seconds(start.seconds() + seconds))
     }
 
-    /// Returns the time at which a leader has logged the last change of a file, if that came after
-    /// the entry at `index`. If no file has such a time, it is that of the latest multipart
-    /// upload. Visits every file.
+    /// Returns the leader's timestamp of the most recent file change, if that change came after the
+    /// entry at `index`. If no file has a timestamp and `index` is 0, returns the time of the
+    /// latest activity of a multipart upload. Visits every file.
     fn last_logged_time_after(&self, index: u64) -> Option<Timestamp> {
         let files = self.files.catalogue.iter();
         let stamps = files.filter_map(|(_, file)| Some((file.index(), file.stamp.as_ref()?.time)));
         match stamps.max() {
             Some((last, time)) => (last > index).then_some(time),
-            None => self.idle_lifetimes().map(|it| it.start).max().filter(|_| index == 0),
+            None if index == 0 => self.idle_lifetimes().map(|it| it.start).max(),
+            None => None,
         }
     }
 }
 
 impl Files {
-    /// Deletes those of these files and uploads in parts that have expired at this time.
+    /// Deletes each file or multipart upload in `due` that has really expired at `now`.
     pub(crate) fn expire_by_rules(&mut self, index: u64, now: Timestamp, due: &[Uuid]) -> Answer {
         let mut files = 0;
         for &uuid in due {
@@ -135,7 +139,7 @@ impl Files {
         Answer::Expired { files }
     }
 
-    /// Returns the sweep of the next bucket after this one in which files can expire.
+    /// Returns a cursor at the start of the first bucket after `bucket` in which files can expire.
     fn sweep_after(&self, bucket: &str) -> Option<Sweep> {
         let deletes =
             |rule: &ExpiryRule| !rule.disabled && (rule.days.is_some() || rule.date.is_some());
@@ -162,6 +166,7 @@ impl Files {
                 Some(date) => Timestamp::from_seconds(date.saturating_sub(LIFETIME_BEFORE_DATE)),
                 None => modified?,
             };
+            // Expiry rules never delete a lock.
             let has_ended =
                 end <= now && rule.selects_tags(&tags) && self.locks.of_file(uuid).is_none();
             has_ended.then_some(start..end)

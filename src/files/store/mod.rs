@@ -63,7 +63,7 @@ use crate::tables::upload::Uploads;
 #[derive(Debug, Default)]
 pub struct FileStore {
     pub(crate) level: FeatureLevel,
-    /// The limits that it began with. Those in force are the files'.
+    /// The limits that the store was created with. The current limits are in `files.limits`.
     pub(crate) first_limits: Limits,
     pub(crate) files: Files,
     pub(crate) sessions: Sessions,
@@ -75,6 +75,7 @@ pub struct FileStore {
     pub(crate) durable_blocks: DurableBlocks,
     /// The index of the last entry that was applied.
     applied: u64,
+    /// The session and the serial number of the request that the last entry executed, if any.
     last_executed: Option<(u64, u64)>,
 }
 
@@ -85,8 +86,8 @@ impl FileStore {
         Self { first_limits: limits, files, ..Self::default() }
     }
 
-    /// Lets an empty store begin at this feature level instead of the first, with no entry that
-    /// raises it. It must be the same on all servers, and whenever they start.
+    /// Makes an empty store start at this feature level instead of the first, without a log entry
+    /// that raises the level. The level must be the same on all servers, and at every restart.
     ///
     /// # Panics
     /// If this version does not know the level.
@@ -101,7 +102,7 @@ impl FileStore {
         self.level
     }
 
-    /// Changes the limits of the history, which begins anew.
+    /// Replaces the history with an empty one that has these limits.
     pub fn with_history(self, limits: HistoryLimits) -> Self {
         Self { history: History::since(self.applied, limits), ..self }
     }
@@ -119,6 +120,8 @@ impl FileStore {
     /// more to do. [`apply`](Self::apply) does whatever is left.
     pub fn prepare(&mut self, index: u64, command: &Bytes) -> bool {
         let Files { uploads, multiparts, joining, cache, duplicates, .. } = &mut self.files;
+
+        // Too many entries were applied while deduplicated uploads waited for verification.
         if duplicates.is_overdue() {
             return duplicates.verify_some(cache);
         }
@@ -141,23 +144,18 @@ impl FileStore {
         let Envelope { time, scope, .. } = Envelope::of(command);
         let Ok((operation, data)) = self.decode(command) else { return false };
         let Some((request, key, cluster)) = operation.into_request() else { return false };
-        let is_tried = request.command.needs_preparing()
+        let needs_dry_run = request.command.needs_preparing()
             && self.sessions.is_new(&request, &self.files.limits)
             && key.is_none_or(|key| self.keys.lookup(key).is_none());
         let Request { session, command, .. } = request;
-        is_tried
-            && self.files.prepare(
-                Entry {
-                    index,
-                    session,
-                    level: self.level,
-                    cluster,
-                    time,
-                    scope: scope.as_ref(),
-                    data: &data,
-                },
-                command,
-            )
+        if !needs_dry_run {
+            return false;
+        }
+
+        let level = self.level;
+        let scope = scope.as_ref();
+        let entry = Entry { index, session, level, cluster, time, scope, data: &data };
+        self.files.prepare(entry, command)
     }
 
     /// Applies the payload of the log entry at `index`, and returns the answer for
@@ -263,14 +261,14 @@ impl FileStore {
     }
 
     /// Records that the entries up to `index` are applied, so that queries about that index can be
-    /// answered. Those after the last command do not concern the store (a leader's no-op). Changes
-    /// nothing else.
+    /// answered. This covers entries that do not concern the store, such as a leader's no-op.
+    /// Changes nothing else.
     pub fn advance_applied(&mut self, index: u64) {
         self.applied = self.applied.max(index);
     }
 
     /// Forgets the files that were removed up to and including the entry at `index`, once no
-    /// snapshot holds them any more. The changes can still be followed.
+    /// snapshot holds them any more. The changes themselves stay in the history.
     pub fn prune_removed(&mut self, index: u64) {
         self.history.prune_removed(index);
     }
@@ -304,8 +302,8 @@ impl FileStore {
         hasher.finalize().into()
     }
 
-    /// Describes a payload that is to be applied next in one line, for people. If its client has
-    /// sent it before, the line says so, because it will change nothing.
+    /// Returns a human-readable line that describes the payload to be applied next. If the payload
+    /// is a retry, which will change nothing, the line says so.
     pub fn describe(&self, payload: &Bytes) -> String {
         let text = describe(payload);
         match Operation::decode(payload) {
@@ -350,7 +348,8 @@ impl FileStore {
         }
         let Capacity { file_bytes, store_bytes, files } = limits.capacity();
         let words = [multiparts.checksum(), access_keys.checksum(), file_bytes, store_bytes, files];
-        // The checksum of no settings is 0, so the level before them has the hash that it always had.
+        // Empty tables have the checksum 0, so the hash is unchanged at the feature levels that
+        // predate these tables.
         let Files { buckets, tokens, procedures, revocations, .. } = &self.files;
         let tables =
             [buckets.checksum(), tokens.checksum(), procedures.checksum(), revocations.checksum()];
@@ -413,20 +412,25 @@ impl FileStore {
         answer
     }
 
-    /// Executes a command. Records what it changed in the history, and its answer for the key.
+    /// Executes a command. Records its changes in the history, and its answer under the idempotency
+    /// key.
     fn execute(
         &mut self,
         entry: Entry<'_>,
         key: Option<IdempotencyKey>,
         command: Command,
     ) -> EncodedReply {
+        // The history keeps a description of each administrative command.
         let act = command.is_administrative().then(|| command.innermost().describe(0).into());
+
+        // A client with a revoked token may do nothing but discard what it has staged.
         let mut allowed = self.files.tokens.check(self.files.catalogue.stamp.as_ref());
-        // What a revoked client has staged must still be dropped.
         if matches!(command, Command::Discard { .. }) {
             allowed = Ok(());
         }
         let reply = allowed.and_then(|()| self.files.execute(entry, command));
+
+        // Record the author and the changes in the history.
         if let Some(stamp) = self.files.catalogue.stamp.take()
             && reply.is_ok()
             && (act.is_some() || !self.files.changes.is_empty())
@@ -434,15 +438,18 @@ impl FileStore {
             self.history.add_stamp(StampedEntry { index: entry.index, stamp, act });
         }
         self.record_changes();
+
+        // Store the answer under the key, unless an upload was missing: the client may then stage
+        // the upload again, and retry with the same key.
         let answer = encode_inline(&reply);
-        // The client may stage the upload again, and retry with the same key.
         let lacks_upload = reply.is_err_and(|refusal| refusal.lacks_upload());
-        if let Some(key) = key.filter(|_| !lacks_upload) {
+        if !lacks_upload && let Some(key) = key {
             self.keys.record(key, EncodedReply::from_slice(&answer));
         }
         answer
     }
 
+    /// Moves the current entry's changes to the history, and keeps removed files for their readers.
     fn record_changes(&mut self) {
         let active_reads = self.active_reads.get_mut();
         self.history.extend(self.files.changes.drain(..).inspect(|change| {
@@ -493,13 +500,14 @@ pub impl FileStore {
         self
     }
 
-    /// Frees part of a store that is no longer used. Returns whether there is more.
+    /// Frees the memory of a discarded store, one short step at a time. Returns whether there is
+    /// more to free.
     fn dismantle(&mut self) -> bool {
         self.files.catalogue.dismantle()
     }
 
-    /// Adds a file that claims that each of these chunks of the chunk store is a large one, and
-    /// cannot be read. This is for measuring stores that no disk at hand would hold.
+    /// Adds a fake file that cannot be read. It claims that each of these chunks of the chunk store
+    /// is a large piece. This is for measuring stores that are larger than any available disk.
     fn add_hollow_file(&mut self, uuid: Uuid, name: FileName, chunks: &[ContentHash]) {
         let mut content = Content::default();
         for id in chunks {
@@ -509,12 +517,14 @@ pub impl FileStore {
         self.files.catalogue.insert(uuid, File::new(name, content, self.applied));
     }
 
-    /// Returns whether any upload in parts is open.
+    /// Returns whether any multipart upload is open.
     fn has_multiparts(&self) -> bool {
-        self.files.multiparts.counts().0 > 0
+        let (uploads, _parts) = self.files.multiparts.counts();
+        uploads > 0
     }
 
-    /// Returns whether [expiring](crate::protocol::operation::expire_multiparts) uploads in parts would do something.
+    /// Returns whether [expiring](crate::protocol::operation::expire_multiparts) multipart uploads
+    /// would have an effect.
     fn has_abandoned_multiparts(&self, now: Timestamp) -> bool {
         self.files.multiparts.has_due(now)
     }

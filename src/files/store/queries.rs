@@ -26,11 +26,12 @@ use crate::tables::session::Session;
 use crate::tables::versions::{Version, Versions};
 
 impl FileStore {
-    /// Answers an encoded [`Query`], for [`Answer::decode`]. Changes nothing that the servers have
-    /// in common: this one only records [which files are being read](Self::chunks_in_use).
+    /// Answers an encoded [`Query`], for [`Answer::decode`]. Changes no replicated state. The store
+    /// only records locally [which files are being read](Self::chunks_in_use).
     pub fn query(&self, query: &Bytes) -> Bytes {
         let (scope, query) = Scope::of_query(query);
-        // Only the downloads of this process send the first kind, which is no `Query`.
+        // A `PageQuery` is not a `Query`. Only downloads within this process send one, and the
+        // response is the raw bytes, or empty on failure.
         match PageQuery::decode(query) {
             Some(page) if scope.is_some_and(|it| !self.is_or_was_in(it, page.uuid)) => Bytes::new(),
             Some(page) => self.bare_page(&page).unwrap_or_default(),
@@ -38,16 +39,18 @@ impl FileStore {
         }
     }
 
+    /// Reads one page of a download, as raw bytes without an `Answer` around them.
     fn bare_page(
         &self,
         &PageQuery { uuid, offset, end, limit, is_first }: &PageQuery,
     ) -> Option<Bytes> {
+        // A limit of 0 says that the reader has given up the download.
         if limit == 0 {
             self.active_reads.borrow_mut().arrive(uuid, offset);
             return None;
         }
-        let best = self.readable(uuid, offset, 1)?.content().page_length(offset);
-        let limit = limit.min(best).min(end.checked_sub(offset)?);
+        let best_length = self.readable(uuid, offset, 1)?.content().page_length(offset);
+        let limit = limit.min(best_length).min(end.checked_sub(offset)?);
         let file = self.readable(uuid, offset, limit)?;
         let bytes = self.read(&file.name, file.content(), offset, limit).ok()?;
         if !is_first {
@@ -57,12 +60,13 @@ impl FileStore {
         Some(bytes)
     }
 
-    /// Keeps a file for a reader that has got only this first `page` of what it wants.
+    /// If `page` is only the beginning of the `wanted` range, records that the reader will come
+    /// back, so that the file stays readable even if it is deleted.
     fn expect_reader(&self, uuid: Uuid, wanted: Range<u64>, page: &[u8]) {
         let next = wanted.start + page.len() as u64;
         if !page.is_empty() && next < wanted.end {
             let is_removed = self.files.catalogue.get(uuid).is_none();
-            let removed = is_removed.then(|| self.removed(uuid)).flatten();
+            let removed = if is_removed { self.removed(uuid) } else { None };
             self.active_reads.borrow_mut().expect(uuid, next, removed);
         }
     }
@@ -186,8 +190,13 @@ impl FileStore {
             }
             Query::Tokens { known } => {
                 let checksum = self.files.tokens.checksum();
-                let tokens = self.files.tokens.iter().take_while(|_| known != Some(checksum));
-                Ok(Answer::Tokens { tokens: tokens.cloned().collect(), checksum })
+                // A caller that knows the current checksum already has the tokens.
+                let tokens = if known == Some(checksum) {
+                    Vec::new()
+                } else {
+                    self.files.tokens.iter().cloned().collect()
+                };
+                Ok(Answer::Tokens { tokens, checksum })
             }
             Query::Procedures => {
                 Ok(Answer::Procedures(self.files.procedures.iter().cloned().collect()))
@@ -225,6 +234,7 @@ impl FileStore {
         Ok(Answer::Excerpt(Box::new(Excerpt { file: self.files.details(uuid, file), span, bytes })))
     }
 
+    /// Returns a page of the held locks that were acquired after the log index `after`.
     fn held_locks(&self, scope: Scope<'_>, after: u64) -> Reply {
         const PAGE: usize = 100;
         const VALUE_BYTES: u64 = 4096;
@@ -246,6 +256,7 @@ impl FileStore {
         Ok(Answer::Locks { locks, more: held.next().is_some() })
     }
 
+    /// Returns the number and the total size of the staged uploads of each session.
     fn pending_uploads(&self) -> Vec<PendingUploads> {
         let mut all: Vec<PendingUploads> = Vec::new();
         for (session, bytes) in self.files.uploads.owners() {
@@ -260,7 +271,8 @@ impl FileStore {
         all
     }
 
-    /// Returns the file, if there is one, or a removed one if this part of it is still stored.
+    /// Returns the file with this uuid. A removed file is returned only if the requested range of
+    /// it is still stored.
     fn readable(&self, uuid: Uuid, offset: u64, limit: u64) -> Option<Rc<File>> {
         if let Some(file) = self.files.catalogue.files().get(uuid) {
             return Some(Rc::clone(file));
@@ -270,6 +282,7 @@ impl FileStore {
             .filter(|file| file.content().is_available(offset, limit, &self.files.cache))
     }
 
+    /// Returns a deleted or replaced file that an active read or the history still holds.
     pub(super) fn removed(&self, uuid: Uuid) -> Option<Rc<File>> {
         self.active_reads.borrow().get(uuid).or_else(|| self.history.last_removed(uuid)).cloned()
     }

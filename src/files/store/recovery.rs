@@ -1,4 +1,5 @@
-//! Executes the commands that change access keys, and those that keep the records for a recovery.
+//! Executes the commands that change access keys, and those that maintain the records for disaster
+//! recovery: unfinished procedures and revocations. `protocol/recovery.rs` explains both.
 
 use super::execute::{Entry, Files};
 use crate::protocol::access_keys::AccessKey;
@@ -36,6 +37,7 @@ impl Files {
         }
     }
 
+    /// Records a revocation that a client reports, unless the store currently grants that access.
     pub(super) fn record_revocation(&mut self, entry: Entry<'_>, revocation: Revocation) -> Reply {
         self.require_http("revocations")?;
         revocation.check_fields()?;

@@ -33,7 +33,7 @@ impl AccessKeys {
         self.keys.values()
     }
 
-    /// Returns the key with this ID, or else all.
+    /// Returns the key with this ID, if it exists, or all keys if `id` is `None`.
     pub(crate) fn select(&self, id: Option<&str>) -> Vec<AccessKey> {
         match id {
             Some(id) => Vec::from_iter(self.keys.get(id).map(|key| AccessKey::clone(key))),
@@ -45,7 +45,7 @@ impl AccessKeys {
         Some(&self.keys.get(id)?.label)
     }
 
-    /// Checks that a key exists, and may do this in a bucket.
+    /// Checks that a key exists, and has at least this access to a bucket.
     pub(crate) fn check(&self, id: &str, bucket: &str, access: Access) -> Result<(), Refusal> {
         let key = self.keys.get(id).ok_or_else(|| no_such_key(id))?;
         if key.access(bucket) < Some(access) {
@@ -54,7 +54,8 @@ impl AccessKeys {
         Ok(())
     }
 
-    /// Adds a key or, with `replace`, changes one. A change never brings back a revoked key.
+    /// Adds a key or, with `replace`, changes an existing one. Replacing fails if the key does not
+    /// exist, so it never brings back a revoked key.
     pub(crate) fn put(
         &mut self,
         mut key: AccessKey,

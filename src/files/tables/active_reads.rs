@@ -1,12 +1,12 @@
-//! Files that are being read: a client that has begun to read one can finish, even if it is deleted
-//! or replaced.
+//! Tracks the files that are being read, so that a client can finish a download even if the file is
+//! deleted or replaced meanwhile.
 //!
-//! Content is requested page by page, so a reader is known by the offset at which it will continue.
-//! A file is kept until all its readers have finished, or none has come back for a while. Each
-//! server does this on its own: applying entries does not depend on it.
+//! Content is requested page by page, so a reader is identified by the offset at which it will
+//! continue. A file is kept until all its readers have finished, or none has come back for a while.
+//! This table is local to each server, and applying entries does not depend on it.
 //!
-//! The storage keeps the chunks of such a file, though no snapshot refers to them. A full disk
-//! keeps none, because deletions are to free space there.
+//! The storage keeps the chunks of such a file, although no snapshot refers to them. When the disk
+//! is full it does not, because deletions must then free space.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -22,10 +22,11 @@ use crate::protocol::metadata::ContentHash;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum number of files; the least recently read are dropped first.
 const MAX_FILES: usize = 1024;
-/// The most readers of one file that are told apart. With as many, only the timeout drops it.
+/// The maximum number of readers that are tracked per file. Once a file has that many, only the
+/// timeout drops it.
 const MAX_READERS: usize = 256;
-/// The maximum size of the removed ones: on the disk, and in memory, where the content is that no
-/// snapshot has ever contained.
+/// The maximum total size of the removed files that are kept: on the disk, and in memory. Content
+/// is in memory if no snapshot has ever contained it.
 const MAX_BYTES: u64 = 4 << 30;
 const MAX_MEMORY: u64 = 256 << 20;
 
@@ -38,18 +39,18 @@ pub(crate) struct ActiveReads {
 #[derive(Debug, Default)]
 struct ActiveRead {
     uuid: Uuid,
-    /// The offset at which each reader will go on.
+    /// The offset at which each reader will continue.
     readers: Vec<u64>,
-    /// The file in its last state, once it is removed. Until then, only the catalogue has it: a
-    /// shared file is copied when it is written to.
+    /// The last state of the file, once it is removed. Until then only the catalogue holds the
+    /// file, because a second reference would make each write copy it.
     removed: Option<Rc<File>>,
-    /// When it was first looked at after its last read. Reads themselves do not know the time.
+    /// The time of the first `removed_chunks` call after the last read. Reads do not know the time.
     idle_since: Option<Duration>,
 }
 
 impl ActiveReads {
-    /// Records that a reader of this file will go on at the offset `next`. The file may have been
-    /// removed already.
+    /// Records that a reader of this file will continue at the offset `next`. `removed` is the
+    /// file, if it has been removed already.
     pub(crate) fn expect(&mut self, uuid: Uuid, next: u64, removed: Option<Rc<File>>) {
         let known = self.files.iter().position(|it| it.uuid == uuid);
         let mut file = known.and_then(|known| self.files.remove(known)).unwrap_or_default();
@@ -60,7 +61,7 @@ impl ActiveReads {
         self.files.truncate(MAX_FILES);
     }
 
-    /// Records that a reader which was [expected](Self::expect) at this offset has come.
+    /// Records that the reader that was [expected](Self::expect) at this offset has come back.
     pub(crate) fn arrive(&mut self, uuid: Uuid, offset: u64) {
         if let Some(ActiveRead { readers, .. }) = self.files.iter_mut().find(|it| it.uuid == uuid)
             && readers.len() < MAX_READERS
@@ -86,8 +87,8 @@ impl ActiveReads {
     /// that were deleted or replaced, which the storage must keep.
     pub(crate) fn removed_chunks(&mut self, now: Duration) -> BTreeSet<ContentHash> {
         let mut chunks = BTreeSet::new();
-        let mut disk = MAX_BYTES;
-        let mut memory = MAX_MEMORY;
+        let mut disk_budget = MAX_BYTES;
+        let mut memory_budget = MAX_MEMORY;
         self.files.retain_mut(|ActiveRead { readers, removed, idle_since, .. }| {
             let idle = now.saturating_sub(*idle_since.get_or_insert(now));
             if readers.is_empty() || idle >= IDLE_TIMEOUT {
@@ -98,20 +99,21 @@ impl ActiveReads {
             // memory.
             let Some(file) = removed else { return true };
             let content = file.content();
-            if content.size() > disk + memory {
+            if content.size() > disk_budget + memory_budget {
                 return false;
             }
             let pieces = content.pieces_from(0);
             let on_disk: Vec<_> = pieces.filter(|piece| piece.bytes().is_none()).collect();
-            let of_pieces: u64 = on_disk.iter().map(|piece| piece.len() as u64).sum();
-            let in_memory = content.frozen().1 - of_pieces + content.tail_in_memory();
-            let bytes = content.size() - in_memory;
-            if bytes > disk || in_memory > memory {
+            let evicted_bytes: u64 = on_disk.iter().map(|piece| piece.len() as u64).sum();
+            let (_, piece_bytes, _) = content.frozen();
+            let memory_bytes = piece_bytes - evicted_bytes + content.tail_in_memory();
+            let disk_bytes = content.size() - memory_bytes;
+            if disk_bytes > disk_budget || memory_bytes > memory_budget {
                 return false;
             }
 
-            disk -= bytes;
-            memory -= in_memory;
+            disk_budget -= disk_bytes;
+            memory_budget -= memory_bytes;
             chunks.extend(on_disk.iter().map(|piece| piece.hash()));
             chunks.extend(content.block().map(|block| block.id));
             true

@@ -24,12 +24,13 @@ pub(crate) struct PackedAttributes {
 struct Encoded {
     /// [`Attributes`] without a time.
     attributes: Box<[u8]>,
-    /// A list of [`JoinedPart`]. It may be long, and is shared by all versions and copies.
+    /// The file's *layout*: the encoded list of each [`JoinedPart`] that a multipart upload
+    /// assembled it from. The list may be long, and is shared by all versions and copies.
     layout: Option<Rc<[u8]>>,
     checksum: u64,
 }
 
-/// The attributes that a restore has built so far, which copies that come later can share.
+/// The attributes that a restore has built so far. Later files with equal attributes share them.
 #[derive(Debug, Default)]
 pub(crate) struct SharedAttributes {
     attributes: Originals<Encoded>,
@@ -42,6 +43,7 @@ impl PackedAttributes {
         Self::with_layout(attributes, now, None)
     }
 
+    /// Packs the attributes of a file that was assembled from these parts.
     pub(crate) fn joined(
         attributes: Attributes,
         now: Option<Timestamp>,
@@ -95,8 +97,8 @@ impl PackedAttributes {
         Self { modified, others }
     }
 
-    /// Shares restored attributes with those of earlier files, unless they are so short that to
-    /// remember them would cost more than it saves.
+    /// Shares restored attributes with an earlier file that has equal ones. Short attributes are
+    /// not shared, because tracking them would cost more memory than it saves.
     pub(crate) fn share(&mut self, shared: &mut SharedAttributes) {
         const MIN_SHARED_BYTES: usize = 128;
         let is_long = self.bytes() >= MIN_SHARED_BYTES;
@@ -134,12 +136,13 @@ impl PackedAttributes {
         postcard::from_bytes(self.encoded().1).unwrap_or_default()
     }
 
-    /// Returns the length of the layout, with which its encoding begins.
+    /// Returns the number of parts in the layout, by decoding only the length prefix of the list.
     pub(crate) fn parts(&self) -> u32 {
         postcard::from_bytes(self.encoded().1).unwrap_or_default()
     }
 
-    /// Continues a checksum. Without attributes it stays what it was before there were any.
+    /// Mixes the attributes into a checksum. Empty attributes leave it unchanged, so that a file
+    /// without any has the same checksum as in the releases before attributes.
     pub(crate) fn add_to(&self, sum: u64) -> u64 {
         let sum = self.modified.map_or(sum, |it| checksum::mix(sum, it.nanos().cast_unsigned()));
         self.others.as_ref().map_or(sum, |others| checksum::mix(sum, others.checksum))

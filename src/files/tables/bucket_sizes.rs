@@ -1,5 +1,5 @@
-//! Keeps the size of every top folder up to date. So a quota can be set on a bucket of any size, and
-//! be checked, without visiting its files.
+//! Keeps the size of every bucket (top-level folder) up to date, so that a quota can be set and
+//! checked without visiting the bucket's files.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,8 @@ use smol_str::SmolStr;
 
 use crate::protocol::name::FileName;
 
-/// The files and the bytes in each top folder that has any. Markers of folders are no files here.
+/// The number of files and their total bytes, for each non-empty bucket. Folder markers, whose
+/// names end with `/`, do not count as files.
 #[derive(Debug, Default)]
 pub(crate) struct BucketSizes(BTreeMap<SmolStr, (u64, u64)>);
 
@@ -17,7 +18,7 @@ impl BucketSizes {
         self.0.get(bucket).copied().unwrap_or_default()
     }
 
-    /// Counts that a file has another size. `None` stands for a file that does not exist.
+    /// Accounts for a change in a file's size. `None` means that the file does not exist.
     pub(crate) fn update(&mut self, name: &FileName, before: Option<u64>, after: Option<u64>) {
         let Some(bucket) = bucket_of(name) else { return };
         let count = |size: Option<u64>| u64::from(size.is_some() && !name.as_str().ends_with('/'));
@@ -33,7 +34,7 @@ impl BucketSizes {
     }
 }
 
-/// Returns the top folder of a file, if it is in one.
+/// Returns the bucket (top-level folder) of a file, if it is in one.
 pub(crate) fn bucket_of(name: &FileName) -> Option<&str> {
     let name = name.as_str();
     name.bytes().position(|byte| byte == b'/').map(|end| &name[..end])

@@ -43,7 +43,7 @@ impl Buckets {
         self.settings.range::<str, _>((start, Bound::Unbounded))
     }
 
-    /// Replaces the settings of a bucket. The defaults remove it from the table.
+    /// Replaces the settings of a bucket. Setting the defaults removes the bucket from the table.
     pub(crate) fn set(&mut self, name: &str, settings: BucketSettings) {
         let checksum_of = |settings: &BucketSettings| checksum::of(&encode(&(name, settings)));
         if let Some(old) = self.settings.remove(name) {

@@ -22,12 +22,13 @@ use crate::protocol::name::{FileName, truncated_name};
 use crate::protocol::refusal::Refusal;
 use crate::protocol::scope::Scope;
 
-/// How many digits of a uuid are enough, if no other uuid begins with them.
+/// The minimum number of digits in a uuid prefix that refers to a file.
 const MIN_PREFIX: usize = 4;
 const UUID_DIGITS: usize = 32;
 
-/// How many files are freed in one step, and the most whose names are packed in one.
+/// How many files one call of `dismantle` frees.
 const DISMANTLED_FILES: usize = 8192;
+/// The maximum number of files for which `pack` rebuilds the map of names.
 const PACKED_FILES: usize = 1 << 18;
 
 /// How many files are listed for an ambiguous reference.
@@ -46,7 +47,8 @@ pub(crate) struct Catalogue {
     pub(crate) layout: Layout,
     pub(crate) bucket_sizes: BucketSizes,
     sums: NameSums,
-    /// The stamp of the entry that is being applied, which each file gets that it changes.
+    /// The author and the time of the entry that is being applied. Each file that the entry changes
+    /// gets this stamp.
     pub(crate) stamp: Option<Stamp>,
 }
 
@@ -85,7 +87,7 @@ impl Catalogue {
         self.from(after.map_or(Bound::Unbounded, Bound::Excluded))
     }
 
-    /// Returns a file that has the same bytes as this one, if it is large.
+    /// Returns an existing file with the same bytes as this one. Only large files are indexed.
     pub(crate) fn equal_to(&mut self, file: &File) -> Option<&File> {
         self.contents.find(file, &self.files)
     }
@@ -127,7 +129,7 @@ impl Catalogue {
         (sum.files, sum.bytes)
     }
 
-    /// Returns the first folder directly below a prefix that has a name from `start` on.
+    /// Returns the first folder directly below `prefix` that contains a name at or after `start`.
     pub(crate) fn next_folder(&self, prefix: &str, start: &str) -> Option<&str> {
         self.sums.next_folder(prefix, start, |start| by_name(&self.names, &self.files, start))
     }
@@ -143,7 +145,8 @@ impl Catalogue {
         resolve(reference, |name| self.named(name), range, listed)
     }
 
-    /// Adds a file whose uuid is not in use. Returns the one that had its name, which it replaces.
+    /// Adds a file whose uuid is not in use. If another file has its name, removes and returns that
+    /// file.
     pub(crate) fn insert(&mut self, uuid: Uuid, mut file: File) -> Option<(Uuid, Rc<File>)> {
         file.stamp.clone_from(&self.stamp);
         self.insert_restored(uuid, file)
@@ -203,8 +206,8 @@ impl Catalogue {
         self.get(uuid).ok_or(Refusal::Gone { uuid })
     }
 
-    /// Evicts the tail of a file from memory, unless the file has changed since; a block contains
-    /// it from `start` on.
+    /// Evicts the tail of a file (the bytes after its last piece) from memory, unless the file no
+    /// longer ends with `tail`. `block` contains the tail at the offset `start`.
     pub(crate) fn evict_tail(
         &mut self,
         uuid: Uuid,
@@ -217,20 +220,21 @@ impl Catalogue {
         }
     }
 
-    /// Replaces the evicted tail of a file by the same bytes in memory. Returns whether it has.
+    /// Replaces the evicted tail of a file with the same bytes in memory. Returns whether it did.
     pub(crate) fn repair_tail(&mut self, uuid: Uuid, tail: &[u8]) -> bool {
         self.files.get_mut(uuid).is_some_and(|file| file.content_mut().repair_tail(tail))
     }
 
-    /// Fills the nodes of the map of names, which are half empty after files were added in order,
-    /// unless that would take long.
+    /// Rebuilds the map of names to save memory, because inserting in order leaves its B-tree nodes
+    /// half empty. Does nothing if that would take long.
     pub(crate) fn pack(&mut self) {
         if self.len() <= PACKED_FILES {
             self.names = mem::take(&mut self.names).into_iter().collect();
         }
     }
 
-    /// Frees some of the files, which leaves the rest unusable. Returns whether there are more.
+    /// Frees some of the files, after which the catalogue is unusable. Returns whether files
+    /// remain.
     pub(crate) fn dismantle(&mut self) -> bool {
         let mut work = 0;
         while work < DISMANTLED_FILES
@@ -242,6 +246,7 @@ impl Catalogue {
         !self.names.is_empty()
     }
 
+    /// Restores every file in the undo log to its earlier state.
     pub(crate) fn rollback(&mut self) {
         let changed = self.undo_log.end();
         for &uuid in changed.keys() {
@@ -261,7 +266,7 @@ impl Catalogue {
         self.undo_log.record(uuid, || self.files.get(uuid).cloned());
     }
 
-    /// Adds a file, but not its name.
+    /// Adds a file to everything except the map of names.
     fn put(&mut self, uuid: Uuid, file: Rc<File>) {
         self.record(uuid);
         self.bytes += file.size();
@@ -272,7 +277,7 @@ impl Catalogue {
         self.files.insert(uuid, file);
     }
 
-    /// Removes a file, but not its name.
+    /// Removes a file from everything except the map of names.
     fn take(&mut self, uuid: Uuid) -> Option<Rc<File>> {
         self.record(uuid);
         let file = self.files.remove(uuid)?;
@@ -285,10 +290,12 @@ impl Catalogue {
     }
 }
 
-/// Resolves `reference`: an exact name, else a uuid, else a prefix of exactly one uuid (at least 4
-/// hexadecimal digits, dashes optional). After a `/`, with which no name begins, only an exact
-/// name. `range` returns everything from one uuid to another, and `listed` how to list it if
-/// several match.
+/// Resolves a file reference. It is tried as an exact name, then as a uuid or a prefix of exactly
+/// one uuid (at least 4 hexadecimal digits, dashes optional). A reference that begins with `/`,
+/// which no name does, is only tried as the exact name after the `/`.
+///
+/// `named` looks up a name, and `range` returns the files in an inclusive range of uuids. `listed`
+/// returns the uuid and the name of a candidate, for the refusal of an ambiguous prefix.
 ///
 /// # Errors
 /// If there is no such file, or several.
@@ -300,16 +307,16 @@ pub(crate) fn resolve<T, Files: Iterator<Item = T>>(
 ) -> Result<T, Refusal> {
     let exact = reference.strip_prefix('/');
     let name = exact.unwrap_or(reference);
-    let none = || Refusal::NoSuchFile { file: truncated_name(name) };
+    let not_found = || Refusal::NoSuchFile { file: truncated_name(name) };
     if let Some(found) = named(name) {
         return Ok(found);
     }
     if exact.is_some() {
-        return Err(none());
+        return Err(not_found());
     }
-    let (lowest, highest) = uuids_beginning_with(reference).ok_or_else(none)?;
+    let (lowest, highest) = uuids_beginning_with(reference).ok_or_else(not_found)?;
     let mut matching = range(lowest, highest);
-    let first = matching.next().ok_or_else(none)?;
+    let first = matching.next().ok_or_else(not_found)?;
     let others: Vec<_> = matching.by_ref().take(MAX_CANDIDATES - 1).collect();
     if others.is_empty() {
         return Ok(first);
@@ -336,7 +343,8 @@ fn uuids_beginning_with(text: &str) -> Option<(Uuid, Uuid)> {
     Some((Uuid::from_u128(lowest), Uuid::from_u128(lowest | ((1 << open_bits) - 1))))
 }
 
-/// Returns the files by name, from `start` on, and borrows no more of a catalogue than that takes.
+/// Returns the files by name, from `start` on. It takes the two maps instead of the catalogue, so
+/// that a caller can borrow another field mutably.
 fn by_name<'a>(
     names: &'a BTreeMap<FileName, Uuid>,
     files: &'a Shards,

@@ -1,8 +1,8 @@
-//! Finds large files by their content, so that an identical file need not be stored again. The disk
-//! stores equal chunks once, but where an upload is cut into chunks depends on the speed of its
-//! link.
+//! Finds large files by their content hash, so that an identical file need not be stored again. The
+//! disk already stores equal chunks only once, but that is not enough: where an upload is cut into
+//! chunks depends on the speed of its connection.
 //!
-//! No snapshot has this index. What it finds depends only on the files, so all servers agree.
+//! The index is not part of a snapshot. Its results depend only on the files, so all servers agree.
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -14,7 +14,7 @@ use super::shards::Shards;
 use crate::protocol::limits::CHUNK_BYTES;
 use crate::protocol::metadata::ContentHash;
 
-/// The files of more than one chunk.
+/// An index of the files that are larger than one chunk.
 #[derive(Debug, Default)]
 pub(crate) struct ContentIndex {
     by_hash: BTreeSet<(ContentHash, Uuid)>,
@@ -31,7 +31,7 @@ impl ContentIndex {
 
     /// Adds a file that may soon change again.
     pub(crate) fn add_changed(&mut self, uuid: Uuid, file: &File) {
-        /// The most files that one search has to hash.
+        /// The maximum number of files whose hashing is deferred to the next search.
         const MAX_CHANGED: usize = 256;
         if is_large(file) && self.changed.len() < MAX_CHANGED {
             self.changed.insert(uuid);

@@ -1,11 +1,12 @@
 //! Keeps the bytes of a deduplicated upload until the chunks that it shares are verified.
 //!
-//! All servers must deduplicate alike, whatever their disks hold, so a new file shares the pieces
-//! of an equal one at once. Each server then reads those pieces, and repairs a corrupted one from
-//! the uploaded bytes. It finishes before it takes its next snapshot. Until then, its log or its
-//! latest snapshot has the uploaded bytes, so a crash loses nothing.
+//! Deduplication must be the same on all servers, whatever their disks hold, so a new file
+//! immediately shares the pieces of an equal file. Each server then reads those pieces, and repairs
+//! any corrupted piece from the uploaded bytes. The server finishes this verification before it
+//! takes its next snapshot. Until then, its log or its latest snapshot has the uploaded bytes, so a
+//! crash loses nothing.
 //!
-//! No snapshot has this table, and it affects no response.
+//! This table is not part of a snapshot, and it affects no response.
 
 use std::collections::BTreeMap;
 
@@ -15,15 +16,15 @@ use crate::content::chunk_cache::ChunkCache;
 use crate::content::{Content, HASH_STEP_BYTES};
 use crate::protocol::metadata::ContentHash;
 
-/// The most bytes of entries that are applied while a duplicate waits. They stay in memory until
-/// the next snapshot, so further entries wait for the verification.
+/// How many bytes of log entries may be applied while a verification is pending. Those bytes stay
+/// in memory until the next snapshot, so further entries must wait for the verification.
 const MAX_APPLIED_BYTES: u64 = 256 << 20;
 
 /// The uploads whose shared pieces are not verified yet, by their hashes.
 #[derive(Debug, Default)]
 pub(crate) struct Duplicates {
     waiting: BTreeMap<ContentHash, Duplicate>,
-    /// The size of the entries that were applied since no duplicate waited.
+    /// The size of the entries that were applied since `waiting` was last empty.
     applied_bytes: u64,
 }
 
@@ -56,12 +57,14 @@ impl Duplicates {
         self.applied_bytes += bytes as u64;
     }
 
+    /// Returns whether further entries must wait until the verification has finished.
     pub(crate) fn is_overdue(&self) -> bool {
         self.applied_bytes > MAX_APPLIED_BYTES && !self.waiting.is_empty()
     }
 
     /// Reads some shared pieces, and returns whether there was any work. It stops after a piece
-    /// that cannot be read, and [has its bytes](Self::find_chunk) until the next call.
+    /// that cannot be read, so that [`find_chunk`](Self::find_chunk) can supply that piece until
+    /// the next call.
     pub(crate) fn verify_some(&mut self, cache: &ChunkCache) -> bool {
         let Some(mut first) = self.waiting.first_entry() else { return false };
         let duplicate = first.get_mut();
@@ -83,10 +86,10 @@ impl Duplicates {
 
     /// Whether this chunk is a shared piece that is still to be verified.
     pub(crate) fn shares(&self, id: &ContentHash) -> bool {
-        let pieces = |duplicate: &Duplicate| {
+        let has_piece = |duplicate: &Duplicate| {
             duplicate.shared.pieces_from(duplicate.verified).any(|piece| piece.hash() == *id)
         };
-        self.waiting.values().any(pieces)
+        self.waiting.values().any(has_piece)
     }
 
     /// Returns the bytes of a shared piece from an upload, if one has them intact.

@@ -23,6 +23,7 @@ pub(crate) struct File {
     /// Who has made its last change, if the entry said so.
     pub(crate) stamp: Option<Stamp>,
     revision: u64,
+    /// The log index of its last change.
     index: u64,
 }
 

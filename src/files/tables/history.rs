@@ -25,13 +25,14 @@ pub(crate) struct ChangeRecord {
     /// The size of the file after the change, or when it was deleted.
     pub(crate) size: u64,
     pub(crate) before: Before,
-    /// The lock that the deleted or replaced file was.
+    /// The lock that ended with this change, if the deleted or replaced file was a lock.
     pub(crate) ended_lock: Option<Box<LockInfo>>,
 }
 
+/// The state of a file before a change.
 #[derive(Debug)]
 pub(crate) enum Before {
-    /// Nothing, or a file or attributes that have been forgotten.
+    /// There was no file, or its earlier state has been forgotten.
     Nothing,
     /// The file existed already. It was last changed at this index, and had these attributes.
     Changed(u64, PackedAttributes),
@@ -57,17 +58,20 @@ pub(crate) struct History {
     since: u64,
     records: VecDeque<ChangeRecord>,
     stamps: VecDeque<StampedEntry>,
-    /// How many records were forgotten, which is the number of the first one here.
+    /// How many records were forgotten. Records are numbered from 0, so this is also the number of
+    /// the first one in `records`.
     forgotten: u64,
     /// The numbers of the records that contain a removed file or replaced attributes, so that a
     /// search for one skips all others.
     removals: VecDeque<u64>,
+    /// The size of the removed files and replaced attributes that the records still hold.
     removed: RetainedBytes,
-    /// How much all the files took in a snapshot that were ever removed, forgotten ones included.
+    /// The total snapshot size of all files that were ever removed, including forgotten ones.
     freed: u64,
 }
 
-/// The size of files, and of those of their tails that are in memory.
+/// The size of what records keep alive. `bytes` counts file content. `tails` counts what takes
+/// memory: attributes, and the last bytes of files that were not evicted.
 #[derive(Clone, Copy, Debug, Default)]
 struct RetainedBytes {
     bytes: u64,
@@ -120,7 +124,8 @@ impl ChangeRecord {
         }
     }
 
-    /// Returns whether it keeps something that the store no longer has.
+    /// Returns whether the record keeps something that the store no longer has: a removed file or
+    /// replaced attributes.
     fn is_removal(&self) -> bool {
         matches!(self.before, Before::Removed(_)) || self.change.kind == ChangeKind::AttributesSet
     }
@@ -170,7 +175,7 @@ impl History {
         removed.find_map(|(removed, file)| (removed == uuid).then_some(file))
     }
 
-    /// Returns the lock that a removed file was, if it was one.
+    /// Returns the lock that ended when this file was removed, if the file was a lock.
     pub(crate) fn ended_lock(&self, uuid: Uuid) -> Option<LockInfo> {
         let mut locks = self.records.iter().rev().filter_map(|it| it.ended_lock.as_deref());
         locks.find(|lock| lock.uuid == uuid).copied()
@@ -181,8 +186,8 @@ impl History {
         self.stamps.range(self.stamps.partition_point(|entry| entry.index <= index)..)
     }
 
-    /// Adds the author of an entry. There are at most as many as changes, and none is forgotten
-    /// without its changes.
+    /// Records the author of an entry. The limit on changes also applies to stamps. Forgetting the
+    /// oldest stamp forgets its changes too, so that no change loses its author.
     pub(crate) fn add_stamp(&mut self, entry: StampedEntry) {
         if self.stamps.len() >= self.limits.changes
             && let Some(oldest) = self.stamps.pop_front()
@@ -198,7 +203,7 @@ impl History {
     /// Adds the changes of an entry, and forgets what exceeds the limits.
     pub(crate) fn extend(&mut self, records: impl Iterator<Item = ChangeRecord>) {
         for record in records {
-            // Beforehand, because a full queue would double its allocation for one more.
+            // Make room before the push, because a full queue would double its allocation.
             let oldest = self.records.front().map(|oldest| oldest.change.index);
             if self.records.len() >= self.limits.changes && oldest < Some(record.change.index) {
                 self.forget_entry();
@@ -275,7 +280,7 @@ impl History {
         }
     }
 
-    /// Forgets the file that was removed first, but not the change.
+    /// Drops the oldest removed file or replaced attributes, but keeps the change itself.
     fn forget_content(&mut self) {
         let Some(number) = self.removals.pop_front() else { return };
         if let Some(record) = self.records.get_mut((number - self.forgotten) as usize) {

@@ -1,6 +1,10 @@
 //! The table of idempotency keys remembers the responses to requests that carry a key. An HTTP
 //! client has no session, and may retry at another server; by its key, it still gets the first
 //! response, and the command is executed only once.
+//!
+//! There are two *kinds* of clients: ordinary ones, and one-shot clients, whose IDs start at
+//! `IdempotencyKey::ONE_SHOT`. The limits apply to each kind separately, so that one kind cannot
+//! evict the other.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -23,8 +27,8 @@ pub(crate) struct KeyedClient {
     pub(crate) last_used: u64,
     /// All serial numbers below this one are forgotten.
     pub(crate) first: u64,
-    /// The answers to the others, ascending, at most [`KEY_WINDOW`]. Most clients make only one
-    /// request.
+    /// The answers to the requests from `first` on, by serial number, at most [`KEY_WINDOW`]. Most
+    /// clients make only one request.
     pub(crate) replies: SmallVec<[KeyedReply; 1]>,
 }
 
@@ -36,14 +40,13 @@ pub(crate) struct KeyedReply {
 }
 
 /// All clients that use keys. The table depends on the log alone, so it is the same on all servers.
-/// Copies share all clients until they are written to.
+/// Clones of the table share the clients, with copy-on-write.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct IdempotencyKeys {
     clients: BTreeMap<u64, Rc<KeyedClient>>,
-    /// The clients by `last_used`, which is a different entry for each. Those from
-    /// [`IdempotencyKey::ONE_SHOT`] on are separate.
+    /// For each kind, the client IDs by `last_used`, which is unique because it is a log index.
     by_use: [BTreeMap<u64, u64>; 2],
-    /// The [memory cost](memory_cost) of the answers to either kind.
+    /// For each kind, the [memory cost](memory_cost) of its stored answers.
     bytes: [u64; 2],
     /// The sum of the checksums of everything in the table; 0 if it is empty.
     checksum: u64,
@@ -73,8 +76,8 @@ impl IdempotencyKeys {
         self.checksum
     }
 
-    /// Returns the answer to a request that was made before or must be refused; `None` if it is to
-    /// be executed.
+    /// Returns the stored answer to a retry, or a refusal if the key is forgotten or was used for
+    /// another request. Returns `None` if the request should be executed.
     pub(crate) fn lookup(&self, key: IdempotencyKey) -> Option<EncodedReply> {
         let IdempotencyKey { client, serial, fingerprint } = key;
         let known = self.clients.get(&client)?;
@@ -92,9 +95,10 @@ impl IdempotencyKeys {
         Some(kept.reply.clone())
     }
 
-    /// [Looks up](Self::lookup) a request. If there is no answer, it is to be executed, and its
-    /// answer to be [recorded](Self::record). A client that is new replaces the least recently used
-    /// ones of its kind if there are too many, or if their answers take too much space.
+    /// Marks the client as used at `index`, and [looks up](Self::lookup) its request. If there is
+    /// no answer, the caller must execute the request and [record](Self::record) the answer. The
+    /// least recently used clients of the same kind are evicted if there are too many, or if their
+    /// answers take too much space.
     pub(crate) fn admit(
         &mut self,
         index: u64,
@@ -127,7 +131,7 @@ impl IdempotencyKeys {
         }
     }
 
-    /// Adds a client that does not exist, without its answers.
+    /// Adds a client from a snapshot, without its answers.
     pub(crate) fn restore(&mut self, client: u64, last_used: u64, first: u64) {
         self.change(client, |known| {
             known.last_used = last_used;
@@ -145,6 +149,7 @@ impl IdempotencyKeys {
         }
     }
 
+    /// Changes a client, creating it if needed, and keeps `by_use` and the checksum up to date.
     fn change(&mut self, client: u64, change: impl FnOnce(&mut KeyedClient)) {
         let known = self.clients.entry(client).or_insert_with(|| {
             let known = KeyedClient::default();
@@ -165,7 +170,8 @@ impl IdempotencyKeys {
         let known = Rc::make_mut(known);
         let (Ok(old) | Err(old)) = known.place_of(known.first);
         let forgotten: SmallVec<[KeyedReply; 1]> = known.replies.drain(..old).collect();
-        // As with sessions, thousands of clients may each have had a burst of requests.
+        // Release spare capacity, because thousands of clients may each have had a burst of
+        // requests.
         if known.replies.capacity() > 4 * (known.replies.len() + 1) {
             known.replies.shrink_to_fit();
         }
@@ -175,7 +181,7 @@ impl IdempotencyKeys {
     }
 
     /// Drops the least recently used clients of the same kind while there are too many, or their
-    /// answers take too much space; but never this client, which may be asking for one of them.
+    /// answers take too much space. Never drops `client` itself, which may be retrying a request.
     fn evict_oldest(&mut self, client: u64, limits: &Limits) {
         let place = kind(client);
         while (self.by_use[place].len() > limits.keyed_clients

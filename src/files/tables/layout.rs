@@ -3,6 +3,8 @@
 //!
 //! The blocks of files form *groups* of some hundred files. The next snapshot names each group in
 //! which nothing has changed by one ID, and does not look at its files.
+//!
+//! A *subtree* is such a sequence of chunks that one ID names (see `snapshot/tree.rs`).
 
 use std::any::Any;
 use std::cell::RefCell;
@@ -14,7 +16,8 @@ use uuid::Uuid;
 use super::file::File;
 use crate::content::subtree::Subtree;
 
-/// With more changes than this since a snapshot, the next one looks at all files. They take 24 MiB.
+/// The maximum number of recorded changes, which take 24 MiB. If more files change after a
+/// snapshot, the next snapshot looks at all files.
 const MAX_CHANGES: usize = if cfg!(test) { 1 << 12 } else { 1 << 20 };
 
 /// About the size of the records of a file, without its name, content and attributes.
@@ -23,18 +26,20 @@ pub(crate) const FILE_BYTES: usize = 48;
 /// The size of what a snapshot records about one piece: its length and its checksum.
 pub(crate) const PIECE_SUMMARY_BYTES: usize = 4 + 8;
 
-/// The place of a file in a snapshot: the log index of its last change, and its uuid.
+/// The sort key of a file in a snapshot: the log index of its last change, and its uuid.
 pub(crate) type Key = (u64, Uuid);
 
 /// The ID of an upload, and the number of a part, or 0 for the upload itself.
 pub(crate) type PartKey = (Uuid, u32);
 
-/// The blocks of a snapshot that end regardless of what follows, by their first records.
+/// The reusable blocks of multipart uploads in a snapshot, by the key of their first record. A
+/// block is reusable if its boundary does not depend on what follows it.
 pub(crate) type PartBlocks = BTreeMap<PartKey, Rc<PartBlock>>;
 
-/// A snapshot's block of uploads in parts, with the pieces that follow it.
+/// A snapshot's block of multipart uploads and parts, with the pieces that follow it.
 #[derive(Debug)]
 pub(crate) struct PartBlock {
+    /// The uploads and parts in the block. An item whose pointer is still the same is unchanged.
     pub(crate) items: Vec<Weak<dyn Any>>,
     pub(crate) subtree: Subtree,
 }
@@ -43,9 +48,9 @@ pub(crate) struct PartBlock {
 #[derive(Debug)]
 pub(crate) struct Group {
     pub(crate) files: Box<[Uuid]>,
-    /// The place of the last file.
+    /// The key of the last file.
     pub(crate) last: Key,
-    /// `None` if it ends only because no file follows.
+    /// `None` if the group cannot be reused, because it ended only for lack of further files.
     pub(crate) subtree: Option<Subtree>,
 }
 
@@ -58,16 +63,17 @@ pub(crate) struct Contents {
     pub(crate) parts: PartBlocks,
 }
 
-/// The contents of a snapshot, and the changes since. Clones share them. Nothing is recorded before
-/// the first snapshot with lists.
+/// The contents of the latest durable snapshot, and the changes since. Clones share this state.
+/// Nothing is recorded before the first snapshot with lists.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Layout(Rc<RefCell<Option<Recorded>>>);
 
 #[derive(Debug, Default)]
 struct Recorded {
-    /// `None` unless all changes since are known.
+    /// The latest durable snapshot. It is `None` if there is none, or if `changes` is incomplete.
     contents: Option<Contents>,
-    /// The place that a file had before each change; [`u64::MAX`] stands for none.
+    /// For each change, the key that the file had before. The index is [`u64::MAX`] if the file did
+    /// not exist.
     changes: Vec<Key>,
     /// How many changes came before these.
     earlier: u64,
@@ -78,8 +84,8 @@ impl Layout {
         self.0.borrow().is_some()
     }
 
-    /// Records that a file is about to change, appear or disappear. `index` returns that of its
-    /// last change, if it exists.
+    /// Records that a file is about to change, appear or disappear. `index` returns the log index
+    /// of the file's last change, if the file exists.
     pub(crate) fn record(&self, uuid: Uuid, index: impl FnOnce() -> Option<u64>) {
         let Some(recorded) = &mut *self.0.borrow_mut() else { return };
         if recorded.changes.len() == MAX_CHANGES {
@@ -89,8 +95,8 @@ impl Layout {
         recorded.changes.push((index().unwrap_or(u64::MAX), uuid));
     }
 
-    /// Begins a snapshot in this version of the format. Returns how many changes there have been,
-    /// and the snapshot to build on, with the changes since.
+    /// Begins a snapshot in this version of the format. Returns the total number of changes so far.
+    /// If the previous snapshot can be reused, also returns its contents and the changes since.
     pub(crate) fn begin(&self, version: u32) -> (u64, Option<(Contents, Vec<Key>)>) {
         let mut recorded = self.0.borrow_mut();
         let Recorded { contents, changes, earlier } = recorded.get_or_insert_default();

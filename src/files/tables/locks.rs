@@ -1,5 +1,6 @@
-//! The table of locks. It is apart from the catalogue, so that a renewal neither copies a file nor
-//! changes a block of files in the next snapshot.
+//! The table of locks. A lock is a file with a TTL and a fencing token. The table is separate from
+//! the catalogue, so that a renewal neither copies a file nor changes a block of files in the next
+//! snapshot.
 
 use std::collections::BTreeMap;
 
@@ -13,22 +14,23 @@ use crate::protocol::locks::LockInfo;
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Lock {
     pub(crate) info: LockInfo,
-    /// Whether its file was renamed. Another may hold the old name by now, so the token is of no
-    /// use any more, and the file only waits to expire.
+    /// Whether its file was renamed. Another client may hold the old name by now, so the token is
+    /// no longer valid, and the file only waits to expire.
     pub(crate) is_revoked: bool,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Locks {
-    /// The locks by the indexes of their tokens.
+    /// The locks, by the log index in their tokens.
     locks: BTreeMap<u64, Lock>,
-    /// These indexes by the uuids of the files.
+    /// The token index of each lock, by the uuid of its file.
     files: BTreeMap<Uuid, u64>,
     /// The sum of the checksums of all locks.
     checksum: u64,
-    /// The leader's last [report](crate::protocol::operation::report_ages), and its checksum.
+    /// The leader's last [report](crate::protocol::operation::report_ages) on the ages of the
+    /// locks, and its checksum.
     ages: (Vec<(u64, u64)>, u64),
-    /// The indexes of the locks that the current entry has changed, or was about to.
+    /// The token indexes of the locks that the current entry has changed, or was about to change.
     touched: Vec<u64>,
     pub(crate) undo_log: UndoLog<u64, Lock>,
 }
@@ -36,11 +38,20 @@ pub(crate) struct Locks {
 impl Lock {
     fn checksum(&self) -> u64 {
         let LockInfo { uuid, token, ttl, renewed } = self.info;
-        let (a, b) = uuid.as_u64_pair();
-        let (c, d) = token.cluster().as_u64_pair();
+        let (uuid_high, uuid_low) = uuid.as_u64_pair();
+        let (cluster_high, cluster_low) = token.cluster().as_u64_pair();
         let ttl = ttl.as_nanos() as u64;
         let is_revoked = u64::from(self.is_revoked);
-        checksum::of_words(&[a, b, c, d, token.index(), ttl, renewed, is_revoked])
+        checksum::of_words(&[
+            uuid_high,
+            uuid_low,
+            cluster_high,
+            cluster_low,
+            token.index(),
+            ttl,
+            renewed,
+            is_revoked,
+        ])
     }
 }
 
@@ -109,7 +120,7 @@ impl Locks {
         before.map(|lock| lock.info)
     }
 
-    /// Makes the token of a file useless, if it has one.
+    /// Invalidates the token of a file's lock, if the file is a lock.
     pub(crate) fn revoke(&mut self, uuid: Uuid) {
         if let Some(&lock) = self.of_file(uuid) {
             self.put(Lock { is_revoked: true, ..lock });
@@ -129,7 +140,8 @@ impl Locks {
         self.clear_touched();
     }
 
-    /// Accounts for what was at this index before a change.
+    /// Subtracts the old lock at this index from the checksum, and records it in the undo log and
+    /// in `touched`.
     fn record(&mut self, index: u64, before: Option<Lock>) {
         self.checksum = self.checksum.wrapping_sub(before.as_ref().map_or(0, Lock::checksum));
         self.undo_log.record(index, || before);

@@ -21,13 +21,13 @@ use crate::protocol::refusal::Refusal;
 use crate::protocol::scope::Scope;
 use crate::protocol::timestamp::Timestamp;
 
-/// The most uploads that one entry expires.
+/// The maximum number of uploads that one log entry expires.
 const MAX_EXPIRED: usize = 256;
 
 #[derive(Debug)]
 pub(crate) struct Part {
     pub(crate) info: PartInfo,
-    /// The content of the part. It has no tail, so all of it can be evicted from memory.
+    /// The content of the part. All of it is in pieces, so all of it can be evicted from memory.
     pub(crate) content: Content,
 }
 
@@ -42,11 +42,11 @@ pub(crate) struct OpenMultipart {
     /// Whether this server has restored it from a snapshot. That is not replicated.
     pub(crate) is_restored: bool,
     bytes: u64,
-    /// The sum of the checksums of its parts, and that of what never changes.
+    /// The checksum of its name, attributes and start time, plus the checksums of its parts.
     checksum: u64,
 }
 
-/// All uploads in parts. Snapshots share each of them until it is written to.
+/// All open multipart uploads. Snapshots share them with the store, with copy-on-write.
 #[derive(Debug, Default)]
 pub(crate) struct Multiparts {
     uploads: BTreeMap<Uuid, Rc<OpenMultipart>>,
@@ -98,7 +98,7 @@ impl OpenMultipart {
         }
     }
 
-    /// Returns whether it has expired, or has no time from which to count.
+    /// Returns whether `expire` must handle the upload: it has expired, or has no timestamp yet.
     fn is_due(&self, now: Timestamp) -> bool {
         let lifetime = MULTIPART_LIFETIME.as_secs().cast_signed();
         self.touched.is_none_or(|touched| now.seconds() - touched.seconds() >= lifetime)
@@ -122,7 +122,7 @@ impl OpenMultipart {
 }
 
 impl Multiparts {
-    /// Returns the number of uploads, and that of their parts.
+    /// Returns the number of open uploads, and the total number of their parts.
     pub(crate) fn counts(&self) -> (usize, usize) {
         (self.uploads.len(), self.parts)
     }
@@ -157,7 +157,7 @@ impl Multiparts {
         Ok(found.ok_or(Refusal::NoSuchMultipart { id: upload.id })?)
     }
 
-    /// Adds an upload that does not exist.
+    /// Adds an upload whose ID is not in the table.
     pub(crate) fn insert(&mut self, id: Uuid, upload: OpenMultipart) {
         self.parts += upload.parts.len();
         self.bytes += upload.bytes;
@@ -207,7 +207,8 @@ impl Multiparts {
         self.uploads.values().any(|upload| upload.is_due(now))
     }
 
-    /// Drops some of the uploads that were abandoned. Returns how many.
+    /// Drops up to `MAX_EXPIRED` abandoned uploads, and returns how many. An upload without a
+    /// timestamp gets `now` instead, so that its lifetime starts counting.
     pub(crate) fn expire(&mut self, now: Timestamp) -> u64 {
         let due = self.iter().filter(|(_, upload)| upload.is_due(now)).take(MAX_EXPIRED);
         let due: Vec<_> = due.map(|(id, upload)| (id, upload.touched)).collect();
@@ -221,7 +222,8 @@ impl Multiparts {
         expired
     }
 
-    /// Returns the names with a prefix from `start` on, each with the ID of an upload.
+    /// Returns the name and the ID of each upload whose name has `prefix`, from the name `start`
+    /// on.
     fn below<'a>(&'a self, prefix: &'a str, start: &str) -> impl Iterator<Item = (&'a str, Uuid)> {
         let names = self.names.range::<str, _>((Bound::Included(start), Bound::Unbounded));
         let names = names.take_while(move |(name, _)| name.as_str().starts_with(prefix));

@@ -1,7 +1,11 @@
-//! Keeps sums over blocks of consecutive names, so that a folder is measured without visiting its
-//! files. Only the blocks at its two ends are counted file by file.
+//! Measures a folder without visiting all its files.
 //!
-//! A sum for each folder would cost every change as many lookups as its name has slashes.
+//! The sorted file names are divided into *blocks* of consecutive names, which are unrelated to the
+//! blocks of a snapshot. Each block keeps the count and the total size of its files. The size of a
+//! folder is the sum of the blocks inside it. Only the two blocks at its ends are counted file by
+//! file.
+//!
+//! Keeping a sum for each folder instead would cost every change one lookup per slash in its name.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -13,7 +17,7 @@ use super::file::File;
 /// A block with more names is split in halves.
 const MAX_NAMES: u64 = if cfg!(test) { 8 } else { 256 };
 
-/// The blocks, each under the text at which it begins. It ends where the next begins.
+/// The blocks, each under the string at which it begins. A block ends where the next one begins.
 #[derive(Debug)]
 pub(super) struct NameSums {
     blocks: BTreeMap<SmolStr, Sum>,
@@ -21,12 +25,13 @@ pub(super) struct NameSums {
     overfull: Option<SmolStr>,
 }
 
+/// The totals of a range of files.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Sum {
     names: u64,
-    /// The slashes in all names, which show whether any of them is in a subfolder.
+    /// The number of slashes in all names, which shows whether any name is in a subfolder.
     slashes: u64,
-    /// The names that do not mark folders.
+    /// The number of names that are not folder markers, which end with `/`.
     pub(super) files: u64,
     pub(super) bytes: u64,
 }
@@ -66,7 +71,8 @@ impl Default for NameSums {
     }
 }
 
-/// The methods that take `files_from` get from it the files by name, beginning at a text.
+/// Where a method takes `files_from`, that function returns the files sorted by name, starting at a
+/// given string.
 impl NameSums {
     pub(super) fn add(&mut self, file: &File) {
         let (start, sum) = self.block_of(file);
@@ -85,7 +91,7 @@ impl NameSums {
         }
     }
 
-    /// Counts that a file had another size `before`.
+    /// Accounts for a change in a file's size. `before` is its previous size.
     pub(super) fn resize(&mut self, file: &File, before: u64) {
         let (_, sum) = self.block_of(file);
         sum.bytes = sum.bytes - before + file.size();
@@ -96,7 +102,7 @@ impl NameSums {
         before.next_back().expect("invariant: the first block begins at the empty text")
     }
 
-    /// Splits the block that has last grown too large, if it still is.
+    /// Splits the block that last grew too large, if it is still too large.
     pub(super) fn balance<'a, I: Iterator<Item = &'a File>>(
         &mut self,
         files_from: impl Fn(&str) -> I,
@@ -128,23 +134,29 @@ impl NameSums {
         sums.fold(Sum::default(), Sum::plus)
     }
 
-    /// Returns the first folder directly below a prefix that has a name from `start` on.
+    /// Returns the first folder directly below `prefix` that contains a name at or after `start`.
     pub(super) fn next_folder<'a, I: Iterator<Item = &'a File>>(
         &self,
         prefix: &str,
         start: &str,
         files_from: impl Fn(&str) -> I,
     ) -> Option<&'a str> {
+        // Skip each whole block whose names have no more slashes than the prefix, because none of
+        // them is in a subfolder.
         let depth = slashes_in(prefix);
         let sections = self
             .sections(prefix, start)
             .filter(|it| it.sum.is_none_or(|sum| sum.slashes > sum.names * depth));
         let mut names =
             sections.flat_map(|it| it.files(prefix, &files_from)).map(|file| file.name.as_str());
-        names.find_map(|name| Some(&name[..=prefix.len() + name[prefix.len()..].find('/')?]))
+        names.find_map(|name| {
+            let slash = name[prefix.len()..].find('/')?;
+            Some(&name[..=prefix.len() + slash])
+        })
     }
 
-    /// Cuts the names with a prefix, from `start` on, wherever a block begins.
+    /// Splits the names with `prefix`, from `start` on, at the block boundaries. The first and the
+    /// last section may be only part of a block, so they have no sum.
     fn sections<'a>(
         &'a self,
         prefix: &'a str,

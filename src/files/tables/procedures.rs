@@ -1,4 +1,5 @@
-//! The table of unfinished procedures. A record stays until it is removed; it does not expire.
+//! The table of unfinished procedures. A procedure is an operator's multi-step command, such as a
+//! restore. Its record stays until it is removed, and does not expire.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,8 @@ use crate::protocol::limits::check_count;
 use crate::protocol::recovery::Procedure;
 use crate::protocol::refusal::Refusal;
 
-/// Each of up to 1,000 tokens with a scope can have one record, and cannot crowd out the others.
+/// The maximum number of records. Each of up to 1,000 tokens with a scope can have one record, so
+/// this limit leaves room for the other procedures.
 const MAX_PROCEDURES: usize = 2000;
 
 /// The procedures, by name.

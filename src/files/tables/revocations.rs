@@ -1,5 +1,6 @@
-//! The table of revocations. Without it, a revoked access key would look like one that the cluster has
-//! never had, and a repeated restore would bring it back.
+//! The table of revocations, which records the access keys and the public access that were removed.
+//! Without it, a revoked access key would look like a key that the cluster has never had, and a
+//! repeated restore would bring it back.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +8,7 @@ use super::attributes::encode;
 use crate::content::checksum;
 use crate::protocol::recovery::Revocation;
 
-/// Beyond this number, the oldest revocation is forgotten. To revoke must always be possible.
+/// Beyond this number, the oldest revocation is forgotten, so that revoking never fails.
 const MAX_REVOCATIONS: usize = 1000;
 
 /// The revocations, each with the index of its log entry.

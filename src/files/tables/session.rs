@@ -39,15 +39,16 @@ pub struct Session {
     pub last_used: u64,
     /// The client has received the answers to all requests below this serial number.
     pub acknowledged: u64,
-    /// The answers to the others, ascending by serial number. Most sessions have one at a time, and
-    /// a queue keeps a small allocation.
+    /// The answers to the unacknowledged requests, by serial number. This is a queue because most
+    /// sessions have one answer at a time, and a queue reuses its small allocation.
     replies: VecDeque<StoredReply>,
+    /// The total of `replies`.
     kept: Total,
     /// What the session adds to the total of the table.
     total: Total,
 }
 
-/// A total of answers or of sessions.
+/// The checksum and the memory cost of some answers or sessions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 struct Total {
     /// The sum of their checksums.
@@ -68,7 +69,7 @@ pub struct StoredReply {
 }
 
 /// All sessions, by ID. The table depends on the log alone, so it is the same on all servers.
-/// Copies share all sessions until they are written to.
+/// Clones of the table share the sessions, with copy-on-write.
 #[derive(Clone, Debug, Default)]
 pub struct Sessions {
     sessions: BTreeMap<u64, Rc<Session>>,
@@ -154,6 +155,7 @@ impl Session {
         &self.replies
     }
 
+    /// Drops the answers to all requests with a serial number less than `below`.
     fn acknowledge(&mut self, below: u64) {
         self.acknowledged = self.acknowledged.max(below);
         while let Some(first) = self.replies.front()
@@ -170,7 +172,7 @@ impl Session {
         }
     }
 
-    /// Updates the total of the session, as part of `total`.
+    /// Recomputes the session's own total, and updates `total`, the total of the table, to match.
     fn update_checksum(&mut self, id: u64, total: &mut Total) {
         total.subtract(self.total);
         let checksum =
@@ -222,7 +224,7 @@ impl Sessions {
         }
     }
 
-    /// Adds a session that does not exist.
+    /// Adds a session whose ID is not in the table.
     pub fn insert(&mut self, id: u64, mut session: Session) {
         session.update_checksum(id, &mut self.total);
         self.sessions.insert(id, Rc::new(session));
@@ -234,8 +236,8 @@ impl Sessions {
         Some(session)
     }
 
-    /// Opens the session `index`. Returns the session that expired to make space for it: the least
-    /// recently used.
+    /// Opens a session whose ID is the log index `index`. If the table is full, expires the least
+    /// recently used session, and returns its ID.
     pub fn open(&mut self, index: u64, limits: &Limits) -> Option<u64> {
         self.open_as(index, index, limits)
     }
@@ -254,9 +256,9 @@ impl Sessions {
         expired
     }
 
-    /// Expires the sessions with the largest answers while those of all sessions take too many
-    /// bytes; but never the one that is `used`. Sessions with small answers are therefore safe,
-    /// whatever others do. Returns the sessions that expired.
+    /// While the stored answers of all sessions exceed their limit, expires the session with the
+    /// largest answers, but never the session `used`. Sessions with small answers are therefore
+    /// safe, whatever others do. Returns the sessions that expired.
     pub fn expire_largest(&mut self, used: u64, limits: &Limits) -> Vec<u64> {
         let mut expired = Vec::new();
         while self.total.bytes > limits.answer_bytes {
@@ -292,8 +294,9 @@ impl Sessions {
         session.is_some_and(|session| matches!(session.look_up(request.into(), limits), Ok(None)))
     }
 
-    /// Looks the request up, after dropping the answers it acknowledges. If there is no answer, it
-    /// is to be executed, and its answer to be [recorded](Self::record).
+    /// Drops the answers that the request acknowledges, and returns the stored answer if the
+    /// request is a retry. Otherwise the caller must execute the request and [record](Self::record)
+    /// the answer.
     ///
     /// # Errors
     /// If the session is unknown or full, or the request itself was acknowledged.
@@ -319,7 +322,7 @@ impl Sessions {
         self.record_with(id, serial, reply, checksum);
     }
 
-    /// Keeps an answer, which has this checksum.
+    /// Stores the answer to a request. `checksum` is the checksum of the answer.
     pub fn record_with(&mut self, id: u64, serial: u64, reply: EncodedReply, checksum: u64) {
         if let Some(session) = self.sessions.get_mut(&id).map(Rc::make_mut) {
             session.record(serial, reply, checksum);

@@ -8,20 +8,21 @@ use uuid::Uuid;
 
 use super::file::File;
 
-/// The most files in a shard. A larger one is split by the next hexadecimal digit of their uuids.
+/// The maximum number of files in a shard. A larger shard is split by the next hexadecimal digit of
+/// its uuids.
 const SHARD_FILES: usize = 128;
 
 type Entry = (Uuid, Rc<File>);
 
-/// Files by uuid, in a trie whose leaves are sorted shards. Copies share all of it. Each of them
-/// copies a shard, the few nodes above it, and a file when it first writes to them.
+/// Files by uuid, in a trie whose leaves are sorted vectors, called *shards*. Clones share the
+/// whole trie. The first write to a file copies that file, its shard and the few nodes above it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Shards {
     root: Option<Rc<Node>>,
     len: usize,
 }
 
-/// Never empty, once a change is complete.
+/// A node of the trie. Empty nodes are removed.
 #[derive(Clone, Debug)]
 enum Node {
     Shard(Vec<Entry>),
@@ -69,6 +70,7 @@ impl Shards {
         }
     }
 
+    /// Returns the files with uuids from `lowest` to `highest` inclusive, in order.
     pub(crate) fn range(
         &self,
         lowest: Uuid,
@@ -76,7 +78,8 @@ impl Shards {
     ) -> impl Iterator<Item = (Uuid, &Rc<File>)> {
         let from = |uuid| self.root.as_ref()?.shard_from(uuid, 0);
         let shards = successors(from(lowest), move |shard| {
-            from(Uuid::from_u128(shard.last()?.0.as_u128().checked_add(1)?))
+            let (last, _) = shard.last()?;
+            from(Uuid::from_u128(last.as_u128().checked_add(1)?))
         });
         let files = shards.flatten().map(|(uuid, file)| (*uuid, file));
         files.take_while(move |(uuid, _)| *uuid <= highest)
@@ -110,7 +113,7 @@ impl Node {
     }
 }
 
-/// Returns whether the uuid is new.
+/// Inserts or replaces an entry below `node`. Returns whether the uuid is new.
 fn insert(node: &mut Option<Rc<Node>>, entry: Entry, depth: u32) -> bool {
     let node = Rc::make_mut(node.get_or_insert_with(|| Rc::new(Node::Shard(Vec::new()))));
     let shard = match node {
@@ -141,6 +144,7 @@ fn insert(node: &mut Option<Rc<Node>>, entry: Entry, depth: u32) -> bool {
     true
 }
 
+/// Removes a file below `node`, and then `node` itself if it has become empty.
 fn remove(node: &mut Option<Rc<Node>>, uuid: Uuid, depth: u32) -> Option<Rc<File>> {
     let (file, is_empty) = match Rc::make_mut(node.as_mut()?) {
         Node::Shard(shard) => (shard.remove(search(shard, uuid).ok()?).1, shard.is_empty()),
@@ -149,7 +153,9 @@ fn remove(node: &mut Option<Rc<Node>>, uuid: Uuid, depth: u32) -> Option<Rc<File
             (file, children.iter().all(Option::is_none))
         }
     };
-    node.take_if(|_| is_empty);
+    if is_empty {
+        *node = None;
+    }
     Some(file)
 }
 

@@ -1,4 +1,5 @@
-//! A stamp is the author and the time of a change, in the 16 bytes that each file spends on them.
+//! A stamp records the author and the time of a change. Every file has one, so a stamp takes only
+//! 16 bytes, and stamps share their encoded authors.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -7,7 +8,7 @@ use crate::content::checksum;
 use crate::protocol::author::Author;
 use crate::protocol::timestamp::Timestamp;
 
-/// How many authors are remembered, so that their files can share them.
+/// The number of slots in the cache of authors.
 const SHARED_AUTHORS: u64 = 1024;
 
 #[derive(Clone, Debug)]
@@ -16,17 +17,20 @@ pub(crate) struct Stamp {
     author: Rc<Encoded>,
 }
 
+/// An encoded `Author`, and its checksum.
 #[derive(Debug)]
 struct Encoded {
     bytes: Box<[u8]>,
     checksum: u64,
 }
 
-/// The authors of recent stamps, by a part of their checksums.
+/// A cache of recent authors, through which stamps share them. An author's slot is its checksum
+/// modulo `SHARED_AUTHORS`, and a collision replaces the older author.
 #[derive(Debug, Default)]
 pub(crate) struct Stamps(BTreeMap<u64, Rc<Encoded>>);
 
 impl Stamps {
+    /// Returns a stamp for an encoded author, reusing the cached author if it is equal.
     pub(crate) fn make(&mut self, author: &[u8], time: Timestamp) -> Stamp {
         let checksum = checksum::of(author);
         let new = || Rc::new(Encoded { bytes: author.into(), checksum });
@@ -47,7 +51,7 @@ impl Stamp {
         postcard::from_bytes(&self.author.bytes).ok()
     }
 
-    /// Continues a checksum.
+    /// Mixes the stamp into a checksum.
     pub(crate) fn add_to(&self, sum: u64) -> u64 {
         checksum::with_words(sum, &[self.time.nanos().cast_unsigned(), self.author.checksum])
     }

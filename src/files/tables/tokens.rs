@@ -13,7 +13,7 @@ use crate::protocol::refusal::Refusal;
 use crate::protocol::timestamp::Timestamp;
 use crate::protocol::tokens::{BearerToken, TokenId};
 
-/// The most valid tokens, and the most revoked ones.
+/// The maximum number of valid tokens. The same limit applies separately to revoked tokens.
 const MAX_TOKENS: usize = 1000;
 
 /// The tokens by their hashes.
@@ -40,12 +40,13 @@ impl Tokens {
 
     /// Fails if a change is made with a revoked token.
     pub(crate) fn check(&self, stamp: Option<&Stamp>) -> Result<(), Refusal> {
-        match stamp.filter(|_| !self.revoked.is_empty()).and_then(|stamp| stamp.author()?.token) {
-            Some(token) if self.revoked.contains(&token) => {
-                Err(declined("unauthorized", "the token has been revoked".to_owned()))
-            }
-            _ => Ok(()),
+        if !self.revoked.is_empty()
+            && let Some(token) = stamp.and_then(|stamp| stamp.author()?.token)
+            && self.revoked.contains(&token)
+        {
+            return Err(declined("unauthorized", "the token has been revoked".to_owned()));
         }
+        Ok(())
     }
 
     /// Adds a token. Adding it again changes nothing.
@@ -83,15 +84,16 @@ impl Tokens {
         Ok(())
     }
 
-    /// Revokes a token, unless that would leave no administrator here or among the hashes
-    /// `in_files`.
+    /// Revokes a token, unless it is the last administrator token. `in_files` has the hashes of the
+    /// administrator tokens from token files, which count too.
     pub(crate) fn revoke(
         &mut self,
         token: BearerToken,
         in_files: &[String],
         level: FeatureLevel,
     ) -> Result<(), Refusal> {
-        // An unknown token with a time was revoked in a backup. Its time lets it be forgotten.
+        // An unknown token that has a creation time comes from a backup, in which it was revoked.
+        // Keeping the time allows `make_room_for_revocation` to forget the token later.
         let created = token.created.filter(|_| level >= FeatureLevel::RECOVERY);
         let known = self.tokens.get(&token.hash).cloned();
         let token = known.unwrap_or(BearerToken { created, is_revoked: false, ..token });
@@ -129,7 +131,9 @@ impl Tokens {
     pub(crate) fn insert(&mut self, token: BearerToken) {
         self.remove(&token.hash);
         self.checksum = self.checksum.wrapping_add(checksum::of(&encode(&token)));
-        self.revoked.extend(token.is_revoked.then(|| TokenId::of(&token.hash)));
+        if token.is_revoked {
+            self.revoked.insert(TokenId::of(&token.hash));
+        }
         self.tokens.insert(token.hash.clone(), token);
     }
 
@@ -141,7 +145,7 @@ impl Tokens {
     }
 }
 
-/// Returns a refusal with a code of the HTTP API, through which alone tokens are managed.
+/// Returns a refusal with an error code of the HTTP API, the only API that manages tokens.
 pub(crate) fn declined(code: &str, detail: String) -> Refusal {
     Refusal::Declined { code: code.to_owned(), detail }
 }

@@ -27,8 +27,8 @@ impl<K: Ord, V> UndoLog<K, V> {
         }
     }
 
-    /// Ends recording. Returns the previous value of everything that has changed, to undo that;
-    /// `None` if there was none.
+    /// Ends recording. Returns the previous value of each key that has changed, or `None` for a key
+    /// that did not exist.
     pub(crate) fn end(&mut self) -> BTreeMap<K, Option<V>> {
         self.touched.take().unwrap_or_default()
     }

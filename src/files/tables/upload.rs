@@ -1,5 +1,10 @@
 //! The table of staged uploads. Content that is too large for one log entry arrives in chunks,
 //! which are collected here until a command makes them a file, or part of one.
+//!
+//! Chunks may arrive out of order. The *gapless beginning* of an upload is the data from offset 0
+//! up to the first missing byte, and chunks after that gap are *ahead*. The *base* of an upload is
+//! the content that it will be appended to. The upload's hash continues the hash of the base, so
+//! the upload must be hashed again if the base changes.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -15,15 +20,15 @@ use crate::protocol::limits::Limits;
 use crate::protocol::metadata::ContentHash;
 use crate::protocol::refusal::Refusal;
 
-/// A staged upload. Chunks are hashed as the gapless beginning grows, so that using the upload
-/// costs the same whatever its size, unless what it follows has changed. Those that waited for an
-/// earlier one may have 256 MiB, and are hashed in steps, with the chunks that come next.
+/// A staged upload. Chunks are hashed as the gapless beginning grows, so consuming the upload takes
+/// constant time, unless its base has changed. Closing a gap may release up to 256 MiB of waiting
+/// chunks. These are hashed in steps, as further chunks arrive.
 #[derive(Clone, Debug)]
 pub(crate) struct Upload {
     /// The content that the upload is to be appended to, as it was when the upload began.
     pub(crate) base: Base,
-    /// The hash of the content that its own hash continues: that of the base, unless this has
-    /// changed.
+    /// The hash of the content that this upload's hash continues. It equals `base.hash`, unless the
+    /// base has changed since the upload began.
     pub(crate) hashed_after: ContentHash,
     /// The gapless beginning.
     pub(crate) content: Content,
@@ -37,7 +42,8 @@ pub(crate) struct Upload {
 /// Identifies the content that an upload is to be appended to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Base {
-    /// The file; `None` for a new one, and the nil uuid for the offset of a part.
+    /// The base file. It is `None` for a new file, and the nil uuid for a multipart part, which is
+    /// hashed for an offset instead.
     pub(crate) file: Option<Uuid>,
     /// The hash of its content when the upload began, which shows whether it has changed.
     pub(crate) hash: ContentHash,
@@ -46,8 +52,8 @@ pub(crate) struct Base {
 /// The session that an upload belongs to, and its uuid.
 pub(crate) type UploadKey = (u64, Uuid);
 
-/// All uploads of all sessions. An upload belongs to the session that staged it. Copies share all
-/// uploads until they are written to.
+/// All uploads of all sessions. An upload belongs to the session that staged it. Clones of the
+/// table share the uploads, with copy-on-write.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Uploads {
     uploads: BTreeMap<UploadKey, Rc<Upload>>,
@@ -58,26 +64,26 @@ pub(crate) struct Uploads {
     freed: u64,
     checksum: u64,
     pub(crate) undo_log: UndoLog<UploadKey, Rc<Upload>>,
-    /// Whether everything that is done now will be rolled back. What was staged before is not
-    /// hashed for it, so hashes that depend on that are wrong.
+    /// Whether a dry run is in progress, whose changes will all be rolled back. A dry run does not
+    /// hash staged uploads, so the hashes that depend on them are wrong.
     pub(crate) is_dry_run: bool,
-    /// The first upload that the dry run has used up although its hash is incomplete, or does not
-    /// continue that of the content it was appended to; and that content.
+    /// The first upload that the dry run consumed and that still needs hashing, with the content
+    /// that it was appended to. Its hash is either incomplete, or continues another base.
     pub(crate) unhashed: Option<(UploadKey, Content)>,
 }
 
 impl Upload {
-    /// Creates an upload for the file with this uuid, with content that
-    /// [continues](Content::based_on) it.
+    /// Creates an upload. `file` has the uuid of the base file, if any, and an empty content that
+    /// [continues](Content::based_on) that file.
     fn new(file: Option<(Uuid, Content)>) -> Self {
         let (file, content) = file.unzip();
         let content = content.unwrap_or_default();
-        // Without anything after the base, the hash is that of the base.
+        // The content is still empty, so its hash is the hash of the base.
         let base = Base { file, hash: content.hash() };
         Self::resume(base, content)
     }
 
-    /// Continues an upload from a snapshot; `content` follows what its base is now.
+    /// Recreates an upload, as from a snapshot. `content` continues the current state of the base.
     pub(crate) fn resume(base: Base, content: Content) -> Self {
         Self {
             base,
@@ -110,7 +116,8 @@ impl Upload {
         ])
     }
 
-    /// Returns whether to add the chunk, which is not needed if it is already here.
+    /// Checks a chunk against those already staged. Returns `false` if the chunk is empty or a
+    /// repetition, and so need not be added.
     fn admits(
         &self,
         upload: Uuid,
@@ -143,7 +150,7 @@ impl Upload {
     /// Adds a chunk. If it closes a gap, the chunks after that are not hashed yet.
     fn insert(&mut self, offset: u64, data: &Bytes) {
         if data.is_empty() {
-            // Snapshots have no empty chunks, so it could not be restored if it were after a gap.
+            // Snapshots have no empty chunks, so an empty chunk after a gap could not be restored.
             return;
         }
         if offset > self.content.size() {
@@ -161,14 +168,14 @@ impl Upload {
         }
     }
 
-    /// Returns whether it has to be hashed before it is appended to `base`. Without pieces, there
-    /// is nothing to hash.
+    /// Returns whether the upload has to be hashed before it is appended to `base`. An upload
+    /// without pieces has nothing to hash.
     fn is_unhashed(&self, base: &Content) -> bool {
         self.content.has_pieces() && (self.hashed_after != base.hash() || !self.content.is_hashed())
     }
 
-    /// Adds a copy of a chunk after a gap. It may stay in memory for long, and a slice would keep
-    /// the whole log entry there, or all that was received or read from the disk with it.
+    /// Adds a chunk after a gap. The bytes are copied, because they may stay in memory for long,
+    /// and a slice would keep the whole log entry or I/O buffer alive.
     pub(crate) fn insert_ahead(&mut self, offset: u64, data: &Bytes) {
         let chunk = Piece::new(Bytes::copy_from_slice(data));
         self.ahead_bytes += chunk.len() as u64;
@@ -229,9 +236,8 @@ impl Uploads {
     }
 
     /// Stages a chunk, and returns the number of bytes that the upload has before its first gap. A
-    /// chunk that is already staged changes nothing. For the first chunk, `base` is called, which
-    /// returns a file and the content that follows it. `free_bytes` is how many more bytes the
-    /// store accepts.
+    /// chunk that is already staged changes nothing. For the first chunk, `base` is called to get
+    /// the argument of `Upload::new`. `free_bytes` is how many more bytes the store accepts.
     pub(crate) fn stage(
         &mut self,
         key: UploadKey,
@@ -283,8 +289,8 @@ impl Uploads {
         self.uploads.range(keys_of(session)).map(|(_, upload)| upload.ahead_bytes).sum()
     }
 
-    /// Changes what an upload will follow to `base`. If its hash continues something else, it has
-    /// to be [hashed](Self::hash_some) again.
+    /// Makes `base` the content that an upload's hash continues. If the hash continued something
+    /// else, the upload has to be [hashed](Self::hash_some) again.
     pub(crate) fn rebase(&mut self, key: UploadKey, base: &Content, cache: &ChunkCache) {
         let hash = base.hash();
         if let Some(staged) =
@@ -305,7 +311,7 @@ impl Uploads {
     /// Removes a complete upload of `size` bytes, which is to be appended to `base`.
     ///
     /// # Errors
-    /// If there is none, or if it has gaps or another size; it is kept then.
+    /// If the upload does not exist, has gaps or has another size. The upload is then kept.
     pub(crate) fn take(
         &mut self,
         key: UploadKey,
@@ -359,7 +365,7 @@ impl Uploads {
         }
     }
 
-    /// Adds an upload that does not exist.
+    /// Adds an upload whose key is not in the table.
     pub(crate) fn insert(&mut self, key: UploadKey, upload: Rc<Upload>) {
         self.undo_log.record(key, || None);
         self.bytes += upload.size();

@@ -30,11 +30,12 @@ pub(crate) struct Version<'a> {
 /// What is known about a uuid at one time.
 #[derive(Clone, Copy, Debug)]
 enum State<'a> {
-    /// No file had it.
+    /// No file had the uuid.
     Absent,
-    /// This file had it.
+    /// This version of a file had the uuid.
     Known(Version<'a>),
-    /// A file had it that this change deleted or gave attributes, and that has been forgotten.
+    /// A file had the uuid, but the history has forgotten its state. The entry at the log index
+    /// `deleted` removed the file or replaced its attributes.
     Forgotten { deleted: u64 },
 }
 
@@ -65,6 +66,7 @@ impl<'a> Version<'a> {
         VersionInfo { uuid, name: name.clone(), size, revision, index }
     }
 
+    /// Returns the previous revision, given its log index and its attributes.
     fn before(self, index: u64, attributes: &'a PackedAttributes) -> Self {
         Self { revision: self.revision - 1, index, attributes, ..self }
     }
@@ -75,7 +77,8 @@ impl<'a> State<'a> {
         catalogue.get(uuid).map_or(Self::Absent, |file| Self::Known(Version::of(file)))
     }
 
-    /// Returns what was known before this change.
+    /// Returns the state of `uuid` before a change, given that `self` is its state after the
+    /// change.
     fn undo(self, uuid: Uuid, ChangeRecord { change, before, .. }: &'a ChangeRecord) -> Self {
         let removed = || match before {
             Before::Removed(file) => Self::Known(Version::of(file)),
@@ -106,8 +109,7 @@ impl<'a> State<'a> {
 }
 
 impl<'a> Versions<'a> {
-    /// Returns the file that `reference` meant when the entry at `index` had been applied, as it
-    /// was then.
+    /// Resolves `reference` as of the log index `index`, and returns that version of the file.
     ///
     /// # Errors
     /// If there is no such file, or several, or if the version has been forgotten.
@@ -132,8 +134,7 @@ impl<'a> Versions<'a> {
         }
     }
 
-    /// Returns the file at this revision; the latest such version, should the uuid have been used
-    /// twice.
+    /// Returns the file at this revision. If the uuid has been used twice, returns the later match.
     ///
     /// # Errors
     /// If the file was removed or has changed, and the history does not reach back that far.
@@ -184,6 +185,7 @@ impl<'a> Versions<'a> {
     /// Returns the uuid of the file that had this name at this index.
     pub(crate) fn named(self, name: &str, index: u64) -> Option<Uuid> {
         let now = self.catalogue.named(name).map(|(uuid, _)| uuid);
+        // Undo the changes, latest first, and track which file holds the name.
         self.since(index).fold(now, |holder, ChangeRecord { change, .. }| {
             let has_name = || change.name.as_str() == name;
             match &change.kind {
@@ -196,9 +198,10 @@ impl<'a> Versions<'a> {
         })
     }
 
-    /// Returns the uuids in this range that files had at this index, in order.
+    /// Returns the uuids in this range that files had at this index, in order. The result may be
+    /// incomplete, but has enough uuids to report an ambiguous reference.
     fn uuids(self, lowest: Uuid, highest: Uuid, index: u64) -> impl Iterator<Item = Uuid> {
-        // Whether the files existed that were created or removed since.
+        // For each file that was created or removed after `index`, whether it existed at `index`.
         let mut existed = BTreeMap::new();
         for ChangeRecord { change, .. } in self.since(index) {
             match change.kind {

@@ -37,12 +37,13 @@ impl Harness {
         harness
     }
 
-    /// Returns one at the level that has locks.
+    /// Returns a harness whose store is at the feature level that has locks.
     pub(super) fn with_locks() -> Self {
         let harness = Self::new();
         Self { store: harness.store.with_level(FeatureLevel::LOCKS), ..harness }
     }
 
+    /// Opens a session, and returns its ID.
     pub(super) fn open(&mut self) -> u64 {
         match self.apply(open_session()) {
             Ok(Answer::SessionOpened { session }) => session,
@@ -110,6 +111,7 @@ impl Harness {
         }
     }
 
+    /// Reads the whole content of a file.
     pub(super) fn cat(&self, file: &str) -> Result<Vec<u8>, Refusal> {
         let uuid = self.stat(file)?.uuid;
         let mut read = Vec::new();
@@ -171,7 +173,7 @@ impl MemoryChunkStore {
         fresh
     }
 
-    /// Restores a store from the latest snapshot.
+    /// Restores the latest snapshot into a new store with the limits and chunk store of `by`.
     pub(super) fn restored(&self, by: &FileStore, index: u64) -> FileStore {
         self.try_restore(by, index).unwrap().0
     }
@@ -194,17 +196,18 @@ impl MemoryChunkStore {
     }
 }
 
-/// Returns the configuration of property tests, which check the same cases in every run.
+/// Returns the configuration for property tests. Its seed is fixed, so every run checks the same
+/// cases.
 pub(super) fn cases(cases: u32) -> Config {
     Config { cases, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..Config::default() }
 }
 
-/// Returns the names that random commands use: numbers 0 to 3, in two folders.
+/// Returns one of the four names that random commands use. The numbers 0 to 3 are in two folders.
 pub(super) fn name(number: u8) -> String {
     format!("dir{}/{}", number / 2, number % 2)
 }
 
-/// Generates commands, and their data, on few names, uuids and uploads, so that they collide.
+/// Generates commands with their data. They use only a few names and uuids, so that they collide.
 pub(super) fn command() -> impl Strategy<Value = (Command, Vec<u8>)> {
     let name = || (0..4_u8).prop_map(name);
     let number = || (1..6_u128).prop_map(|number| uuid(number << 100));
@@ -222,7 +225,8 @@ pub(super) fn command() -> impl Strategy<Value = (Command, Vec<u8>)> {
         4 => (name(), data()).prop_map(|(file, data)| (Command::Append { file }, data)),
         1 => name().prop_map(|file| (Command::Delete { file }, Vec::new())),
         1 => (name(), name()).prop_map(|(file, name)| (Command::Rename { file, name }, Vec::new())),
-        // A place has 9,000 bytes, so chunks of two places are large enough to be pieces.
+        // Uploads are divided into slots (`place`) of 9,000 bytes. A chunk of two slots is large
+        // enough to be a piece.
         6 => (number(), 0..4_u64, 1..3_usize, prop::option::of(number())).prop_map(
             |(upload, place, places, onto)| {
                 let offset = place * 9000;
@@ -263,7 +267,7 @@ pub(super) fn command() -> impl Strategy<Value = (Command, Vec<u8>)> {
     ]
 }
 
-/// Returns bytes that differ from their neighbours, and from those of other seeds.
+/// Returns test data in which neighbouring bytes differ, and which differs for different seeds.
 pub(super) fn pattern(length: usize, seed: usize) -> Vec<u8> {
     (0..length).map(|i| ((i + seed) % 251) as u8).collect()
 }
@@ -279,7 +283,7 @@ pub(super) fn create(number: u128, name: &str, size: usize) -> Command {
     Command::Create { uuid, name, size, upload: None, replace: false }
 }
 
-/// Creates a file in place of the one that has the name, if there is one.
+/// Returns a command that creates a file, and replaces any file with that name.
 pub(super) fn replace(number: u128, name: &str, size: usize) -> Command {
     let uuid = uuid(number);
     let name = name.to_owned();
@@ -287,13 +291,14 @@ pub(super) fn replace(number: u128, name: &str, size: usize) -> Command {
     Command::Create { uuid, name, size, upload: None, replace: true }
 }
 
+/// Returns a command that creates a file from a staged upload.
 pub(super) fn create_from(number: u128, name: &str, size: u64, upload: u128) -> Command {
     let upload = Some(uuid(upload));
     let name = name.to_owned();
     Command::Create { uuid: uuid(number), name, size, upload, replace: false }
 }
 
-/// Acquires a lock for ten seconds.
+/// Returns a command that acquires a lock with a TTL of ten seconds.
 pub(super) fn acquire(number: u128, name: &str) -> Command {
     let name = name.to_owned();
     let ttl = Duration::from_secs(10);

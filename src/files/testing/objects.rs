@@ -11,7 +11,7 @@ use crate::{
 };
 
 impl Harness {
-    /// Runs a command without data that has an author.
+    /// Runs a command that has no data, with `name` as its author.
     pub(crate) fn run_as(&mut self, via: crate::Via, name: &str, command: Command) -> Reply {
         let request = Author::new(via, name, Some([10, 0, 0, 9].into()))
             .with_token(crate::internal::TokenId::of(&format!("#{name}")))
@@ -19,13 +19,14 @@ impl Harness {
         self.apply(timed(request, Timestamp::from_seconds(self.log.len() as i64)))
     }
 
-    /// Returns one at the level that has attributes.
+    /// Returns a harness whose store is at the feature level that has attributes.
     pub(crate) fn with_attributes() -> Self {
         let harness = Self::new();
         Self { store: harness.store.with_level(FeatureLevel::ATTRIBUTES), ..harness }
     }
 
-    /// Returns the next request as a leader logs it whose clock shows the index of the entry.
+    /// Returns the next request with a leader's timestamp. The time in seconds equals the log index
+    /// that the entry will get.
     pub(crate) fn timed_request(&mut self, command: Command, data: &[u8]) -> Bytes {
         let now = Timestamp::from_seconds(self.log.len() as i64 + 1);
         timed(self.request(command, data), now)
@@ -63,7 +64,8 @@ impl Harness {
         upload
     }
 
-    /// Adds a part that is expected at an offset; a large one by way of an upload.
+    /// Adds a part that is expected at the file offset `at`. A large part is first staged in
+    /// chunks.
     pub(crate) fn part(&mut self, upload: &Multipart, number: u32, at: u64, data: &[u8]) -> Reply {
         const CHUNK: usize = 20_000;
         let staged = (data.len() > CHUNK).then(|| uuid(self.log.len() as u128));

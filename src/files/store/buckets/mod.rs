@@ -21,9 +21,9 @@ use crate::protocol::scope::Scope;
 use crate::tables::attributes::encode;
 use crate::tables::bucket_sizes::bucket_of;
 
-/// The most buckets with settings.
+/// The maximum number of buckets with settings.
 const MAX_BUCKETS: usize = 1000;
-/// The most bytes of the encoded settings of one.
+/// The maximum size of one bucket's encoded settings.
 const MAX_SETTINGS_BYTES: usize = 64 << 10;
 /// A page of buckets ends when it has this many bytes.
 const PAGE_BYTES: usize = 256 << 10;
@@ -48,6 +48,7 @@ impl Files {
             check_count("buckets with settings", self.buckets.len() + 1, MAX_BUCKETS)?;
         }
 
+        // Granting public access again cancels its recorded revocation.
         if settings.is_public() {
             self.revocations.remove(&Revocation::PublicAccess(name.to_owned()));
         }
@@ -79,11 +80,15 @@ impl Files {
         Answer::Buckets { buckets, more: following.next().is_some() }
     }
 
+    /// Returns the bytes that count towards a bucket's quota: its files and its uploaded parts.
     fn bytes_in(&self, bucket: &str) -> u64 {
-        self.catalogue.bucket_sizes.of(bucket).1 + self.multiparts.bucket_sizes.of(bucket).1
+        let (_, file_bytes) = self.catalogue.bucket_sizes.of(bucket);
+        let (_, part_bytes) = self.multiparts.bucket_sizes.of(bucket);
+        file_bytes + part_bytes
     }
 
-    /// Checks that the bucket of a file can take `added` bytes in place of `freed` ones.
+    /// Checks that the quota of a file's bucket allows a change that adds `added` bytes and frees
+    /// `freed` bytes.
     pub(crate) fn check_quota(
         &self,
         name: &FileName,
@@ -103,7 +108,7 @@ impl Files {
         Ok(())
     }
 
-    /// Checks the quota for bytes that get another name, which may be in another bucket.
+    /// Checks the quota for a rename of `moved` bytes. Only a rename into another bucket can fail.
     pub(crate) fn check_quota_for_rename(
         &self,
         from: &FileName,
@@ -114,8 +119,8 @@ impl Files {
         if bucket_of(from) == bucket_of(to) { Ok(()) } else { self.check_quota(to, moved, freed) }
     }
 
-    /// Checks that everybody may know the answer to a query. The refusal is the same for a bucket or
-    /// a file that is private as for one that does not exist.
+    /// Checks that an anonymous client may run a query. A private bucket or file gets the same
+    /// refusal as one that does not exist.
     pub(crate) fn check_public(&self, bucket: &str, query: &Query) -> Result<(), Refusal> {
         match self.is_public(bucket, query) {
             Some(true) => Ok(()),
@@ -123,6 +128,7 @@ impl Files {
         }
     }
 
+    /// Returns whether the answer to a query is public. `None` also means that it is private.
     fn is_public<'a>(&'a self, bucket: &str, query: &'a Query) -> Option<bool> {
         let settings = self.buckets.get(bucket)?;
         let key_of = |name: &'a str| name.strip_prefix(bucket)?.strip_prefix('/');
@@ -138,17 +144,18 @@ impl Files {
             _ => return None,
         };
         let key = key_of(name)?;
-        Some(
-            settings.lets_everybody_read(key)
-                || match self.catalogue.named(name) {
-                    Some((_, file)) => {
-                        if is_on(Bug::AclIgnoresBucket) {
-                            return Some(file.attributes.unpack().has_public_acl());
-                        }
-                        settings.public_acls && file.attributes.unpack().has_public_acl()
-                    }
-                    None => settings.lets_everybody_list(key),
-                },
-        )
+        if settings.lets_everybody_read(key) {
+            return Some(true);
+        }
+        match self.catalogue.named(name) {
+            Some((_, file)) => {
+                if is_on(Bug::AclIgnoresBucket) {
+                    return Some(file.attributes.unpack().has_public_acl());
+                }
+                Some(settings.public_acls && file.attributes.unpack().has_public_acl())
+            }
+            // Only a client that may list the key may learn that it does not exist.
+            None => Some(settings.lets_everybody_list(key)),
+        }
     }
 }

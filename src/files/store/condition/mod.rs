@@ -1,6 +1,6 @@
-//! Checks the conditions of a command against the files, buckets and access keys. It also executes
-//! the deletions that have conditions of their own: that of an empty bucket, and that of many
-//! files.
+//! Checks the preconditions of a command against the files, buckets and access keys. It also
+//! executes two deletions that have preconditions of their own: deleting an empty bucket, and
+//! deleting many files at once.
 
 use uuid::Uuid;
 
@@ -17,6 +17,8 @@ use crate::protocol::timestamp::Timestamp;
 use crate::tables::file::File;
 
 impl Test {
+    /// Returns whether an existing file passes this test. Times are compared in whole seconds, and
+    /// a file without a time passes both time tests.
     fn passes(&self, uuid: Uuid, file: &File) -> bool {
         let modified = file.attributes.modified.map(Timestamp::seconds);
         match self {
@@ -33,8 +35,8 @@ impl Test {
 }
 
 impl Files {
-    /// Checks the conditions of a command. If the command `is_done` already, those on files are
-    /// skipped, because its own effect could make them fail.
+    /// Checks the preconditions of a command. `is_done` says that the command has taken effect
+    /// before. Its conditions on files are then skipped, because that effect could make them fail.
     pub(crate) fn check_conditions(
         &self,
         conditions: &[Condition],
@@ -67,6 +69,7 @@ impl Files {
         })
     }
 
+    /// Checks that a bucket exists, which means that it has files or settings.
     pub(crate) fn check_bucket(&self, name: &str) -> Result<(), Refusal> {
         if self.catalogue.has_prefix(&format!("{name}/")) || self.buckets.get(name).is_some() {
             return Ok(());
@@ -74,16 +77,17 @@ impl Files {
         Err(Refusal::NoSuchBucket { bucket: truncated_name(name) })
     }
 
-    /// Returns the record of an empty bucket; `None` if only its settings keep it.
+    /// Checks that a bucket exists and is empty. Returns the uuid of its *record*, the marker file
+    /// `NAME/`, or `None` if the bucket exists only through its settings.
     pub(crate) fn record_of_empty_bucket(&self, name: &str) -> Result<Option<Uuid>, Refusal> {
         self.check_bucket(name)?;
         let prefix = format!("{name}/");
         let next = self.catalogue.after(Some(&prefix)).next();
         let is_empty = next.is_none_or(|(_, file)| !file.name.as_str().starts_with(&prefix));
-        let record = self.catalogue.named(&prefix).map(|(uuid, _)| uuid);
-        is_empty
-            .then_some(record)
-            .ok_or_else(|| Refusal::BucketNotEmpty { bucket: truncated_name(name) })
+        if !is_empty {
+            return Err(Refusal::BucketNotEmpty { bucket: truncated_name(name) });
+        }
+        Ok(self.catalogue.named(&prefix).map(|(uuid, _)| uuid))
     }
 
     pub(crate) fn delete_bucket(&mut self, entry: Entry<'_>, name: &str) -> Reply {
@@ -94,7 +98,8 @@ impl Files {
             self.remember(entry, Revocation::PublicAccess(name.to_owned()));
         }
 
-        // These would reappear in the next bucket of this name, which may be somebody else's.
+        // Drop the open uploads and the settings. Otherwise they would reappear in the next bucket
+        // of this name, which may be somebody else's.
         self.multiparts.remove_below(&format!("{name}/"));
         self.buckets.set(name, BucketSettings::default());
         Ok(Answer::Done)
@@ -107,7 +112,7 @@ impl Files {
     ) -> Result<Uuid, Removal> {
         let (uuid, file) = self.catalogue.named(name).ok_or(Removal::Missing)?;
         let passes = tests.iter().all(|test| test.passes(uuid, file));
-        passes.then_some(uuid).ok_or(Removal::ConditionFailed)
+        if passes { Ok(uuid) } else { Err(Removal::ConditionFailed) }
     }
 
     pub(crate) fn delete_each(&mut self, entry: Entry<'_>, files: &[Deletion]) -> Reply {

@@ -1,7 +1,11 @@
 //! Tells which files are corrupted on this server's disk, and verifies files on request.
 //!
-//! The server says which chunks it has failed to repair. That knowledge is not replicated, and no
-//! snapshot has it. [`lost`](crate::content::lost) explains what becomes of the contents.
+//! The server tells the store which chunks it has failed to repair. This set of lost chunks is not
+//! replicated, and is in no snapshot. [`lost`](crate::content::lost) explains what happens to the
+//! affected files.
+//!
+//! The *tail* of a file is the bytes after its last piece. A snapshot stores the tail inside a
+//! block, so a corrupted block makes the tails of its files unreadable.
 
 use std::collections::BTreeSet;
 use std::ops::{Bound, Range};
@@ -29,13 +33,15 @@ const SEARCH_STEP: u64 = if cfg!(test) { 4 } else { 16_384 };
 /// One query reads at most about this many bytes to verify them.
 const VERIFY_STEP_BYTES: u64 = if cfg!(test) { 100_000 } else { 4 << 20 };
 
-/// An upload has paused if no part has arrived for longer than this, apart from the time that the
-/// next part takes at a low rate. To read a slower upload again takes little of its time.
+/// A multipart upload has paused if the gap between two parts is longer than this, plus the time
+/// that sending the later part takes at `SLOW_UPLOAD_BYTES_PER_SECOND`. An even slower upload
+/// counts as paused, but verifying it adds little to its total time.
 const MAX_PAUSE_SECONDS: i64 = 2;
 const SLOW_UPLOAD_BYTES_PER_SECOND: u64 = 4 << 20;
 
 impl FileStore {
-    /// Returns the corrupted ones among some of the files, from this name on.
+    /// Scans a limited number of files, starting at the name `from`, and returns the corrupted
+    /// ones.
     pub(super) fn corrupted_files(&self, scope: Scope<'_>, from: &str) -> Answer {
         let cache = &self.files.cache;
         let mut files = Vec::new();
@@ -58,8 +64,8 @@ impl FileStore {
         Answer::Corrupted { files, next: None }
     }
 
-    /// Returns those among some of the files, from this name on, whose tails cannot be read from
-    /// one of these blocks.
+    /// Scans a limited number of files, starting at the name `from`. Returns those whose tail is in
+    /// one of `blocks` and cannot be read.
     pub(super) fn unreadable_tails(&self, blocks: &BTreeSet<ContentHash>, from: &str) -> Answer {
         let files = self.files.catalogue.within(Scope::ALL, Bound::Included(from));
         let mut tails = Vec::new();
@@ -78,8 +84,8 @@ impl FileStore {
         Answer::UnreadableTails { tails, next: None }
     }
 
-    /// Takes the tail of a file from a log entry, whether or not this server could still read it.
-    /// So all servers have the tail for the entries that follow.
+    /// Replaces the tail of a file with the bytes from a log entry, even if this server could still
+    /// read it, so that all servers have the tail when they apply later entries.
     pub(super) fn repair_tail(&mut self, uuid: Uuid, tail: &[u8]) -> Answer {
         if self.files.catalogue.repair_tail(uuid, tail)
             && let Some(lost) = self.files.cache.lost()
@@ -89,7 +95,8 @@ impl FileStore {
         Answer::Verified { next: None }
     }
 
-    /// Reads the beginning of a range of a file from the disk, and says where to go on.
+    /// Verifies the beginning of a range of a file by reading it from the disk. The answer has the
+    /// offset at which to continue.
     pub(super) fn verify(&self, file: &str, range: Range<u64>, limit: u64) -> Reply {
         let (_, file) = self.files.catalogue.resolve(file)?;
         let content = file.content();
@@ -161,13 +168,14 @@ impl FileStore {
     }
 }
 
-/// Returns the end of the last pause in an upload. The parts since then are as fresh as the bytes of
-/// a single long request, and to read them again would slow down every upload.
+/// Returns when an upload resumed after its last pause. The parts that arrived since then are as
+/// recent as the bytes of one long request, and verifying them would slow down every upload.
 fn resumed_at(upload: &OpenMultipart, now: Timestamp) -> Timestamp {
     let arrival = |part: &Rc<Part>| Some((part.info.modified?, part.info.size));
     let mut arrivals = Vec::from_iter(upload.parts.values().filter_map(arrival));
     arrivals.sort_unstable();
 
+    // Walk backwards from `now` through the arrivals, until a gap is long enough to be a pause.
     let mut resumed_at = now;
     let mut sending_seconds = 0;
     for (arrived, size) in arrivals.into_iter().rev() {
@@ -187,8 +195,8 @@ pub(super) fn corrupted(name: &FileName) -> Refusal {
 /// The methods of [`FileStore`] that are for the other crates, and not for programs.
 #[ext(FileStoreCorruptionExt)]
 pub impl FileStore {
-    /// Records that a chunk cannot be repaired for now. The store no longer asks for it,
-    /// unless an upload has brought its bytes since the search began.
+    /// Records that a chunk cannot be repaired for now, so that the store stops requesting it. Does
+    /// nothing if an upload has supplied the chunk's bytes since the repair began.
     fn mark_chunk_lost(&self, id: ContentHash) {
         if self.files.duplicates.shares(&id) {
             return;
@@ -205,15 +213,14 @@ pub impl FileStore {
         }
     }
 
-    /// Returns the bytes of a chunk, if they are in the cache, or a recent upload has brought them
-    /// again.
+    /// Returns the bytes of a chunk, if the cache has them or a recent upload contained them.
     fn find_copy_of_chunk(&self, id: &ContentHash) -> Option<Bytes> {
         let cache = &self.files.cache;
         cache.recent(id).or_else(|| self.files.duplicates.find_chunk(id, cache))
     }
 
-    /// Reads the next block that a restored snapshot lacks, so that the server looks for it. Returns
-    /// whether there was one.
+    /// Tries to read the next block that a restored snapshot marks as lost, which makes the server
+    /// search for a copy. Returns whether there was such a block.
     fn search_next_lost_block(&self) -> bool {
         let cache = &self.files.cache;
         let Some(id) = cache.lost().and_then(LostChunks::next_unconfirmed) else { return false };

@@ -41,7 +41,8 @@ use crate::tables::tokens::Tokens;
 use crate::tables::upload::{UploadKey, Uploads};
 use put::Target;
 
-/// The files and the staged uploads: the store without its sessions.
+/// All tables that commands act on: files, uploads, locks and settings. This is the store without
+/// its sessions, idempotency keys and history.
 #[derive(Debug, Default)]
 pub(crate) struct Files {
     pub(crate) limits: Limits,
@@ -62,25 +63,28 @@ pub(crate) struct Files {
     pub(crate) hashing: Option<UploadKey>,
     /// The parts that are being joined for the next entry.
     pub(crate) joining: Option<Joining>,
-    /// What a simulation has set in place of [`MAX_REHASH`](crate::MAX_REHASH).
+    /// A simulation's override of [`MAX_REHASH`](crate::MAX_REHASH).
     pub(crate) max_rehash: Option<u64>,
 }
 
+/// The context of a command: what the store knows about the log entry that carries it.
 #[derive(Clone, Copy)]
 pub(crate) struct Entry<'a> {
     pub(crate) index: u64,
     pub(crate) session: u64,
     pub(crate) level: FeatureLevel,
-    /// The cluster that has logged it, if it concerns locks.
+    /// The ID of the cluster that logged the entry. Only entries that concern locks carry it.
     pub(crate) cluster: Uuid,
-    /// The time of the leader that has logged it, from the level on that has times.
+    /// The leader's time when it logged the entry; `None` at feature levels without times.
     pub(crate) time: Option<Timestamp>,
     /// The scope of its client, if that has one.
     pub(crate) scope: Option<&'a Scope<'a>>,
+    /// The content that follows the command in the entry.
     pub(crate) data: &'a Bytes,
 }
 
 impl Files {
+    /// Executes a command, after checking it against its client's scope, if there is one.
     pub(crate) fn execute(&mut self, entry: Entry<'_>, command: Command) -> Reply {
         match entry.scope {
             Some(scope) => self.execute_in(*scope, entry, command),
@@ -99,7 +103,7 @@ impl Files {
             Command::Stage { upload, offset, onto } => {
                 self.stage(entry, upload, offset, |catalogue, cache| {
                     let uuid = onto?;
-                    let file = catalogue.get(onto?)?;
+                    let file = catalogue.get(uuid)?;
                     Some((uuid, Content::based_on(file.content(), cache)))
                 })
             }
@@ -111,7 +115,10 @@ impl Files {
             Command::AppendStaged { file, upload, size } => {
                 self.append_staged(entry, &file, upload, size)
             }
-            Command::Delete { file } => self.remove(entry.index, self.catalogue.resolve(&file)?.0),
+            Command::Delete { file } => {
+                let (uuid, _) = self.catalogue.resolve(&file)?;
+                self.remove(entry.index, uuid)
+            }
             Command::Rename { file, name } => self.rename(entry, &file, &name),
             Command::Discard { upload } => {
                 let bytes = self.uploads.discard(entry.session, upload)?;
@@ -206,7 +213,8 @@ impl Files {
         }
     }
 
-    /// Returns the tokens, if this entry may change them and its `token` is valid.
+    /// Returns the token table, after checking that this entry may change it and that `token` is
+    /// valid.
     fn managed_tokens(
         &mut self,
         entry: Entry<'_>,
@@ -217,9 +225,9 @@ impl Files {
         Ok(&mut self.tokens)
     }
 
-    /// Finds the first upload that has to be [hashed](Self::hash_some) again before the command is
-    /// executed, or the parts that it joins. Returns whether there are any; never if the command
-    /// would be refused.
+    /// Finds out with a dry run whether the command needs slow work first:
+    /// [rehashing](Self::hash_some) an upload, or joining parts. Sets that work up, for the first
+    /// such upload, and returns whether there is any. A command that would be refused needs none.
     pub(crate) fn prepare(&mut self, entry: Entry<'_>, command: Command) -> bool {
         let tried = self.dry_run(|this| {
             this.execute(entry, command)?;
@@ -233,13 +241,15 @@ impl Files {
         true
     }
 
-    /// Hashes some of the upload that was found. Returns whether there is more of it.
+    /// Does one step of hashing the upload that `prepare` found. Returns whether there is more to
+    /// do.
     pub(crate) fn hash_some(&mut self) -> bool {
         self.hashing = self.hashing.filter(|&key| self.uploads.hash_some(key, &self.cache));
         self.hashing.is_some()
     }
 
-    /// Stages a chunk. For the first one, `base` returns what the upload is to follow.
+    /// Stages a chunk of an upload. For the first chunk, `base` is called: it returns the file that
+    /// the upload will be appended to, if any, and the empty content to begin with.
     fn stage(
         &mut self,
         entry: Entry<'_>,
@@ -257,7 +267,7 @@ impl Files {
         Ok(Answer::Staged { upload, received })
     }
 
-    /// Returns the new file, and the one that it has replaced.
+    /// Creates a file. Returns its metadata, and the uuid of the file that it replaced.
     pub(crate) fn create(
         &mut self,
         entry: Entry<'_>,
@@ -276,7 +286,7 @@ impl Files {
         Ok(self.add_file(uuid, file))
     }
 
-    /// Checks that a file can be created. Returns the size of the one that it replaces.
+    /// Checks that a file can be created. Returns the size of the file that it would replace, or 0.
     pub(crate) fn check_new_file(
         &self,
         uuid: Uuid,
@@ -298,8 +308,8 @@ impl Files {
         }
     }
 
-    /// Fills empty content with an upload, which is used up, or else with the data of the entry.
-    /// The command frees `freed` bytes.
+    /// Fills the empty `content` by consuming a staged upload or, without one, from the entry's
+    /// data. `freed` is the number of bytes that the command frees by replacing something.
     pub(crate) fn take_content(
         &mut self,
         entry: Entry<'_>,
@@ -326,19 +336,23 @@ impl Files {
         Ok(content)
     }
 
-    /// Returns a file with uploaded content. If another file has the same bytes, it shares those.
+    /// Builds a file from uploaded content. If an existing file has the same bytes, the new file
+    /// shares its pieces (deduplication).
     pub(crate) fn new_file(&mut self, entry: Entry<'_>, name: FileName, content: Content) -> File {
         let mut file = File::new(name, content, entry.index);
-        // The state hash depends on the pieces, so servers of earlier levels would disagree.
+        // The state hash depends on the pieces, so deduplicating at an earlier feature level would
+        // disagree with older servers.
         if entry.level >= FeatureLevel::BUCKET_SETTINGS
             && !self.uploads.is_dry_run
             && let Some(equal) = self.catalogue.equal_to(&file)
         {
+            // If the upload was cut into different pieces, dropping those frees space.
             if equal.content().frozen() != file.content().frozen() {
                 self.uploads.add_freed(file.size());
             }
             let shared = equal.content().for_duplicate(file.content(), &self.cache);
             let uploaded = mem::replace(file.content_mut(), shared.clone());
+            // Keep the uploaded bytes until the shared pieces are verified on the disk.
             if self.cache.has_store() {
                 self.duplicates.add(shared, uploaded, &self.cache);
             }
@@ -346,8 +360,8 @@ impl Files {
         file
     }
 
-    /// Adds a file that was [checked](Self::check_new_file). Returns it, and the one that it has
-    /// replaced.
+    /// Adds a file that was [checked](Self::check_new_file). Returns its metadata, and the uuid of
+    /// the file that it replaced.
     pub(crate) fn add_file(&mut self, uuid: Uuid, file: File) -> (FileInfo, Option<Uuid>) {
         let info = file.info(uuid);
         let (replaced, removed) = self.catalogue.insert(uuid, file).unzip();
@@ -380,7 +394,7 @@ impl Files {
         self.grow(entry, uuid, added, before, |content| content.append_content(staged))
     }
 
-    /// Lets `append` add bytes to a file.
+    /// Calls `append` to add bytes to a file, and records the change.
     fn grow(
         &mut self,
         Entry { index, time, .. }: Entry<'_>,
@@ -425,6 +439,7 @@ impl Files {
         self.rename_to(entry.index, uuid, name)
     }
 
+    /// Renames all files in a folder. All new names are checked before the first file is renamed.
     fn rename_folder(&mut self, entry: Entry<'_>, folder: &str, name: &str) -> Reply {
         let prefix = format!("{folder}/");
         let mut renamed = Vec::new();
@@ -436,6 +451,7 @@ impl Files {
                 let limit = MAX_FOLDER as u64;
                 return Err(Refusal::FolderTooLarge { folder, limit });
             }
+            // A name that is valid only under the extended rules may stay so after the rename.
             let is_extended = FileName::new(file.name.as_str()).is_err();
             let check = if is_extended { extended_name } else { file_name };
             let name = self.require_free_name(check(&format!("{name}/{rest}"))?)?;
@@ -465,7 +481,7 @@ impl Files {
         Ok(Answer::Renamed { uuid, from, name, revision })
     }
 
-    /// Returns a name that no file has.
+    /// Returns `name`, or a refusal if a file already has it.
     fn require_free_name(&self, name: FileName) -> Result<FileName, Refusal> {
         match self.catalogue.named(name.as_str()) {
             Some((uuid, _)) => Err(Refusal::NameExists { name, uuid }),

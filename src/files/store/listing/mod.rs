@@ -13,15 +13,17 @@ use crate::protocol::refusal::Refusal;
 use crate::protocol::scope::Scope;
 use crate::tables::file::File;
 
-/// The most folders that one query measures, which takes a few milliseconds.
+/// The maximum number of folders that one query measures. That many take a few milliseconds.
 const MAX_MEASURED: usize = 100;
 
 impl Span {
+    /// Returns the byte range of `file` that this span selects.
     pub(crate) fn of(self, file: &File) -> Result<Range<u64>, Refusal> {
         let size = file.size();
         match self {
             Self::From(offset) => Ok(offset.min(size)..size),
             Self::Last(bytes) => Ok(size.saturating_sub(bytes)..size),
+            // A file that was not assembled from parts counts as a single part.
             Self::Part(1) if file.attributes.parts() == 0 => Ok(0..size),
             Self::Part(number) => {
                 let mut ranges = file.attributes.layout().into_iter().scan(0_u64, |end, part| {
@@ -50,7 +52,7 @@ impl Files {
     pub(crate) fn browse(&self, scope: Scope<'_>, selection: &Selection) -> Listing {
         let prefix = selection.prefix.as_str();
         let after = selection.after.as_deref();
-        let mut left = bounded(selection.limit, MAX_LISTING);
+        let mut remaining = bounded(selection.limit, MAX_LISTING);
         let mut bytes = 0;
         let mut listing = Listing::default();
         let mut last = None;
@@ -61,11 +63,11 @@ impl Files {
         while let Some((uuid, file)) = files.next()
             && file.name.as_str().starts_with(prefix)
         {
-            // A file in a folder is listed as that folder, which the previous page may have had.
+            // A file in a folder is listed as that folder, unless the previous page listed it.
             let folder = selection.folder_of(file.name.as_str());
             let listed = folder.unwrap_or(file.name.as_str());
             if Some(listed) > after {
-                if left == 0 || bytes >= PAGE_BYTES {
+                if remaining == 0 || bytes >= PAGE_BYTES {
                     listing.next = last.map(str::to_owned);
                     break;
                 }
@@ -74,8 +76,9 @@ impl Files {
                     Some(it) => listing.folders.push(Folder { prefix: it.to_owned(), modified }),
                     None => listing.files.push(self.details(uuid, file)),
                 }
-                bytes += listed.len() + file.attributes.encoded().0.len();
-                left -= 1;
+                let (encoded_attributes, _) = file.attributes.encoded();
+                bytes += listed.len() + encoded_attributes.len();
+                remaining -= 1;
                 last = Some(listed);
             }
 
@@ -89,7 +92,8 @@ impl Files {
         listing
     }
 
-    /// Measures the files with a prefix, and the next folders below it if `after` is given.
+    /// Returns the number and the total size of the files with a prefix. If `after` is given, it
+    /// also measures a page of the subfolders that follow `after`.
     pub(crate) fn folder_size(
         &self,
         scope: Scope<'_>,
@@ -97,11 +101,13 @@ impl Files {
         after: Option<&str>,
     ) -> FolderSize {
         let (files, bytes) = match prefix.split_once('/') {
+            // Only the scope's own prefixes below `prefix` are visible to the client.
             _ if !scope.covers(prefix) => {
                 let inner = scope.prefixes().filter(|inner| inner.starts_with(prefix));
                 let sizes = inner.map(|inner| self.catalogue.size_below(inner));
                 sizes.fold((0, 0), |sum, size| (sum.0 + size.0, sum.1 + size.1))
             }
+            // The size of a whole bucket is always known.
             Some((bucket, "")) => self.catalogue.bucket_sizes.of(bucket),
             _ => self.catalogue.size_below(prefix),
         };
@@ -113,24 +119,27 @@ impl Files {
                 size.next = size.folders.last().map(|last| last.prefix.clone());
                 break;
             }
-            size.folders
-                .extend((Some(folder) > after).then(|| self.folder_size(scope, folder, None)));
+            if Some(folder) > after {
+                size.folders.push(self.folder_size(scope, folder, None));
+            }
             start = first_after_prefix(folder);
         }
         size
     }
 
-    /// Returns the first folder directly below a prefix that has a name of the scope from `start`
-    /// on.
+    /// Returns the first folder directly below `prefix` that contains a name which is in the scope
+    /// and is not before `start`.
     fn next_folder<'a>(&'a self, scope: Scope<'a>, prefix: &str, start: &str) -> Option<&'a str> {
         if scope.covers(prefix) {
             return self.catalogue.next_folder(prefix, start);
         }
         scope.prefixes().find_map(|inner| match inner.strip_prefix(prefix)?.find('/') {
+            // This prefix of the scope lies within a single subfolder.
             Some(end) => {
                 let mut files = self.catalogue.within(Scope::new(inner), Bound::Included(start));
                 files.next().map(|_| &inner[..=prefix.len() + end])
             }
+            // This prefix of the scope may cover several subfolders.
             None => {
                 let folder = self.catalogue.next_folder(prefix, start.max(inner));
                 folder.filter(|folder| folder.starts_with(inner))
@@ -139,10 +148,11 @@ impl Files {
     }
 }
 
-/// Returns the first text after all that begin with this one, if there is any.
+/// Returns the smallest string that sorts after every string with this prefix, if there is one.
 fn first_after_prefix(prefix: &str) -> Option<String> {
     let mut text = prefix.to_owned();
     loop {
+        // Increment the last character. If it is `char::MAX`, drop it and try the one before.
         if let Some(next) = (text.pop()?..=char::MAX).nth(1) {
             text.push(next);
             return Some(text);

@@ -1,9 +1,9 @@
 //! Acquires, renews and expires locks. A lock is a file with a TTL, whether an application uses it
 //! for mutual exclusion, for an election, or to show that it is alive.
 //!
-//! No clock is read here. A lock ends when an entry says so, and it is up to the leader to propose
-//! that entry in time. It names the last renewal that the leader knew of, so it does nothing if
-//! another one got into the log before it.
+//! No clock is read here. A lock expires only when a log entry says so, and the leader must propose
+//! that entry in time. The entry names the last renewal that the leader knew of, so it has no
+//! effect if a newer renewal reached the log first.
 
 #[cfg(test)]
 mod tests;
@@ -39,8 +39,8 @@ impl Files {
             return Err(Refusal::SecondLockInBatch);
         }
         let holder = self.catalogue.named(name).map(|(uuid, _)| uuid);
-        let adds_one = holder.is_none_or(|holder| replace && self.locks.of_file(holder).is_none());
-        if adds_one && self.locks.len() >= MAX_LOCKS {
+        let adds_lock = holder.is_none_or(|holder| replace && self.locks.of_file(holder).is_none());
+        if adds_lock && self.locks.len() >= MAX_LOCKS {
             return Err(Refusal::TooManyLocks { limit: MAX_LOCKS as u64 });
         }
         let size = entry.data.len() as u64;
@@ -51,8 +51,11 @@ impl Files {
         Ok(Answer::Acquired { file, lock, replaced })
     }
 
-    /// Returns the lock that a token stands for, if it is still held. `cluster` has logged the
-    /// entry: a salvaged cluster has the locks of the old one, but not all that happened to them.
+    /// Returns the lock of a fencing token, if it is still held.
+    ///
+    /// `cluster` is the cluster that logged the current entry, and the token must come from it. A
+    /// salvaged cluster inherits the old cluster's locks, but may have missed later changes to
+    /// them.
     pub(crate) fn held_lock(&self, token: LockToken, cluster: Uuid) -> Result<LockInfo, Refusal> {
         let lock = self.locks.get(token.index()).filter(|lock| !lock.is_revoked);
         let held = lock.filter(|lock| lock.info.token == token && token.cluster() == cluster);
@@ -70,7 +73,8 @@ impl Files {
         Ok(Answer::Renewed(info))
     }
 
-    /// Deletes those of these files whose last renewal is still the one that is named.
+    /// Deletes the expired locks. `due` has the uuid of each lock's file, and the log index of its
+    /// last known renewal. A lock that was renewed since then is kept.
     pub(crate) fn expire(&mut self, index: u64, due: &[(Uuid, u64)]) -> Answer {
         let mut files = 0;
         for &(uuid, renewed) in due {

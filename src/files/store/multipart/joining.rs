@@ -10,19 +10,21 @@ use crate::content::{Content, HASH_STEP_BYTES};
 use crate::protocol::limits::MAX_REHASH;
 use crate::tables::multiparts::Part;
 
-/// Adding a piece, or the hash of a part, takes about as long as hashing this many bytes.
+/// The cost of adding a piece, and of adding the hash of a part, as a number of bytes whose hashing
+/// takes about as long.
 const PIECE_COST: usize = 64;
 const PART_COST: usize = 1024;
 
-/// Content that is being joined. It has no effect until it is finished, so any of the steps may be
-/// taken before the entry is applied.
+/// The state of an unfinished join. A join does not change the store until it is finished, so any
+/// of its steps may run before the entry is applied.
 #[derive(Debug)]
 pub(crate) struct Joining {
-    /// The entry that completes the upload.
+    /// The log index of the entry that completes the upload.
     pub(crate) index: u64,
-    /// The parts that are left, and whether the hash of each is for the offset that it gets.
+    /// The remaining parts, each with whether it was hashed for its final offset in the file. The
+    /// hash of any other part cannot be reused.
     parts: VecDeque<(Rc<Part>, bool)>,
-    /// How many pieces of the first of them were added.
+    /// How many pieces of the first remaining part were added.
     added: usize,
     content: Content,
     hash: TreeHash,
@@ -30,9 +32,12 @@ pub(crate) struct Joining {
 
 impl Joining {
     pub(crate) fn new(index: u64, parts: Vec<Rc<Part>>, max_rehash: Option<u64>) -> Self {
-        // A snapshot takes the hash of a sole piece for that of its file, so that must be known.
+        // Ignore a simulation's lower limit if there is only one piece. A snapshot uses the hash of
+        // a sole piece as the hash of its file, so that hash must be known.
         let pieces = || parts.iter().map(|part| part.content.frozen().0).sum::<u64>();
         let max_rehash = max_rehash.filter(|_| pieces() > 1);
+
+        // Find the parts that were hashed for another offset, and count their bytes.
         let mut offset = 0;
         let mut to_hash = 0;
         let place = |part: Rc<Part>| {
@@ -42,7 +47,9 @@ impl Joining {
             (part, fits)
         };
         let parts = parts.into_iter().map(place).collect();
-        // No later entry is applied meanwhile.
+
+        // Rehashing blocks all later entries. If it would take too long, the file's hash is
+        // unknown.
         let is_quick = to_hash <= max_rehash.unwrap_or(MAX_REHASH);
         let hash = if is_quick { TreeHash::default() } else { TreeHash::unknown() };
         Self { index, parts, added: 0, content: Content::default(), hash }
@@ -74,6 +81,7 @@ impl Joining {
         !self.parts.is_empty()
     }
 
+    /// Does the remaining steps, and returns the joined content.
     pub(crate) fn finish(mut self, cache: &ChunkCache) -> Content {
         while self.step(cache) {}
         if self.content.size() > 0 {

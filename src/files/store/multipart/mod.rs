@@ -2,10 +2,10 @@
 //! come through any server, in any order, repeatedly, and over days. Completing it joins the pieces
 //! of its parts, and moves no bytes.
 //!
-//! The hash of the file is joined, too. A part is hashed as it arrives, for the offset at which its
-//! client expects it. Parts that end up elsewhere are hashed again, if they have no more than
-//! [`MAX_REHASH`](crate::MAX_REHASH) bytes; otherwise the hash of the file is
-//! [unknown](crate::ContentHash::UNKNOWN).
+//! The hash of the file is also combined from the hashes of its parts. A part is hashed as it
+//! arrives, for the file offset at which its client expects it. Parts that end up at another offset
+//! are hashed again, if together they have at most [`MAX_REHASH`](crate::MAX_REHASH) bytes.
+//! Otherwise the hash of the file is [unknown](crate::ContentHash::UNKNOWN).
 
 pub(super) mod joining;
 #[cfg(test)]
@@ -31,13 +31,14 @@ use crate::protocol::reply::{Answer, Reply};
 use crate::tables::attributes::PackedAttributes;
 use crate::tables::multiparts::{OpenMultipart, Part};
 
-/// The most uploads that are open, and the most parts that they have together.
+/// The maximum number of open uploads, and the maximum number of parts in all of them.
 const MAX_MULTIPARTS: usize = 10_000;
 const MAX_OPEN_PARTS: usize = 250_000;
 const MAX_ETAG: usize = 128;
-/// The checksums of all parts of a file fit into one block of a snapshot.
+/// The maximum length of a part's checksum, chosen so that the checksums of all parts of a file fit
+/// into one block of a snapshot.
 const MAX_CHECKSUM: usize = 80;
-/// The most bytes that one command copies into a part.
+/// The maximum number of bytes that one command copies into a part.
 const MAX_COPIED: u64 = 5 << 30;
 
 impl Files {
@@ -54,7 +55,8 @@ impl Files {
         if let Some(name) = file.or(self.multiparts.with_id(uuid).map(|open| &open.name)) {
             return Err(Refusal::UuidExists { uuid, name: name.clone() });
         }
-        check_count("open uploads in parts", self.multiparts.counts().0 + 1, MAX_MULTIPARTS)?;
+        let (open_uploads, _) = self.multiparts.counts();
+        check_count("open uploads in parts", open_uploads + 1, MAX_MULTIPARTS)?;
         self.multiparts.insert(uuid, OpenMultipart::new(name, attributes, entry.time));
         Ok(Answer::Begun(upload))
     }
@@ -86,22 +88,26 @@ impl Files {
     ) -> Reply {
         let (_, file) = self.catalogue.resolve(file)?;
         let range = range.unwrap_or(0..file.size());
-        let size = range.end.checked_sub(range.start).filter(|_| range.end <= file.size());
-        let size = size.ok_or(Refusal::BadRange { size: file.size() })?;
+        if range.start > range.end || range.end > file.size() {
+            return Err(Refusal::BadRange { size: file.size() });
+        }
+        let size = range.end - range.start;
         let freed = self.check_part(upload, &label, size)?;
         if size > MAX_COPIED {
             let reason = format!("at most {} can be copied into a part", ByteSize(MAX_COPIED));
             return Err(Refusal::BadValue { reason });
         }
         self.check_free_bytes(size.saturating_sub(freed))?;
-        // The limit of the store counts bytes, and memory is taken by pieces.
-        let most = 64 + (size >> 12) as usize;
-        check_count("pieces of so small a copy", file.content().count_pieces(&range), most)?;
+        // The store's limit counts bytes, but each piece also takes memory. So allow only 64
+        // pieces, plus one for each 4 KiB.
+        let max_pieces = 64 + (size >> 12) as usize;
+        check_count("pieces of so small a copy", file.content().count_pieces(&range), max_pieces)?;
         let content = file.content().slice(range, &self.cache);
         Ok(self.add_part(entry, upload.id, label, content))
     }
 
-    /// Checks that an upload can take a part. Returns the size of the one that it replaces.
+    /// Checks that a part can be added to an upload. Returns the size of the part that it would
+    /// replace, or 0.
     fn check_part(&self, upload: &Multipart, label: &PartLabel, size: u64) -> Result<u64, Refusal> {
         let open = self.multiparts.get(upload)?;
         let number = label.number;
@@ -112,7 +118,8 @@ impl Files {
         check_text("the ETag", &label.etag, MAX_ETAG)?;
         check_text("the checksum", label.checksum.as_deref().unwrap_or_default(), MAX_CHECKSUM)?;
         let freed = open.parts.get(&number).map(|part| part.info.size);
-        let parts = self.multiparts.counts().1 + usize::from(freed.is_none());
+        let (_, open_parts) = self.multiparts.counts();
+        let parts = open_parts + usize::from(freed.is_none());
         check_count("parts of all open uploads", parts, MAX_OPEN_PARTS)?;
         let freed = freed.unwrap_or(0);
         self.check_file_size(&open.name, (open.bytes() - freed).saturating_add(size))?;
@@ -137,11 +144,13 @@ impl Files {
             }
             upload.put(Part { info: info.clone(), content });
         });
+        // A part that this one replaced counts as freed space.
         self.multiparts.add_freed(before + info.size - self.multiparts.bytes());
         Answer::Part(info)
     }
 
-    /// Returns the answer to a command that completes an upload, if it has done that before.
+    /// If `command` repeats the completion of an upload, returns the answer for the file that the
+    /// first completion created.
     pub(crate) fn earlier_completion(&self, command: &Command) -> Option<Answer> {
         let Command::CompleteMultipart { upload, completion } = command else { return None };
         let file = self.catalogue.get(upload.id)?;
@@ -201,7 +210,7 @@ impl Files {
     }
 }
 
-/// Returns the parts that are to be joined.
+/// Returns the parts that `completion` lists, after checking their order, ETags and sizes.
 fn chosen_parts(upload: &OpenMultipart, completion: &Completion) -> Result<Vec<Rc<Part>>, Refusal> {
     let Completion { parts, min_part_bytes: least, .. } = completion;
     if parts.is_empty() || !parts.is_sorted_by(|one, next| one.0 < next.0) {
@@ -212,8 +221,8 @@ fn chosen_parts(upload: &OpenMultipart, completion: &Completion) -> Result<Vec<R
         part.cloned().ok_or(Refusal::NoSuchPart { number: *number })
     };
     let parts: Vec<_> = parts.iter().map(find).collect::<Result<_, _>>()?;
-    let mut but_last = parts[..parts.len() - 1].iter().map(|part| &part.info);
-    if let Some(PartInfo { label, size, .. }) = but_last.find(|part| part.size < *least) {
+    let mut all_but_last = parts[..parts.len() - 1].iter().map(|part| &part.info);
+    if let Some(PartInfo { label, size, .. }) = all_but_last.find(|part| part.size < *least) {
         return Err(Refusal::PartTooSmall { number: label.number, size: *size, least: *least });
     }
     Ok(parts)

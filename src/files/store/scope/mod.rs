@@ -1,9 +1,9 @@
 //! Enforces the [`Scope`] of a client, whichever port the client has used.
 //!
-//! Every command and query passes through this module before the store executes it, and so does each
-//! one that is nested in it. The two matches have no wildcard, so a new kind of request does not
-//! compile until it has a rule here. A file or lock that a client identifies by a number seems not to
-//! exist if it is outside the scope.
+//! Every command and query of a client with a scope passes through this module before the store
+//! executes it, including each nested one. The two `confine` functions match without a wildcard, so
+//! a new kind of request does not compile until it has a rule here. If a client identifies a file
+//! or lock outside its scope by uuid or lock token, the store answers as if it did not exist.
 
 #[cfg(test)]
 mod tests;
@@ -21,14 +21,16 @@ use crate::protocol::refusal::Refusal;
 use crate::protocol::reply::Reply;
 use crate::protocol::scope::Scope;
 
-/// What a scope refuses besides names.
+/// How a refusal describes an administrative request, which no client with a scope may make.
 const ADMINISTRATION: &str = "a request about the whole store";
 
 impl Scope<'_> {
-    /// Replaces a reference to a file with an exact name in this scope. `exists` tests for a name, and
-    /// `name_of` looks up a uuid.
+    /// Rewrites a file reference (a name or a uuid) to the exact form `/NAME`, and checks that the
+    /// name is in this scope. `exists` tests whether a name is in use, and `name_of` looks up a
+    /// uuid.
     ///
-    /// A uuid must be complete, or else a client could search for foreign ones digit by digit.
+    /// A uuid prefix is not accepted, or else a client could discover the uuids of files outside
+    /// its scope digit by digit.
     fn make_exact<'a>(
         self,
         reference: &mut String,
@@ -36,16 +38,22 @@ impl Scope<'_> {
         name_of: impl FnOnce(Uuid) -> Option<&'a FileName>,
     ) -> Result<(), Refusal> {
         if let Some(name) = reference.strip_prefix('/') {
-            // No file has a name that begins with `/`. The stand-in of a refusal relies on that.
+            // No file name begins with `/`, so such a reference needs no check. The stand-in
+            // command that logs a rejected request (`protocol/declined.rs`) relies on that.
             return if name.starts_with('/') { Ok(()) } else { self.require(name) };
         }
+
+        // An existing name in the scope takes precedence over a uuid with the same text.
         let is_name = self.covers(reference);
         let uuid = Uuid::try_parse(reference).ok().filter(|_| !(is_name && exists(reference)));
         match uuid.map(|uuid| name_of(uuid).filter(|name| self.covers(name.as_str()))) {
+            // The reference is the uuid of a file in the scope.
             Some(Some(name)) => *reference = name.to_string(),
+            // The reference is any other uuid, and cannot be a name in the scope.
             Some(None) if !is_name => {
                 return Err(Refusal::NoSuchFile { file: truncated_name(reference) });
             }
+            // The reference is a name.
             _ => self.require(reference)?,
         }
         reference.insert(0, '/');
@@ -68,10 +76,12 @@ impl Files {
     ) -> Reply {
         self.confine(scope, &mut command)?;
         self.dispatch(entry, command).map_err(|refusal| match refusal {
+            // The original refusal would reveal a name outside the scope.
             Refusal::UuidExists { uuid, name } if !scope.covers(name.as_str()) => {
                 scope.refuse(&format!("the uuid {uuid}"))
             }
-            // The usage of the bucket includes files outside the scope.
+            // The original refusal would reveal the bucket's usage, which includes files outside
+            // the scope.
             Refusal::QuotaExceeded { bucket, .. } if scope.require_folder(&bucket).is_err() => {
                 let detail = format!(
                     "the quota of the bucket `{bucket}` would be exceeded: delete files or \
@@ -91,6 +101,7 @@ impl Files {
                 *onto = onto.filter(|uuid| self.is_in(scope, *uuid));
                 Ok(())
             }
+            // Staged uploads have no name, and each command of a batch is checked when it runs.
             Command::StagePart { .. } | Command::Discard { .. } | Command::Batch { .. } => Ok(()),
             Command::Create { name, .. }
             | Command::Put { name, .. }
@@ -166,8 +177,9 @@ impl FileStore {
     /// Checks a query of a client with a scope, and makes its references exact.
     #[inline(never)]
     pub(super) fn confine(&self, scope: Scope<'_>, query: &mut Query) -> Result<(), Refusal> {
-        let gone_unless =
-            |is_inside: bool, uuid| is_inside.then_some(()).ok_or(Refusal::Gone { uuid });
+        let gone_unless = |is_inside: bool, uuid: Uuid| {
+            if is_inside { Ok(()) } else { Err(Refusal::Gone { uuid }) }
+        };
         match query {
             Query::Stat { file }
             | Query::Fetch { file, .. }
@@ -195,9 +207,11 @@ impl FileStore {
                 let file = self.files.catalogue.get(*uuid);
                 let is_latest = file.is_some_and(|file| file.index() == *index);
                 let mut changes = self.history.records().iter().map(|record| &record.change);
-                let is_inside = is_latest && self.files.is_in(scope, *uuid)
-                    || changes.any(|it| {
-                        (it.uuid, it.index) == (*uuid, *index) && scope.view(it, 0).is_some()
+                let is_inside = (is_latest && self.files.is_in(scope, *uuid))
+                    || changes.any(|change| {
+                        change.uuid == *uuid
+                            && change.index == *index
+                            && scope.view(change, 0).is_some()
                     });
                 if !is_inside {
                     // Ask about entry 0 instead, which has no author.

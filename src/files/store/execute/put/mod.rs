@@ -50,7 +50,9 @@ impl Files {
     ) -> Reply {
         let (_, source) = self.catalogue.resolve(source)?;
         let name = extended_name(name)?;
-        attributes.as_ref().map_or(Ok(()), Attributes::check)?;
+        if let Some(attributes) = &attributes {
+            attributes.check()?;
+        }
         let freed = self.check_new_file(uuid, &name, source.size(), replace)?;
         self.check_quota(&name, source.size(), freed)?;
         self.check_free_bytes(source.size().saturating_sub(freed))?;
@@ -83,6 +85,7 @@ impl Files {
         match self.catalogue.named(name.as_str()) {
             Some((uuid, _)) if !replace => return Err(Refusal::NameExists { name, uuid }),
             Some((holder, _)) if holder == uuid => {
+                // The file already has this name, so nothing changes.
                 return Ok(Answer::Renamed { uuid, from: name.clone(), name, revision });
             }
             Some((holder, replaced)) => {
@@ -118,7 +121,7 @@ impl Files {
         change: impl FnOnce(&mut Attributes) -> Result<(), Refusal>,
     ) -> Reply {
         let (uuid, file) = self.catalogue.resolve(reference)?;
-        // An ETag that is not stored would change with the revision.
+        // Store the ETag, because a derived ETag would change with the revision.
         let mut attributes = Attributes { etag: Some(file.etag(uuid)), ..file.attributes.unpack() };
         change(&mut attributes)?;
         self.set_attributes(Entry { time: None, ..entry }, reference, attributes)
@@ -142,7 +145,7 @@ impl Files {
     }
 }
 
-/// Describes a file that was there before the command.
+/// Returns the `Written` answer for a file that existed before the command.
 pub(crate) fn written(uuid: Uuid, file: &File) -> Answer {
     let modified = file.attributes.modified;
     let etag = file.etag(uuid);
