@@ -12,7 +12,7 @@ use super::AdminService;
 use crate::http::admin::Admin;
 use crate::members::goal::{Goal, Missed};
 
-/// A handle to a server that has started. It does not keep the server from ending.
+/// A handle to a server that has started. It does not keep the server from stopping.
 #[derive(Clone)]
 pub struct Control {
     admin: Arc<AdminService>,
@@ -26,35 +26,35 @@ impl Control {
         Self { admin, runtime: Handle::current() }
     }
 
-    /// A handle to its actors.
+    /// Returns the handle to the server's actors.
     pub fn handle(&self) -> &ReplicaHandle {
         &self.admin.handle
     }
 
-    /// Its address for HTTP clients.
+    /// Returns the server's address for HTTP clients.
     pub fn http_address(&self) -> &str {
         &self.admin.links.http
     }
 
-    /// Its address for other servers and native clients.
+    /// Returns the server's address for other servers and native clients.
     pub fn peer_address(&self) -> &str {
         &self.admin.links.peer
     }
 
-    /// Returns what the server answers at `/v1/cluster`; `None` if it has ended.
+    /// Returns the status that the server reports at `/v1/cluster`; `None` if it has stopped.
     pub async fn status(&self) -> Option<Status> {
         let admin = self.admin.clone();
         self.run(async move { admin.status().await.ok() }).await?
     }
 
-    /// Returns when the cluster has reached the goal; `None` if the server ends before, or is one
-    /// of the file store.
+    /// Waits until the cluster has reached the goal. Returns `None` if the server stops first, or
+    /// if it runs the file store instead of a custom state machine.
     pub async fn reach(&self, goal: Goal) -> Option<Result<(), Missed>> {
         let relay = self.admin.relay.clone()?;
         self.run(async move { relay.reach(&goal).await }).await
     }
 
-    /// Runs a future on the server's thread, for as long as the caller waits.
+    /// Runs a future on the server's thread. The future is cancelled if the caller stops waiting.
     async fn run<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,

@@ -1,5 +1,5 @@
-//! A [`Replica`] cannot leave the server's thread, but some HTTP requests need it. The workers
-//! therefore send functions to that thread, and wait for their results.
+//! Lets HTTP workers run a function on the server's thread. Some requests need the [`Replica`],
+//! which cannot leave that thread, so a worker sends a function there and waits for its result.
 
 use jangada_engine::Replica;
 use tokio::sync::{mpsc, oneshot};
@@ -7,7 +7,7 @@ use tokio::sync::{mpsc, oneshot};
 /// A function that runs on the server's thread.
 pub(crate) type Job = Box<dyn FnOnce(&Replica) + Send>;
 
-/// The most jobs that wait for the server's thread.
+/// The maximum number of jobs that can wait for the server's thread.
 pub(crate) const MAX_WAITING: usize = 64;
 
 /// Runs a function on the server's thread, and returns its result; `None` if the server has ended.
@@ -24,7 +24,7 @@ pub(crate) async fn run_job<T: Send + 'static>(
     result.await.ok()
 }
 
-/// Runs what [`run_job`] sends. Never returns.
+/// Runs the jobs that [`run_job`] sends. Never returns, even after all senders are gone.
 pub(crate) async fn run_jobs(server: &Replica, mut jobs: mpsc::Receiver<Job>) {
     while let Some(job) = jobs.recv().await {
         job(server);

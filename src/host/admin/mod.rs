@@ -54,8 +54,8 @@ pub(crate) struct AdminService {
     pub(crate) machine: Option<MachineName>,
     /// Manages the versions and backups of a custom state machine.
     pub(crate) machine_admin: Option<Arc<dyn MachineAdmin>>,
-    /// Takes orders to the leader if the machine is a program's own. A file server forwards them by
-    /// HTTP.
+    /// Forwards administrative commands to the leader, on a node with a custom state machine. A
+    /// file server has no relay, and forwards them by HTTP.
     pub(crate) relay: Option<Relay>,
     pub(crate) links: Links,
     pub(crate) health: HealthMonitor,
@@ -64,10 +64,11 @@ pub(crate) struct AdminService {
     pub(crate) registry: Registry,
     pub(crate) audit_log: Option<AuditLog>,
     pub(crate) archive: Option<ArchiveProgress>,
-    /// Reads the restore points, which only a leader keeps track of.
+    /// Reads the restore points from the archive when there is no leader, because only a leader
+    /// keeps track of them.
     pub(crate) archive_reader: Option<Archive>,
     pub(crate) services: Arc<dyn Services>,
-    /// Returns a checkup with only what the settings, the credentials and the clock tell.
+    /// Returns a partial checkup, from the settings, the credentials and the clock alone.
     pub(crate) examine_setup: Box<dyn Fn() -> Checkup + Send + Sync>,
     pub(crate) began: Instant,
     /// Whether clients may inject faults.
@@ -75,7 +76,7 @@ pub(crate) struct AdminService {
     pub(crate) is_standalone: bool,
     /// Sends work to the server's thread, which alone can use the [`Replica`].
     pub(crate) jobs: mpsc::Sender<Job>,
-    /// The members that the server knew when it started, as a line of its trace.
+    /// The members that the server knew when it started, as a trace event for `why` questions.
     pub(crate) initial_members: Option<TraceEvent>,
     /// Becomes true when the server begins to stop.
     pub(crate) stopping: watch::Receiver<bool>,
@@ -99,28 +100,40 @@ const MAX_APPLY_LAG: u64 = 10_000;
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl AdminService {
-    /// Returns the last restore point, which an operator needs to know after the loss of a quorum.
+    /// If there is no leader, reads the last restore point from the archive. An operator needs to
+    /// know that point after the loss of a quorum.
     async fn last_point_without_leader(&self, status: &Status) -> Option<ArchivePoint> {
-        let archive = self.archive_reader.as_ref().filter(|_| status.leader.is_none())?;
+        if status.leader.is_some() {
+            return None;
+        }
+        let archive = self.archive_reader.as_ref()?;
+
         // An empty server does not know the bootstrap ID.
         let identity = (!status.recovering).then(|| series_identity(self.cluster, self.founding()));
-        let found = tokio::time::timeout(ARCHIVE_TIMEOUT, archive.last_point(identity.as_deref()));
-        Some(found.await.ok()?.ok()??.summary)
+        let lookup = archive.last_point(identity.as_deref());
+        match tokio::time::timeout(ARCHIVE_TIMEOUT, lookup).await {
+            Ok(Ok(Some(point))) => Some(point.summary),
+            // The lookup has timed out, failed, or found no restore point.
+            _ => None,
+        }
     }
 
+    /// Returns the HTTP address of a server, if it is known.
     fn http_of(&self, id: ServerId) -> Option<String> {
         if id == self.handle.id() {
             Some(self.links.http.clone())
         } else {
-            self.links.peers.address(id)?.1.http
+            let (_, advertised) = self.links.peers.address(id)?;
+            advertised.http
         }
     }
 
+    /// Describes a member of the cluster, as this server sees it.
     fn member(&self, id: ServerId, seen: &Observation) -> Member {
-        let own = id == self.handle.id();
+        let is_self = id == self.handle.id();
         let Links { peers, peer, .. } = &self.links;
         let stats = peers.stats(id);
-        let peer = if own {
+        let peer = if is_self {
             Some(peer.clone()).filter(|peer| !peer.is_empty())
         } else {
             peers.address(id).map(|(address, _)| address)
@@ -131,7 +144,7 @@ impl AdminService {
             snapshot: peer.fetched.is_some(),
         });
         let round_trip = stats.as_ref().and_then(|stats| stats.round_trip);
-        let connected = own || stats.is_some_and(|stats| stats.connected.is_some());
+        let connected = is_self || stats.is_some_and(|stats| stats.connected.is_some());
         let refusal = if connected { peers.machines().mismatch(id) } else { peers.refusal(id) };
         Member {
             id: id.0,
@@ -146,6 +159,7 @@ impl AdminService {
         }
     }
 
+    /// Converts a failed membership change or leadership transfer into an HTTP error.
     fn refusal(&self, error: &OrderError) -> Problem {
         match error {
             OrderError::Change(ChangeRefusal::NotLeader(_))
@@ -177,8 +191,10 @@ impl Admin for AdminService {
                 commit_index: raft.commit_index.0,
                 last_applied: seen.applied.0,
                 snapshot_index: raft.snapshot.0,
-                // An initial member that has voted has recovered, but its disk may not record that
-                // before the first entry. While a snapshot is written, there is no entry either.
+                // A server also counts as recovering until it has a durable entry or snapshot. An
+                // initial member that has voted has recovered, but its disk may not record that
+                // before the first entry. The snapshot counts because there is no durable entry
+                // while a snapshot is being written.
                 recovering: raft.recovering || raft.durable_index.max(raft.snapshot) == Index(0),
                 disk_full: self.health.latest().is_some_and(|sample| sample.full)
                     || self.handle.is_disk_full(),
@@ -208,7 +224,7 @@ impl Admin for AdminService {
 
     fn transfer(&self, to: Option<u64>) -> AdminFuture<'_, ()> {
         Box::pin(async move {
-            let to = to.map(number).transpose()?;
+            let to = to.map(server_id).transpose()?;
             match &self.relay {
                 Some(relay) => relayed(relay, relay::Order::HandOver(to)).await,
                 None => self.handle.hand_over(to).await.map_err(|error| self.refusal(&error)),
@@ -237,7 +253,7 @@ impl Admin for AdminService {
                     checked?;
                     level::raise(&self.handle, levels, to).await
                 }
-                // The leader may be too old to understand the request.
+                // The leader may be too old to understand the request, so refuse it here.
                 Some(leader) if is_behind(leader) && checked.is_err() => checked,
                 _ => Err(Problem::not_leader(self.leader())),
             }
@@ -376,12 +392,12 @@ impl Admin for AdminService {
     }
 
     fn live(&self) -> HealthResult {
-        let silent = match self.health.latest() {
+        let silence = match self.health.latest() {
             Some(sample) => sample.at.elapsed(),
             None => self.began.elapsed(),
         };
-        if silent > LIVENESS_TIMEOUT {
-            Err(vec![format!("the server has not responded for {} s", silent.as_secs())])
+        if silence > LIVENESS_TIMEOUT {
+            Err(vec![format!("the server has not responded for {} s", silence.as_secs())])
         } else {
             Ok(())
         }
@@ -449,11 +465,12 @@ impl Admin for AdminService {
     }
 
     fn is_stopping(&self) -> bool {
-        // An error means that the server has ended already.
+        // The value changes only once, to `true`. An error means that the server has stopped.
         self.stopping.has_changed().unwrap_or(true)
     }
 }
 
+/// Has the leader execute `order`, and converts a failure into an HTTP error.
 async fn relayed(relay: &Relay, order: relay::Order) -> Result<(), Problem> {
     relay.at_leader(order).await.map(drop).map_err(|declined| match declined {
         Declined::NoLeader => Problem::not_leader(None),
@@ -467,8 +484,10 @@ async fn relayed(relay: &Relay, order: relay::Order) -> Result<(), Problem> {
 }
 
 fn membership(id: ServerId, seen: &Observation) -> Membership {
-    let known = &seen.raft.configuration;
-    match (known.is_voter(id), known.future_voters().contains(&id)) {
+    let configuration = &seen.raft.configuration;
+    let is_voter = configuration.is_voter(id);
+    let will_be_voter = configuration.future_voters().contains(&id);
+    match (is_voter, will_be_voter) {
         (true, true) => Membership::Voter,
         (true, false) => Membership::Leaving,
         (false, true) => Membership::Joining,
@@ -476,7 +495,7 @@ fn membership(id: ServerId, seen: &Observation) -> Membership {
     }
 }
 
-/// Returns the problem for an order whose server has stopped before it reported the outcome.
+/// Returns the HTTP error for a command whose server stopped before it reported the outcome.
 fn outcome_unknown() -> Problem {
     let detail =
         "the server is shutting down; check on another server whether the operation took effect";
@@ -487,7 +506,7 @@ fn bad_body(detail: impl Into<String>) -> Problem {
     Problem::new(Code::BadBody, detail)
 }
 
-fn number(number: u64) -> Result<ServerId, Problem> {
+fn server_id(number: u64) -> Result<ServerId, Problem> {
     ServerId::from_number(number).ok_or_else(|| {
         bad_body(format!("the number of a server must be from 1 to {}", ServerId::MAX_NUMBER))
     })
@@ -497,7 +516,7 @@ fn number(number: u64) -> Result<ServerId, Problem> {
 fn unique_server_ids(numbers: Vec<u64>) -> Result<Vec<ServerId>, Problem> {
     let mut servers = Vec::new();
     for id in numbers {
-        let id = number(id)?;
+        let id = server_id(id)?;
         if servers.contains(&id) {
             return Err(bad_body(format!("{id} is named twice among `voters`")));
         }
@@ -510,10 +529,12 @@ fn change_request(change: ChangeMembers) -> Result<ChangeRequest, Problem> {
     let ChangeMembers { voters, add, remove, priority, expected } = change;
     let change = match (voters, add, remove, priority) {
         (Some(voters), None, None, None) => Change::Voters(unique_server_ids(voters)?),
-        (None, Some(new), None, None) if new.learner => Change::AddLearner(number(new.id)?),
-        (None, Some(new), None, None) => Change::Add(number(new.id)?),
-        (None, None, Some(id), None) => Change::Remove(number(id)?),
-        (None, None, None, Some(wanted)) => Change::Priority(number(wanted.id)?, wanted.priority),
+        (None, Some(new), None, None) if new.learner => Change::AddLearner(server_id(new.id)?),
+        (None, Some(new), None, None) => Change::Add(server_id(new.id)?),
+        (None, None, Some(id), None) => Change::Remove(server_id(id)?),
+        (None, None, None, Some(wanted)) => {
+            Change::Priority(server_id(wanted.id)?, wanted.priority)
+        }
         _ => {
             let wanted = "expected exactly one of `voters`, `add`, `remove` and `priority`";
             return Err(bad_body(wanted));
@@ -522,8 +543,8 @@ fn change_request(change: ChangeMembers) -> Result<ChangeRequest, Problem> {
     Ok(ChangeRequest { change, expected: expected.map(Index) })
 }
 
-/// Parses a command of the console that injects faults. They are carried out one after the other,
-/// until one is refused.
+/// Parses a console command that injects faults, into one or two orders. The caller executes them
+/// in sequence, until one is refused.
 fn faults(line: &str) -> Result<Vec<Order>, Problem> {
     match parse(line, &Variables::default()) {
         Ok(Some(Statement::Order(order) | Statement::Try(order))) => Ok(vec![order]),

@@ -13,10 +13,14 @@ use tokio::sync::mpsc;
 use super::jobs::{Job, run_job};
 use crate::http::problem::{Code, Problem, unanswered};
 
-/// Answers a question such as `why no-leader`. A server does not know the orders behind a fault, so
-/// the answer names no cause. It lists the events that led to the situation, as far as this server
-/// has recorded them; it has no events of other servers. `members` are the members that this server
-/// knew when it started, as [`initial_members`] returns them.
+/// Answers a question such as `why no-leader`.
+///
+/// Unlike a sandbox, a server does not know which fault was injected, so the answer names no root
+/// cause. It lists the events that led to the situation, as far as this server has recorded them.
+/// The events of other servers are not available.
+///
+/// `members` has the members that this server knew when it started, as [`initial_members`] returns
+/// them.
 pub(crate) async fn answer(
     jobs: &mpsc::Sender<Job>,
     handle: &ReplicaHandle,
@@ -83,10 +87,12 @@ fn explain_uncommitted(index: Index, raft: &Status) -> String {
         Some(leader) if leader != own => format!("{leader} leads, and knows which servers lack it"),
         Some(_) => {
             let peers = raft.peers.iter().map(|peer| (peer.id, peer.match_index));
-            let lack = peers.chain([(own, raft.durable_index)]).filter(|(_, has)| *has < index);
-            let lack: Vec<_> = lack.map(|(id, _)| id.to_string()).collect();
+            let stored = peers.chain([(own, raft.durable_index)]);
+            let behind = stored.filter(|(_, last_stored)| *last_stored < index);
+            let lack: Vec<_> = behind.map(|(id, _)| id.to_string()).collect();
             match lack.join(", ").as_str() {
-                // It is committed together with the first entry of this term (section 5.4.2).
+                // Every server has the entry. It will be committed together with the first entry of
+                // this term (Raft paper, section 5.4.2).
                 "" => "it leads, and has not committed an entry of its own term yet".to_owned(),
                 lack => format!("it leads, and these do not have it on their disks: {lack}"),
             }
@@ -108,8 +114,8 @@ fn parse_inquiry(question: &str) -> Result<AnyInquiry, Problem> {
     })
 }
 
-/// The members that a server knows when it starts, as a line of its trace. There is no event for a
-/// configuration from a snapshot or from the bootstrap of the cluster.
+/// Returns a trace event with the members that a server knows when it starts. This is needed
+/// because the server records no event for a configuration from a snapshot or from the bootstrap.
 pub(crate) fn initial_members(raft: &Status) -> TraceEvent {
     let configuration = Arc::new(raft.configuration.clone());
     let kind = EventKind::Configured { server: raft.id, at: raft.configured_at, configuration };

@@ -18,15 +18,15 @@ pub enum BootstrapError {
     /// An initial member must be a voter.
     #[error("{0} is an initial member, so it must be among the voters")]
     NotAmongVoters(ServerId),
-    /// The directory is missing, and bootstrapping the cluster might bootstrap it for the second
-    /// time.
+    /// The directory of the only initial member is missing, and creating it might bootstrap the
+    /// cluster a second time.
     #[error(
         "{0} is the only initial member, so it cannot tell a new cluster from a lost disk, and \
          could bootstrap the cluster a second time. For a new cluster, run `jangada init` once \
          without --if-missing; otherwise run `jangada join`"
     )]
     Alone(ServerId),
-    /// The founders would each draw a uuid of their own.
+    /// No cluster UUID was given, so each initial member would generate a different one.
     #[error(
         "all initial members need the same cluster UUID, even after a disk is lost: pass --cluster"
     )]
@@ -37,9 +37,10 @@ pub enum BootstrapError {
 }
 
 /// Creates the data directory of an initial member. All initial members need the same cluster uuid
-/// and the same voters: servers of different clusters refuse each other's connections. If this is
-/// repeated for a member that has lost its disk, it recovers from the others as if it joined,
-/// provided that a majority of the initial members still have their logs.
+/// and the same voters: servers of different clusters refuse each other's connections.
+///
+/// If this is repeated for a member that has lost its disk, that member recovers from the others
+/// like a joining server, provided that a majority of the initial members still have their logs.
 ///
 /// # Errors
 /// If there is a data directory already, or it cannot be written.
@@ -51,7 +52,7 @@ pub fn bootstrap(
     bootstrap_at(&DataPath::real(data), identity, voters, NEWEST_FORMAT)
 }
 
-/// Does what [`bootstrap`] does, on any volume, for a cluster that begins at this feature level.
+/// Like [`bootstrap`], but on any file system, and for a cluster that starts at this feature level.
 pub fn bootstrap_at(
     data: &DataPath,
     identity: &Identity,
@@ -59,16 +60,17 @@ pub fn bootstrap_at(
     level: u32,
 ) -> Result<(), BootstrapError> {
     ensure_voter(identity.server, voters)?;
-    Ok(create_founder(data, identity, voters, level, false)?)
+    let unanimous = false;
+    Ok(create_founder(data, identity, voters, level, unanimous)?)
 }
 
-/// Does what [`bootstrap`] does, unless the directory is this server's already, and so can run
-/// before each start. The server bootstraps the cluster only if all voters have empty logs. Returns
-/// the cluster, and whether the directory is new.
+/// Like [`bootstrap`], but does nothing if the directory already belongs to this server, so it can
+/// run before each start. The server bootstraps the cluster only if all voters have empty logs.
+/// Returns the cluster's UUID, and whether the directory is new.
 ///
 /// # Errors
-/// If the directory is another server's or cannot be written, or if nothing could keep the server
-/// from bootstrapping an existing cluster again.
+/// If the directory belongs to another server or cannot be written, or if the arguments could let
+/// the server bootstrap an existing cluster again.
 pub fn bootstrap_if_missing(
     data: &Path,
     server: ServerId,
@@ -80,18 +82,22 @@ pub fn bootstrap_if_missing(
     if let Some(found) = existing(&data, server, cluster)? {
         return Ok((found.cluster, false));
     }
+
+    // A sole voter has nobody to ask whether the cluster exists, so it is safe only with a new
+    // UUID.
     let cluster = match (cluster, voters) {
         (None, [_]) => Uuid::new_v4(),
         (None, _) => return Err(BootstrapError::NoCluster),
         (Some(_), [_]) => return Err(BootstrapError::Alone(server)),
         (Some(cluster), _) => cluster,
     };
-    create_founder(&data, &Identity { cluster, server }, voters, NEWEST_FORMAT, true)?;
+    let unanimous = true;
+    create_founder(&data, &Identity { cluster, server }, voters, NEWEST_FORMAT, unanimous)?;
     Ok((cluster, true))
 }
 
 fn ensure_voter(server: ServerId, voters: &[ServerId]) -> Result<(), BootstrapError> {
-    voters.contains(&server).then_some(()).ok_or(BootstrapError::NotAmongVoters(server))
+    if voters.contains(&server) { Ok(()) } else { Err(BootstrapError::NotAmongVoters(server)) }
 }
 
 /// Creates the data directory of a server that joins a cluster, or rejoins it after it has lost its
@@ -103,7 +109,7 @@ pub fn join(data: &Path, identity: &Identity) -> Result<(), BootstrapError> {
     join_at(&DataPath::real(data), identity)
 }
 
-/// Does what [`join`] does, on any volume.
+/// Like [`join`], but on any file system.
 pub fn join_at(data: &DataPath, identity: &Identity) -> Result<(), BootstrapError> {
     Ok(data.create(identity, &PersistentState::joining())?)
 }
@@ -117,7 +123,7 @@ pub fn rejoin(data: &Path, identity: &Identity) -> Result<Option<PathBuf>, Boots
     rejoin_at(&DataPath::real(data), identity)
 }
 
-/// Does what [`rejoin`] does, on any volume.
+/// Like [`rejoin`], but on any file system.
 pub fn rejoin_at(data: &DataPath, identity: &Identity) -> Result<Option<PathBuf>, BootstrapError> {
     let Identity { cluster, server } = *identity;
     data.identify(ExpectedIdentity { cluster: Some(cluster), server: Some(server) })?;

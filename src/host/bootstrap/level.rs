@@ -2,10 +2,13 @@
 //! different releases can work together. This module sets it at bootstrap, and raises it when an
 //! operator asks.
 //!
-//! The level is written ahead. A server first records it in its data directory, which older
-//! binaries refuse from then on, and [`Levels`] has every server do the same before it receives
-//! anything more. Only then may an entry raise the level of the replicated state. So whatever
-//! happens to the members after they were checked, no older binary ever receives that entry.
+//! The level is raised in two steps, like a write-ahead log:
+//!
+//! 1. A server records the level in its data directory, which older binaries refuse to open from
+//!    then on. [`Levels`] makes every other server do the same before it receives anything more.
+//! 2. Only then may a log entry raise the level of the replicated state.
+//!
+//! So no older binary ever receives that entry, even if members change after they were checked.
 
 use std::sync::Arc;
 
@@ -27,8 +30,8 @@ use crate::http::problem::{Code, Problem};
 const _: () = assert!(NEWEST_LEVEL == FeatureLevel::NEWEST.get());
 
 /// Makes a newly started server record its feature level in its data directory. The replicated
-/// state follows that level only if the server `has_files`, because raising it takes commands of
-/// the file store.
+/// state follows that level only if the server runs the file store (`has_files`), because the entry
+/// that raises the level is a command of the file store.
 pub(crate) fn track(server: &Replica, directory: &DataDir, has_files: bool) -> Arc<Levels> {
     let id = server.id();
     let write = directory.level_writer();
@@ -67,11 +70,13 @@ pub(crate) fn track(server: &Replica, directory: &DataDir, has_files: bool) -> A
     levels
 }
 
-/// The level, and what the members of the latest configuration understand.
+/// Returns the current level, and the highest level that each member of the latest configuration
+/// supports.
 pub(crate) fn report(seen: &Observation, peers: &Peers) -> ClusterLevel {
     let member = |id: ServerId| {
         if id == seen.raft.id {
-            MemberLevel::new(id.0, Some(NEWEST_LEVEL), true)
+            let is_connected = true;
+            MemberLevel::new(id.0, Some(NEWEST_LEVEL), is_connected)
         } else {
             MemberLevel::new(id.0, peers.levels().understood_by(id), peers.is_connected(id))
         }
@@ -80,9 +85,12 @@ pub(crate) fn report(seen: &Observation, peers: &Peers) -> ClusterLevel {
     ClusterLevel::new(peers.levels().current(), NEWEST_LEVEL, members.collect())
 }
 
-/// Fails unless the cluster can rise to this level. If it has begun to, that must be completed,
-/// whatever has become of the members since. A level that it has passed is fine, so that a script
-/// that raises to it keeps working; but nobody rises to the first one.
+/// Checks that the cluster can be raised to `level`.
+///
+/// The current level is always accepted, because a raise that has begun must be completed, whatever
+/// has happened to the members since. A lower level is accepted too, so that a script that raises
+/// to it keeps working. The exception is the first level, which can only mean an attempt to lower
+/// the level.
 pub(crate) fn check(cluster: &ClusterLevel, level: u32) -> Result<(), Problem> {
     let current = cluster.level;
     let obstacles = cluster.obstacles(level).join(", ");
@@ -99,7 +107,7 @@ pub(crate) fn check(cluster: &ClusterLevel, level: u32) -> Result<(), Problem> {
     Err(Problem::new(Code::Refused, detail))
 }
 
-/// Raises the level, at the leader.
+/// Raises the level. This must run on the leader.
 pub(crate) async fn raise(
     handle: &ReplicaHandle,
     levels: &Levels,
@@ -120,7 +128,7 @@ pub(crate) async fn raise(
     applied.map(drop).map_err(|error| unfinished(error.to_string()))
 }
 
-/// Whether all servers at this level understand changes that name their authors.
+/// Returns whether servers at this level support recording the author of a change.
 pub(crate) fn has_authors(level: u32) -> bool {
     level >= FeatureLevel::BUCKET_SETTINGS.get()
 }

@@ -7,6 +7,10 @@
 //! empty logs and the rest do not respond. That is right when an operator has declared the cluster
 //! new. Here no operator has, and a member that does not respond may hold the data. So this module
 //! waits for all initial members, however long that takes.
+//!
+//! A *founder* is an initial member. A bootstrap that needs all founders is *unanimous*, and
+//! `PreVoteGate` enforces it. The *charter* is the record in the data directory that says which
+//! bootstrap of the cluster the server belongs to.
 
 pub(crate) mod data_directory;
 pub(crate) mod level;
@@ -35,9 +39,9 @@ use crate::config::{Config, ConfigError, Settings};
 use crate::environment::{Environment, FileSystem};
 use crate::error::ServerError;
 
-/// How often it is checked whether the server has bootstrapped the cluster, or recovered.
+/// How often to check whether the server has bootstrapped the cluster, or recovered.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How often a server says what it waits for, and after how long at first.
+/// The interval between warnings about what the server waits for, and the delay before the first.
 const REMINDER: Duration = Duration::from_secs(30);
 const FIRST_REMINDER: Duration = Duration::from_secs(2);
 
@@ -53,12 +57,14 @@ pub(crate) fn create_if_missing(
         return Ok(());
     }
     let identity = Identity { cluster: cluster_of(settings)?, server: *id };
-    // A sole founder asks nobody. But if there are other servers, then the cluster has grown.
+    // A sole founder would bootstrap without asking anybody. If it has peers, the cluster exists
+    // and has grown since, so the founder must join instead.
     let has_grown = founders.len() == 1 && peers.0.keys().any(|peer| peer != id);
     if founders.contains(id) && !has_grown {
         log::info!(server = id.0; "{id} has no data: it will bootstrap a new cluster if no other \
                                    initial member has data");
-        create_founder(&data, &identity, founders, NEWEST_FORMAT, true)?;
+        let unanimous = true;
+        create_founder(&data, &identity, founders, NEWEST_FORMAT, unanimous)?;
     } else {
         log::info!(server = id.0; "{id} has no data: it will join the cluster of its peers");
         data.create(&identity, &PersistentState::joining())?;
@@ -66,7 +72,8 @@ pub(crate) fn create_if_missing(
     Ok(())
 }
 
-/// The identity of a data directory, which must be this server's; `None` if there is none yet.
+/// Returns the identity of a data directory, which must belong to this server. Returns `None` if
+/// the directory is missing, or its creation was not finished.
 pub(crate) fn existing(
     data: &DataPath,
     server: ServerId,
@@ -74,12 +81,15 @@ pub(crate) fn existing(
 ) -> Result<Option<Identity>, DataDirError> {
     match data.identify(ExpectedIdentity { cluster, server: Some(server) }) {
         Err(DataDirError::NotFound { .. }) => Ok(None),
-        found => Ok(Some(found?).filter(|_| !data.is_unfinished())),
+        found => {
+            let identity = found?;
+            Ok(if data.is_unfinished() { None } else { Some(identity) })
+        }
     }
 }
 
-/// Creates the data directory of one of the voters of a cluster that begins at feature level
-/// `level`. If the bootstrap is to be `unanimous`, it takes all of them.
+/// Creates the data directory of one of the `voters` of a new cluster, which starts at the feature
+/// level `level`. If `unanimous`, the bootstrap needs all voters instead of a majority.
 pub(crate) fn create_founder(
     data: &DataPath,
     identity: &Identity,
@@ -87,7 +97,7 @@ pub(crate) fn create_founder(
     level: u32,
     unanimous: bool,
 ) -> Result<(), DataDirError> {
-    // This may be a repetition after the disk was lost, and nothing here can tell.
+    // Start as recovering, because this server may have lost its disk, and cannot know that.
     let founding = PersistentState {
         recovering: true,
         ..PersistentState::founding(Configuration::new(voters.iter().copied()))
@@ -95,7 +105,8 @@ pub(crate) fn create_founder(
     data.create_founder(identity, &founding, level, unanimous)
 }
 
-/// The cluster of a server that has no data directory.
+/// Returns the cluster UUID for a server that has no data directory: from the setting `cluster`, or
+/// else from the TLS certificates.
 pub(crate) fn cluster_of(settings: &Settings) -> Result<Uuid, ServerError> {
     let cluster = match (settings.cluster, &settings.tls) {
         (None, Some(files)) => files.cluster()?,
@@ -106,37 +117,43 @@ pub(crate) fn cluster_of(settings: &Settings) -> Result<Uuid, ServerError> {
     Ok(cluster.ok_or_else(|| ConfigError(why.to_owned()))?)
 }
 
-/// Whether a server has yet to get its first entry.
+/// Returns whether a server has neither a log entry nor a snapshot.
 pub(crate) fn is_empty(directory: &DataDir) -> bool {
     let storage = directory.storage();
     storage.snapshot().is_none() && storage.read(Index(0), Index(1), u64::MAX).is_empty()
 }
 
-/// Reads which bootstrap of its cluster a server belongs to, before the server starts.
+/// Reads from the charter which bootstrap of its cluster a server belongs to. This runs before the
+/// server starts.
 pub(crate) fn of_directory(
     environment: &Environment,
     directory: &DataDir,
 ) -> Result<Arc<Bootstrap>, ServerError> {
     let id = directory.identity().server;
     let write = directory.charter_writer();
-    let keep = move |record: &str| write(record).map_err(|error| error.to_string());
+    let save_charter = move |record: &str| write(record).map_err(|error| error.to_string());
     let storage = directory.storage();
     let empty = is_empty(directory).then(|| storage.load().persistent);
-    // An older release may have served a salvaged directory since, and left the record as it was.
-    // That cluster has been bootstrapped without an id, and its other servers know none.
+
+    // The charter `salvaged TERM` counts only while the server is still in that term. Otherwise an
+    // older release has served the directory since, without updating the charter. That cluster was
+    // bootstrapped without an ID, and its other servers know none.
     let is_current = |term: &str| term.parse() == Ok(storage.load().persistent.current_term.0);
     let record = match directory.charter().and_then(|record| record.strip_prefix("salvaged ")) {
         Some(term) => is_current(term).then_some("salvaged"),
         None => directory.charter(),
     };
     let new_uuid = || environment.new_uuid();
-    Bootstrap::of_server(id, empty.as_ref(), record, new_uuid, keep).map_err(|error| match error {
-        CharterError::Unreadable => {
-            let path = directory.path().join("identity");
-            DataDirError::Unreadable { path, what: "charter" }.into()
-        }
-        CharterError::Unrecorded(why) => {
-            ServerError::System { what: "to store the bootstrap ID", error: io::Error::other(why) }
+    Bootstrap::of_server(id, empty.as_ref(), record, new_uuid, save_charter).map_err(|error| {
+        match error {
+            CharterError::Unreadable => {
+                let path = directory.path().join("identity");
+                DataDirError::Unreadable { path, what: "charter" }.into()
+            }
+            CharterError::Unrecorded(why) => ServerError::System {
+                what: "to store the bootstrap ID",
+                error: io::Error::other(why),
+            },
         }
     })
 }
@@ -146,15 +163,21 @@ pub fn bootstrap_id_in(server: ServerId, charter: Option<&str>) -> Option<Uuid> 
     Bootstrap::of_server(server, None, charter, Uuid::nil, |_| Ok(())).ok()?.id()
 }
 
-/// Returns the replicas that are not founders. They may be the only ones that still have the data.
+/// Returns the peers that are not founders, if the server has `replicas-file` and a unanimous
+/// bootstrap. They may be the only servers that still have the data.
 pub(crate) fn later_replicas(config: &Config, directory: &DataDir) -> Vec<ServerId> {
     let founders = directory.founders();
-    let applies = config.replicas_file.is_some() && directory.is_unanimous();
-    config.settings.peers.0.keys().copied().filter(|id| applies && !founders.contains(id)).collect()
+    if config.replicas_file.is_none() || !directory.is_unanimous() {
+        return Vec::new();
+    }
+    config.settings.peers.0.keys().copied().filter(|id| !founders.contains(id)).collect()
 }
 
-/// Asks these servers for pre-votes while this one recovers and knows no leader. The core asks only
-/// the founders. One that is to join refuses as `Recovering` only if its log is empty.
+/// Finds out whether the `later` replicas have data, by asking them for pre-votes while this server
+/// is recovering and knows no leader. The Raft core asks only the founders.
+///
+/// A server that waits to join refuses with `Recovering` only if its log is empty. `PreVoteGate`
+/// evaluates the replies.
 pub(crate) async fn ask_whether_empty(
     later: Vec<ServerId>,
     server: ReplicaHandle,
@@ -166,31 +189,36 @@ pub(crate) async fn ask_whether_empty(
     {
         let term = seen.raft.term.next();
         let last_log = Position::default();
-        for id in later.iter().filter(|_| seen.raft.leader.is_none()) {
-            let request = RequestVote { term, last_log, pre_vote: true, forced: None };
-            peers.send(*id, request.into(), Attachment::Empty);
+        if seen.raft.leader.is_none() {
+            for id in &later {
+                let request = RequestVote { term, last_log, pre_vote: true, forced: None };
+                peers.send(*id, request.into(), Attachment::Empty);
+            }
         }
         sleep(timing.election_timeout_min / 2).await;
     }
 }
 
-/// Holds back the pre-votes that a founder gets, until it has those of all other founders. None
-/// grants one to an empty log if it has entries itself. To the core, this is a slow network.
+/// Makes a bootstrap unanimous. It holds back the pre-votes that a founder is granted, until all
+/// other founders have granted theirs.
+///
+/// A server with log entries never grants a pre-vote to an empty log, so a full set of pre-votes
+/// shows that no founder has data. To the Raft core, the delay looks like a slow network.
 pub(crate) struct PreVoteGate {
-    /// The other founders; none once the server has bootstrapped the cluster, or has recovered.
+    /// The other founders. The list is cleared once the server has bootstrapped or recovered.
     others: Vec<ServerId>,
-    /// The latest pre-vote of each, and when it came.
+    /// The latest pre-vote that each other founder has granted, and when it arrived.
     granted: BTreeMap<ServerId, (Instant, Delivery)>,
     /// The [`later_replicas`], and when each has last said that its log is empty.
     later: BTreeMap<ServerId, Option<Instant>>,
-    /// For how long a pre-vote says that the log of its sender is empty.
+    /// For how long a reply counts as evidence that its sender's log is empty.
     validity: Duration,
     /// Whether a server has shown that the cluster exists. It need not be a founder.
     is_bootstrapped: bool,
 }
 
 impl PreVoteGate {
-    /// Returns what passes deliveries on to the server of this directory.
+    /// Returns a function that passes incoming deliveries through a gate, and on to `server`.
     pub(crate) fn guard(
         server: ReplicaHandle,
         directory: &DataDir,
@@ -220,13 +248,15 @@ impl PreVoteGate {
         Self { others, granted: BTreeMap::new(), later, validity, is_bootstrapped: false }
     }
 
-    /// Takes a delivery, and returns those that the server is to get now.
+    /// Takes a delivery, and returns the deliveries that the server should get now.
     fn pass(&mut self, delivery: Delivery, now: Instant) -> Vec<Delivery> {
         let Delivery::Message { from, message, .. } = &delivery else { return vec![delivery] };
         match message {
+            // The candidate has log entries, so the cluster exists already.
             Message::RequestVote(request) if request.last_log > Position::default() => {
                 self.is_bootstrapped = true;
             }
+            // Hold back a founder's pre-vote, and release them all once the set is complete.
             Message::RequestVoteReply(reply)
                 if reply.pre_vote && reply.vote.is_ok() && self.others.contains(from) =>
             {
@@ -234,8 +264,11 @@ impl PreVoteGate {
                 if self.is_bootstrapped || !self.have_all_granted(now) {
                     return Vec::new();
                 }
-                return std::mem::take(&mut self.granted).into_values().map(|it| it.1).collect();
+                let granted = std::mem::take(&mut self.granted);
+                return granted.into_values().map(|(_, delivery)| delivery).collect();
             }
+            // A later replica's reply only shows whether its log is empty. The core must not get
+            // it.
             Message::RequestVoteReply(reply) if !self.others.is_empty() => {
                 if let Some(empty_at) = self.later.get_mut(from) {
                     *empty_at = (reply.vote == Err(VoteRefusal::Recovering)).then_some(now);
@@ -247,13 +280,15 @@ impl PreVoteGate {
         vec![delivery]
     }
 
+    /// Returns whether every other founder and every later replica has recently shown an empty log.
     fn have_all_granted(&self, now: Instant) -> bool {
         let is_recent = |at: Option<Instant>| at.is_some_and(|at| now < at + self.validity);
-        let founders = self.others.iter().map(|other| self.granted.get(other).map(|it| it.0));
+        let founders = self.others.iter().map(|other| self.granted.get(other).map(|(at, _)| *at));
         founders.chain(self.later.values().copied()).all(is_recent)
     }
 
-    /// Lets everything pass once the server votes. Until then, says now and then what it waits for.
+    /// Opens the gate once the server has recovered. Until then, periodically logs what the server
+    /// is waiting for.
     async fn end_with_recovery(this: Weak<Mutex<Self>>, server: ReplicaHandle) {
         let mut reminder = Instant::now() + FIRST_REMINDER;
         while let Some(seen) = server.observe().await
@@ -282,7 +317,7 @@ impl PreVoteGate {
     }
 }
 
-/// Returns what tells the archive's series of the cluster with this uuid and bootstrap ID from all others.
+/// Returns the identity that distinguishes this cluster's series in the archive from all others.
 pub fn series_identity(cluster: Uuid, bootstrap_id: Option<Uuid>) -> String {
     format!("{cluster} {}", bootstrap_id.unwrap_or_default())
 }

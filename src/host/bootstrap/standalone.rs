@@ -1,5 +1,6 @@
-//! A standalone server bootstraps a cluster of one on its first start. It draws the UUID of that
-//! cluster at random, so no server of an earlier cluster can be mistaken for one of its members.
+//! A standalone server bootstraps a cluster of one on its first start. It generates a random UUID
+//! for that cluster, so that no server of an earlier cluster can be mistaken for one of its
+//! members.
 
 use std::io;
 
@@ -46,11 +47,13 @@ impl Standalone {
         let id = settings.id;
         let data = environment.files.locate(&settings.data);
         log::info!(server = id.0; "{id} has no data: it will bootstrap a new cluster of one");
-        Ok(create_founder(&data, &Identity { cluster, server: id }, &[id], NEWEST_FORMAT, true)?)
+        let identity = Identity { cluster, server: id };
+        let unanimous = true;
+        Ok(create_founder(&data, &identity, &[id], NEWEST_FORMAT, unanimous)?)
     }
 
-    /// Checks that the server is the only member of its cluster, and generates its `s3-secret`.
-    /// Returns whether that is new.
+    /// Checks that the server is the only member of its cluster, and generates its `s3-secret` if
+    /// it needs one. Returns whether a new secret was generated.
     pub(crate) fn prepare(
         &self,
         environment: &Environment,
@@ -77,8 +80,9 @@ impl Standalone {
         provide_secret(environment, config, directory, derived_secret)
     }
 
-    /// Deletes a new `s3-secret` when the archive has refused the start. The secret may come from a
-    /// wrong key, and would then keep the access keys from being restored.
+    /// Deletes a newly generated `s3-secret` after the archive has prevented the start. The secret
+    /// may have been derived from a wrong archive key, and the access keys could then not be
+    /// restored.
     pub(crate) fn discard_secret(environment: &Environment, directory: &DataDir) {
         let path = directory.path().join(STANDALONE_SECRET);
         if let Err(error) = environment.files.locate(&path).remove_file() {
@@ -104,8 +108,8 @@ impl Standalone {
 /// Gives the data directory an `s3-secret`, unless it has one. Returns whether the secret is new.
 ///
 /// Generated access keys work only with that secret. So a server with an archive uses a secret that
-/// it can find again after losing its volume: the file next to the archive's key, as `cluster up`
-/// does, or else the secret `derived` from that key.
+/// it can find again after losing its volume. That is the `s3-secret` file next to the archive's
+/// key, which `cluster up` also uses, or else the secret `derived` from that key.
 fn provide_secret(
     environment: &Environment,
     config: &Config,

@@ -18,7 +18,7 @@ use crate::environment::{Environment, FileStatus};
 pub(super) const DEFAULT_KEEP: &str = "all for 1d, 1h for 7d, 1d for 90d";
 const DAY: Duration = Duration::from_secs(86_400);
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
-/// Each point rewrites the list of all.
+/// The maximum number of retained restore points, because each new point rewrites the list of all.
 const MAX_POINTS: u64 = 100_000;
 const MAX_FILE_BYTES: u64 = 16 << 10;
 
@@ -26,21 +26,21 @@ const MAX_FILE_BYTES: u64 = 16 << 10;
 #[derive(Clone, PartialEq, Debug)]
 #[non_exhaustive]
 pub struct ArchiveSettings {
-    /// Where it is, as in `s3://BUCKET/PREFIX`.
+    /// The location of the archive, as in `s3://BUCKET/PREFIX`.
     pub url: String,
     /// The file with its key. It is the same on all servers.
     pub key: PathBuf,
     /// The file with the credentials, if that is not `archive-credentials` beside the key.
     pub credentials: Option<PathBuf>,
-    /// The time between two points. The default is a minute.
+    /// The time between two restore points. The default is a minute.
     pub interval: Duration,
-    /// Which points are kept, as in `all for 1d, 1h for 7d`.
+    /// The retention rules for restore points, as in `all for 1d, 1h for 7d`.
     pub keep: String,
-    /// How long a retired point stays readable. The default is a day.
+    /// How long a pruned restore point stays readable. The default is a day.
     pub grace: Duration,
 }
 
-/// An archive whose store has not been contacted.
+/// An archive that is ready for use. Its object store has not been contacted yet.
 pub struct OpenArchive {
     /// The archive.
     pub archive: Archive,
@@ -58,13 +58,18 @@ impl ArchiveSettings {
         Self { url, key, credentials: None, interval: Duration::from_secs(60), keep, grace: DAY }
     }
 
+    /// Validates the interval and the retention rules, and returns them in parsed form.
     pub(crate) fn plan(&self) -> Result<Plan, ConfigError> {
         if !(MIN_INTERVAL..=DAY).contains(&self.interval) {
             return Err(ConfigError("`archive-interval` must be from 100ms to 1d".to_owned()));
         }
         let wrong = |why| ConfigError(format!("`archive-keep` = `{}`: {why}", self.keep));
+
+        // A unit such as `1M` is ambiguous, so the rules can have several readings. Take the first
+        // that does not keep too many points.
         let fits = |it: &Retention| it.most_points(self.interval) <= MAX_POINTS;
         let Some(retention) = Retention::readings(&self.keep).into_iter().find(fits) else {
+            // Report a syntax error first, if there is one.
             self.keep.parse::<Retention>().map_err(wrong)?;
             return Err(wrong(format!(
                 "this rule could keep over {MAX_POINTS} restore points: keep fewer, or raise \
@@ -100,22 +105,25 @@ pub impl ArchiveSettings {
         let key: Key = parse_file(environment, &self.key)?;
 
         // By default, the credentials are in a file next to the key.
-        let beside = Some(self.key.with_file_name(Credentials::FILE));
-        let file =
-            self.credentials.clone().or(beside.filter(|it| environment.files.status(it).is_some()));
+        let default_file = self.key.with_file_name(Credentials::FILE);
+        let has_default_file = environment.files.status(&default_file).is_some();
+        let file = self.credentials.clone().or(has_default_file.then_some(default_file));
         let source =
             CredentialSource { environment: environment.clone(), location, file, from_variables };
-        let (credentials, mut seen) = source.read()?;
+        let (credentials, mut last_version) = source.read()?;
         let client = (environment.buckets)(&source.location, &credentials)
             .map_err(|it| wrong(it.to_string()))?;
 
         // After a failed request, create a new client if the credentials have changed.
         let reopen = move || {
-            // A file that is half written is read again after the next failure.
-            let (credentials, now) = source.read_again().filter(|(_, now)| *now != seen)?;
+            // A half-written file is read again after the next failure.
+            let (credentials, version) = source.read_again()?;
+            if version == last_version {
+                return None;
+            }
             let client = (source.environment.buckets)(&source.location, &credentials).ok()?;
             log::info!("the credentials of the archive were reloaded");
-            seen = now;
+            last_version = version;
             Some(client)
         };
         let bucket = Retrying::new(client, Box::new(reopen), environment.archive_timeouts.clone());
@@ -131,7 +139,7 @@ struct CredentialSource {
     from_variables: bool,
 }
 
-/// Changes whenever the credentials do, or the certificates that they name.
+/// A value that changes whenever the credentials change, or the CA bundle that they name.
 type CredentialVersion = (String, Option<FileStatus>);
 
 impl CredentialSource {
@@ -140,8 +148,8 @@ impl CredentialSource {
             (Location::Folder(_), _) => Credentials::default(),
             (_, Some(file)) => parse_file::<Credentials>(&self.environment, file)?
                 .relative_to(&file.with_file_name("")),
-            (_, None) => Credentials::from_variables(|it| {
-                self.from_variables.then(|| std::env::var(it).ok())?
+            (_, None) => Credentials::from_variables(|name| {
+                if self.from_variables { std::env::var(name).ok() } else { None }
             })
             .relative_to(Path::new("")),
         };
@@ -151,6 +159,8 @@ impl CredentialSource {
         Ok((credentials, version))
     }
 
+    /// Rereads the credentials, unless they come from a pipe or device, which can be read only
+    /// once.
     fn read_again(&self) -> Option<(Credentials, CredentialVersion)> {
         let is_stream = self.file.as_ref().is_some_and(|it| self.environment.files.is_stream(it));
         if is_stream { None } else { self.read().ok() }
@@ -166,7 +176,7 @@ fn parse_file<T: FromStr<Err = String>>(
         .map_err(|why| ConfigError::in_file(path, why))
 }
 
-/// Returns the value of a setting as it may be printed.
+/// Returns the value of a setting with any secret masked, so that it can be printed.
 pub(super) fn without_secret(key: &str, value: &str) -> String {
     if key == "s3-secret-key" {
         return "***".to_owned();
@@ -177,7 +187,7 @@ pub(super) fn without_secret(key: &str, value: &str) -> String {
     }
 }
 
-/// Parses `archive-grace`. It reads `2M` as months, because that deletes less.
+/// Parses `archive-grace`. It reads the ambiguous `2M` as months, because that deletes less.
 fn grace(text: &str) -> Result<Duration, String> {
     match months_or_minutes(text) {
         Some(number) => Ok(duration(&format!("{number}d"))?.saturating_mul(31)),
@@ -185,7 +195,8 @@ fn grace(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Returns a warning for each setting with a time such as `2M`, which says how the server reads it.
+/// Returns a warning for each setting with a time such as `2M`, which could mean months or minutes.
+/// The warning says how the server reads it.
 pub(super) fn months_warnings(layers: &Layers) -> Vec<String> {
     let plan = layers.archive().ok().flatten().and_then(|it| it.plan().ok());
     let span = plan.as_ref().map(|it| Duration::from_millis(it.retention.longest_span()));
@@ -193,17 +204,18 @@ pub(super) fn months_warnings(layers: &Layers) -> Vec<String> {
     let times =
         [("archive-keep", span), ("archive-grace", plan.map(|it| it.grace)), ("scrub", scrub)];
     let warning = |(key, time): (&'static str, Option<Duration>)| {
-        let text = &layers.0.get(key)?.0;
+        let (text, _) = layers.0.get(key)?;
         let time = time?;
-        // Other programs take a small `m` for months, too. Few people mean so short a time.
+        // Some programs take a lowercase `m` for months too, and few people mean 24 minutes or less
+        // here. So a short time is also ambiguous in lowercase.
         let spelled =
             if time <= Duration::from_secs(24 * 60) { text.to_uppercase() } else { text.clone() };
-        let is_in_doubt = |word| word == "M" || months_or_minutes(word).is_some();
+        let is_ambiguous = |word| word == "M" || months_or_minutes(word).is_some();
         let meaning = match time.as_secs() / DAY.as_secs() {
             0 => format!("{} minutes", time.as_secs() / 60),
             days => format!("{days} days"),
         };
-        spelled.split([' ', ',']).any(is_in_doubt).then(|| {
+        spelled.split([' ', ',']).any(is_ambiguous).then(|| {
             format!(
                 "`{key}` = `{text}`: the unit can mean months or minutes, and this server reads \
                  the setting as {meaning}. Write `min` for minutes, or a number of days"
@@ -214,7 +226,7 @@ pub(super) fn months_warnings(layers: &Layers) -> Vec<String> {
 }
 
 impl Layers {
-    /// The settings of the archive, unless it is off.
+    /// Returns the settings of the archive, or `None` if the archive is off.
     pub(super) fn archive(&self) -> Result<Option<ArchiveSettings>, ConfigError> {
         let url_or_off = |text: &str| {
             if is_word(text, "off") {
@@ -237,7 +249,8 @@ impl Layers {
             keep: self.required("archive-keep", |text| Ok(text.to_owned()))?,
             grace: self.required("archive-grace", grace)?,
         };
-        settings.plan().map(|_| Some(settings))
+        settings.plan()?;
+        Ok(Some(settings))
     }
 }
 

@@ -9,14 +9,14 @@ use super::keys::{KEYS, Key};
 use super::{ConfigError, ConfigErrorExt};
 use crate::environment::{Environment, FileSystem};
 
-/// The largest configuration file.
+/// The maximum size of a configuration file.
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
-/// The quotes that word processors make.
+/// The typographic quotes that word processors insert.
 const CURLY: [char; 5] = ['“', '”', '„', '‘', '’'];
 
-/// Reads the configuration file. Returns the origin of each value, and its text in the form that a
-/// flag would have.
+/// Reads the configuration file. Returns, for each setting in it, the value as the text that a flag
+/// would have, and the file's name as the origin of that value.
 pub(super) fn read_file(
     files: &dyn FileSystem,
     path: &Path,
@@ -25,7 +25,7 @@ pub(super) fn read_file(
     let table: toml::Table = toml::from_str(&text).map_err(|error| {
         let is_curly = |line: &str| line.split('#').next().is_some_and(|it| it.contains(CURLY));
         let hint = if text.lines().any(is_curly) { "quotes must be straight: \" or '" } else { "" };
-        // The error quotes its line, which may be part of a secret.
+        // The full error quotes the offending line. Leave that out if the file may hold a secret.
         let quoted = error.to_string();
         let shown = if text.to_ascii_lowercase().replace('_', "-").contains("secret-key") {
             format!("{}: {}\n", quoted.lines().next().unwrap_or_default(), error.message())
@@ -65,7 +65,7 @@ pub fn read_text(files: &dyn FileSystem, path: &Path, limit: u64) -> Result<Stri
         .map_err(|error| ConfigError(format!("cannot read {}: {error}", name(path))))
 }
 
-/// Whether this is standard input, a pipe or a device, which can be read only once.
+/// Returns whether the path is standard input, a pipe or a device, which can be read only once.
 pub fn is_stream(path: &Path) -> bool {
     Environment::system().files.is_stream(path)
 }
@@ -73,20 +73,22 @@ pub fn is_stream(path: &Path) -> bool {
 /// Formats a value as a flag would give it: lists separated by commas, tables (of `peers`) as
 /// `key=value`.
 fn plain(value: &toml::Value) -> Option<String> {
-    let several = |values: Option<Vec<String>>| values.map(|values| values.join(","));
+    let join = |values: Option<Vec<String>>| values.map(|values| values.join(","));
     match value {
         toml::Value::String(text) => Some(text.clone()),
         toml::Value::Integer(number) => Some(number.to_string()),
         toml::Value::Boolean(on) => Some(on.to_string()),
-        toml::Value::Array(values) => several(values.iter().map(plain).collect()),
+        toml::Value::Array(values) => join(values.iter().map(plain).collect()),
         toml::Value::Table(table) => {
             let pair = |(key, value): (&String, _)| Some(format!("{key}={}", plain(value)?));
-            several(table.iter().map(pair).collect())
+            join(table.iter().map(pair).collect())
         }
         toml::Value::Float(_) | toml::Value::Datetime(_) => None,
     }
 }
 
+/// Returns the end of the error message for an unknown setting. It suggests a similar name, if
+/// there is one.
 pub(super) fn hint(unknown: &str) -> String {
     let similar = |key: &Key| (strsim::jaro_winkler(unknown, key.name), key.name);
     let best = KEYS.iter().map(similar).max_by(|a, b| a.0.total_cmp(&b.0));

@@ -362,6 +362,7 @@ pub const KEYS: &[Key] = &[
     key("log-format", "FORMAT", "The format of log messages: `text` or `json`", Some("text")),
 ];
 
+/// Creates the row of a setting that takes a value.
 pub(super) const fn key(
     name: &'static str,
     value: &'static str,
@@ -371,11 +372,12 @@ pub(super) const fn key(
     Key { name, value: Some(value), help, default }
 }
 
+/// Creates the row of a boolean setting, which is off by default.
 const fn switch(name: &'static str, help: &'static str) -> Key {
     Key { name, value: None, help, default: Some("false") }
 }
 
-/// The environment variable of a setting.
+/// Returns the name of a setting's environment variable.
 pub(super) fn env_var_name(key: &str) -> String {
     format!("JANGADA_{}", key.replace('-', "_").to_uppercase())
 }

@@ -25,11 +25,12 @@ use super::values::{
 use super::{Config, ConfigError, HttpSettings, Settings, archive};
 use crate::environment::{Environment, FileSystem};
 
-/// The effective value of every setting that has one, with its origin.
+/// The effective text of every setting that has a value. The map holds `(value, origin)`, where the
+/// origin says where the value came from, such as `--id` or `default`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Layers(pub(super) BTreeMap<&'static str, (String, String)>);
 
-/// Follows the origin of an archive that a variable has put in the place of the file's.
+/// Is appended to the origin of `archive` if an environment variable has overridden the file.
 pub(super) const OVERRIDES_FILE: &str = ", instead of the file's value";
 
 impl Layers {
@@ -73,9 +74,11 @@ impl Layers {
             let by_default = || Some((key.default?.to_owned(), "default".to_owned()));
             let file = file.remove(key.name);
 
-            // `jangada cluster env` sets `JANGADA_ARCHIVE` for readers of the archive. That must
-            // not make a copy of a server write there, so `off` in the file overrides the variable.
-            let off = file.clone().filter(|(it, _)| key.name == "archive" && is_word(it, "off"));
+            // `jangada cluster env` sets `JANGADA_ARCHIVE` for readers of the archive. A copy of a
+            // server that runs in such a shell must not write to the archive, so `off` in the file
+            // overrides the variable.
+            let off_in_file =
+                file.clone().filter(|(value, _)| key.name == "archive" && is_word(value, "off"));
             let by_variable = || {
                 let (value, mut origin) = by_variable()?;
                 if key.name == "archive" && file.as_ref().is_some_and(|(own, _)| *own != value) {
@@ -85,8 +88,8 @@ impl Layers {
             };
 
             // Take the value from the first layer that has one.
-            let said = flag.or(off).or_else(by_variable).or_else(by_rust_log).or(file);
-            let found = said.or_else(by_default)?;
+            let given = flag.or(off_in_file).or_else(by_variable).or_else(by_rust_log).or(file);
+            let found = given.or_else(by_default)?;
             Some((key.name, found))
         };
         let mut layers = Self(KEYS.iter().filter_map(value).collect());
@@ -101,25 +104,26 @@ impl Layers {
         }
         layers.add_standalone_defaults();
         layers.add_default_addresses();
-        if layers.0.contains_key("https-cert") && layers.0["https"].1 == "default" {
+        if layers.0.contains_key("https-cert") && layers.given("https").is_none() {
             layers.0.insert("https", ("true".to_owned(), "from `https-cert`".to_owned()));
         }
         Ok(layers)
     }
 
-    /// The number that the data directory has, if one is set, and `id` is not.
+    /// Reads the server ID from the data directory. Returns `None` unless `data` is set and `id` is
+    /// not.
     fn id_on_disk(&self) -> Option<Result<ServerId, DataDirError>> {
-        let data = self.get("data", path).ok()?.filter(|_| !self.0.contains_key("id"))?;
-        Some(
-            Environment::system()
-                .files
-                .locate(&data)
-                .identify(ExpectedIdentity::default())
-                .map(|found| found.server),
-        )
+        let Ok(Some(data)) = self.get("data", path) else { return None };
+        if self.0.contains_key("id") {
+            return None;
+        }
+        let identity =
+            Environment::system().files.locate(&data).identify(ExpectedIdentity::default());
+        Some(identity.map(|found| found.server))
     }
 
-    /// Adds the addresses to listen on, unless they are set, or the server's number is not valid.
+    /// Adds the defaults for `listen` and `http`, which depend on the server ID. Does nothing if
+    /// the ID is missing or invalid.
     fn add_default_addresses(&mut self) {
         let Ok(id) = self.required("id", server_id) else { return };
         let local = |base: u64| (format!("127.0.0.1:{}", base + id.0), "default".to_owned());
@@ -270,11 +274,14 @@ impl Layers {
         let insecure = self.required("insecure", boolean)?;
         let directory = self.get("tls", path)?;
         let directory = directory.map(|it| TlsFiles::in_directory(&it, &Role::Server(id)));
+
+        // `tls-ca`, `tls-cert` and `tls-key` each override the file in the `tls` directory.
         let (authority, own) = directory.map(|files| (files.authority, files.identity)).unzip();
         let (certificate, key) = own.flatten().map(|own| (own.certificate, own.key)).unzip();
         let authority = self.get("tls-ca", path)?.or(authority);
         let certificate = self.get("tls-cert", path)?.or(certificate);
         let key = self.get("tls-key", path)?.or(key);
+
         let why = match (insecure, authority, certificate, key) {
             (true, None, None, None) => return Ok(None),
             (true, ..) => "certificates cannot be combined with `insecure`: remove one of them",
@@ -294,10 +301,12 @@ impl Layers {
         Err(ConfigError(why.to_owned()))
     }
 
+    /// Returns the value and the origin of a setting, for an error message.
     pub(super) fn shown(&self, key: &str) -> String {
         self.0.get(key).map_or_else(String::new, |(value, origin)| format!("{value}, {origin}"))
     }
 
+    /// Parses a setting, if it has a value. An error names the setting, its value and its origin.
     pub(super) fn get<T>(
         &self,
         key: &'static str,
@@ -309,6 +318,7 @@ impl Layers {
         parse(value).map(Some).map_err(invalid)
     }
 
+    /// Like `get`, but fails if the setting has no value.
     pub(super) fn required<T>(
         &self,
         key: &'static str,
@@ -324,7 +334,8 @@ impl Layers {
     }
 }
 
-/// Formats the effective values, with their origins, as a configuration file that gives the same.
+/// Formats the effective values as an equivalent configuration file, with their origins as
+/// comments.
 impl fmt::Display for Layers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for key in KEYS {
@@ -334,9 +345,10 @@ impl fmt::Display for Layers {
             };
             let value = &archive::without_secret(key.name, value);
             let is_number = value.parse::<i64>().is_ok_and(|number| number.to_string() == *value);
-            let is_bare = is_number || key.value.is_none() && value.parse::<bool>().is_ok();
+            let is_switch = key.value.is_none();
+            let is_bare = is_number || (is_switch && value.parse::<bool>().is_ok());
             let value = if is_bare { value.clone() } else { toml_string(value) };
-            // The name of a file may have anything in it.
+            // The origin may be a file name, which can contain control characters.
             writeln!(f, "{} = {value}  # {}", key.name, origin.replace(char::is_control, "?"))?;
         }
         Ok(())

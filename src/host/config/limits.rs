@@ -6,35 +6,41 @@ use std::time::Duration;
 /// The limits of the HTTP server. They apply to all its workers together.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Limits {
-    /// Open connections; more wait until one is closed. One host has at most seven eighths.
+    /// The maximum number of open connections; more wait until one is closed. A single host may use
+    /// at most seven eighths of them.
     pub connections: usize,
-    /// Concurrent requests; more are answered with 503.
+    /// The maximum number of concurrent requests; more are answered with 503.
     pub requests: usize,
-    /// Open watches; more are answered with 503.
+    /// The maximum number of open watches; more are answered with 503.
     pub watches: usize,
     /// Memory for the bodies of requests and responses in flight, in bytes; beyond that, requests
-    /// are answered with 503. A small body counts with its size, and a larger upload or download
-    /// with 512 KiB. A fast upload takes up to 5 MiB while memory is spare. Responses up to 32 KiB
-    /// do not count. Requests and responses may each use at most three quarters, and one token or
-    /// access key three quarters of what the others leave. Requests of up to 256 KiB have a reserve
-    /// of another sixteenth.
+    /// are answered with 503.
+    ///
+    /// - A small body counts with its size, and a larger upload or download counts as 512 KiB.
+    ///   Responses of up to 32 KiB do not count.
+    /// - A fast upload takes up to 5 MiB while there is spare memory.
+    /// - Requests may use at most three quarters of the memory, and so may responses.
+    /// - One token or access key may use at most three quarters of what the others leave.
+    /// - Requests of up to 256 KiB have an additional reserve of one sixteenth.
     pub body_memory: usize,
-    /// Bytes of the content in one request; more are refused with 413. From 1 GiB on, the default,
-    /// it leaves a content of announced length to the cluster's limit of a file.
+    /// The maximum size of a request body, in bytes; a larger one is refused with 413. If the limit
+    /// is at least 1 GiB, the default, it applies only to bodies of unknown length. A body with a
+    /// declared length is then bounded by the cluster's limit on file size.
     pub body: u64,
     /// Requests per second of one token, or of all clients without a token together; more are
     /// answered with 429. A token may have its own limit.
     pub rate: Option<u32>,
-    /// From the opening of a connection until the headers of a request are complete (408).
+    /// How long a client may take from opening a connection to completing the headers of a request
+    /// (408).
     pub header_timeout: Duration,
-    /// How long a client may send nothing of a body (408), or read nothing of a response (the
+    /// How long a client may stall while it sends a body (408), or while it reads a response (the
     /// connection is closed).
     pub silence: Duration,
-    /// The least average rate at which a body must arrive, after the first `silence`.
+    /// The minimum average rate at which a body must arrive, after an initial period of `silence`.
     pub min_bytes_per_second: u64,
     /// How long a connection may stay open without a request. Most proxies and load balancers keep
-    /// idle connections for 60 s. They should close them first, so that no request meets a closing
-    /// connection.
+    /// idle connections for 60 s. They should be the side that closes first, so that they never
+    /// send a request on a connection that is being closed.
     pub keep_alive: Duration,
     /// How long the cluster may take for a request (503, or 504 if its outcome is unknown).
     pub request_timeout: Duration,

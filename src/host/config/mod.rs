@@ -45,27 +45,30 @@ use layers::Layers;
 #[error("{0}")]
 pub struct ConfigError(pub(crate) String);
 
-/// All settings of a server: [`Settings`], and those that are newer than that type.
+/// All settings of a server: [`Settings`], which cannot get new fields, and the settings of later
+/// releases.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Config {
     /// The basic settings.
     pub settings: Settings,
     /// A certificate from any authority, with which to serve HTTPS.
     pub https: Option<IdentityFiles>,
-    /// The servers that the cluster begins with, if a missing data directory is to be created.
+    /// The initial members of the cluster. If there are any, a missing data directory is created.
     pub founders: Vec<ServerId>,
-    /// A file with the number of servers, if the members are to follow it.
+    /// A file with the desired number of servers. If it is set, the membership follows that number.
     pub replicas_file: Option<PathBuf>,
-    /// The S3 port, if there is to be one. It needs the feature `s3`, which `jangada` turns on.
+    /// The settings of the S3 port, if it is on. It needs the Cargo feature `s3`, which `jangada`
+    /// turns on.
     pub s3: Option<S3Settings>,
-    /// The audit log, if there is to be one.
+    /// The path of the audit log, if it is on.
     pub audit_log: Option<PathBuf>,
-    /// The archive, if there is to be one. It needs the feature `archive`, which `jangada` turns
-    /// on.
+    /// The settings of the archive, if it is on. It needs the Cargo feature `archive`, which
+    /// `jangada` turns on.
     pub archive: Option<ArchiveSettings>,
-    /// Whether a missing data directory is created without `founders`, too, to join the cluster.
+    /// Whether the server creates a missing data directory and joins the cluster, even without
+    /// `founders`.
     pub joins: bool,
-    /// The choices of a standalone server, if this is one.
+    /// The settings of a standalone server, if this is one.
     pub standalone: Option<Standalone>,
 }
 
@@ -87,7 +90,7 @@ impl From<Settings> for Config {
 }
 
 impl Config {
-    /// Whether a missing data directory is created.
+    /// Returns whether the server creates its data directory if that is missing.
     pub(crate) fn creates_directory(&self) -> bool {
         !self.founders.is_empty()
             || self.replicas_file.is_some()
@@ -103,19 +106,19 @@ impl Config {
 /// A server's basic settings. `Config` adds those of later releases.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Settings {
-    /// Its number.
+    /// The server's ID.
     pub id: ServerId,
     /// Its data directory.
     pub data: PathBuf,
-    /// The only cluster whose data it opens; any if `None`.
+    /// If set, the server refuses a data directory of any other cluster.
     pub cluster: Option<Uuid>,
     /// The address to listen on for other servers and native clients.
     pub listen: String,
     /// The address to listen on for HTTP clients.
     pub http: String,
-    /// The address at which others reach `listen`, if it is another one.
+    /// The address at which others reach `listen`, if it differs from `listen`.
     pub advertise: Option<String>,
-    /// The address at which clients reach `http`, if it is another one.
+    /// The address at which clients reach `http`, if it differs from `http`.
     pub advertise_http: Option<String>,
     /// The addresses of the other servers.
     pub peers: PeerAddresses,
@@ -127,16 +130,17 @@ pub struct Settings {
     pub http_settings: HttpSettings,
     /// The election timeout and the heartbeat interval.
     pub timing: Timing,
-    /// Whether leaders have leases.
+    /// Whether a leader serves reads from its lease, without contacting a majority.
     pub leases: bool,
     /// When to take snapshots.
     pub snapshots: SnapshotPolicy,
     /// The number of entries that are kept in the log behind a snapshot.
     pub kept_entries: u64,
-    /// The time in which all contents on the disk are read once to find corruption; `None` for
-    /// never.
+    /// The period in which all stored contents are read once to find corruption; `None` disables
+    /// scrubbing.
     pub scrub_period: Option<Duration>,
-    /// The size of the recording of the Raft core's inputs, in bytes; `None` for no recording.
+    /// The maximum size in bytes of the black box, which records the Raft core's inputs; `None`
+    /// disables it.
     pub black_box: Option<u64>,
     /// How long a graceful stop may take.
     pub shutdown_timeout: Duration,
@@ -154,7 +158,7 @@ pub struct Settings {
 pub struct HttpSettings {
     /// Whether to serve HTTPS instead of HTTP.
     pub secure: bool,
-    /// Whether to serve other machines without tokens.
+    /// Whether to serve other hosts without requiring tokens.
     pub open: bool,
     /// Further host names of the server.
     pub hosts: Vec<String>,
@@ -193,13 +197,13 @@ pub impl ConfigError {
 }
 
 impl Settings {
-    /// The defaults of `jangada serve`: the server listens on this machine only, for HTTP on port
-    /// 3000 + `id`, for other servers on 4000 + `id`. Without `tls`, servers communicate in plain
-    /// text, and anyone who reaches that port may read and change everything. Set the fields to
-    /// change the rest.
+    /// Returns the defaults of `jangada serve`. The server listens on the loopback address only: on
+    /// port 3000 + `id` for HTTP, and on 4000 + `id` for other servers. Without `tls`, servers
+    /// communicate in plain text, and anyone who reaches that port may read and change everything.
+    /// Set the fields to change the rest.
     ///
     /// # Errors
-    /// If no server has this number, or the path is empty.
+    /// If `id` is not a valid server ID, or the path is empty.
     pub fn new(id: ServerId, data: &Path, tls: Option<TlsFiles>) -> Result<Self, ConfigError> {
         let id = id.0.to_string();
         let path = data.display().to_string();

@@ -11,7 +11,7 @@ use jangada_text::{is_blank, list, trim};
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct PeerAddresses(pub BTreeMap<ServerId, String>);
 
-/// Parses a server's number: from 1 to 99, with or without an `S`.
+/// Parses a server ID: a number from 1 to 99, with or without a leading `S`.
 pub(crate) fn server_id(text: &str) -> Result<ServerId, String> {
     let digits = trim(text).trim_start_matches(['S', 's']);
     let number = digits.parse().ok().and_then(ServerId::from_number);
@@ -23,9 +23,14 @@ pub fn parse_address(text: &str) -> Result<String, String> {
     let text = trim(text);
     let wanted = "expected HOST:PORT, such as `127.0.0.1:4001` or `[::1]:4001`";
     let (host, port) = text.rsplit_once(':').ok_or(wanted)?;
-    let bare_v6 = host.contains(':') && !(host.starts_with('[') && host.ends_with(']'));
-    let spaces = host.contains(|c: char| c.is_whitespace() || is_blank(c) || c == '/' || c == '=');
-    if host.is_empty() || bare_v6 || spaces || port.parse::<u16>().is_err() {
+    let is_unbracketed_ipv6 = host.contains(':') && !(host.starts_with('[') && host.ends_with(']'));
+    let has_invalid_character =
+        host.contains(|c: char| c.is_whitespace() || is_blank(c) || c == '/' || c == '=');
+    if host.is_empty()
+        || is_unbracketed_ipv6
+        || has_invalid_character
+        || port.parse::<u16>().is_err()
+    {
         return Err(wanted.to_owned());
     }
     Ok(text.to_owned())
@@ -34,7 +39,7 @@ pub fn parse_address(text: &str) -> Result<String, String> {
 /// Parses a list of distinct servers, such as `1,2,3`.
 ///
 /// # Errors
-/// What is wrong with them.
+/// If the list is empty, or an ID is invalid or repeated.
 pub fn server_ids(text: &str) -> Result<Vec<ServerId>, String> {
     let mut ids = Vec::new();
     for id in list(text) {

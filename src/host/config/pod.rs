@@ -14,14 +14,15 @@ use super::values::path;
 use super::{ConfigError, ConfigErrorExt};
 use crate::environment::{Environment, FileSystem};
 
-/// Each pod has an address of its own, so all have the same ports.
+/// Each pod has its own IP address, so all pods use the same ports.
 const HTTP_PORT: u16 = 3000;
 const PEER_PORT: u16 = 4000;
 
 /// A pod's name in DNS, `SET-ORDINAL.DOMAIN`.
 pub(super) struct Pod {
+    /// The name of the StatefulSet.
     set: String,
-    /// One more than the ordinal.
+    /// The server ID, which is the pod's ordinal plus one.
     id: ServerId,
     domain: String,
 }
@@ -52,13 +53,13 @@ impl Pod {
 }
 
 impl Layers {
-    /// The pod and the number of replicas, if `pod` is set.
+    /// Returns the pod and the number of replicas, if `pod` is set.
     pub(super) fn pod(&self) -> Result<Option<(Pod, u64)>, ConfigError> {
         let Some(pod) = self.get("pod", Pod::parse)? else { return Ok(None) };
         let replicas =
             read_replicas(&*Environment::system().files, &self.required("replicas-file", path)?)?;
         if pod.id.0 > replicas {
-            // The others would not know of this pod, and could found a cluster without asking it.
+            // The other servers would not know of this pod, and could bootstrap without asking it.
             return Err(ConfigError(format!(
                 "this pod would be server {}, but `replicas-file` says that there are {replicas}: \
                  scale with the chart's value `replicas`, not with `kubectl scale`",
@@ -68,7 +69,7 @@ impl Layers {
         Ok(Some((pod, replicas)))
     }
 
-    /// Adds what follows from `pod`, unless that is not valid. What was given explicitly stays.
+    /// Adds the settings that follow from `pod`, if that is valid. Explicit values are kept.
     pub(super) fn add_pod_defaults(&mut self) {
         let Ok(Some((pod, replicas))) = self.pod() else { return };
         let peers = (1..=replicas).map(ServerId).map(|id| (id, pod.address_of(id, PEER_PORT)));
@@ -85,20 +86,22 @@ impl Layers {
                 self.0.insert(key, (value, "from `pod`".to_owned()));
             }
         }
+
+        // An `s3` that is only a port number listens on all addresses.
         if let Some((port, _)) = self.0.get_mut("s3").filter(|(it, _)| it.parse::<u16>().is_ok()) {
             *port = format!("{everywhere}:{port}");
         }
     }
 }
 
-/// Returns the host that stands for all addresses. `[::]` takes IPv4, too, but some kernels have no
-/// IPv6.
+/// Returns the wildcard address for listening on all interfaces. `[::]` accepts IPv4 too, but some
+/// kernels have no IPv6.
 pub(super) fn everywhere() -> &'static str {
     let has_ipv6 = Environment::system().network.is_local((Ipv6Addr::UNSPECIFIED, 0).into());
     if has_ipv6 { "[::]" } else { "0.0.0.0" }
 }
 
-/// The largest file with the number of replicas.
+/// The maximum size of `replicas-file`.
 const MAX_FILE_BYTES: u64 = 1 << 10;
 
 pub(crate) fn read_replicas(files: &dyn FileSystem, file: &Path) -> Result<u64, ConfigError> {

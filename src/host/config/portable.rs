@@ -12,18 +12,22 @@ use super::peers::server_id;
 use crate::environment::Environment;
 
 impl Layers {
-    /// With `portable`, makes the paths that come from this file absolute, and gives `data` its
-    /// default. `state` has the directories that systemd lets the server write to.
+    /// If `portable` is on, makes the paths from the configuration `file` absolute, and gives
+    /// `data` its default. `state` is systemd's `STATE_DIRECTORY`: the directories that the server
+    /// may write to, separated by colons.
     pub(crate) fn resolve_beside(&mut self, file: &Path, state: Option<&str>) {
         if !self.required("portable", boolean).unwrap_or(false) || is_stream(file) {
             return;
         }
         let Ok(mut folder) = absolute(expand_home(file)) else { return };
         folder.pop();
+
+        // Resolve the paths that come from the file. `s3-cert = off` is a keyword, not a path.
         let text = |path: &Path| path.components().collect::<PathBuf>().display().to_string();
-        let is_plain = self.is_off("s3-cert") && !self.0.contains_key("s3-key");
+        let is_s3_cert_off = self.is_off("s3-cert") && !self.0.contains_key("s3-key");
         for key in KEYS.iter().filter(|key| matches!(key.value, Some("FILE" | "DIR"))) {
-            if !(is_plain && key.name == "s3-cert")
+            let is_keyword = is_s3_cert_off && key.name == "s3-cert";
+            if !is_keyword
                 && let Some((value, origin)) = self.0.get_mut(key.name)
                 && *origin == name(file)
                 && !value.is_empty()
@@ -31,9 +35,11 @@ impl Layers {
                 *value = text(&resolve(&folder, Path::new(value)));
             }
         }
+
+        // Under systemd, `data` defaults to a state directory. But if `data` already exists next to
+        // the file, the server was first run by hand, and must not get a second data directory.
         let beside = folder.join("data");
         let state = state.and_then(|all| all.split(':').next()).filter(|it| !it.is_empty());
-        // A server that was run by hand first must not get a second disk.
         let (data, origin) = match (state, self.required("id", server_id)) {
             (Some(state), Ok(id)) if Environment::system().files.status(&beside).is_none() => {
                 (Path::new(state).join(id.0.to_string()), "STATE_DIRECTORY")

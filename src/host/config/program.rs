@@ -11,11 +11,12 @@ use super::file::hint;
 use super::keys::KEYS;
 use super::layers::Layers;
 
-/// The origin of what a program has set.
+/// The origin that is shown for a value that the program has set.
 const PROGRAM: &str = "set by the program";
 
 impl Layers {
-    /// Merges what a program has `given`, by the names of the settings, a file, and the defaults.
+    /// Merges the values that a program has `given` by name, a configuration file, and the
+    /// defaults, in that order of precedence.
     ///
     /// # Errors
     /// If the file cannot be read, or a name is unknown.
@@ -36,12 +37,13 @@ impl Layers {
         Ok(layers)
     }
 
-    /// The value of a setting.
+    /// Returns the value of a setting, which may be its default.
     pub fn effective(&self, name: &str) -> Option<&str> {
-        Some(&self.0.get(name)?.0)
+        let (value, _) = self.0.get(name)?;
+        Some(value)
     }
 
-    /// The value of a setting, unless that is its default.
+    /// Returns the value of a setting, unless it comes from the default.
     pub fn given(&self, name: &str) -> Option<&str> {
         let (value, origin) = self.0.get(name)?;
         (origin != "default").then_some(value)
@@ -55,18 +57,18 @@ impl Layers {
     }
 }
 
-/// The uuid of a cluster, from that uuid or from a name. The same name always has the same uuid.
+/// Parses a cluster's uuid, or derives one from a name. The same name always gives the same uuid.
 ///
 /// # Errors
-/// If it is empty, or looks like a uuid with a mistake.
+/// If the text is empty, or looks like a mistyped uuid.
 pub fn cluster_uuid(text: &str) -> Result<Uuid, String> {
     let name = jangada_text::trim(text);
     if let Ok(uuid) = name.parse() {
         return Ok(uuid);
     }
-    if name.is_empty()
-        || name.len() > 30 && name.split('-').count() == 5 && name.find('-') == Some(8)
-    {
+    let looks_like_uuid =
+        name.len() > 30 && name.split('-').count() == 5 && name.find('-') == Some(8);
+    if name.is_empty() || looks_like_uuid {
         let example = "176832c1-8c8f-4703-a65b-f2e73aea0b4e";
         return Err(format!("expected a name, such as `my-bank`, or a uuid, such as {example}"));
     }

@@ -24,13 +24,14 @@ pub struct S3Settings {
     pub address: String,
     /// The file from which the secrets of all access keys derive. It is the same on all servers.
     pub secret: PathBuf,
-    /// The file that was `secret` before a rotation. Access keys that it created keep working.
+    /// The file that was `secret` before a rotation. Access keys from that time keep working.
     pub previous_secret: Option<PathBuf>,
-    /// The domains below which a host name is a bucket, in lower case.
+    /// The domains for virtual-hosted-style requests (`BUCKET.DOMAIN`), in lower case.
     pub domains: Vec<String>,
-    /// A certificate for this port alone. Without one, it has that of the HTTP port, if any.
+    /// A certificate for this port alone. Without one, the port uses the HTTP port's certificate,
+    /// if any.
     pub certificate: Option<IdentityFiles>,
-    /// The most requests a second without a signature. The default is 1,000.
+    /// The maximum number of unsigned requests per second. The default is 1,000.
     pub anonymous_rate: u32,
     /// Whether the port serves plain HTTP even if the HTTP port has a certificate.
     pub(crate) is_plain: bool,
@@ -39,7 +40,7 @@ pub struct S3Settings {
 }
 
 impl S3Settings {
-    /// A port at this address, on which buckets are named in the path.
+    /// Returns the settings for a port at this address that takes only path-style requests.
     pub fn new(address: impl Into<String>, secret: impl Into<PathBuf>) -> Self {
         let address = address.into();
         let secret = secret.into();
@@ -122,6 +123,7 @@ impl Layers {
     }
 }
 
+/// Parses the setting `s3`: `HOST:PORT`, `:PORT` for all addresses, or `off`.
 fn address_or_off(text: &str) -> Result<Option<String>, String> {
     let is_port = trim(text).strip_prefix(':').is_some_and(|port| port.parse::<u16>().is_ok());
     if is_word(text, "off") {

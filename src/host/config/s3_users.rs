@@ -1,7 +1,8 @@
 //! Parses the S3 credentials that an operator has chosen, and the buckets that must exist.
 //!
-//! A chosen secret stays in the memory of the servers that have it in their settings. No error of this
-//! module shows a secret, or a word that may be a misplaced one.
+//! Such a secret is not replicated: it stays in the memory of the servers that have it in their
+//! settings. No error message of this module shows a secret, or a word that may be a misplaced
+//! secret.
 
 use std::fmt;
 
@@ -16,7 +17,7 @@ use super::values::path;
 use super::{ConfigError, ConfigErrorExt};
 use crate::environment::Environment;
 
-/// The lengths of a secret, in characters. MinIO has the same minimum.
+/// The allowed length of a secret, in characters. MinIO has the same minimum.
 const SECRET_LENGTH: std::ops::RangeInclusive<usize> = 8..=256;
 const MAX_FILE_BYTES: u64 = 1 << 20;
 const MAX_USERS: usize = 1000;
@@ -25,7 +26,7 @@ const MAX_BUCKETS: usize = 1000;
 /// An access key whose ID and secret are in the settings.
 #[derive(Clone, PartialEq)]
 pub struct S3User {
-    /// Its rights. The name is its ID.
+    /// Its permissions. The field `name` holds the ID of the access key.
     pub key: KeyRequest,
     /// Its secret.
     pub secret: String,
@@ -73,7 +74,8 @@ impl Layers {
         Ok(users)
     }
 
-    /// Returns the value of a setting, or the text of the file that its twin names.
+    /// Returns the value of the setting `key`, or the text of the file that the setting `file_key`
+    /// names. Fails if both are set.
     fn text_or_file(
         &self,
         key: &'static str,
@@ -111,7 +113,7 @@ fn check_secret(text: &str) -> Result<String, String> {
 
 /// Parses the lines of the file `s3-users`.
 fn add_users(users: &mut Vec<S3User>, text: &str) -> Result<(), String> {
-    let most = users.len() + MAX_USERS;
+    let max_users = users.len() + MAX_USERS;
     for (number, line) in (1..).zip(text.lines()) {
         if words(line).next().is_none_or(|first| first.starts_with('#')) {
             continue;
@@ -126,7 +128,7 @@ fn add_users(users: &mut Vec<S3User>, text: &str) -> Result<(), String> {
         if users.iter().any(|other| other.key.name == user.key.name) {
             return Err(wrong("this access key is already defined".to_owned()));
         }
-        if users.len() == most {
+        if users.len() == max_users {
             return Err(wrong(format!("there are more than {MAX_USERS} users")));
         }
         users.push(user);
@@ -134,15 +136,21 @@ fn add_users(users: &mut Vec<S3User>, text: &str) -> Result<(), String> {
     Ok(())
 }
 
+/// Parses one line, such as `app SECRET write=media read=logs,docs`.
 fn parse_user(line: &str) -> Result<S3User, String> {
     let (id, rest) = first_word(line);
     let mut key = KeyRequest::new(check_id(id)?);
     if ["read=", "write=", "admin="].iter().any(|it| rest.to_ascii_lowercase().starts_with(it)) {
         return Err("the secret key is missing".to_owned());
     }
+
+    // The secret may be in quotes.
     let quoted = ['"', '\''].into_iter().find_map(|it| rest.strip_prefix(it)?.split_once(it));
     let (secret, rest) = quoted.unwrap_or_else(|| first_word(rest));
     let secret = check_secret(secret)?;
+
+    // The rights end at a comment. An item without `=`, such as `docs`, continues the previous
+    // right.
     let rights = Vec::from_iter(words(rest).take_while(|word| !word.starts_with('#'))).join(" ");
     let mut right = String::new();
     for item in list(&rights) {
