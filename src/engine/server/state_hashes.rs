@@ -13,6 +13,9 @@
 //! server causes no delay. The other waits for every server, so that slow servers are checked too.
 //! A server that has not applied the entry yet reports its position, and the leader keeps waiting
 //! while that position advances.
+//!
+//! A custom state machine also has a `Gate`, which keeps the server from serving until its state is
+//! verified. A server whose gate is closed takes no part in the comparisons.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,8 +32,9 @@ use crate::messages::PeerAudit;
 use crate::observe::event::EventKind;
 use crate::observe::record::RecorderExt;
 
-/// After this time, a state that has not changed is compared again: a server may have restarted, or
-/// have missed that it was outvoted. A comparison also waits at least this long for responses.
+/// After this time, an unchanged state is compared again, because a server may have restarted, or
+/// may have missed the message that it was outvoted. A comparison also waits at least this long for
+/// responses.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// The leader's state comparisons that are in progress.
@@ -39,7 +43,9 @@ pub(super) struct Auditor {
     /// The time of the last round, and the leader's applied index and state hash at that time. That
     /// hash is compared next, so followers have one heartbeat interval to apply the entry.
     last: Option<(Time, Index, u64)>,
+    /// The comparison that is complete once a majority of the voters agrees.
     of_majority: Option<Comparison>,
+    /// The comparison that is complete once every live member has responded.
     of_all: Option<Comparison>,
 }
 
@@ -52,8 +58,9 @@ struct Comparison {
     /// If no server advances for this long, the comparison restarts at a later entry. A server that
     /// installed a snapshot or restarted may never have a hash for this entry.
     timeout: Duration,
-    /// The applied index of each server that is still behind, and when one of them last advanced.
+    /// The applied index of each server that is still behind.
     behind: BTreeMap<ServerId, Index>,
+    /// When a server in `behind` last advanced.
     advanced: Time,
     /// The hashes received so far, including the leader's own.
     answers: BTreeMap<ServerId, u64>,
@@ -69,7 +76,7 @@ impl Comparison {
         Self { index, hash, began: now, timeout, behind, advanced: now, answers, differences }
     }
 
-    /// The hash that a majority of these voters has.
+    /// Returns the hash that a majority of these voters has reported, if there is one.
     fn verdict(&self, voters: &[ServerId]) -> Option<u64> {
         let have = |hash| voters.iter().filter(|id| self.answers.get(id) == Some(hash)).count();
         self.answers.values().find(|hash| have(hash) >= majority(voters.len())).copied()
@@ -136,21 +143,23 @@ impl Server {
         let Auditor { of_majority, of_all, .. } = &mut self.auditor;
         let mut questions = BTreeSet::new();
         for (slot, needs_all) in [(of_majority, false), (of_all, true)] {
-            let timeout = slot.as_ref().map_or(Some(INTERVAL), |it| {
+            let new_timeout = slot.as_ref().map_or(Some(INTERVAL), |comparison| {
                 let is_complete = if needs_all {
-                    members.iter().all(|id| it.answers.contains_key(id) || !is_up(*id))
+                    members.iter().all(|id| comparison.answers.contains_key(id) || !is_up(*id))
                 } else {
-                    it.verdict(&voters).is_some()
+                    comparison.verdict(&voters).is_some()
                 };
-                it.successor(is_complete, index, now)
+                comparison.successor(is_complete, index, now)
             });
-            if let Some(timeout) = timeout {
+            if let Some(timeout) = new_timeout {
                 *slot = Some(Comparison::new(own, index, hash, now, timeout));
             }
-            let Some(it) = slot else { continue };
-            let silent = members.iter().filter(|id| !it.answers.contains_key(id));
-            let asked = silent.filter(|id| timeout.is_some() || is_up(**id));
-            questions.extend(asked.map(|id| (*id, it.index, it.hash)));
+
+            let Some(comparison) = slot else { continue };
+            let is_new = new_timeout.is_some();
+            let silent = members.iter().filter(|id| !comparison.answers.contains_key(id));
+            let asked = silent.filter(|id| is_new || is_up(**id));
+            questions.extend(asked.map(|id| (*id, comparison.index, comparison.hash)));
         }
 
         for (peer, index, hash) in questions {
@@ -166,6 +175,9 @@ impl Server {
         }
     }
 
+    /// Handles an `Audit` message. Besides state hashes, these messages carry reports of full disks
+    /// and the requests of repairs. In `Audit::State`, `vote` means that the sender wants a
+    /// response.
     fn on_audit(&mut self, from: ServerId, audit: Audit) {
         // While the gate is closed, this server's state is unverified and must not count as a vote.
         if let (Audit::State { index, hash, .. }, Some(gate)) = (&audit, self.shared.closed_gate())
@@ -194,7 +206,7 @@ impl Server {
                 }
                 _ => {}
             },
-            Audit::Same(index) => self.count(from, index, None),
+            Audit::Same(index) => self.count_response(from, index, None),
             Audit::Differs(first, hashes) => self.on_difference(from, first, &hashes),
             // Accept these decisions only from the leader: another sender may itself be corrupted.
             Audit::Outvoted(_) | Audit::SpendReserve(_) if self.node.leader() != Some(from) => {}
@@ -225,7 +237,8 @@ impl Server {
         }
     }
 
-    /// Handles the recent hashes of a peer that disagrees with the hash it was sent.
+    /// Handles the response of a peer that disagrees with the hash it was sent. `hashes` are the
+    /// peer's hashes after consecutive entries, from `first` up to the compared entry.
     fn on_difference(&mut self, from: ServerId, first: Index, hashes: &[u64]) {
         let theirs = || (first.0..=u64::MAX).map(Index).zip(hashes.iter().copied());
         let Some((index, hash)) = theirs().last() else { return };
@@ -233,31 +246,40 @@ impl Server {
             self.shared.state_hash_at(*at).is_some_and(|own| own != *hash)
         };
         let since = theirs().find(differs).map_or(index, |(at, _)| at);
-        self.count(from, index, Some((hash, since)));
+        self.count_response(from, index, Some((hash, since)));
     }
 
     /// Counts a peer's response. `other` is `None` if the peer agrees, and otherwise holds its hash
     /// and the first entry that differs. Servers that differ from a majority of the voters are
     /// taken out of service.
-    fn count(&mut self, from: ServerId, index: Index, other: Option<(u64, Index)>) {
+    fn count_response(&mut self, from: ServerId, index: Index, other: Option<(u64, Index)>) {
         let voters = self.node.configuration().voters();
 
         // Record the response, and find the correct hash: that of a majority or, if a custom state
         // machine can have no majority, that of the leader.
         let mut outvoted = BTreeMap::new();
         let Auditor { of_majority, of_all, .. } = &mut self.auditor;
-        for it in [of_majority, of_all].into_iter().flatten().filter(|it| it.index == index) {
-            it.answers.insert(from, other.map_or(it.hash, |(hash, _)| hash));
-            it.differences.extend(other.map(|(_, since)| (from, since)));
-            let Some(first) = it.differences.values().min() else { continue };
+        for comparison in [of_majority, of_all].into_iter().flatten().filter(|it| it.index == index)
+        {
+            comparison.answers.insert(from, other.map_or(comparison.hash, |(hash, _)| hash));
+            if let Some((_, since)) = other {
+                comparison.differences.insert(from, since);
+            }
+            let Some(first_difference) = comparison.differences.values().min() else { continue };
+
             let leader_decides = self.shared.has_gate()
-                && it.is_split(&voters)
-                && !it.differences.keys().any(|id| self.shared.yields_to(*id));
-            let Some(right) = it.verdict(&voters).or(leader_decides.then_some(it.hash)) else {
+                && comparison.is_split(&voters)
+                && !comparison.differences.keys().any(|id| self.shared.yields_to(*id));
+            let fallback = leader_decides.then_some(comparison.hash);
+            let Some(correct_hash) = comparison.verdict(&voters).or(fallback) else {
                 continue;
             };
-            for (server, _) in it.answers.iter().filter(|(_, hash)| **hash != right) {
-                outvoted.insert(*server, *it.differences.get(server).unwrap_or(first));
+            for (server, _) in comparison.answers.iter().filter(|(_, hash)| **hash != correct_hash)
+            {
+                outvoted.insert(
+                    *server,
+                    *comparison.differences.get(server).unwrap_or(first_difference),
+                );
             }
         }
 
@@ -267,7 +289,8 @@ impl Server {
                 self.diverged(since);
                 continue;
             }
-            // No client has the reply yet, and the gate is about to stop this server instead.
+            // The gate says that this leader is wrong if it differs from `server`, and no client
+            // has received the entry's response yet. The gate is about to stop this leader instead.
             if self.shared.yields_to(server) && index > self.shared.confirmed() {
                 continue;
             }
@@ -275,6 +298,7 @@ impl Server {
         }
     }
 
+    /// Stops this server, whose state has been wrong since the entry at `index`.
     fn diverged(&mut self, index: Index) {
         if self.failure.is_none() {
             self.recorder.record(EventKind::Diverged { server: self.id, index });

@@ -1,5 +1,6 @@
-//! Runs the server's single timer. It is set to the earliest deadline of the node, the disk and the
-//! scrubber, and so drives elections, heartbeats and all periodic work.
+//! Runs the server's single timer. The timer is set to the earliest deadline of the Raft core
+//! (`self.node`), the disk and the scrubber, and so drives elections, heartbeats and all periodic
+//! work.
 
 use actix::prelude::{Actor, AsyncContext, Context, Handler};
 use jangada_raft::internal::prelude::*;
@@ -19,6 +20,7 @@ impl Handler<Tick> for Server {
     }
 }
 
+/// Handles an order that manipulates the timer or the options of a server in a sandbox.
 impl Handler<ByHand> for Server {
     type Result = ();
 
@@ -55,10 +57,11 @@ impl Server {
         self.node.restart_election_timer(now, &mut || rng.next_u64());
     }
 
-    /// Sets the timer to the next deadline of the node or the disk. If it is set to an earlier
-    /// time, it is left alone until it fires, because heartbeats postpone the deadline far more
-    /// often than it is reached. The timer is a separate task, because a future in the actor's
-    /// context would be polled with every message.
+    /// Sets the timer to the next deadline of the Raft core, the disk or the scrubber.
+    ///
+    /// A timer that is already set to an earlier time is left alone until it fires, because
+    /// heartbeats postpone the deadline far more often than it is reached. The timer is a separate
+    /// task, because a future in the actor's context would be polled with every message.
     pub(super) fn set_timer(&mut self, ctx: &mut Context<Self>) {
         let node = self.local.when(self.node.deadline());
         let deadlines = [self.storage.deadline(), self.next_scrub()];
@@ -104,7 +107,8 @@ impl Server {
             self.report_applied(self.node.commit_index(), now);
         }
 
-        // The node checks whether its deadline has passed: its clock may have been set back.
+        // Let the Raft core check whether its deadline has really passed, because the server's
+        // clock may have been set back.
         self.step(Input::Deadline, InputData::Nothing, ctx);
 
         self.audit();

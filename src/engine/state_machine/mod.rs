@@ -2,7 +2,7 @@
 //!
 //! The actor forwards each message to one of two drivers, chosen when the actor is created.
 //! `memory/` runs an in-memory state machine on the server's thread, in short time slices. `disk/`
-//! runs a state machine that may block on a worker thread. `base/` has what both share.
+//! runs an on-disk state machine, which may block, on a worker thread. `base/` has what both share.
 //!
 //! Section numbers refer to the Raft paper.
 

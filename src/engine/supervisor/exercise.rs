@@ -1,4 +1,5 @@
-//! Acts as the clients of servers that run a third-party Raft, as in `jangada exercise`.
+//! Lets the sandbox's supervisor act as the clients in `jangada exercise`, where the servers run a
+//! third-party Raft implementation. The commands are numbered: `x=1`, `x=2` and so on.
 
 use actix::prelude::{Addr, Context, Handler, Message as ActixMessage};
 
@@ -7,8 +8,8 @@ use crate::messages::order::{OrderError, Servers, ServiceCall};
 use crate::network::AnyServer;
 use crate::server::student::{CallService, Request, StudentServer};
 
-/// Asks whether the command with this number is done. If it is not, the supervisor sends it to the
-/// leader, and responds with what is missing.
+/// Asks whether the command with this number is complete on all running servers. If not, the
+/// supervisor sends the command to the leader, and responds with what is still missing.
 #[derive(ActixMessage)]
 #[rtype(result = "Result<(), String>")]
 pub(crate) struct Probe(pub(crate) u64);
@@ -20,7 +21,9 @@ impl Handler<Probe> for Supervisor {
         let command = command(number);
         let running = self.hosts.iter().filter(|(id, _)| self.network.running(**id).is_some());
         let mut cores = running.filter_map(|(_, host)| host.student.as_ref()).peekable();
-        cores.peek().ok_or("no server is up")?;
+        if cores.peek().is_none() {
+            return Err("no server is up".to_owned());
+        }
         let Some(missing) = cores.find_map(|core| core.borrow().unfinished(&command)) else {
             return Ok(());
         };

@@ -79,8 +79,8 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Injects a disk fault. Fails if the fault cannot be applied to a server that was given by
-    /// number, or to any of the selected servers.
+    /// Injects a disk fault. If the servers were given by number, the order fails unless the fault
+    /// applies to all of them. Otherwise the order fails only if the fault applies to none.
     pub(super) fn inject_disk_fault(
         &mut self,
         servers: &Servers,
@@ -95,21 +95,23 @@ impl Supervisor {
         };
 
         // Check all disks first, so that a refused order changes nothing.
-        let mut meant = Vec::new();
+        let mut targets = Vec::new();
         let mut refused = None;
         for id in self.network.resolve(servers)? {
             let running = self.network.running(id);
             let Some(host) = self.hosts.get(&id) else { continue };
             match host.disk.can_inject_fault(fault, running.is_some()) {
-                Ok(()) => meant.push((id, running)),
+                Ok(()) => targets.push((id, running)),
                 Err(why) => refused = refused.or(Some(error(id, why))),
             }
         }
-        if let Some(error) = refused.filter(|_| named || meant.is_empty()) {
+        if let Some(error) = refused
+            && (named || targets.is_empty())
+        {
             return Err(error);
         }
 
-        for (id, running) in meant {
+        for (id, running) in targets {
             let Some(host) = self.hosts.get_mut(&id) else { continue };
             if fault.harms() {
                 self.recorder.report(&Fact::DiskHarmed { server: id });

@@ -48,12 +48,12 @@ impl Host {
 }
 
 impl Supervisor {
-    /// Creates a server whose disk holds `kept`, and starts it.
-    pub(super) fn create(&mut self, id: ServerId, kept: &PersistentState) {
+    /// Creates a host whose disk holds `initial`, and starts its server.
+    pub(super) fn create(&mut self, id: ServerId, initial: &PersistentState) {
         let identity = Identity { cluster: self.cluster, server: id };
         let rng = seeded_rng(self.options.seed, &RngStream::Disk(id));
         let host = Host {
-            disk: ServerDisk::new(self.options.disks, identity, kept.clone(), rng),
+            disk: ServerDisk::new(self.options.disks, identity, initial.clone(), rng),
             machine: Rc::default(),
             clock: LocalClock::new(),
             apply_delay: Some(Duration::ZERO),
@@ -163,7 +163,8 @@ impl Supervisor {
     pub(super) fn collect_failures(&mut self) {
         for (id, error) in self.network.take_failed() {
             if let Some(host) = self.hosts.get_mut(&id) {
-                host.disk.server_stopped(false, self.clock.now());
+                let orderly = false;
+                host.disk.server_stopped(orderly, self.clock.now());
                 host.fail(error);
             }
         }
@@ -223,6 +224,7 @@ impl Supervisor {
         Ok(())
     }
 
+    /// Creates a new cluster from the disk of a server that is down, and starts that server.
     pub(super) fn salvage(&mut self, id: ServerId) -> Result<(), OrderError> {
         let running = self.network.running(self.network.check_exists(id)?).is_some();
         let cluster = Uuid::from_u64_pair(1 + self.network.incarnation(id), self.options.seed);

@@ -24,16 +24,20 @@ type ChooseMachine = Rc<dyn Fn(ServerId) -> Box<dyn StateMachine>>;
 /// The changes that interventions have made. They persist across server restarts.
 #[derive(Default)]
 pub(crate) struct Staging {
+    /// Whether the servers run Raft as in the paper, without extensions such as pre-vote and
+    /// leases.
     paper: bool,
     /// How many commands and calls the clients of an exercise have made.
     pub(crate) requests: u64,
     bug: Option<Bug>,
     entries_per_message: Option<NonZeroU64>,
+    /// The servers whose election timers are held, and so never expire by themselves.
     pub(super) held_timers: BTreeSet<ServerId>,
     /// Whether servers that are added later have held timers, too.
     pub(super) holds_new_timers: bool,
     /// If set, chooses a state machine per server, overriding the sandbox's options.
     pub(crate) machines: Option<ChooseMachine>,
+    /// The local clock of each server.
     pub(crate) clocks: BTreeMap<ServerId, LocalClock>,
 }
 
@@ -65,11 +69,15 @@ impl Handler<Intervene> for Supervisor {
         self.collect_failures();
         self.recorder.trace(|| TraceKind::OrderIssued { order: order.to_string() });
         let meant = Meant::of(order.servers_mut(), |servers| self.network.resolve(servers));
+
         let expiring = match &order {
             Intervention::Timer { servers, action: TimerAction::Expire } => self.expiring(servers),
             _ => Ok(Vec::new()),
         };
         let done = expiring.and_then(|expiring| Ok((expiring, self.intervene(order)?)));
+
+        // Expire the timers only if none of the servers backs a leader's lease. Asking them is
+        // asynchronous.
         let network = self.network.clone();
         let recorder = self.recorder.clone();
         let work = async move {
@@ -102,6 +110,8 @@ impl Supervisor {
         for servers in sides.iter_mut().filter(|servers| ***servers != Servers::All) {
             **servers = self.network.resolve(servers)?.into();
         }
+
+        // Refuse an order about the link from a server to itself.
         if let [Servers::Only(from), Servers::Only(to)] = &sides[..]
             && let [one] = from[..]
             && from == to
@@ -163,13 +173,14 @@ impl Supervisor {
         let named = matches!(servers, Servers::Leader | Servers::Only(_));
         let mut expiring = Vec::new();
         for (id, server) in self.resolve_running(servers)? {
-            let refusal = match server.shared().role() {
-                _ if server.shared().is_paused() => OrderError::Paused(id),
-                Some((RoleKind::Leader, _)) => OrderError::NoElectionTimer(id),
-                _ => {
-                    expiring.push(id);
-                    continue;
-                }
+            let role = server.shared().role();
+            let refusal = if server.shared().is_paused() {
+                OrderError::Paused(id)
+            } else if matches!(role, Some((RoleKind::Leader, _))) {
+                OrderError::NoElectionTimer(id)
+            } else {
+                expiring.push(id);
+                continue;
             };
             if named {
                 return Err(refusal);
@@ -179,12 +190,13 @@ impl Supervisor {
         Ok(expiring)
     }
 
+    /// Holds the election timers of these servers, or releases them if `held` is false.
     fn hold_timers(&self, servers: &Servers, held: bool) -> Result<(), OrderError> {
         let staging = &mut *self.staging.borrow_mut();
         for id in self.network.resolve(servers)? {
             let changed =
                 if held { staging.held_timers.insert(id) } else { staging.held_timers.remove(&id) };
-            if let Some(server) = self.network.running(id).filter(|_| changed) {
+            if changed && let Some(server) = self.network.running(id) {
                 server.shared().set_timer_held(held);
                 server.tell(ByHand::RestartTimer);
             }

@@ -1,5 +1,6 @@
-//! Forwards membership changes and leadership transfers to the leader. The supervisor cannot
-//! execute these itself, because they go through Raft, and the leader may refuse them.
+//! Forwards a sandbox's orders for membership changes and leadership transfers to the leader. The
+//! supervisor cannot execute these itself, because they go through Raft, and the leader may refuse
+//! them.
 
 use jangada_raft::{Change, ChangeRequest, ServerId};
 use tokio::sync::oneshot;
@@ -21,14 +22,18 @@ impl Supervisor {
             Order::Add { server, learner: true } => change(Change::AddLearner(number(*server)?)),
             Order::Remove(servers) => change(Change::Remove(self.single_server(servers)?)),
             Order::Members(voters) => {
-                voters.iter().try_for_each(|id| number(*id).map(drop))?;
+                for id in voters {
+                    number(*id)?;
+                }
                 change(Change::Voters(voters.clone()))
             }
             Order::Priority { servers, priority } => {
                 change(Change::Priority(self.single_server(servers)?, *priority))
             }
             Order::Transfer(to) => {
-                to.map_or(Ok(()), |to| self.network.check_exists(to).map(drop))?;
+                if let Some(target) = *to {
+                    self.network.check_exists(target)?;
+                }
                 Some(AdminRequest::HandOver(*to))
             }
             _ => None,
@@ -55,8 +60,11 @@ impl Supervisor {
         let stopping = self.network.resolve(servers).ok()?;
         let leader = self.network.leader().filter(|leader| stopping.contains(leader))?;
         let stays = |id: &ServerId| !stopping.contains(id) && self.network.running(*id).is_some();
-        let paused = self.network.running(leader)?.shared().is_paused();
-        let others = self.network.servers().iter().any(stays);
-        if paused || !others { None } else { self.ask(AdminRequest::StepDown).ok() }
+        let is_paused = self.network.running(leader)?.shared().is_paused();
+        let another_stays = self.network.servers().iter().any(stays);
+        if is_paused || !another_stays {
+            return None;
+        }
+        self.ask(AdminRequest::StepDown).ok()
     }
 }

@@ -57,6 +57,7 @@ pub struct Supervisor {
     recorder: Recorder,
     /// Every server, running or not.
     hosts: BTreeMap<ServerId, Host>,
+    /// The changes that interventions have made, such as held timers.
     staging: Rc<RefCell<Staging>>,
 }
 
@@ -70,7 +71,8 @@ pub(crate) struct ServerOptions {
     pub(crate) seam: ChooseSeam,
 }
 
-/// Asks the supervisor to execute an order. The supervisor always responds.
+/// Asks the supervisor to execute an order. The supervisor always responds. On success, `Meant`
+/// lists the servers that words such as `leader` resolved to.
 #[derive(ActixMessage)]
 #[rtype(result = "Result<Meant, OrderError>")]
 pub(crate) struct ExecuteOrder(pub(crate) Order);
@@ -94,17 +96,21 @@ impl Handler<ExecuteOrder> for Supervisor {
         {
             *servers = leader.into();
         }
-        let request = check_kind_of_servers(&order)
+
+        // Some orders go to the leader first, and are finished once it has responded.
+        let leader_answer = check_kind_of_servers(&order)
             .and_then(|()| self.admin_request(&order))
-            .and_then(|request| request.map(|it| self.ask(it)).transpose());
-        match request.map(|request| request.or_else(|| self.step_down_before_stop(&order))) {
+            .and_then(|request| request.map(|it| self.ask(it)).transpose())
+            .map(|answer| answer.or_else(|| self.step_down_before_stop(&order)));
+        match leader_answer {
             Ok(Some(answer)) => Box::pin(answer.into_actor(self).map(move |answer, this, _| {
                 // The leader stops even if the leadership transfer failed.
                 let stops = matches!(order, Order::Stop(_));
                 let answer = answer.unwrap_or(Err(OrderError::Unknown));
                 this.finish(&order, if stops { Ok(()) } else { answer }).map(|()| meant)
             })),
-            request => Box::pin(ready(self.finish(&order, request.map(drop)).map(|()| meant))),
+            // The order does not involve the leader, or was refused already.
+            checked => Box::pin(ready(self.finish(&order, checked.map(drop)).map(|()| meant))),
         }
     }
 }

@@ -36,12 +36,15 @@ impl Handler<GetStatus> for Supervisor {
                 if let Some(running) = running
                     && let Ok(seen) = running.ask(Observe).await
                 {
+                    // jangada's own servers report the deadline by their local clock, which may be
+                    // skewed.
                     let deadline = match running {
                         AnyServer::Own(_) => local.when(seen.raft.deadline),
                         AnyServer::Student(..) => seen.raft.deadline,
                     };
-                    let timer = deadline.since(clock.now());
-                    let timer = (!running.shared().is_timer_held()).then_some(timer);
+                    let time_left = deadline.since(clock.now());
+                    let timer =
+                        if running.shared().is_timer_held() { None } else { Some(time_left) };
                     status.update(seen.raft, seen.applied, timer);
                 }
                 statuses.push(status);

@@ -18,9 +18,12 @@ impl Server {
     pub(in crate::server) fn install(&mut self, meta: &SnapshotMeta) {
         let Some(fetching) = self.snapshots.fetching.take() else { return };
         let Some(snapshot) = fetching.fetch.complete() else { return };
-        let write = self.storage.save_snapshot(snapshot.clone(), false);
+        let keep_log = false;
+        let write = self.storage.save_snapshot(snapshot.clone(), keep_log);
         self.record_write(write);
         self.needs_sync = true;
+
+        // Tell the invariant monitor and the trace.
         let server = self.id;
         let write = write.0;
         let last_included = meta.last_included;
@@ -28,6 +31,8 @@ impl Server {
         self.recorder.report(&Fact::WroteSnapshot { server, write, last_included, configuration });
         let chunks = fetching.fetch.counts();
         self.recorder.record(EventKind::Installed { server, last_included, chunks });
+
+        // A snapshot that this server was taking or saving is obsolete now.
         self.snapshots.taking = None;
         self.snapshots.saving = None;
         if self.snapshots.latest.is_some() {
@@ -44,20 +49,27 @@ impl Server {
         }
     }
 
+    /// Tells the state machine to replace its state with the snapshot. The state machine then
+    /// requests the chunks one by one.
     fn restore(&mut self, snapshot: Snapshot) {
         let index = snapshot.meta.last_included.index;
         let chunks = Arc::clone(&snapshot.chunks);
+
+        // After a repair, the snapshot can be older than the state that it replaces.
         if self.shared.applied() > index {
             self.shared.set_applied(index);
             self.recorder.report(&Fact::Reset { server: self.id, index });
         }
+
         self.snapshots.taking = None;
         self.snapshots.replacement = None;
         self.repairs.start_over();
-        // These writes will not be applied here. Dropping their reply channels tells the clients
-        // that the outcome is unknown.
+
+        // The pending writes that the snapshot covers will not be applied on this server. Dropping
+        // their reply channels tells the clients that the outcome is unknown.
         let covered = self.pending.partition_point(|(written, _)| *written <= index);
         self.pending.drain(..covered);
+
         self.applying = index;
         self.snapshots.restoring = Some(snapshot);
         self.snapshots.state_bytes = 0;
@@ -65,7 +77,8 @@ impl Server {
     }
 
     /// Sends the state machine a chunk of the snapshot that ends at `index`, if it is still
-    /// restoring that snapshot.
+    /// restoring that snapshot. An `id` of `None` marks the end of the snapshot. If the chunk is
+    /// unreadable, a repair starts instead.
     pub(super) fn feed_chunk(&mut self, index: Index, id: Option<ChunkId>) {
         if self.snapshots.restoring.as_ref().is_none_or(|it| it.meta.last_included.index != index) {
             return;

@@ -1,5 +1,10 @@
 //! Decides when a server takes a snapshot, and writes the chunks that its state machine returns.
-//! Once all of them are durable, the node is told, and compacts the log.
+//! Once all chunks are durable, the server tells its Raft core (`self.node`), which compacts the
+//! log.
+//!
+//! A snapshot goes through two stages. While it is *being taken*, the server requests chunks from
+//! the state machine and writes them. While it is *being saved*, the record that lists those chunks
+//! waits for its fsync.
 
 use std::sync::Arc;
 
@@ -23,29 +28,39 @@ impl Server {
         may_wait.map(|may_wait| SnapshotPace::new(self.id, may_wait)).unwrap_or_default()
     }
 
-    /// Takes a snapshot when the log has grown enough. An idle server needs less growth, and one
-    /// whose full disk would get rid of deleted data needs none. While another server is being sent
-    /// a snapshot, the log is kept for it until it has grown four times as much as the policy
-    /// allows. A peer with a full disk is the exception, because it may need a newer, smaller
-    /// snapshot.
+    /// Takes a snapshot when the log has grown enough.
+    ///
+    /// - An idle server needs less growth.
+    /// - No growth is needed if a snapshot would free the space of deleted data on a full disk.
+    /// - While a peer is being sent a snapshot, the log is kept for that peer until it has grown
+    ///   four times as much as the policy allows. A peer with a full disk is the exception, because
+    ///   it may need a newer, smaller snapshot.
     pub(super) fn maybe_take_snapshot(&mut self, now: Time) {
         // Check again only if an entry was applied, the server is idle, or a snapshot may free
         // space.
-        let Snapshots { policy, unsupported, last_check: (looked_at, when), .. } = &self.snapshots;
+        let Snapshots { policy, unsupported, last_check: (checked_index, checked_at), .. } =
+            &self.snapshots;
         let applied = self.shared.applied();
-        let nothing_new = *looked_at == applied;
-        let quiet = nothing_new && now.since(*when) >= IDLE_AFTER + self.snapshot_pace().delay();
-        let clears = self.disk_space.cleared();
-        let frees = clears <= applied && !self.snapshots.all_cover(clears)
-            || self.may_help_full_peer(applied, now);
+        let nothing_new = *checked_index == applied;
+        let is_idle =
+            nothing_new && now.since(*checked_at) >= IDLE_AFTER + self.snapshot_pace().delay();
+        // The space of deleted data is freed only once all retained snapshots cover the deletion.
+        let deletion_index = self.disk_space.cleared();
+        let frees_deleted_data =
+            deletion_index <= applied && !self.snapshots.all_cover(deletion_index);
+        let frees_space = frees_deleted_data || self.may_help_full_peer(applied, now);
         let is_paused = *unsupported || now < self.snapshots.paused_until;
-        if is_paused || (nothing_new && !quiet && !frees) || self.snapshots.is_busy() {
+        let needs_check = !nothing_new || is_idle || frees_space;
+        if is_paused || !needs_check || self.snapshots.is_busy() {
             return;
         }
 
         // Until the deletion is applied, a new snapshot would be aborted as too large and restarted
         // in an endless loop.
-        if applied < clears && self.storage.is_full() && self.snapshots.unsynced.is_stalled(now) {
+        if applied < deletion_index
+            && self.storage.is_full()
+            && self.snapshots.unsynced.is_stalled(now)
+        {
             return;
         }
 
@@ -57,7 +72,7 @@ impl Server {
         };
         // An idle server with a full disk waits, because the remaining space is reserved for
         // deletions.
-        let mut due = if quiet && !self.is_out_of_space() {
+        let mut due = if is_idle && !self.is_out_of_space() {
             self.snapshots.due_when_idle()
         } else {
             self.snapshots.due()
@@ -66,22 +81,22 @@ impl Server {
         if self.snapshots.are_automatic() && !self.is_out_of_space() {
             due.bytes = due.bytes.min(self.free_space.most_unsaved_bytes());
         }
-        if !reaches(&due, 1) && !frees {
+        if !reaches(&due, 1) && !frees_space {
             self.snapshots.last_check = (applied, now);
             return;
         }
 
-        // A server that rejoins may not know the members yet.
-        let known = self.node.snapshot_at(applied).is_some();
+        // A snapshot records the members, which a server that rejoins may not know yet.
+        let knows_members = self.node.snapshot_at(applied).is_some();
         let has_space = |peer| !self.disk_space.is_full(peer);
         let local = self.local.at(now);
-        if known && (reaches(policy, 4) || !self.node.sends_snapshot_to(has_space, local)) {
+        if knows_members && (reaches(policy, 4) || !self.node.sends_snapshot_to(has_space, local)) {
             self.take_snapshot();
         }
     }
 
-    /// Whether a server whose disk is full needs a snapshot, and one that covers `applied` may be
-    /// smaller than the latest.
+    /// Whether a peer with a full disk needs a snapshot, and a new snapshot that covers `applied`
+    /// may be smaller than the latest one.
     fn may_help_full_peer(&self, applied: Index, now: Time) -> bool {
         let latest = self.snapshots.latest.as_ref().map(|it| it.meta.last_included.index);
         applied > latest.unwrap_or_default()
@@ -119,8 +134,9 @@ impl Server {
         begins
     }
 
-    /// For a custom state machine, ensures that new members get the snapshot instead of the whole
-    /// log. Their version of the state machine may no longer be able to apply the earliest entries.
+    /// For a custom state machine, drops the start of the log, so that new members get the snapshot
+    /// instead of the whole log. Their version of the state machine may no longer be able to apply
+    /// the earliest entries.
     pub(in crate::server) fn drop_first_entries(&mut self, now: Time) {
         if self.shared.has_gate()
             && self.node.log_base().index == Index(0)
@@ -132,7 +148,8 @@ impl Server {
     }
 
     fn take_snapshot(&mut self) {
-        // Until the gate is open, the log is needed to roll back to the previous binary.
+        // A custom state machine has a `Gate`, which stays closed until its state is verified.
+        // Until then, the log is needed to roll back to the previous binary.
         if !self.snapshots.is_busy() && self.shared.closed_gate().is_none() {
             self.snapshots.taking = Some(BuildState::default());
             self.snapshots.state_bytes = 0;
@@ -143,21 +160,23 @@ impl Server {
 
     /// Requests the next chunks if the disk keeps up, and saves the snapshot when it is complete.
     pub(super) fn poll_taking(&mut self, now: Time) {
-        let left = self.snapshots.unsynced.pending_bytes(self.durable.chunks);
+        let unsynced_bytes = self.snapshots.unsynced.pending_bytes(self.durable.chunks);
         let cleared = self.disk_space.cleared();
         let applied = self.shared.applied();
         if self.snapshots.is_too_large(cleared, applied, self.storage.is_full(), now) {
             return self.abort();
         }
+
         let Some(taking) = &mut self.snapshots.taking else { return };
         let Some(index) = taking.index else { return };
         if !taking.complete {
-            if !taking.awaits_chunk && left < MAX_UNSYNCED {
+            if !taking.awaits_chunk && unsynced_bytes < MAX_UNSYNCED {
                 taking.awaits_chunk = true;
                 self.machine.do_send(SnapshotRequest::Next);
             }
             return;
         }
+
         if !self.snapshots.unsynced.is_durable(self.durable.chunks) {
             return;
         }
@@ -166,7 +185,8 @@ impl Server {
         self.save_snapshot(index, chunks, None);
     }
 
-    /// Stores the next chunks of the snapshot that is being taken.
+    /// Stores the next chunks of the snapshot that is being taken. A chunk without bytes is one
+    /// that the disk should already have.
     pub(super) fn add_chunks(&mut self, chunks: Vec<(ChunkId, Option<Bytes>)>, is_complete: bool) {
         let Some(taking) = self.snapshots.awaiting() else { return };
         taking.awaits_chunk = false;
@@ -174,7 +194,10 @@ impl Server {
         let now = self.clock.now();
         for (id, bytes) in chunks {
             let Some(BuildState { chunks, .. }) = &mut self.snapshots.taking else { return };
-            if let Some(list) = bytes.as_ref().filter(|_| is_list(&id)) {
+            // A list refers to the chunks that came just before it, and takes their place.
+            if let Some(list) = &bytes
+                && is_list(&id)
+            {
                 chunks.truncate(chunks.len() - listed(list).len());
             }
             chunks.push(id);
@@ -198,8 +221,8 @@ impl Server {
         self.repair(lost);
     }
 
-    /// Saves a snapshot that ends with the entry at `index`, and was taken by `source` if not by
-    /// this server. The log stays.
+    /// Saves a snapshot that ends with the entry at `index`, and keeps the log. `source` is the
+    /// peer that took the snapshot, or `None` if this server did.
     pub(super) fn save_snapshot(
         &mut self,
         index: Index,
@@ -209,7 +232,8 @@ impl Server {
         // The log is gone if a later snapshot was installed meanwhile.
         let Some(meta) = self.node.snapshot_at(index) else { return };
         let snapshot = Snapshot { meta, chunks };
-        let write = self.storage.save_snapshot(snapshot.clone(), true);
+        let keep_log = true;
+        let write = self.storage.save_snapshot(snapshot.clone(), keep_log);
         self.needs_sync = true;
         self.snapshots.saving = Some(SaveState { write, snapshot, source });
     }

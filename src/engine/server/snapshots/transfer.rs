@@ -1,4 +1,9 @@
-//! Fetches a snapshot from the leader, and reads the parts that a follower asks for.
+//! Transfers snapshots between servers: fetches the parts of a peer's snapshot, and reads the parts
+//! that a peer requests. A *part* is a chunk, or a page of the snapshot's list of chunks.
+//!
+//! Usually a follower fetches the leader's snapshot, and its Raft core (`self.node`) sends the
+//! requests. A server can also fetch a *replacement* for its own corrupted snapshot. It then asks a
+//! peer, the `source`, directly.
 
 use bytes::Bytes;
 use jangada_net::{Attachment, Audit};
@@ -15,11 +20,11 @@ impl Server {
     /// the node, or replaces the latest snapshot with it.
     pub(super) fn poll_fetching(&mut self, now: Time) {
         let Some(fetching) = &self.snapshots.fetching else { return };
-        let is_busy =
-            fetching.source.or(self.node.leader()).is_some_and(|it| self.is_receiving(it));
+        let sender = fetching.source.or(self.node.leader());
+        let is_link_busy = sender.is_some_and(|peer| self.is_receiving(peer));
         let Some(fetching) = &mut self.snapshots.fetching else { return };
         let local = self.local.at(now);
-        if is_busy {
+        if is_link_busy {
             fetching.fetch.note_busy_link(local);
         }
 
@@ -76,7 +81,8 @@ impl Server {
         }
     }
 
-    /// Completes a snapshot without a chunk of which its sender has found no copy.
+    /// Continues the download without `chunk`, because the sender has found no copy of it. A list
+    /// cannot be skipped, since it refers to other chunks.
     pub(super) fn fetch_without(&mut self, chunk: ChunkId, now: Time) {
         let is_requested = self.snapshots.has_requested(&SnapshotPart::Chunk(chunk));
         if !is_requested || !self.tolerates_loss() || is_list(&chunk) {
@@ -91,11 +97,16 @@ impl Server {
         self.poll_storage(now);
     }
 
-    /// Returns the requested part of a snapshot, or an empty attachment if it is unreadable. An
-    /// unreadable part of the latest snapshot is repaired, and the follower requests it again. If
-    /// the part belongs to the previous snapshot, the server stops offering that snapshot. If it is
-    /// a file's content that cannot be repaired, the follower is told to do without it. If a
-    /// repair has replaced the snapshot by another of the same entries, the follower starts over.
+    /// Returns the requested part of a snapshot, or an empty attachment if it is unreadable.
+    ///
+    /// What happens to an unreadable chunk depends on its snapshot:
+    ///
+    /// - A chunk of the latest snapshot is repaired, and the follower requests it again. If the
+    ///   chunk is file content that cannot be repaired, the follower is told to continue without
+    ///   it.
+    /// - If a repair has replaced the snapshot with another that covers the same entries, the
+    ///   follower starts over.
+    /// - If the chunk belongs to the previous snapshot, the server stops offering that snapshot.
     pub(in crate::server) fn read_snapshot_part(
         &mut self,
         to: ServerId,

@@ -1,5 +1,6 @@
-//! The actor for a server that runs a third-party Raft core. The actor runs the server's timer, and
-//! passes each message to the core.
+//! The actor for a sandbox server that runs a third-party Raft implementation (the *core*), such as
+//! a student's in `jangada exercise`. The actor runs the server's timer, passes each message to the
+//! core, and sends the messages that the core returns.
 
 use actix::prelude::{Actor, ActorContext, Addr, Context, Handler, MessageResult};
 use jangada_invariants::internal::Fact;
@@ -23,6 +24,7 @@ use crate::observe::record::{PanicGuard, Recorder, RecorderExt};
 use crate::seam::shared_status::SharedStatus;
 use crate::server::tick_at;
 
+/// Takes the place of a `Server` in a sandbox whose servers run a third-party Raft core.
 pub(crate) struct StudentServer {
     id: ServerId,
     core: SharedCore,
@@ -34,18 +36,18 @@ pub(crate) struct StudentServer {
     /// The number of applied entries after which the server takes a snapshot.
     snapshot_interval: u64,
     rng: ChaCha8Rng,
-    /// When the next heartbeat of a leader is due, or the election timeout of any other server.
+    /// When the timer fires: a leader's next heartbeat, or any other server's election timeout.
     deadline: Time,
     timer: Option<JoinHandle<()>>,
     _panic_guard: PanicGuard,
 }
 
-/// A client's command. Nobody waits for an answer.
+/// A client's command. The sender does not wait for a response.
 #[derive(actix::Message)]
 #[rtype(result = "()")]
 pub(crate) struct Request(pub(crate) String);
 
-/// A client's call of the key-value service, with its number.
+/// A client's call of the key-value service, preceded by the number that identifies the call.
 #[derive(actix::Message)]
 #[rtype(result = "()")]
 pub(crate) struct CallService(pub(crate) u64, pub(crate) ServiceCall);
@@ -84,13 +86,14 @@ impl StudentServer {
         matches!(self.shared.role(), Some((RoleKind::Leader, _)))
     }
 
+    /// Passes one input to the core, reports the new state, and sends the core's messages.
     fn step(&mut self, input: StudentInput<'_>, ctx: &mut Context<Self>) {
         if self.shared.has_ended() {
             return;
         }
 
         let server = self.id;
-        let has_led = self.leads();
+        let was_leader = self.leads();
         let mut printed = String::new();
         let step = self.core.borrow_mut().step(self.recorder.clock().now(), input, &mut printed);
         self.recorder.record_output(server, &printed);
@@ -119,10 +122,11 @@ impl StudentServer {
         // must not postpone.
         let is_timer =
             matches!(input, StudentInput::Start | StudentInput::Timeout | StudentInput::Heartbeat);
-        if is_timer || has_led != self.leads() || (step.resets_timer && !has_led) {
+        if is_timer || was_leader != self.leads() || (step.resets_timer && !was_leader) {
             self.restart_timer(ctx);
         }
 
+        // Take a snapshot once enough entries have been applied since the last one.
         let applied = self.reporter.applied_since_snapshot();
         if applied > applied_before
             && applied >= self.snapshot_interval
@@ -133,6 +137,7 @@ impl StudentServer {
         }
     }
 
+    /// Records the core's error as a violation, and stops the server.
     fn fail(&self, text: String, ctx: &mut Context<Self>) {
         self.recorder.record_violation(Violation { property: Property::Assertion, text });
         self.network.disconnect(self.id);
@@ -167,10 +172,13 @@ impl Handler<Tick> for StudentServer {
         if self.shared.is_paused() || self.recorder.clock().now() < self.deadline {
             return;
         }
-        match (self.leads(), self.shared.is_timer_held()) {
-            (true, _) => self.step(StudentInput::Heartbeat, ctx),
-            (false, true) => self.restart_timer(ctx),
-            (false, false) => self.step(StudentInput::Timeout, ctx),
+        if self.leads() {
+            self.step(StudentInput::Heartbeat, ctx);
+        } else if self.shared.is_timer_held() {
+            // An order holds the election timer, so no election may start.
+            self.restart_timer(ctx);
+        } else {
+            self.step(StudentInput::Timeout, ctx);
         }
     }
 }

@@ -2,8 +2,8 @@
 //! has the same supervisor, network and monitor as jangada's own servers, but no membership changes
 //! and no file store.
 //!
-//! Student servers are chosen per thread rather than per sandbox, because going back in time and
-//! asking `why` start sandboxes of their own.
+//! Student servers are enabled per thread rather than per sandbox, because rewinding and the
+//! console command `why` start new sandboxes, which need student servers too.
 
 mod actor;
 mod reports;
@@ -19,10 +19,12 @@ use jangada_raft::{Entry, Index, Message, PeerStatus, RoleKind, ServerId, Term, 
 pub(crate) use self::actor::{CallService, Request, StudentServer};
 use crate::messages::order::{Order, OrderError, ServiceCall};
 
-/// The latency of all links, until an order changes it. It makes messages visible on the page.
+/// The latency of all links, until an order changes it. It is long enough to make messages visible
+/// in the laboratory.
 pub(crate) const LATENCY: Duration = Duration::from_millis(10);
 
-/// The Raft of one student server. It outlives the server's crashes, so that it can have a disk.
+/// The Raft implementation of one student server. The value outlives the server's crashes, so that
+/// it can hold the server's persistent state.
 pub trait StudentCore {
     /// Handles an input, and adds its debug output to `printed`. An error ends the server.
     fn step(
@@ -38,49 +40,53 @@ pub trait StudentCore {
     /// Whether this server has a key-value service, and so accepts [`StudentInput::Call`].
     fn has_service(&self) -> bool;
 
-    /// Says what is still missing before a client's command is done, if anything.
+    /// Describes what must still happen before a client's command is complete, or returns `None` if
+    /// it is complete.
     fn unfinished(&self, command: &str) -> Option<String>;
 }
 
-/// What happens to a student server.
+/// An event that a student server must handle.
 #[derive(Clone, Copy)]
 pub enum StudentInput<'a> {
-    /// It starts, for the first time or after a crash.
+    /// The server starts, for the first time or after a crash.
     Start,
     /// A message of another server has arrived, in the core's own encoding.
     Message(ServerId, &'a [u8]),
-    /// Its election timer has run out.
+    /// The election timer has expired.
     Timeout,
-    /// It leads, and a heartbeat is due.
+    /// The server is the leader, and a heartbeat is due.
     Heartbeat,
-    /// A client hands it a command.
+    /// A client submits a command.
     Command(&'a str),
-    /// Its state machine takes a snapshot.
+    /// The state machine takes a snapshot.
     Snapshot,
-    /// A client calls its key-value service. A call to several servers has the same number at each.
+    /// A client calls the key-value service. If one call is sent to several servers, it has the
+    /// same number at each.
     Call(u64, &'a ServiceCall),
 }
 
-/// What a student server has done with an input.
+/// The result of passing one input to a student server.
 pub struct StudentStep {
-    /// Its state afterwards.
+    /// The server's state after the step.
     pub state: StudentState,
-    /// Its whole log, if that may have changed. This includes the entries that its snapshot has
-    /// replaced, so that the monitor can compare logs. The commands are texts.
+    /// The server's whole log, if it may have changed. This includes the entries that the snapshot
+    /// has replaced, so that the invariant monitor can compare logs. The commands are text.
     pub log: Option<Vec<Entry>>,
-    /// The receiver of each message, what the sandbox shows of it, and the core's own encoding.
+    /// For each message sent: the receiver, the message as the sandbox displays it, and the core's
+    /// own encoding.
     pub sent: Vec<(ServerId, Message, Bytes)>,
-    /// Whether those messages mean what they mean in figure 2, so that the monitor can check them.
+    /// Whether the messages have the meaning that figure 2 of the Raft paper gives them, so that
+    /// the monitor can check them.
     pub has_standard_messages: bool,
-    /// Whether its election timeout begins anew.
+    /// Whether the election timer restarts.
     pub resets_timer: bool,
     /// The rules that the step has broken.
     pub violations: Vec<Violation>,
 }
 
-/// The state of figure 2, but for the log.
+/// A server's state as in figure 2 of the Raft paper, except for the log.
 pub struct StudentState {
-    /// Whether it follows, stands for election or leads.
+    /// Follower, candidate or leader.
     pub role: RoleKind,
     /// `currentTerm`.
     pub term: Term,
@@ -105,8 +111,8 @@ thread_local! {
     static MAKE_CORE: RefCell<Option<MakeCore>> = const { RefCell::new(None) };
 }
 
-/// Gives all further sandboxes of this thread student servers. `make` is told the number of one
-/// server, and those of all.
+/// Makes all later sandboxes on this thread use student servers. `make` creates the core of one
+/// server from that server's ID and the IDs of all servers.
 pub fn use_student_servers<C: StudentCore + 'static>(
     make: impl Fn(ServerId, &[ServerId]) -> C + 'static,
 ) {
@@ -118,11 +124,13 @@ pub fn has_student_servers() -> bool {
     MAKE_CORE.with_borrow(Option::is_some)
 }
 
+/// Creates the core of server `id`, or returns `None` if this thread has no student servers.
 pub(crate) fn new_core(id: ServerId, all: &[ServerId]) -> Option<SharedCore> {
     MAKE_CORE.with_borrow(|make| Some(make.as_ref()?(id, all)))
 }
 
-/// Refuses student servers an order about clocks, disks, slow state machines or members.
+/// Checks that this thread's servers support the order. Student servers do not support orders about
+/// clocks, disks, slow state machines or membership.
 pub fn check_kind_of_servers(order: &Order) -> Result<(), OrderError> {
     match order {
         Order::Speed { .. }

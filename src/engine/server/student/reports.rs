@@ -1,6 +1,6 @@
 //! A third-party Raft core exposes only its state. This module compares consecutive states, and
-//! reports the differences to the monitor and the trace, as jangada's servers do with their
-//! effects.
+//! reports the differences to the sandbox's invariant monitor (as `Fact`s) and to the trace.
+//! jangada's own servers derive the same reports from the effects of their core.
 
 use jangada_invariants::internal::{DiskState, EntryDigest, Fact};
 use jangada_raft::{
@@ -14,14 +14,16 @@ use crate::messages::Observation;
 use crate::observe::event::EventKind;
 use crate::observe::record::{Recorder, RecorderExt};
 
+/// Remembers the last state of one student server, and reports what each step has changed.
 pub(super) struct Reporter {
     server: ServerId,
     members: Configuration,
-    /// Has a copy of the vote and the log, which the supervisor shows. The core never reads it.
+    /// Holds a copy of the vote and the log for the supervisor to display. The core never reads it.
     storage: Box<dyn Storage>,
     recorder: Recorder,
     state: StudentState,
     log: Vec<EntryDigest>,
+    /// The ID of the latest write to `storage` that was reported to the monitor.
     last_write: u64,
 }
 
@@ -39,8 +41,8 @@ impl Reporter {
         Self { server, members, storage, recorder, state, log: Vec::new(), last_write: 0 }
     }
 
-    /// Reports the state after a step. If the server `sends` anything, the state must be durable,
-    /// which the monitor can verify at the server's next start.
+    /// Reports the state after a step. `sends` is whether the step sends any message. If so, the
+    /// state must be durable, which the monitor can verify at the server's next start.
     pub(super) fn update(
         &mut self,
         input: StudentInput<'_>,
@@ -52,7 +54,7 @@ impl Reporter {
         if let StudentInput::Start = input {
             self.start(log.unwrap_or_default());
         } else {
-            self.vote_and_role(&old, input);
+            self.report_vote_and_role(&old, input);
             if let Some(log) = log {
                 self.replace_log(log);
             }
@@ -69,6 +71,7 @@ impl Reporter {
             self.recorder.trace(|| TraceKind::Committed { server, index });
         }
 
+        // Report the entries that this step has applied.
         let applied = (1..=self.state.applied.0).map(Index).zip(&self.log);
         for (index, &entry) in applied.skip(old.applied.0 as usize) {
             self.recorder.report(&Fact::Applied {
@@ -81,6 +84,7 @@ impl Reporter {
         }
     }
 
+    /// Reports the persistent state with which the server has started.
     fn start(&mut self, log: Vec<Entry>) {
         let StudentState { term, voted_for, .. } = self.state;
         self.log = log.iter().map(EntryDigest::of).collect();
@@ -98,7 +102,7 @@ impl Reporter {
         self.recorder.report(&Fact::Started { server: self.server, disk });
     }
 
-    fn vote_and_role(&mut self, old: &StudentState, input: StudentInput<'_>) {
+    fn report_vote_and_role(&mut self, old: &StudentState, input: StudentInput<'_>) {
         let server = self.server;
         let &StudentState { role, term, voted_for, leader, .. } = &self.state;
         if (term, voted_for) != (old.term, old.voted_for) {
@@ -111,6 +115,7 @@ impl Reporter {
             });
         }
         if (role, term, leader) != (old.role, old.term, old.leader) {
+            // The core gives no reason for the change, so infer the most likely one.
             let why = match (role, leader, input) {
                 (RoleKind::Leader, ..) => RoleChangeReason::VotesWon,
                 (_, Some(_), _) => RoleChangeReason::HeardLeader,
@@ -122,6 +127,7 @@ impl Reporter {
         }
     }
 
+    /// Reports a changed log as one write, which starts at the first entry that differs.
     fn replace_log(&mut self, mut log: Vec<Entry>) {
         let new: Vec<_> = log.iter().map(EntryDigest::of).collect();
         if new == self.log {

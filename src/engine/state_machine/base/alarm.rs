@@ -17,9 +17,11 @@ const MAX_WAIT: Duration = Duration::from_secs(1);
 /// server checks whether it has become the leader.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
+/// The timer for a state machine's next alarm.
 pub(crate) struct Alarm {
+    /// Tells when the next alarm is due, and which entry to propose for it.
     controls: Option<Arc<dyn MachineControls>>,
-    /// The timer, and the alarm that it is for.
+    /// The time of the alarm that the running timer is for, and the timer's handle.
     timer: Option<(Timestamp, SpawnHandle)>,
 }
 
@@ -35,14 +37,18 @@ impl Base {
         let Some((alarm, entry)) = self.alarm.controls.as_ref().and_then(|it| it.alarm()) else {
             return;
         };
-        if self.alarm.timer.is_some_and(|(timed, _)| timed == alarm) || self.shared.has_ended() {
+        if self.alarm.timer.is_some_and(|(scheduled, _)| scheduled == alarm)
+            || self.shared.has_ended()
+        {
             return;
         }
-        let left =
-            alarm.nanos().saturating_sub(self.server.local.date(self.server.clock.now()).nanos());
+
+        let date = self.server.local.date(self.server.clock.now());
+        let nanos_left = alarm.nanos().saturating_sub(date.nanos());
         let leads = matches!(self.shared.role(), Some((RoleKind::Leader, _)));
-        let wait = match u64::try_from(left) {
-            Ok(left @ 1..) => Duration::from_nanos(left).min(MAX_WAIT),
+        let wait = match u64::try_from(nanos_left) {
+            Ok(nanos @ 1..) => Duration::from_nanos(nanos).min(MAX_WAIT),
+            // The alarm is due.
             _ => {
                 if leads && !self.shared.is_paused() {
                     self.server.propose(entry);
@@ -50,6 +56,7 @@ impl Base {
                 RETRY_AFTER
             }
         };
+
         let timer = ctx.run_later(wait, |actor, ctx| {
             actor.base().alarm.timer = None;
             actor.base().schedule_alarm(ctx);

@@ -37,7 +37,7 @@ pub(super) struct Base {
     pub(super) waiting: Vec<Query>,
     /// How long a batch takes to apply; `None` while the state machine is stalled.
     pub(super) apply_delay: Option<Duration>,
-    /// Whether a slow batch is being applied, or batches pause for other work.
+    /// Whether the next batch must wait, for an injected delay or so that other work can run.
     pub(super) busy: bool,
     pub(super) alarm: Alarm,
     pub(super) polls: Polls,

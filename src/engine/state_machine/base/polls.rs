@@ -13,8 +13,8 @@ use crate::messages::Query;
 use crate::messages::call::{Reply, answer};
 use crate::state_machine::{Base, Context, StateMachineActor};
 
-/// The longest that a poll is held. That is less than a client waits for one server, and frees the
-/// polls that their clients have abandoned.
+/// The maximum time for which a poll is held. It is shorter than a client's timeout for one server,
+/// and it frees the polls that their clients have abandoned.
 const MAX_HOLD: Duration = Duration::from_secs(1);
 /// The maximum number of polls held at once.
 const MAX_POLLS: usize = 1 << 16;
@@ -22,11 +22,13 @@ const MAX_POLLS: usize = 1 << 16;
 /// index follows as a little-endian `u64`.
 const HEAD: [u8; 3] = [0x7f, 1, 4];
 
+/// The long polls that wait for the next applied entry.
 #[derive(Default)]
 pub(crate) struct Polls {
     /// Whether the state machine is typed. For other state machines, the same bytes may be an
     /// ordinary query.
-    are_known: bool,
+    is_typed: bool,
+    /// The reply channels of the waiting polls.
     held: Vec<Reply>,
     /// The applied index when the oldest held poll arrived.
     seen: Index,
@@ -34,14 +36,17 @@ pub(crate) struct Polls {
 }
 
 impl Polls {
-    pub(crate) fn new(are_known: bool) -> Self {
-        Self { are_known, ..Self::default() }
+    pub(crate) fn new(is_typed: bool) -> Self {
+        Self { is_typed, ..Self::default() }
     }
 
     /// If the query is a poll, returns the last index that its client has seen.
     #[inline]
     pub(crate) fn parse(&self, query: &[u8]) -> Option<Index> {
-        let index = query.strip_prefix(&HEAD).filter(|_| self.are_known)?;
+        if !self.is_typed {
+            return None;
+        }
+        let index = query.strip_prefix(&HEAD)?;
         Some(Index(u64::from_le_bytes(index.try_into().ok()?)))
     }
 }
@@ -68,11 +73,15 @@ impl Base {
         if self.polls.held.len() >= MAX_POLLS {
             return answer(query.reply, Err(CallError::Refused(Refusal::Busy)));
         }
+
         if self.polls.held.is_empty() {
             self.polls.seen = applied;
         }
         self.polls.held.push(query.reply);
-        if !std::mem::replace(&mut self.polls.has_timer, true) {
+
+        // One timer serves all polls, so a later poll may be held for less than `MAX_HOLD`.
+        if !self.polls.has_timer {
+            self.polls.has_timer = true;
             ctx.run_later(MAX_HOLD, |actor, _| {
                 actor.base().polls.has_timer = false;
                 actor.base().answer_polls();

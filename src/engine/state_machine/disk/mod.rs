@@ -5,6 +5,10 @@
 //! log. Everything it has applied was committed, so it can serve queries immediately. The server
 //! still sends all entries since its snapshot, and the driver advances `last_applied` past those
 //! that the state machine has already applied.
+//!
+//! Two terms have a special meaning here. The state machine *commits* when it makes its own state
+//! durable, which is unrelated to Raft's commit. The *gate* (`Gate`) of a custom state machine
+//! holds back entries and responses until the state has been verified against other servers.
 
 mod queries;
 mod snapshots;
@@ -26,12 +30,15 @@ use crate::messages::{Applied, Apply, CheckState, Inspection, SnapshotReply};
 use crate::observe::record::RecorderExt;
 use crate::seam::disk::{Checkpoint, Job, MachineOpener, Report, Runner, Worker, fingerprint};
 
-/// The maximum number of entries or queries in one job. Jobs end at indexes that are multiples of
-/// this. A sandbox commits the state there, so that its monitor can compare the servers.
+/// The maximum number of entries or queries in one job. A job of entries never crosses an index
+/// that is a multiple of this. A sandbox commits the state at those indexes, so that its invariant
+/// monitor can compare the servers.
 const JOB_SIZE: u64 = DIGEST_EVERY;
-/// The state machine commits to disk this long after applying an entry, or after this many bytes of
-/// commands. This bounds the work that is repeated after a crash.
-const COMMIT_AFTER: (Duration, u64) = (Duration::from_secs(1), 16 << 20);
+/// The state machine commits to disk this long after applying an entry. This bounds the work that
+/// is repeated after a crash.
+const COMMIT_AFTER_TIME: Duration = Duration::from_secs(1);
+/// The state machine also commits after this many bytes of commands.
+const COMMIT_AFTER_BYTES: u64 = 16 << 20;
 
 /// The maximum number of responses awaiting confirmation. Beyond it, the oldest is dropped, and its
 /// client retries.
@@ -45,9 +52,11 @@ pub(super) struct OnDisk {
     /// code.
     #[cfg(target_family = "wasm")]
     _never: std::convert::Infallible,
+    /// Runs the worker. It is `None` until the state machine has been opened.
     runner: Option<Runner>,
-    /// Whether the worker waits for a job, and when it has begun the last one.
+    /// Whether the worker is waiting for a job.
     is_idle: bool,
+    /// When the worker began its latest job.
     job_began: Instant,
     has_failed: bool,
     /// The last entry that the state machine has applied.
@@ -58,8 +67,8 @@ pub(super) struct OnDisk {
     applying: VecDeque<(Entry, Option<Reply>)>,
     /// Replies that wait until other servers have confirmed them, by ascending index.
     unconfirmed: VecDeque<(Reply, Response)>,
-    /// When the job that applies entries began, its size, and whether the server waits for it.
-    batch: Option<(Instant, usize, bool)>,
+    /// The current job, if it applies entries.
+    batch: Option<RunningBatch>,
     queries: queries::Queries,
     /// Whether the injected delay before the next batch has elapsed.
     has_waited: bool,
@@ -71,6 +80,15 @@ pub(super) struct OnDisk {
     /// The round-robin position among entries, queries and snapshot chunks.
     turn: usize,
     snapshots: snapshots::Snapshots,
+}
+
+/// A batch of entries that the worker is applying.
+struct RunningBatch {
+    began: Instant,
+    /// The number of entries.
+    count: usize,
+    /// Whether the server waits to be told that the batch is applied.
+    report: bool,
 }
 
 /// Handles a report from the worker thread.
@@ -159,7 +177,7 @@ impl OnDisk {
         }
     }
 
-    /// Marks a state that differs from that of the majority, so that a restart builds it again.
+    /// If the state has diverged from the majority's, marks it so that a restart rebuilds it.
     pub(super) fn mark_if_diverged(&self) {
         if let Some(runner @ Runner::Thread(_)) = &self.runner
             && self.base.shared.has_diverged()
@@ -181,7 +199,9 @@ impl OnDisk {
             && !self.base.shared.is_paused()
             && !self.base.shared.has_ended()
             && let Some(job) = self.next_job(ctx)
-            && let Some(runner) = self.runner.as_ref().filter(|_| self.is_idle)
+            // `next_job` may have found a fatal error, which clears `is_idle`.
+            && self.is_idle
+            && let Some(runner) = &self.runner
         {
             self.is_idle = false;
             self.job_began = Instant::now();
@@ -191,20 +211,24 @@ impl OnDisk {
         }
     }
 
+    /// Chooses the worker's next job. A restore comes first, then a due commit or state check.
+    /// Entries, queries and snapshot chunks take turns after that.
     fn next_job(&mut self, ctx: &mut Context) -> Option<Job> {
         let job = self.restore_job();
         if self.snapshots.is_restoring() {
-            // The gate is blocking the restore, and only a state check can change that.
-            let checks = self.snapshots.is_held() && std::mem::take(&mut self.is_check_due);
-            return if checks { Some(Job::CheckState) } else { job };
+            // If the gate is blocking the restore, only a state check can unblock it.
+            let needs_check = self.snapshots.is_held() && std::mem::take(&mut self.is_check_due);
+            return if needs_check { Some(Job::CheckState) } else { job };
         }
-        self.pass_applied();
+
+        self.skip_applied();
         if std::mem::take(&mut self.is_commit_due) {
             return Some(Job::Commit);
         }
         if std::mem::take(&mut self.is_check_due) {
             return Some(Job::CheckState);
         }
+
         (0..3).find_map(|_| {
             self.turn = (self.turn + 1) % 3;
             match self.turn {
@@ -224,6 +248,8 @@ impl OnDisk {
         if count >= all {
             return self.base.queue.pop_front();
         }
+
+        // Split the batch, and leave the entries after `last` in the queue.
         let entries = rest.entries.slice(0, count);
         rest.first = last.next();
         rest.entries = rest.entries.slice(count, all);
@@ -238,7 +264,7 @@ impl OnDisk {
 
     /// Skips the entries that the state machine has already applied, and checks that they match the
     /// log.
-    fn pass_applied(&mut self) {
+    fn skip_applied(&mut self) {
         while let Some(Apply { first, entries, report, .. }) = self.take_entries(self.at) {
             let Some(last) = entries.last() else { continue };
             let index = Index(first.0 + entries.len() as u64 - 1);
@@ -274,9 +300,14 @@ impl OnDisk {
         }
     }
 
+    /// Returns a job that applies the next queued entries, or `None` if none may be applied now.
     fn apply_job(&mut self, ctx: &mut Context) -> Option<Job> {
-        let delay =
-            self.base.apply_delay.filter(|_| !self.base.busy && !self.base.queue.is_empty())?;
+        if self.base.busy || self.base.queue.is_empty() {
+            return None;
+        }
+
+        // A sandbox can stall the state machine, or inject a delay before each batch.
+        let delay = self.base.apply_delay?;
         if !delay.is_zero() && !std::mem::take(&mut self.has_waited) {
             self.base.busy = true;
             Self::run_later(ctx, delay, |this, ctx| {
@@ -286,6 +317,9 @@ impl OnDisk {
             });
             return None;
         }
+
+        // End the job at the next multiple of `JOB_SIZE`, or before a command that the gate holds
+        // back.
         let last = Index(self.at.next().0.next_multiple_of(JOB_SIZE));
         let last = self.first_held_back().map_or(last, |held| last.min(held.previous()));
         let Apply { first, entries, replies, report } = self.take_entries(last)?;
@@ -294,7 +328,7 @@ impl OnDisk {
             let reply = replies.next_if(|(awaited, _)| *awaited == index);
             self.applying.push_back((entry.clone(), reply.map(|(_, reply)| reply)));
         }
-        self.batch = Some((Instant::now(), entries.len(), report));
+        self.batch = Some(RunningBatch { began: Instant::now(), count: entries.len(), report });
         Some(Job::Apply(entries))
     }
 
@@ -414,18 +448,22 @@ impl OnDisk {
 
     /// After an apply job, requests more entries and schedules a commit to disk.
     fn finish_batch(&mut self, ctx: &mut Context) {
-        let Some((began, count, report)) = self.batch.take() else { return };
+        let Some(RunningBatch { began, count, report }) = self.batch.take() else { return };
         if let Some(metrics) = self.base.recorder.metrics() {
             metrics.record_applied(count, began.elapsed());
         }
         if report {
             self.base.server.applied.do_send(Applied);
         }
+
+        // In a sandbox, the worker runs inline, and commits wherever the monitor compares the
+        // servers.
         let is_inline = matches!(self.runner, Some(Runner::Inline(_)));
-        self.is_commit_due |= self.uncommitted_bytes >= COMMIT_AFTER.1
-            || is_inline && self.at.0.is_multiple_of(JOB_SIZE);
-        if !std::mem::replace(&mut self.has_commit_timer, true) {
-            Self::run_later(ctx, COMMIT_AFTER.0, |this, ctx| {
+        let is_monitor_checkpoint = is_inline && self.at.0.is_multiple_of(JOB_SIZE);
+        self.is_commit_due |= self.uncommitted_bytes >= COMMIT_AFTER_BYTES || is_monitor_checkpoint;
+        if !self.has_commit_timer {
+            self.has_commit_timer = true;
+            Self::run_later(ctx, COMMIT_AFTER_TIME, |this, ctx| {
                 this.has_commit_timer = false;
                 this.is_commit_due = true;
                 this.work(ctx);
@@ -433,10 +471,13 @@ impl OnDisk {
         }
     }
 
-    /// Returns the digest of the whole state for a monitor, if all of it is committed.
+    /// Returns the digest of the whole state, if there is an invariant monitor and the state has no
+    /// uncommitted changes.
     fn digest(&self) -> Option<[u8; 32]> {
-        let runner = self.runner.as_ref().filter(|_| self.base.recorder.has_monitor())?;
-        runner.look(Worker::export_digest)?
+        if !self.base.recorder.has_monitor() {
+            return None;
+        }
+        self.runner.as_ref()?.look(Worker::export_digest)?
     }
 
     pub(super) fn inspect(&self) -> Inspection {

@@ -1,5 +1,9 @@
 //! Runs the queries of an on-disk state machine. Ordinary queries take turns with the entries on
-//! the worker's thread, and each long query gets a thread of its own.
+//! the worker's thread. A query that the state machine classifies as *long* gets a thread of its
+//! own.
+//!
+//! A client that has waited for a while sends a *probe*, which asks whether its query is running or
+//! still queued.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -18,16 +22,18 @@ use crate::seam::controls::MachineControls;
 use crate::seam::disk::{DetachedQuery, Job, MachineHome, Report};
 use crate::state_machine::MAX_ANSWER;
 
-/// The most long queries that run at a time. Further ones wait.
+/// The maximum number of long queries that run at once. Further ones wait.
 const MAX_LONG_QUERIES: usize = 4;
-/// A job that has taken this long blocks the worker, so waiting queries are better off elsewhere.
+/// The worker counts as blocked once its job has taken this long. Waiting queries are then better
+/// served by another server.
 const BLOCKED_AFTER: Duration = Duration::from_millis(250);
 const BUSY: Result<Response, CallError> = Err(CallError::Refused(Refusal::Busy));
 
 /// The queries that have left the actor's queue.
 pub(super) struct Queries {
     controls: Option<Arc<dyn MachineControls>>,
-    /// The unanswered queries of the worker's job. One that was withdrawn has no reply channel.
+    /// The unanswered queries of the worker's current job, each with the index that it needs and
+    /// its reply channel. A query that was refused after a probe has no reply channel.
     in_job: VecDeque<(Bytes, Index, Option<Reply>)>,
     /// The long queries that are running, each with the index of the state that it reads.
     long: BTreeMap<u64, Query>,
@@ -43,7 +49,7 @@ impl Queries {
         self.controls.as_ref().is_some_and(|it| it.is_long(&query.query))
     }
 
-    /// Whether a query can start once the worker is idle, which has applied the entry `at`.
+    /// Whether a query can start as soon as the worker is idle. `at` is the last applied entry.
     fn is_ready(&self, query: &Query, at: Index) -> bool {
         query.index <= at && (self.long.len() < MAX_LONG_QUERIES || !self.is_long(query))
     }
@@ -76,30 +82,38 @@ impl OnDisk {
             let progress = self.progress_of(&probe).encode();
             return answer(query.reply, Ok(Response { index: self.at, answer: progress }));
         }
-        // Looking for a job goes through all waiting queries, which may be thousands.
+        // Look for a job only if this query can run, because the search scans all waiting queries,
+        // of which there may be thousands.
         let can_be_answered = query.index <= self.at;
         if self.base.enqueue_query(query) && can_be_answered {
             self.work(ctx);
         }
     }
 
-    /// Returns the progress of a query. If it cannot start soon, it is refused, so that it does not
-    /// run both here and at the server that its client asks next.
+    /// Returns the progress of the query that a probe asks about. If that query cannot start soon,
+    /// it is refused, so that it does not run both here and at the server that its client asks
+    /// next.
     fn progress_of(&mut self, probe: &Probe<'_>) -> Progress {
         let Self { queries, base, at, .. } = self;
-        let running = queries.in_job.front().map(|(query, ..)| query).into_iter();
-        if running.chain(queries.long.values().map(|it| &it.query)).any(|it| probe.is_for(it)) {
+        let current = queries.in_job.front().map(|(query, ..)| query);
+        let mut running = current.into_iter().chain(queries.long.values().map(|it| &it.query));
+        if running.any(|it| probe.is_for(it)) {
             return Progress::Running;
         }
+
+        // Refuse the query if it is stuck in the actor's queue.
         let is_blocked = !self.is_idle && self.job_began.elapsed() >= BLOCKED_AFTER;
         let is_stuck =
             |it: &mut Query| probe.is_for(&it.query) && (is_blocked || !queries.is_ready(it, *at));
         for query in base.waiting.extract_if(.., is_stuck) {
             answer(query.reply, BUSY);
         }
+
+        // Refuse the query if it is part of the current job, behind the query that blocks the
+        // worker.
         let mut is_queued = base.waiting.iter().any(|it| probe.is_for(&it.query));
         for (.., reply) in queries.in_job.iter_mut().filter(|(it, ..)| probe.is_for(it)) {
-            if let Some(reply) = reply.take_if(|_| is_blocked) {
+            if is_blocked && let Some(reply) = reply.take() {
                 answer(reply, BUSY);
             }
             is_queued |= reply.is_some();
@@ -116,7 +130,10 @@ impl OnDisk {
                 answer(query.reply, BUSY);
             }
         }
-        let is_long = queries.is_long(base.waiting.iter().find(|it| queries.is_ready(it, *at))?);
+
+        // The first query that is ready determines the kind of job.
+        let first_ready = base.waiting.iter().find(|it| queries.is_ready(it, *at))?;
+        let is_long = queries.is_long(first_ready);
         let fits = |it: &mut Query| it.index <= *at && queries.is_long(it) == is_long;
         let taken = base.waiting.extract_if(.., fits);
         let taken = taken.take(if is_long { 1 } else { JOB_SIZE as usize });
@@ -133,7 +150,8 @@ impl OnDisk {
         self.base.waiting.splice(..0, left);
     }
 
-    /// Completes the long query of the current job on a new thread, or at once without threads.
+    /// Runs the current job's long query on a new thread. Where there are no threads, as in a
+    /// sandbox, the query runs immediately.
     pub(super) fn run_detached(&mut self, work: DetachedQuery, ctx: &Context) {
         let Some((query, _, Some(reply))) = self.queries.in_job.pop_front() else { return };
         let Some(spawn) = self.base.shared.machine_home().and_then(MachineHome::spawner) else {

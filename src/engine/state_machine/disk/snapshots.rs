@@ -14,8 +14,9 @@ use crate::seam::disk::{EXPORT_PAUSE, Job};
 /// The server's snapshot requests that the worker has not completed yet.
 #[derive(Default)]
 pub(super) struct Snapshots {
-    /// A snapshot is to begin once this entry is applied.
+    /// If set, a snapshot was requested, and begins once this entry is applied.
     take_after: Option<Index>,
+    /// Whether the server is waiting for the next chunk of the export.
     wants_chunk: bool,
     /// Whether the state machine has just reported that the next chunk is not ready.
     is_paused: bool,
@@ -26,7 +27,9 @@ pub(super) struct Snapshots {
 enum Restore {
     /// The server has not yet said which snapshot to restore.
     Awaited,
+    /// The server has named the snapshot's last entry and its chunks. The import has not started.
     Requested(Index, Arc<[ChunkId]>),
+    /// The worker imports the chunks one by one.
     Importing {
         index: Index,
         chunks: Arc<[ChunkId]>,
@@ -34,6 +37,7 @@ enum Restore {
         next: usize,
         job: Option<Job>,
     },
+    /// The worker has received all chunks, and is completing the import.
     Finishing,
 }
 
@@ -78,7 +82,10 @@ impl OnDisk {
                     &mut snapshots.restore
                     && chunks.get(*next) == chunk.as_ref().map(|(id, _)| id)
                 {
-                    *job = Some(chunk.map_or(Job::FinishImport(*index), |it| Job::Import(it.1)));
+                    *job = Some(match chunk {
+                        Some((_, bytes)) => Job::Import(bytes),
+                        None => Job::FinishImport(*index),
+                    });
                 }
             }
             SnapshotRequest::Discard(chunk) => {
@@ -100,6 +107,7 @@ impl OnDisk {
     /// applied all entries that the snapshot covers.
     pub(super) fn restore_job(&mut self) -> Option<Job> {
         let restore = self.snapshots.restore.as_mut()?;
+        // The `Gate` of a custom state machine may forbid any change until the state is verified.
         let is_held =
             self.base.shared.closed_gate().is_some_and(|it| it.applies_up_to() == Index(0));
 

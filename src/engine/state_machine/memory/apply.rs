@@ -22,15 +22,15 @@ use crate::state_machine::DIGEST_EVERY;
 /// would add significant overhead.
 const QUICK_COMMAND: Duration = Duration::from_micros(10);
 /// How many quick commands are applied between two clock readings, unless one reads the disk.
-const QUICK_COMMANDS_PER_LOOK: usize = 32;
+const QUICK_COMMANDS_PER_CHECK: usize = 32;
 
 impl InMemory {
-    /// Returns how long the next batch takes; `None` while nothing may be applied.
+    /// Returns the injected delay before the next batch, or `None` while nothing may be applied.
     fn current_apply_delay(&self) -> Option<Duration> {
         let blocked = self.restoring.is_some()
             || self.base.shared.is_paused()
             || self.base.shared.has_ended();
-        self.base.apply_delay.filter(|_| !blocked)
+        if blocked { None } else { self.base.apply_delay }
     }
 
     /// Applies the batches in the queue, each after the configured delay.
@@ -60,8 +60,10 @@ impl InMemory {
         }
     }
 
-    /// Prepares a command, for one time slice at most. Returns whether it can be applied now.
+    /// Lets the state machine do the preparatory work for a command, for at most one time slice.
+    /// Returns whether the command can be applied now.
     fn prepare(&mut self, index: Index, command: &Bytes) -> bool {
+        // The state machine's `prepare` returns true while it has more to do.
         if !self.base.machine.prepare(index, command) {
             return true;
         }
@@ -86,10 +88,10 @@ impl InMemory {
         let slowed_down = self.is_slowed_down();
 
         let mut done = 0;
-        let mut next_look = 1;
+        let mut next_check = 1;
         for (index, entry) in (batch.first.0..).map(Index).zip(batch.entries.iter()) {
-            // An unprepared command ends this turn. A lost chunk suspends the state machine until
-            // the repair.
+            // If the command is not prepared yet, it waits for the next time slice. A lost chunk
+            // suspends the state machine until the repair.
             if let Payload::Command(command) = &entry.payload
                 && !self.prepare(index, command)
             {
@@ -116,13 +118,14 @@ impl InMemory {
             // Check the time slice. Reading the clock is costly compared to a quick command, so it
             // is done less often while commands are quick.
             done += 1;
-            if slowed_down || done < count && (done == next_look || self.has_read.take()) {
+            let has_more = done < count;
+            if slowed_down || (has_more && (done == next_check || self.has_read.take())) {
                 let took = self.work_time() - began;
                 if took >= TIME_SLICE {
                     break;
                 }
                 let quick = took <= QUICK_COMMAND * done as u32;
-                next_look = done + if quick { QUICK_COMMANDS_PER_LOOK } else { 1 };
+                next_check = done + if quick { QUICK_COMMANDS_PER_CHECK } else { 1 };
             }
         }
 
@@ -147,6 +150,11 @@ impl InMemory {
             self.base.server.applied.do_send(Applied);
         }
 
+        self.yield_if_slice_used(took, ctx);
+    }
+
+    /// Adds the duration of a batch to the current time slice, and pauses if the slice is used up.
+    fn yield_if_slice_used(&mut self, took: Duration, ctx: &mut Context) {
         // Add up the time across batches, because the next one often arrives before connections and
         // timers can run. Very short batches are not counted: even dozens cause no noticeable
         // delay, whereas a pause would delay clients.
@@ -163,7 +171,8 @@ impl InMemory {
         }
     }
 
-    /// Makes an entry that the state machine has executed count as applied.
+    /// Marks an entry as applied after the state machine has executed it, and records the state
+    /// hash.
     #[inline]
     pub(super) fn complete_entry(&mut self, index: Index, entry: &Entry, answer: &Bytes) {
         if let Some(upkeep) = &mut self.upkeep {
@@ -216,7 +225,9 @@ impl InMemory {
         let description = record_event.then(|| self.base.machine.describe(command));
         let answer = self.base.machine.apply(index, command);
         // A failed read is not a refusal: the command will be applied again.
-        if let Some(command) = description.filter(|_| self.lost.get().is_none()) {
+        if let Some(command) = description
+            && self.lost.get().is_none()
+        {
             self.base.record_command(index, command, &answer);
         }
         answer

@@ -13,7 +13,9 @@ use jangada_storage::ChunkReader;
 /// Wraps the state machine's chunk reader, and records whether it was used and which read failed.
 pub(super) struct TrackingChunkReader {
     pub(super) chunks: Box<dyn ChunkReader>,
+    /// The last chunk that could not be read. The driver shares this cell, and clears it.
     pub(super) lost: Rc<Cell<Option<ChunkId>>>,
+    /// Set by every read, so that the driver knows that a command may have been slow.
     pub(super) has_read: Rc<Cell<bool>>,
 }
 

@@ -2,7 +2,8 @@
 //! then looks for a copy of that chunk (`server/repair/`).
 //!
 //! A custom state machine may be in any state after a failed read, so it is discarded, and restored
-//! once the chunk is back. The file store can do without a chunk:
+//! once the chunk is repaired. The file store, which is the state machine that has an `Upkeep`, can
+//! continue without a chunk:
 //!
 //! | what needed the chunk | until the search ends | if a copy is found | if not |
 //! |---|---|---|---|
@@ -10,9 +11,9 @@
 //! | a snapshot | the snapshot is given up | the next one has it | the next one does without |
 //! | an entry | the state is suspended | the state is restored | the state is resumed |
 //!
-//! The entry was applied without the lost bytes, so its result may differ from that on a server
-//! which had them. That result therefore counts only if no server has them, and none can send a
-//! snapshot that covers the entry.
+//! In the last row, the entry was applied without the lost bytes, so its result may differ from the
+//! result on a server that had them. The local result therefore counts only if no server has the
+//! bytes, and no server can send a snapshot that covers the entry.
 
 use std::mem;
 
@@ -24,7 +25,7 @@ use super::{Context, InMemory};
 use crate::messages::call::answer;
 use crate::messages::{Query, SnapshotReply};
 
-/// The most queries that wait for a repair. Further ones are refused.
+/// The maximum number of queries that wait for a repair. Further ones are refused.
 const MAX_AWAITING_REPAIR: usize = 4096;
 
 /// The point at which the state was suspended.
@@ -36,7 +37,7 @@ pub(super) enum Suspension {
 }
 
 impl InMemory {
-    /// Discards the state if a chunk could not be read, and returns whether that was so.
+    /// Discards the state if a chunk could not be read. Returns whether the state was discarded.
     pub(super) fn discard_if_chunk_lost(&mut self) -> bool {
         let Some(chunk) = self.lost.take() else { return false };
         self.discard_state(chunk);
@@ -62,11 +63,12 @@ impl InMemory {
 
     fn stop_applying(&mut self) {
         self.lost_at = self.lost_at.max(self.base.shared.applied());
+        // A restore without a restorer blocks all entries and queries.
         self.restoring = Some((Index(0), None));
         self.base.queue.clear();
     }
 
-    /// Goes on with a suspended state.
+    /// Resumes a suspended state without the lost chunk.
     pub(super) fn resume_suspended(&mut self, ctx: &mut Context) {
         let Some(suspension) = self.suspension.take() else { return };
         self.restoring = None;
@@ -82,8 +84,8 @@ impl InMemory {
         self.retry_queries(ctx);
     }
 
-    /// Tells the server if something that changes nothing has failed to read a chunk. `report`
-    /// makes the message. Returns whether there was such a failure.
+    /// Tells the server if a read-only operation, such as a query, has failed to read a chunk.
+    /// `report` builds the message. Returns whether a read had failed.
     pub(super) fn report_failed_read(&mut self, report: fn(ChunkId) -> SnapshotReply) -> bool {
         let Some(chunk) = self.lost.take() else { return false };
         if self.upkeep.is_some() {
@@ -94,7 +96,8 @@ impl InMemory {
         true
     }
 
-    /// Sends the report of a lost chunk, after its bytes if the state machine has them elsewhere.
+    /// Reports a lost chunk to the server. If the state machine has a copy of the bytes, that copy
+    /// is sent first.
     fn report_lost(&mut self, chunk: ChunkId, report: fn(ChunkId) -> SnapshotReply) {
         self.send_copy_of(chunk);
         self.base.server.snapshots.do_send(report(chunk));
@@ -102,7 +105,8 @@ impl InMemory {
 
     fn send_copy_of(&mut self, chunk: ChunkId) {
         let found = self.upkeep.as_ref().and_then(|it| it.find_chunk(&*self.base.machine, chunk));
-        // The search may have failed to read further chunks, which nothing needs.
+        // The search may have failed to read other chunks. Ignore those, since nothing needs them
+        // yet.
         self.lost.take();
 
         if let Some(bytes) = found {
@@ -118,7 +122,7 @@ impl InMemory {
         self.awaiting_repair.push(Query { index: self.base.shared.applied(), ..query });
     }
 
-    /// Lets the state machine read a chunk again.
+    /// Lets the state machine read a repaired chunk again, and retries the waiting queries.
     pub(super) fn retry_chunk(&mut self, chunk: ChunkId, ctx: &mut Context) {
         if let Some(upkeep) = &self.upkeep {
             upkeep.note_repaired_chunk(&*self.base.machine, chunk);
@@ -126,9 +130,10 @@ impl InMemory {
         self.retry_queries(ctx);
     }
 
-    /// Lets the state machine go on without a chunk.
+    /// Lets the state machine continue without a chunk that no server could supply.
     pub(super) fn go_without_chunk(&mut self, chunk: ChunkId, ctx: &mut Context) {
-        // Otherwise this server would go on with bytes from its cache that its peers lack.
+        // Send any cached copy first. Otherwise this server would keep using bytes that its peers
+        // lack.
         self.send_copy_of(chunk);
         if let Some(upkeep) = &self.upkeep {
             upkeep.note_lost_chunk(&*self.base.machine, chunk);
@@ -136,7 +141,7 @@ impl InMemory {
         self.retry_queries(ctx);
     }
 
-    /// Runs the queries again that have waited for a repair. Some may have to wait once more.
+    /// Retries the queries that were waiting for a repair. Some may have to wait again.
     pub(super) fn retry_queries(&mut self, ctx: &mut Context) {
         self.base.waiting.extend(mem::take(&mut self.awaiting_repair));
         if !self.base.shared.is_paused() {

@@ -32,13 +32,15 @@ const TIME_SLICE: Duration = Duration::from_millis(20);
 /// How long the state machine pauses after a time slice.
 const YIELD_DELAY: Duration = Duration::from_millis(1);
 /// With an injected delay, this many calls of `work_time` count as one time slice.
-const MEASURED_PER_SLICE: u32 = 8;
+const CLOCK_READS_PER_SLICE: u32 = 8;
 
 /// The driver of an in-memory state machine.
 pub(super) struct InMemory {
     pub(super) base: Base,
+    /// The file store's background work. A custom state machine has none.
     upkeep: Option<Box<dyn Upkeep>>,
-    /// The time of the next periodic maintenance (`Upkeep`) by the true clock, and its timer.
+    /// When `upkeep` runs next, by the true clock rather than the server's skewed one, and the
+    /// timer.
     upkeep_timer: Option<(Time, SpawnHandle)>,
     /// How long queries have taken since they last paused for other work.
     query_time: Duration,
@@ -48,25 +50,29 @@ pub(super) struct InMemory {
     apply_time: Duration,
     /// The snapshot that is being taken, until it is durable.
     snapshot: Option<Box<dyn StateSnapshot>>,
-    /// How long its chunks have taken since they last paused for other work.
+    /// How long the snapshot's chunks have taken since they last paused for other work.
     snapshot_time: Duration,
-    /// Whether releasing the last snapshot has paused, with more to do.
+    /// Whether `release`, which frees the memory that the last snapshot made redundant, has paused
+    /// with more to do.
     releasing: bool,
-    /// When a snapshot was requested, until the previous one is released.
+    /// The time of a snapshot request that waits for `release` to finish.
     snapshot_requested: Option<Time>,
-    /// A chunk that could not be read, until the server is told.
+    /// A chunk that could not be read, and that has not been reported to the server yet.
     lost: Rc<Cell<Option<ChunkId>>>,
     /// The applied index when a chunk was last lost. Later queries never see an older state.
     lost_at: Index,
     /// Queries that wait for the repair of a chunk.
     awaiting_repair: Vec<Query>,
-    /// Set if the state waits for a restore, but could also go on without a lost chunk.
+    /// Set while a lost chunk has suspended the state. The state is then either restored, or
+    /// resumed without the chunk.
     suspension: Option<Suspension>,
-    /// The snapshot that is replacing the state, and its last entry. Nothing is applied until it is
-    /// restored.
+    /// While a snapshot is replacing the state: the index of its last entry, and the restorer. The
+    /// restorer is `None` if the state is unusable and no restore is running. Nothing is applied
+    /// while this field is set.
     restoring: Option<(Index, Option<Box<dyn StateRestorer>>)>,
-    /// The chunk of that snapshot that is to be fed or skipped next, and those after it.
+    /// The chunk of that snapshot to feed to the restorer, or to skip, next.
     next_chunk: Option<ChunkId>,
+    /// The chunks after `next_chunk`.
     later_chunks: ChunkWalk,
     /// If the storage supports chunk lists: the length of a list, and a reader for them.
     lists: Option<(usize, Box<dyn ChunkReader>)>,
@@ -75,7 +81,7 @@ pub(super) struct InMemory {
     /// Whether the state machine has read from the disk since the clock was last read.
     has_read: Rc<Cell<bool>>,
     /// The number of `work_time` calls made with an injected delay.
-    measured: u32,
+    slowed_clock_reads: u32,
 }
 
 impl InMemory {
@@ -114,7 +120,7 @@ impl InMemory {
             lists: storage.list_length().zip(storage.chunks()),
             last_yield: Instant::now(),
             has_read,
-            measured: 0,
+            slowed_clock_reads: 0,
         }
     }
 
@@ -162,8 +168,8 @@ impl InMemory {
     /// Returns the time used to measure time slices. In virtual time, work takes no time and would
     /// never yield. So with an injected delay, this clock also advances as it is read.
     fn work_time(&mut self) -> Instant {
-        self.measured += u32::from(self.is_slowed_down());
-        match self.measured / MEASURED_PER_SLICE {
+        self.slowed_clock_reads += u32::from(self.is_slowed_down());
+        match self.slowed_clock_reads / CLOCK_READS_PER_SLICE {
             0 => Instant::now(),
             slices => Instant::now() + TIME_SLICE * slices,
         }

@@ -34,7 +34,8 @@ impl InMemory {
     /// Runs a query immediately, bypassing the queue. Returns the applied index and the response.
     pub(crate) fn peek(&self, query: &Bytes) -> (Index, Bytes) {
         let output = self.base.machine.query(query);
-        // An observer starts no repair. A flag that stayed set would be blamed on the next entry.
+        // A peek only observes, so it starts no repair. Clear any failed read, which would
+        // otherwise be blamed on the next entry.
         self.lost.take();
         (self.base.shared.applied(), output)
     }
@@ -47,6 +48,7 @@ impl InMemory {
         self.upkeep.as_ref().is_some_and(|upkeep| upkeep.would_remove(&*self.base.machine, command))
     }
 
+    /// Runs the waiting queries whose entry has been applied.
     pub(super) fn answer_waiting(&mut self, ctx: &mut Context) {
         let applied = self.base.shared.applied();
         if self.restoring.is_some() || self.queries_paused {

@@ -18,9 +18,11 @@ use crate::messages::{SnapshotReply, SnapshotRequest, StateSummary};
 use crate::observe::record::RecorderExt;
 use crate::seam::machine::{StateMachine, restorable_snapshot};
 
-/// The maximum chunks and bytes per message. Batching helps because each message queues behind a
+/// The maximum number of chunks per message. Batching helps because each message queues behind a
 /// busy server's other work, and most chunks are small or carry no bytes.
-const BATCH: (usize, usize) = (1024, 256 << 10);
+const BATCH_CHUNKS: usize = 1024;
+/// A message gets no further chunk once it has this many bytes.
+const BATCH_BYTES: usize = 256 << 10;
 /// The time slice for snapshots. It is shorter because a slice of entries may follow directly.
 const SNAPSHOT_SLICE: Duration = Duration::from_millis(10);
 
@@ -56,7 +58,10 @@ impl InMemory {
     }
 
     pub(crate) fn summary(&self) -> Option<StateSummary> {
-        self.upkeep.as_ref().filter(|_| self.restoring.is_none())?.summary(&*self.base.machine)
+        if self.restoring.is_some() {
+            return None;
+        }
+        self.upkeep.as_ref()?.summary(&*self.base.machine)
     }
 
     fn send_next_chunks(&mut self, ctx: &mut Context) {
@@ -69,7 +74,7 @@ impl InMemory {
         let mut chunks = Vec::new();
         let mut bytes = 0;
         let mut is_complete = false;
-        while chunks.len() < BATCH.0 && bytes < BATCH.1 && !snapshot.prepare() {
+        while chunks.len() < BATCH_CHUNKS && bytes < BATCH_BYTES && !snapshot.prepare() {
             let Some(chunk) = snapshot.next_chunk() else {
                 is_complete = true;
                 break;
@@ -129,15 +134,20 @@ impl InMemory {
         };
     }
 
-    /// Skips chunks to restore, and asks the server for the next one that cannot be skipped. The
-    /// runtime polls connections and timers only when it is idle, or after dozens of chunks, when
-    /// the leader would already be considered lost. This function therefore yields after each time
-    /// slice.
+    /// Asks the server for the next chunk that the restorer cannot skip.
+    ///
+    /// This function yields after each time slice. Otherwise the runtime would poll connections and
+    /// timers only when it is idle, or after dozens of chunks, and by then the leader would be
+    /// considered lost.
     fn request_next_chunk(&mut self, ctx: &mut Context) {
         while self.work_time() - self.last_yield < TIME_SLICE {
             let Some((index, Some(restoring))) = &mut self.restoring else { return };
             let next = self.next_chunk;
-            match next.filter(|id| !is_list(id)).map_or(Ok(false), |id| restoring.skip(id)) {
+            let skipped = match next {
+                Some(id) if !is_list(&id) => restoring.skip(id),
+                _ => Ok(false),
+            };
+            match skipped {
                 Ok(true) => self.advance_restore(),
                 Ok(false) => {
                     return self
@@ -153,6 +163,8 @@ impl InMemory {
         Self::run_later(ctx, YIELD_DELAY, Self::request_next_chunk);
     }
 
+    /// Handles a chunk that the server has read for the restore. `None` marks the end of the
+    /// snapshot.
     fn feed(&mut self, chunk: Option<(ChunkId, Bytes)>, ctx: &mut Context) {
         let Some((index, Some(restoring))) = &mut self.restoring else { return };
         // The chunk may have been requested for an earlier restore.
@@ -169,8 +181,10 @@ impl InMemory {
                 restoring.feed(id, &chunk)
             };
             self.advance_restore();
+            if self.discard_if_chunk_lost() {
+                return;
+            }
             match fed {
-                _ if self.discard_if_chunk_lost() => {}
                 Ok(()) => self.request_next_chunk(ctx),
                 Err(reason) => self.fail_restore(reason),
             }
@@ -180,8 +194,11 @@ impl InMemory {
         // `None` marks the end of the snapshot. Replace the old state with the restored one.
         let index = *index;
         let Some((_, Some(restoring))) = self.restoring.take() else { return };
-        match restoring.finish(index) {
-            _ if self.discard_if_chunk_lost() => return,
+        let finished = restoring.finish(index);
+        if self.discard_if_chunk_lost() {
+            return;
+        }
+        match finished {
             Ok(machine) => {
                 let replaced = std::mem::replace(&mut self.base.machine, machine);
                 Self::dismantle(replaced, ctx);
@@ -189,6 +206,11 @@ impl InMemory {
             Err(reason) => return self.fail_restore(reason),
         }
 
+        self.on_restored(index, ctx);
+    }
+
+    /// Completes a restore of the snapshot that ends at `index`, once its state is in place.
+    fn on_restored(&mut self, index: Index, ctx: &mut Context) {
         // Publish the restored state, and bring everything that depends on it up to date.
         self.base.shared.set_applied(index);
         if let Some(hash) = self.base.machine.state_hash() {
@@ -217,7 +239,7 @@ impl InMemory {
         self.apply_queued(ctx);
     }
 
-    /// Frees a state that was replaced, a part at a time: millions of items take a second.
+    /// Frees a replaced state in steps, because dropping millions of items at once takes a second.
     fn dismantle(mut machine: Box<dyn StateMachine>, ctx: &mut Context) {
         if machine.dismantle() {
             Self::run_later(ctx, YIELD_DELAY, |_, ctx| Self::dismantle(machine, ctx));
@@ -243,8 +265,8 @@ impl InMemory {
             return;
         }
         if let Some(now) = self.snapshot_requested.take() {
-            self.snapshot =
-                restorable_snapshot(&*self.base.machine, self.lists.as_ref().map(|it| it.0));
+            let list_length = self.lists.as_ref().map(|(length, _)| *length);
+            self.snapshot = restorable_snapshot(&*self.base.machine, list_length);
             self.base.shared.note_snapshot_of(self.summary());
             let index = self.snapshot.as_ref().map(|_| self.base.shared.applied());
             let in_use = self.base.machine.chunks_in_use(now);
