@@ -1,4 +1,6 @@
-//! Tells a student which of the skeleton's fill-in sections (*blanks*) may contain a mistake.
+//! Tells a student which *blanks* may contain a mistake. The blanks are the numbered sections of
+//! the skeleton program that the student fills in. The suspects follow from the event that the
+//! server was handling, and from the rule of Raft that it broke.
 
 use crate::protocol::{Event, Message, Role};
 use crate::referee::rules::{
@@ -7,8 +9,8 @@ use crate::referee::rules::{
     STORM, UP_TO_DATE,
 };
 
-/// The blanks that a rule belongs into, whatever the event.
-const OF_RULES: [(&[Rule], &[u8]); 11] = [
+/// Maps rules to the blanks that implement them, whatever the event.
+const BLANKS_OF_RULES: [(&[Rule], &[u8]); 11] = [
     (&[CONSISTENCY, CONFLICT, KEEP, APPEND, FOLLOWER_COMMIT], &[10]),
     (&[SEND, BACK_UP, MATCH_INDEX, STORM], &[11]),
     (&[COMMIT], &[11, 12]),
@@ -22,33 +24,44 @@ const OF_RULES: [(&[Rule], &[u8]); 11] = [
     (&[COMPACTED], &[10, 23]),
 ];
 
-/// Names the blanks that an event leads to, and those of the rule that it has broken. `roles` are
-/// those of the server before and after the event, and `has_snapshot` is whether it had one.
+/// Names the blanks that handle `event` and those that implement the broken `rule`, as in "blanks 2
+/// and 10". `roles` are the server's roles before and after the event, and `has_snapshot` is
+/// whether it had a snapshot.
 pub(crate) fn suspects(
     event: &Event,
     roles: (Role, Role),
     has_snapshot: bool,
     rule: Rule,
 ) -> Option<String> {
-    let of_rule = OF_RULES.iter().filter(|(known, _)| known.iter().any(|it| it.name == rule.name));
-    let mut blanks = handlers(event, roles.0).to_vec();
+    let (role_before, role_after) = roles;
+    let of_rule =
+        BLANKS_OF_RULES.iter().filter(|(known, _)| known.iter().any(|it| it.name == rule.name));
+    let mut blanks = handlers(event, role_before).to_vec();
     // A server that steps down handles the same event again.
-    if roles.1 == Role::Follower {
-        blanks.extend(handlers(event, roles.1));
+    if role_after == Role::Follower {
+        blanks.extend(handlers(event, role_after));
     }
 
     // A missing save, a crash or a hang can also be in what a handler calls: blank 2 leads to 10,
     // and blank 8 to 11.
     if [PERSIST, CRASH, HANG].iter().any(|it| it.name == rule.name) {
-        blanks.extend(blanks.contains(&2).then_some(10));
-        blanks.extend(blanks.contains(&8).then_some(11));
+        if blanks.contains(&2) {
+            blanks.push(10);
+        }
+        if blanks.contains(&8) {
+            blanks.push(11);
+        }
     }
 
     blanks.extend(of_rule.flat_map(|(_, blanks)| *blanks));
     // With a snapshot, a restart (16) continues from it (19), and a heartbeat may send it (20).
     if has_snapshot {
-        blanks.extend(blanks.contains(&16).then_some(19));
-        blanks.extend((rule.name == HEARTBEAT.name).then_some(20));
+        if blanks.contains(&16) {
+            blanks.push(19);
+        }
+        if rule.name == HEARTBEAT.name {
+            blanks.push(20);
+        }
     }
 
     blanks.sort_unstable();
@@ -60,6 +73,7 @@ pub(crate) fn suspects(
     }
 }
 
+/// Returns the blanks in which a server in this role handles the event.
 fn handlers(event: &Event, role: Role) -> &'static [u8] {
     match event {
         Event::Message { message, .. } => match (role, &message.message) {

@@ -1,5 +1,9 @@
-//! [`Clients`] are the clients of a student's key-value service. The lines of a scenario say when
-//! they send and retry requests, so the shrinker can remove single operations.
+//! [`Clients`] simulates the clients of a student's key-value service, and checks that their
+//! history is linearizable.
+//!
+//! The lines of a scenario say when the clients send and retry requests, so the shrinker can remove
+//! single operations. A *call* is a line that names a client and an operation. A plain *command*,
+//! such as `x=1`, is turned into the fixed series of requests in `COMMAND_STEPS`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,10 +16,12 @@ use crate::history::{Observed, Received, Sent, contradiction, likely_cause};
 use crate::protocol::{Operation, Reply, Request};
 use crate::referee::rules;
 
-/// The client that turns a plain command into requests. Scenarios number theirs up to 99.
+/// The ID of the client that turns a plain command into requests. A scenario's own clients have IDs
+/// up to 99.
 const COMMAND_CLIENT: u64 = 100;
-/// The requests that stand for a command, each with its key and the number of replies that it needs.
-/// A reply can be lost, so a retry needs one, too. The last reads expose what the faults have done.
+/// The requests that stand for a plain command, each with its key and the number of replies that it
+/// needs. A reply can be lost, so a retry must get a reply too. The last two reads expose the
+/// effects of the faults.
 const COMMAND_STEPS: [(Operation, &str, usize); 5] = [
     (Operation::Put, "x", 1),
     (Operation::Append, "x", 2),
@@ -23,23 +29,26 @@ const COMMAND_STEPS: [(Operation, &str, usize); 5] = [
     (Operation::Get, "a", 1),
     (Operation::Get, "b", 1),
 ];
-/// The most operations that a finding lists.
+/// The maximum number of operations that a finding lists.
 const SHOWN_OPERATIONS: usize = 12;
 
 #[derive(Default)]
 pub(crate) struct Clients {
     /// All requests, in the order in which they were first sent.
     requests: Vec<Sent>,
-    /// The places in `requests` of the scenario's calls by their numbers, and of its commands.
+    /// Maps the number of each call to the position of its request in `requests`.
     calls: BTreeMap<u64, usize>,
+    /// Maps each plain command to the positions of its requests in `requests`.
     commands: BTreeMap<String, Vec<usize>>,
     /// The latest moment in the history. Events at the same virtual time are a nanosecond apart.
     clock: Duration,
+    /// Whether a violation of linearizability has been reported. Only the first one is.
     has_failed: bool,
 }
 
 impl Clients {
-    /// Returns the request for a call of the scenario, or nothing if there is none to retry.
+    /// Returns the request for a call of the scenario. Returns `None` if the call is a retry, and
+    /// the client has no such earlier request.
     pub(crate) fn call(
         &mut self,
         now: Duration,
@@ -77,7 +86,8 @@ impl Clients {
         self.requests[place].request.clone()
     }
 
-    /// Says which reply to a command's requests is missing.
+    /// Describes the reply that a command's requests still lack, or returns `None` if they lack
+    /// none.
     pub(crate) fn unfinished(&self, command: &str) -> Option<String> {
         let Some(place) = self.place_of(command, self.unfinished_step(command)?) else {
             return Some("no leader has received the request".to_owned());
@@ -87,10 +97,12 @@ impl Clients {
         Some(format!("the leader does not reply to {retry}{request}"))
     }
 
+    /// Returns the first of the `COMMAND_STEPS` that has too few replies.
     fn unfinished_step(&self, command: &str) -> Option<usize> {
         (0..COMMAND_STEPS.len()).find(|&step| {
             let replies = self.place_of(command, step).map(|it| self.requests[it].replies.len());
-            replies.unwrap_or(0) < COMMAND_STEPS[step].2
+            let (_, _, needed) = COMMAND_STEPS[step];
+            replies.unwrap_or(0) < needed
         })
     }
 
@@ -98,7 +110,7 @@ impl Clients {
         self.commands.get(command)?.get(step).copied()
     }
 
-    /// Takes note of a server's reply, and checks that the history is still linearizable.
+    /// Records a server's reply, and checks that the history is still linearizable.
     pub(crate) fn receive(
         &mut self,
         now: Duration,
@@ -140,6 +152,7 @@ impl Clients {
         Some(Finding { facts, ..Finding::new(rules::LINEARIZABLE, now, what) })
     }
 
+    /// Records a client's next request, and returns its position in `requests`.
     fn begin(
         &mut self,
         now: Duration,
@@ -159,6 +172,7 @@ impl Clients {
         self.requests.iter().map(|it| &it.request).filter(move |it| it.client == client)
     }
 
+    /// Returns a timestamp that is at least `now`, and later than all earlier timestamps.
     fn tick(&mut self, now: Duration) -> Duration {
         self.clock = now.max(self.clock + Duration::from_nanos(1));
         self.clock

@@ -9,8 +9,9 @@ use jangada_lab::sim::Violation;
 use crate::process::{MAX_MEMORY_MIB, Trouble};
 use crate::referee::rules::{self, Breach, Rule};
 
-/// The most lines that are shown of what a program has printed in its last step.
+/// The maximum number of lines that are shown of what a program printed in its last step.
 const SHOWN_LINES: usize = 20;
+/// The width at which text is wrapped for a terminal.
 const WIDTH: usize = 80;
 
 /// A mistake of a program.
@@ -20,11 +21,12 @@ pub struct Finding {
     pub name: String,
     /// One sentence that says what has happened.
     pub what: String,
+    /// The text of the rule.
     pub(crate) rule: &'static str,
     pub(crate) at: Duration,
     /// A safe design that only the relaxed check accepts, and that would behave like this.
     pub(crate) design: Option<&'static str>,
-    /// The facts of the step, each with its label.
+    /// The details of the failing step, each with a label such as `event` or `sent`.
     pub(crate) facts: Vec<(&'static str, String)>,
 }
 
@@ -42,7 +44,8 @@ impl Finding {
         }
     }
 
-    /// Describes what the monitor has seen, or an expectation of a scenario that has failed.
+    /// Converts a violation that the invariant monitor has found, or a scenario's failed
+    /// expectation.
     pub(crate) fn of_violation(Violation { property, text, at }: Violation) -> Self {
         let mut lines = text.lines().map(str::trim);
         let first = lines.next().unwrap_or_default();
@@ -56,8 +59,8 @@ impl Finding {
         Self { facts, ..Self::new(rule, at, format!("the run cannot continue: {unmet}")) }
     }
 
-    /// Whether it is no verdict on the Raft: the program has not started, an order was refused, or
-    /// the host may be overloaded.
+    /// Whether this finding says nothing about the student's Raft: the program did not start, an
+    /// order was refused, or the host may be overloaded.
     pub fn is_error(&self) -> bool {
         self.is(rules::SETUP) || self.is(rules::SCENARIO) || self.is_inconclusive()
     }
@@ -67,14 +70,15 @@ impl Finding {
         self.is(rules::BUSY) || self.is(rules::SLOW)
     }
 
-    /// Whether a single run shows it.
+    /// Whether a single run shows the mistake, so that a student can watch it happen.
     pub fn can_be_watched(&self) -> bool {
         !(self.is(rules::REPEATABLE) || self.is(rules::SETUP) || self.is_inconclusive())
     }
 
     /// Returns what has happened, and any advice about the check itself, as one line.
     pub fn summary(&self) -> String {
-        let advice = self.is_inconclusive().then(|| self.rule.to_owned()).or(self.advice());
+        let advice =
+            if self.is_inconclusive() { Some(self.rule.to_owned()) } else { self.advice() };
         advice.map_or(self.what.clone(), |advice| format!("{} {advice}", self.what))
     }
 
@@ -86,7 +90,7 @@ impl Finding {
         ))
     }
 
-    /// Whether an overloaded host could do this to a correct program.
+    /// Whether an overloaded host could cause this finding for a correct program.
     pub(crate) fn may_be_due_to_load(&self) -> bool {
         [rules::BUSY, rules::HANG, rules::KILLED, rules::MEMORY]
             .into_iter()
@@ -131,9 +135,10 @@ pub(crate) fn breach_of(trouble: Trouble, limit: Duration, printed: &str) -> Bre
         Trouble::Ended(_) if lacks_threads.iter().any(|words| printed.contains(words)) => {
             rules::BUSY.broken(format!("cannot start a process or a thread{cause}"))
         }
+        // The shell reports a signal as 128 plus its number, and a command that it cannot run as
+        // 126 or 127.
         Trouble::Ended(status) => match status.code().or(status.signal().map(|it| 128 + it)) {
             Some(126 | 127) => rules::SETUP.broken(format!("cannot be started{cause}")),
-            // The shell reports a signal as 128 plus its number.
             Some(137) => rules::KILLED.broken("is killed with signal 9"),
             Some(code @ 129..=192) => {
                 rules::CRASH.broken(format!("crashes with signal {}{cause}", code - 128))
@@ -167,11 +172,17 @@ impl Display for Finding {
         let is_wrapped = f.alternate();
         let paragraph = |text: &str| if is_wrapped { wrapped(text) } else { text.to_owned() };
         write!(f, "{}\n{}", self.what, paragraph(self.rule))?;
-        self.advice().iter().try_for_each(|advice| write!(f, "\n{}", paragraph(advice)))?;
+        if let Some(advice) = self.advice() {
+            write!(f, "\n{}", paragraph(&advice))?;
+        }
+
+        // List the facts after a blank line. A run of facts with the same label shows it only once.
         let mut previous = None;
         for (label, text) in &self.facts {
             let gap = if previous.is_none() { "\n" } else { "" };
-            let label = if previous.replace(label) == Some(label) { "" } else { label };
+            let is_repeated = previous == Some(label);
+            previous = Some(label);
+            let label = if is_repeated { "" } else { label };
             write!(f, "{gap}\n  {label:8} {text}")?;
         }
         Ok(())

@@ -1,5 +1,6 @@
-//! Judges the operations on one key of the key-value service, and explains a contradiction. It uses
-//! the linearizability checker of the file store, with a file for the key.
+//! Checks that the operations on one key of a student's key-value service are linearizable, and
+//! explains a contradiction. The check reuses the file store's linearizability checker, and treats
+//! the key as a file.
 
 use std::time::Duration;
 
@@ -8,38 +9,44 @@ use jangada_raft::ServerId;
 
 use crate::protocol::{Operation, Request};
 
+/// A request that a client has sent, with the replies to it.
 pub(crate) struct Sent {
     pub(crate) request: Request,
     pub(crate) at: Duration,
-    /// When the client has last sent it again.
+    /// When the client last retried the request.
     pub(crate) retried_at: Option<Duration>,
     pub(crate) replies: Vec<Received>,
 }
 
+/// A server's reply to a request.
 pub(crate) struct Received {
     pub(crate) from: ServerId,
     pub(crate) at: Duration,
     pub(crate) value: String,
 }
 
-/// One operation of a history. A `get` is one for each value that it has returned.
+/// One operation of a history. A retried `get` counts as one operation for each value that it has
+/// returned.
 #[derive(Clone, Copy)]
 pub(crate) struct Observed<'a> {
     pub(crate) sent: &'a Sent,
     pub(crate) reply: Option<&'a Received>,
 }
 
-/// Returns few operations on one key that contradict each other, if these are not linearizable.
+/// If the operations on one key are not linearizable, returns a small subset that still is not.
 pub(crate) fn contradiction(mut operations: Vec<Observed<'_>>) -> Option<Vec<Observed<'_>>> {
     if !is_violated(calls(&operations)) {
         return None;
     }
+
+    // Drop each operation that the contradiction does not need: first the reads, then the writes.
     for removes_reads in [true, false] {
         for place in (0..operations.len()).rev() {
             let mut rest = operations.clone();
             let operation = operations[place];
             rest.remove(place);
-            // Without a write that a read has seen, that read would be wrong for no real reason.
+            // Keep a write whose value a read has seen. Without it, that read would be wrong for an
+            // artificial reason.
             let value = &operation.sent.request.value;
             let is_seen = rest.iter().any(|it| it.read().is_some_and(|read| read.contains(value)));
             let is_candidate = if removes_reads {
@@ -58,6 +65,7 @@ pub(crate) fn contradiction(mut operations: Vec<Observed<'_>>) -> Option<Vec<Obs
 /// Names the first of the common mistakes that would explain a contradiction.
 pub(crate) fn likely_cause(operations: &[Observed<'_>]) -> &'static str {
     let writes = || operations.iter().filter(|it| it.read().is_none());
+    // A write without a reply may take effect at any later time, or never.
     let unconfirmed = |it: &Observed<'_>| checker::Call { answer: None, ..it.call() };
     // A second `put` would also explain any stale read, so it counts only if the client retried.
     let may_repeat = |it: &&Observed<'_>| {
@@ -69,6 +77,7 @@ pub(crate) fn likely_cause(operations: &[Observed<'_>]) -> &'static str {
         reads.any(|read| !value.is_empty() && read.matches(value).count() > 1)
             || !is_violated(calls(operations).chain([unconfirmed(write)]))
     };
+    // These reads start at the beginning of the history, so they may return any stale value.
     let reads = operations.iter().filter(|it| it.read().is_some()).map(Observed::call);
     let timeless_reads = reads.map(|call| checker::Call { invoked: 1, ..call });
     if writes().filter(may_repeat).any(is_doubled) {

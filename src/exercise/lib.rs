@@ -2,9 +2,11 @@
 //!
 //! The student's program is a process that responds to each event with one line of JSON. It takes
 //! the place of the Raft core in a sandbox, so scenarios, faults, the monitor, shrinking and the
-//! page work as they do for jangada's own servers. The monitor checks figure 3 of the paper. A
-//! mistake often violates that only much later, so a *referee* also compares each step with figure
-//! 2.
+//! web page work as they do for jangada's own servers.
+//!
+//! The invariant monitor checks the safety properties in figure 3 of the Raft paper. A mistake
+//! often violates those only much later, so a *referee* also compares each step with the rules in
+//! figure 2.
 //!
 //! | file | contents |
 //! |---|---|

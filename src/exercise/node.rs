@@ -1,6 +1,6 @@
-//! A [`Node`] runs one server of a student's program in real time, so that each server can have a
-//! terminal. It has a port on loopback, and a file for its disk. Each message uses a new
-//! connection, so restarting a node needs no reconnection logic.
+//! A [`Node`] runs one server of a student's program in real time, so that each server can run in
+//! its own terminal. A node listens on a loopback port, and uses a file as its disk. Each message
+//! uses a new connection, so restarting a node needs no reconnection logic.
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
@@ -22,7 +22,7 @@ use crate::protocol::{Answer, Event, Outgoing, Role};
 use crate::server::{Exchange, Server};
 use crate::stage::{Mode, Stage};
 
-/// The timers are so many times slower than in the laboratory, so that a person can follow.
+/// The timers run this many times slower than in the laboratory, so that a person can follow.
 const SLOWDOWN: u32 = 10;
 /// How long one message may take.
 const TIMEOUT: Duration = Duration::from_millis(100);
@@ -31,22 +31,22 @@ const MAX_COMMAND_BYTES: u64 = 1024;
 
 /// One server of a cluster on this machine.
 pub struct Node {
-    /// Its program.
+    /// The student's program.
     pub program: Arc<Program>,
-    /// Its number, from 1 to `servers`.
+    /// The server's ID, from 1 to `servers`.
     pub id: u16,
     /// The size of the cluster.
     pub servers: u16,
     /// Server N listens at this port plus N.
     pub base_port: u16,
-    /// Whether the program may go beyond figure 2.
+    /// Whether the program may deviate from figure 2 of the Raft paper.
     pub is_relaxed: bool,
     /// Shows a line to the user.
     pub say: fn(String),
 }
 
 impl Node {
-    /// Runs until the program fails, and returns why it has.
+    /// Runs until the program fails, and returns the reason.
     pub fn run(&self) -> io::Result<String> {
         let id = ServerId(self.id.into());
         let all = Vec::from_iter((1..=self.servers.into()).map(ServerId));
@@ -76,9 +76,9 @@ impl Node {
         let clock = Stopwatch::start();
         let mut event = server.start_event();
         let mut due = Duration::ZERO;
-        let mut standing = String::new();
+        let mut last_status = String::new();
         let mut reported = Vec::new();
-        let mut has_led = false;
+        let mut was_leader = false;
         loop {
             // Handle the event. Each broken rule is reported only once.
             let Exchange { printed, answer, finding, .. } =
@@ -99,20 +99,21 @@ impl Node {
             if matches!(event, Event::Command { .. }) && !leads {
                 (self.say)(format!("{id} does not lead: type commands at the leader"));
             }
-            if std::mem::replace(&mut standing, describe(&server)) != standing {
-                (self.say)(standing.clone());
+            let status = describe(&server);
+            if status != last_status {
+                (self.say)(status.clone());
+                last_status = status;
             }
 
-            // Restart the timer if leadership has changed, after an event that is no message or
-            // command, or if a server that does not lead asks for it.
+            // Restart the timer at the start, after it has fired, if leadership has changed, or if
+            // a server other than the leader asks for it.
             let is_timer = !matches!(event, Event::Message { .. } | Event::Command { .. });
-            if std::mem::replace(&mut has_led, leads) != leads
-                || is_timer
-                || (answer.reset_timer && !leads)
-            {
+            if was_leader != leads || is_timer || (answer.reset_timer && !leads) {
                 let timeout = rng.random_range(election_timeout_min..=election_timeout_max);
-                due = clock.elapsed() + if leads { heartbeat } else { timeout } * SLOWDOWN;
+                let period = if leads { heartbeat } else { timeout };
+                due = clock.elapsed() + period * SLOWDOWN;
             }
+            was_leader = leads;
 
             // Wait for the next event, or else for the timer.
             let next =
@@ -133,7 +134,7 @@ impl Node {
         let read = |file| Ok(serde_json::from_reader(BufReader::new(file))?);
         match fs::File::open(self.disk()).and_then(read) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(Value::Null),
-            read => read.map_err(|error| self.at_disk(&error)),
+            read => read.map_err(|error| self.disk_error(&error)),
         }
     }
 
@@ -145,7 +146,7 @@ impl Node {
         replace_durably(file.as_file(), file.path(), &self.disk())
     }
 
-    fn at_disk(&self, error: &io::Error) -> io::Error {
+    fn disk_error(&self, error: &io::Error) -> io::Error {
         let path = self.disk();
         io::Error::other(format!(
             "{}: {error}; to start over, stop all nodes, and delete the directory `saved`",
@@ -153,8 +154,12 @@ impl Node {
         ))
     }
 
+    /// Executes the program's answer: saves its state, sends its messages, and shows what it
+    /// applies.
     fn carry_out(&self, Answer { save, send, apply, .. }: &Answer) -> io::Result<()> {
-        save.iter().try_for_each(|it| self.save(it)).map_err(|error| self.at_disk(&error))?;
+        if let Some(saved) = save {
+            self.save(saved).map_err(|error| self.disk_error(&error))?;
+        }
         for Outgoing { to, message } in send {
             let json = serde_json::to_vec(&(self.id, message))?;
             // A message to a server that is down is lost.
@@ -177,7 +182,7 @@ fn describe(Server { referee, .. }: &Server) -> String {
     format!("{} is {}{follows}", referee.id, referee.state)
 }
 
-/// Makes a command of each line of standard input, and several of one that is too long.
+/// Turns each line of standard input into a command. A line that is too long becomes several.
 fn read_commands(events: &SyncSender<Event>) {
     let mut input = io::stdin().lock();
     let mut line = Vec::new();
@@ -189,7 +194,7 @@ fn read_commands(events: &SyncSender<Event>) {
     }
 }
 
-/// Reads a message from each connection, and ignores whatever else comes.
+/// Reads one message from each connection. Ignores anything that is not a message from a peer.
 fn accept(listener: &TcpListener, peers: &[ServerId], events: &SyncSender<Event>) {
     for stream in listener.incoming().flatten() {
         if stream.set_read_timeout(Some(TIMEOUT)).is_ok()

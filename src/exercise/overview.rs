@@ -1,4 +1,9 @@
-//! An [`Overview`] knows all servers of one run, unlike a referee, which knows only one.
+//! An [`Overview`] makes the checks of a student's Raft that need the state of all servers. A
+//! referee, in contrast, knows only one server.
+//!
+//! Most of this file serves *relaxed* mode, which accepts safe designs beyond figure 2 of the Raft
+//! paper. The sandbox's invariant monitor would reject some of those, so the overview also decides
+//! which commits and votes the monitor sees.
 
 use std::collections::BTreeMap;
 
@@ -18,8 +23,9 @@ pub(crate) struct Overview {
     applied: Vec<Option<String>>,
     /// The latest state of each server. Only the relaxed mode needs them.
     states: BTreeMap<ServerId, State>,
-    /// The leader of each term, and each server's vote in its latest term, in relaxed mode.
+    /// The leader of each term, in relaxed mode.
     leaders: BTreeMap<Term, ServerId>,
+    /// Each server's latest term, and its vote in that term, in relaxed mode.
     votes: BTreeMap<ServerId, (Term, Option<ServerId>)>,
     /// The last commit that the monitor is told of in relaxed mode. The monitor would reject the
     /// commit of an old entry that all servers have, although that is safe.
@@ -27,7 +33,7 @@ pub(crate) struct Overview {
 }
 
 impl Overview {
-    /// Takes note of a server's new state.
+    /// Records a server's new state, and checks any entry that it is the first to commit.
     pub(crate) fn observe(&mut self, referee: &Referee) -> Verdict {
         let Referee { id, state, mode, .. } = referee;
         let mut verdict = Ok(());
@@ -38,11 +44,15 @@ impl Overview {
                 verdict = self.check_first_commit(referee);
             }
         }
-        let news = state.log().iter().take(state.commit_index).skip(self.committed.len());
-        self.committed.extend(news.cloned());
+        let newly_committed =
+            state.log().iter().take(state.commit_index).skip(self.committed.len());
+        self.committed.extend(newly_committed.cloned());
         verdict
     }
 
+    /// Checks the commit index of a server that is the first to commit that entry. An entry of an
+    /// earlier term is safe to commit only if all servers have it, or if a later entry of the
+    /// current term is on a majority (figure 8).
     fn check_first_commit(&mut self, Referee { state, peers, .. }: &Referee) -> Verdict {
         let index = state.commit_index;
         let term = state.current_term;
@@ -55,7 +65,8 @@ impl Overview {
         // An entry of this term on a majority commits all entries before it.
         let first_own = (index..=state.log().len()).find(|it| state.term_at(*it) == Some(term));
         let is_implied = first_own.is_some_and(|it| copies(it) >= majority(servers));
-        if own == term || copies(index) < servers && !is_implied {
+        let is_safe_old_entry = copies(index) >= servers || is_implied;
+        if own == term || !is_safe_old_entry {
             self.monitored_commit = index;
             require!(
                 own == term,
@@ -66,8 +77,9 @@ impl Overview {
         Ok(())
     }
 
-    /// A server may change its vote to the term's elected leader, as in OpenRaft. That is safe, so
-    /// the monitor keeps the earlier vote.
+    /// Records a server's vote. A server may change its vote to the term's elected leader, as in
+    /// OpenRaft. That change is safe, so it is hidden from the monitor, which keeps the earlier
+    /// vote.
     fn observe_vote(&mut self, id: ServerId, state: &State) {
         let term = state.current_term;
         let vote = state.voted_for;
@@ -75,7 +87,8 @@ impl Overview {
             self.leaders.insert(term, id);
         }
         let has_voted = matches!(self.votes.get(&id), Some((of, Some(_))) if *of == term);
-        if !has_voted || vote.is_none() || vote.as_ref() != self.leaders.get(&term) {
+        let is_for_leader = vote.is_some() && vote.as_ref() == self.leaders.get(&term);
+        if !has_voted || !is_for_leader {
             self.votes.insert(id, (term, vote));
         }
     }
@@ -90,7 +103,8 @@ impl Overview {
         self.states.get(&id).is_some_and(|it| (it.role, it.current_term) == (Role::Leader, term))
     }
 
-    /// Checks State Machine Safety, which the monitor cannot once another property is violated.
+    /// Records the commands that a server has just applied, and checks State Machine Safety. The
+    /// monitor stops checking that property once another one is violated.
     pub(crate) fn apply(
         &mut self,
         referee: &Referee,
@@ -98,7 +112,9 @@ impl Overview {
     ) -> Option<Violation> {
         let first = referee.applied - commands.len();
         (first..).zip(commands).find_map(|(place, command)| {
-            self.applied.extend((place == self.applied.len()).then(|| command.clone()));
+            if place == self.applied.len() {
+                self.applied.push(command.clone());
+            }
             let other = self.applied.get(place).filter(|other| *other != command)?;
             let [own, other] = [command, other].map(|it| it.as_deref().unwrap_or("a no-op"));
             let id = referee.id;

@@ -14,19 +14,21 @@ use rustix::process::{Pid, Signal, kill_process_group};
 
 /// How long an answer may take.
 pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// The same for the event `start`, which may have to wait for an interpreter.
+/// How long the answer to the event `start` may take. An interpreter may have to start first.
 pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(15);
 pub(crate) const MAX_LINE_BYTES: usize = 1 << 20;
-/// The most debug output for one event.
+/// The maximum size of the debug output for one event.
 pub(crate) const MAX_PRINTED_BYTES: usize = 64 << 10;
 pub(crate) const MAX_MEMORY_MIB: usize = 1024;
-/// Time is counted in steps, so that a check which is suspended with Ctrl+Z loses only one.
+/// Each wait counts as at most this long, so a check that is suspended with Ctrl+Z loses only one
+/// such step of its timeout.
 const STEP: Duration = Duration::from_millis(100);
 
-/// A command of the shell, with everything that it starts. All of that ends when this is dropped.
+/// A running shell command. Dropping it kills the command and all processes that it has started.
 pub(crate) struct Process {
     child: Child,
-    /// Leads the process group, and kills it when its input closes: even if jangada is killed.
+    /// A shell that leads the process group, and kills the group when its own input closes. So the
+    /// program ends even if jangada is killed.
     guard: Child,
     input: PipeWriter,
     /// The other end of `input`, which shows whether the program has read it.
@@ -35,12 +37,16 @@ pub(crate) struct Process {
     outputs: [Option<PipeReader>; 2],
 }
 
-/// Why there is no answer.
+/// The reason why a program has not answered.
 pub(crate) enum Trouble {
+    /// The process has exited.
     Ended(ExitStatus),
+    /// The timeout has expired.
     Silent,
-    /// It was silent, and took longer than [`ANSWER_TIMEOUT`] even to read its input.
+    /// The timeout has expired, and the program took longer than [`ANSWER_TIMEOUT`] even to read
+    /// its input.
     SlowToStart,
+    /// The program has printed more than the limit.
     Floods,
     Io(io::Error),
 }
@@ -51,7 +57,7 @@ impl From<io::Error> for Trouble {
     }
 }
 
-/// Measures real time, which only ever ends a run.
+/// Measures real time. In a check, real time can only end a run, and never changes its events.
 #[derive(Clone, Copy)]
 pub(crate) struct Stopwatch(RealTime);
 
@@ -81,6 +87,7 @@ impl Process {
         for end in [input.as_fd(), answers.as_fd(), printed.as_fd()] {
             ioctl_fionbio(end, true)?;
         }
+
         let mut guard = shell("read -r _; kill -9 0");
         let guard = guard.stdin(std::process::Stdio::piped()).process_group(0).spawn()?;
         let child = shell(command)
@@ -113,8 +120,8 @@ impl Process {
             *timeout = timeout.saturating_sub(stopwatch.elapsed().min(STEP));
 
             let ended = self.child.try_wait()?;
-            // What was printed before the answer is in its pipe by the time that the answer is
-            // read.
+            // Read standard error last. Whatever the program printed there before its answer is
+            // then already in the pipe.
             drain(&mut self.outputs[0], &mut answer, MAX_LINE_BYTES)?;
             drain(&mut self.outputs[1], printed, MAX_PRINTED_BYTES)?;
             if answer.contains(&b'\n') {
@@ -137,7 +144,9 @@ impl Process {
         let mut pipes: Vec<_> = open.map(|pipe| PollFd::new(pipe, PollFlags::IN)).collect();
         // A process that has closed both outputs is about to end.
         let time = if pipes.is_empty() { STEP / 100 } else { STEP };
-        pipes.extend(has_input.then(|| PollFd::new(&self.input, PollFlags::OUT)));
+        if has_input {
+            pipes.push(PollFd::new(&self.input, PollFlags::OUT));
+        }
         match poll(&mut pipes, Timespec::try_from(time).ok().as_ref()) {
             Ok(_) | Err(Errno::INTR) => Ok(()),
             Err(error) => Err(error.into()),
@@ -145,7 +154,8 @@ impl Process {
     }
 }
 
-/// Reads all that is in a pipe now.
+/// Reads everything that is in a pipe now, and sets `pipe` to `None` if it was closed. Fails if
+/// `into` grows beyond `limit` bytes.
 fn drain(pipe: &mut Option<PipeReader>, into: &mut Vec<u8>, limit: usize) -> Result<(), Trouble> {
     let Some(open) = pipe else { return Ok(()) };
     into.reserve(1024);
@@ -160,7 +170,8 @@ fn drain(pipe: &mut Option<PipeReader>, into: &mut Vec<u8>, limit: usize) -> Res
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // The child may have left the group. These calls fail only for what has ended already.
+        // Kill the child separately, because it may have left the group. These calls fail only for
+        // processes that have already ended.
         let _ = kill_process_group(Pid::from_child(&self.guard), Signal::KILL);
         let _ = (self.child.kill(), self.child.wait(), self.guard.wait());
     }

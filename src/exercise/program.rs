@@ -19,14 +19,15 @@ use crate::stage::Stage;
 const SETTINGS: &str = "exercise.toml";
 const MAX_SETTINGS_BYTES: u64 = 64 << 10;
 const BUILD_TIMEOUT: Duration = Duration::from_secs(300);
-/// The most lines that are shown of a failed build.
+/// The maximum number of output lines that are shown of a failed build.
 const SHOWN_LINES: usize = 60;
 
 /// A program that is ready to run.
 pub struct Program {
     pub(crate) folder: PathBuf,
     command: String,
-    /// There are never more of these than servers have run at once, and one more for each thread.
+    /// Processes that wait to be reused. There are at most as many as servers have run at once,
+    /// plus one for each thread.
     idle: Mutex<VecDeque<Process>>,
 }
 
@@ -53,21 +54,24 @@ impl Program {
     /// Builds the program of a folder, or says why that fails.
     pub fn build(folder: &Path) -> Result<Arc<Self>, String> {
         let Settings { run, build: build_command, .. } = read_settings(folder)?;
-        build_command.map(|command| build(folder, &command)).transpose()?;
+        if let Some(command) = build_command {
+            build(folder, &command)?;
+        }
         let command =
             format!("ulimit -c 0; ulimit -S -d {} 2>/dev/null; {run}", MAX_MEMORY_MIB << 10);
         Ok(Arc::new(Self { folder: folder.to_owned(), command, idle: Mutex::default() }))
     }
 
-    /// Returns the same program without any processes.
+    /// Returns a copy of this program that has no idle processes, and so starts new ones.
     pub(crate) fn anew(&self) -> Arc<Self> {
         let folder = self.folder.clone();
         let command = self.command.clone();
         Arc::new(Self { folder, command, idle: Mutex::default() })
     }
 
-    /// Whether it was begun with one of the skeletons, and so has their numbered blanks.
+    /// Whether the program was created from one of the skeletons, and so has their numbered blanks.
     pub(crate) fn has_blanks(&self) -> bool {
+        // A language's second file implements the protocol.
         LANGUAGES.iter().any(|(_, files)| self.folder.join(files[1].0).exists())
     }
 
@@ -106,7 +110,7 @@ fn read_settings(folder: &Path) -> Result<Settings, String> {
 }
 
 fn build(folder: &Path, command: &str) -> Result<(), String> {
-    // The line after the command is the answer, and says that it has succeeded.
+    // `Process::ask` waits for a line on standard output. `echo` prints one if the build succeeds.
     let script = format!("({command}\n) </dev/null >&2 && echo");
     let mut printed = Vec::new();
     let mut timeout = BUILD_TIMEOUT;

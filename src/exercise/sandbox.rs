@@ -1,4 +1,6 @@
-//! Puts a student's servers into the laboratory, and turns its inputs into their events.
+//! Runs a student's program as the servers of a sandbox. `Core` implements the engine's
+//! `StudentCore`: it turns each input of the sandbox into an event for the program, and the
+//! program's answer into a step that the sandbox understands.
 
 use std::cell::RefCell;
 use std::io;
@@ -24,7 +26,8 @@ use crate::server::{Exchange, Server};
 use crate::stage::{Mode, Stage};
 use crate::translate::{entry_of, message_of, state_of};
 
-/// Figure 2 takes it for granted that a majority needs messages, and tolerates a crash.
+/// The allowed cluster sizes. Figure 2 of the Raft paper assumes that a majority takes more than
+/// one server, and that the cluster tolerates a crash.
 pub(crate) const SERVERS: RangeInclusive<u64> = 3..=9;
 
 /// Sees each exchange of a run, and may end the run with a finding.
@@ -36,10 +39,12 @@ struct Run {
     finding: Option<Finding>,
 }
 
+/// One student server, as the sandbox sees it.
 struct Core {
     /// The server, or why its program does not build.
     server: Result<Server, String>,
     mode: Mode,
+    /// The run that this server is part of. It is `None` in the interactive laboratory.
     run: Option<Rc<RefCell<Run>>>,
     shared: Rc<RefCell<Shared>>,
 }
@@ -47,14 +52,15 @@ struct Core {
 /// What the servers of one sandbox have in common.
 #[derive(Default)]
 struct Shared {
-    /// Whether they take no further step.
+    /// Whether a finding has ended the run, so that no server takes another step.
     is_over: bool,
     overview: Overview,
     clients: Clients,
 }
 
-/// Gives the sandboxes of this thread the servers of a program, which go on after a broken rule so
-/// that its consequences show. If there is no program, each server fails with the reason.
+/// Makes the sandboxes of this thread run a student's program as their servers. The servers
+/// continue after a broken rule, so that its consequences show. If `program` is an error, each
+/// server fails with that error.
 pub fn install(program: Result<Arc<Program>, String>, mode: Mode) {
     install_for(program, mode, None);
 }
@@ -62,7 +68,8 @@ pub fn install(program: Result<Arc<Program>, String>, mode: Mode) {
 fn install_for(program: Result<Arc<Program>, String>, mode: Mode, run: Option<Rc<RefCell<Run>>>) {
     let shared = RefCell::<Rc<RefCell<Shared>>>::default();
     use_student_servers(move |id, all| {
-        // A sandbox makes its servers in order.
+        // A sandbox creates its servers in order, so the first one marks a new sandbox, which needs
+        // a fresh `Shared`.
         if all.first() == Some(&id) {
             shared.take();
         }
@@ -233,7 +240,7 @@ impl Shared {
         }))
     }
 
-    /// Takes note of an answer, and returns a mistake that one server's referee cannot see.
+    /// Records an answer, and returns any mistake that a single server's referee cannot see.
     fn observe(
         &mut self,
         now: Duration,
@@ -241,15 +248,17 @@ impl Shared {
         answer: &Answer,
         referee: &mut Referee,
     ) -> Option<Finding> {
-        // The referee cannot recognize a leader by a message of the program's own type.
+        // The referee cannot recognize a leader by a message type that the student has invented.
         if let Event::Message { from, .. } = *event
             && self.overview.leads(from, referee.state.current_term)
         {
-            referee.leader = Some(from).filter(|_| referee.state.role == Role::Follower);
+            referee.leader = (referee.state.role == Role::Follower).then_some(from);
         }
         let breach = self.overview.observe(referee).err();
         let found =
             breach.map(|it| Finding::new(it.rule, now, format!("{} {}", referee.id, it.what)));
+
+        // Record every reply, even after a mistake was found. The first finding wins.
         let replies = answer.reply.iter();
         replies.fold(found, |found, reply| found.or(self.clients.receive(now, referee.id, reply)))
     }

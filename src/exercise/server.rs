@@ -17,29 +17,32 @@ use crate::referee::Referee;
 use crate::referee::rules::{self, Breach, Verdict, require};
 use crate::stage::{Mode, Stage};
 
-/// The most messages that a finding lists.
+/// The maximum number of messages that a finding lists.
 const SHOWN_MESSAGES: usize = 6;
 const INVALID: &str = "gives an invalid answer";
 
 pub(crate) struct Server {
     program: Arc<Program>,
     process: Option<Process>,
+    /// The server's disk: the value that the program last asked to save.
     pub(crate) saved: Value,
     pub(crate) referee: Referee,
-    /// Whether a start from what it has saved is known to give its present state.
+    /// Whether a restart from `saved` is known to restore the current persistent state.
     is_saved: bool,
 }
 
-/// One event, and all that has come of it.
+/// One event, with the program's response and the verdict on it.
 #[derive(Default)]
 pub(crate) struct Exchange {
-    /// The lines that the program has read and written.
+    /// The line that the program has read.
     pub(crate) input: String,
+    /// The line that the program has written to standard output.
     pub(crate) output: String,
+    /// The program's debug output on standard error.
     pub(crate) printed: String,
-    /// The real time, without that for which jangada was suspended.
+    /// The real time that the answer took, excluding any time for which jangada was suspended.
     pub(crate) took: Duration,
-    /// Without an answer, there is a finding, and the process has ended.
+    /// The parsed answer. If it is `None`, there is a finding, and the process has ended.
     pub(crate) answer: Option<Answer>,
     pub(crate) finding: Option<Finding>,
 }
@@ -112,11 +115,16 @@ impl Server {
             self.process = None;
         }
 
-        // Whatever fails in the check of the disk belongs to the blanks of persistence.
+        // Point to the blanks of the skeleton that may hold the mistake. Any failure of
+        // `check_disk` belongs to the blanks about persistence.
         let roles = (before.role, self.referee.state.role);
         let blanks =
             suspects(event, roles, before.snapshot.is_some(), broken.unwrap_or(rules::PERSIST));
-        facts.extend(blanks.filter(|_| self.program.has_blanks()).map(|it| ("look at", it)));
+        if let Some(blanks) = blanks
+            && self.program.has_blanks()
+        {
+            facts.push(("look at", blanks));
+        }
         finding.add_printed(&exchange.printed);
         Exchange { finding: Some(finding), ..exchange }
     }
@@ -144,22 +152,25 @@ impl Server {
 
         self.is_saved = true;
         let Referee { id, peers, mode, .. } = &self.referee;
-        let mut double = Self::new(self.program.clone(), *id, peers, *mode);
+        let mut restarted = Self::new(self.program.clone(), *id, peers, *mode);
         let input = line_of(now, &self.start_event());
         let mut trial = Exchange { input, ..Exchange::default() };
-        let started = double.ask(true, &mut trial);
+        let starts = true;
+        let started = restarted.ask(starts, &mut trial);
         exchange.took += trial.took;
 
-        match started.and_then(|answer| self.referee.complete(&answer.state, true, committed)) {
+        match started.and_then(|answer| self.referee.complete(&answer.state, starts, committed)) {
             Ok(restored) => self.referee.check_restored(&restored),
             Err(Breach { rule, what, .. }) => {
-                double.process = None;
+                restarted.process = None;
                 exchange.printed += &trial.printed;
                 Err(rule.broken(format!("could not start from what it has saved: it {what}")))
             }
         }
     }
 
+    /// Sends `exchange.input` to the program, records its output in `exchange`, and parses its
+    /// answer. `starts` is whether the event is `start`.
     fn ask(&mut self, starts: bool, exchange: &mut Exchange) -> Result<Answer, Breach> {
         let limit = if starts { START_TIMEOUT } else { ANSWER_TIMEOUT };
         let mut printed = Vec::new();
@@ -170,16 +181,18 @@ impl Server {
         exchange.took = limit - timeout;
         exchange.printed = String::from_utf8_lossy(&printed).into_owned();
         let output = output.map_err(|trouble| breach_of(trouble, limit, &exchange.printed))?;
+
+        // Standard output must have exactly one line, a JSON object. A byte order mark is ignored.
         let output = String::from_utf8_lossy(&output);
         let mut lines = output.trim_start_matches('\u{feff}').lines();
         let first = lines.next().unwrap_or_default();
         first.clone_into(&mut exchange.output);
-        if let Some(other) = Some(first)
-            .filter(|it| !it.trim_start().starts_with('{') || !it.contains("\":"))
-            .or(lines.next())
-        {
+        let looks_like_json = first.trim_start().starts_with('{') && first.contains("\":");
+        let stray_line = if looks_like_json { lines.next() } else { Some(first) };
+        if let Some(other) = stray_line {
             return Err(rules::OUTPUT.broken(format!("prints `{other:.200}` on standard output")));
         }
+
         let answer = Answer::parse(first, &self.referee.peers);
         let answer = answer.map_err(|why| rules::PROTOCOL.broken(format!("{INVALID}: {why}")))?;
         if !self.referee.mode.is_relaxed {
@@ -188,7 +201,8 @@ impl Server {
         Ok(answer)
     }
 
-    /// A server that `starts` gets another process, so that no memory can stand in for its disk.
+    /// Returns the server's process. A server that `starts` gets a different one, so that it cannot
+    /// pass by keeping its state in memory instead of saving it.
     fn process(&mut self, starts: bool) -> Result<&mut Process, Trouble> {
         if starts {
             self.program.give_back(self.process.replace(self.program.take_process()?));

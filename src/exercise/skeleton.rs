@@ -78,8 +78,8 @@ pub fn write_skeleton(folder: &Path, files: Files, solved: Option<Stage>) -> io:
     Ok(())
 }
 
-/// Returns the lines of `exercise.toml` that declare the stages. Scripts rely on it that a folder
-/// from `--solved figure-8` passes its check, so that folder does not declare the later stages.
+/// Returns the lines of `exercise.toml` that declare the stages. Scripts expect a folder from
+/// `--solved figure-8` to pass its check, so that folder does not declare the later stages.
 fn declaration(solved: Option<Stage>) -> String {
     let all = Stage::ALL.map(Stage::name);
     match solved {
@@ -91,14 +91,15 @@ fn declaration(solved: Option<Stage>) -> String {
     }
 }
 
+/// Replaces the blanks of the stages after `solved` with their placeholders, and removes all
+/// markers.
 fn with_blanks(solution: &str, solved: Option<Stage>) -> String {
     let mut text = String::new();
     let mut is_blank = false;
     for line in solution.split_inclusive('\n') {
         if let Some((_, stage)) = line.split_once(" >>> ") {
-            is_blank =
-                Some(Stage::named(stage.trim()).expect("invariant: a blank names its stage"))
-                    > solved;
+            let stage = Stage::named(stage.trim()).expect("invariant: a blank names its stage");
+            is_blank = solved.is_none_or(|solved| stage > solved);
         } else if let Some((comment, placeholder)) = line.split_once(" <<< ") {
             if std::mem::take(&mut is_blank) {
                 text.extend([comment.trim_end_matches(['#', '/']), placeholder]);

@@ -10,7 +10,8 @@ use jangada_raft::{
 use crate::protocol::{Entry, Event, Message, Outcome, Role, State};
 use crate::referee::Referee;
 
-/// Converts an index. The laboratory adds to indexes, so it gets none near the end of their range.
+/// Converts an index, and caps it at `u32::MAX` so that the laboratory's arithmetic cannot
+/// overflow.
 fn index(index: usize) -> Index {
     Index(u32::try_from(index).unwrap_or(u32::MAX).into())
 }
@@ -98,7 +99,8 @@ pub(crate) fn message_of(message: &Message, event: &Event, state: &State) -> raf
             let recovering = false;
             raft::InstallSnapshotReply { term, round, last_included, want, have, recovering }.into()
         }
-        // The laboratory has no open type of message, and an exercise has no other use for this one.
+        // The laboratory has no generic message type, so `ReadIndex` stands in. An exercise has no
+        // other use for it.
         Message::Own { .. } => raft::ReadIndex { term, ticket: Ticket(0), lease: false }.into(),
     }
 }

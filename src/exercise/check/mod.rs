@@ -1,4 +1,9 @@
-//! A [`Check`] runs a program through the scenarios of a stage, and shrinks the first that fails.
+//! A [`Check`] runs a student's program through the scenarios of one stage of the exercise, and
+//! shrinks the first scenario that fails.
+//!
+//! A stage has prepared scenarios, called *situations*, and random ones that are generated from
+//! seeds. The program reads one line for each event, and prints one line as its *answer*. A
+//! *finding* is a rule that the program has broken.
 
 mod shrink;
 
@@ -24,15 +29,17 @@ use crate::server::Exchange;
 use crate::stage::{Mode, Stage, Trial};
 use shrink::shrink;
 
-/// The real time that the answers of a stage may take for each of its runs, and besides.
+/// A stage's budget of real time for the program's answers grows by this much for each run.
 const TIME_PER_RUN: Duration = Duration::from_secs(2);
+/// The fixed part of that budget.
 const TIME_PER_STAGE: Duration = Duration::from_secs(60);
-/// How often a run is tried while the host may be the reason why it gets no answer.
+/// The maximum number of attempts at a run whose missing answer may be due to an overloaded host.
 const MAX_TRIES: usize = 3;
-/// The most steps that are compared between two runs.
+/// The maximum number of steps that are compared between two runs.
 const MAX_COMPARED_STEPS: usize = 20_000;
-/// The most bytes of a line that a report shows, and of an answer that a step keeps.
+/// The maximum length of a line in a report.
 const MAX_SHOWN_BYTES: usize = 600;
+/// The maximum length of an answer that a `Step` keeps.
 const MAX_KEPT_BYTES: usize = 2048;
 
 /// The check of one stage.
@@ -45,7 +52,7 @@ pub struct Check {
 
 /// A mistake, and a run that shows it.
 pub struct Failure {
-    /// The situation or the seed that has failed first.
+    /// Names the situation or the seed that failed first.
     pub origin: String,
     /// The mistake, as it happens in `scenario`.
     pub finding: Finding,
@@ -53,18 +60,21 @@ pub struct Failure {
     pub scenario: Scenario,
 }
 
-/// What one run of a scenario has shown.
+/// The result of one run of a scenario.
 #[derive(Default)]
 struct Record {
     finding: Option<Finding>,
-    /// The first steps, and the number of all.
+    /// The first `MAX_COMPARED_STEPS` steps.
     steps: Vec<Step>,
+    /// The total number of steps.
     step_count: usize,
-    /// The real time of all answers before the last, and that of the last.
-    took: (Duration, Duration),
+    /// The real time that all answers before the last one took together.
+    earlier_answers_took: Duration,
+    /// The real time that the last answer took.
+    last_answer_took: Duration,
 }
 
-/// One event of a run, with the beginnings of its two lines.
+/// One event of a run, with the beginnings of the program's input line and output line.
 struct Step {
     at: Duration,
     server: ServerId,
@@ -111,7 +121,9 @@ impl Check {
         let trial = Trial { origin, scenario, closing: None, is_repeated: true };
         let check = Self::new(program, mode, 1);
         let mut finding = check.attempt(&trial)?;
-        finding.iter_mut().try_for_each(|it| check.verify_advice(it, &trial.scenario))?;
+        if let Some(finding) = &mut finding {
+            check.verify_advice(finding, &trial.scenario)?;
+        }
         Ok(finding.map(|finding| Failure {
             origin: trial.origin,
             finding,
@@ -136,17 +148,19 @@ impl Check {
         let mut failed = Vec::new();
         let attempt = move |number| shared.attempt(&mode.trial(number));
         run_seeds(0..runs, jobs, Duration::MAX, attempt, |number, finding| {
-            failed.extend(finding.map(|it| (number, it)));
+            if let Some(finding) = finding {
+                failed.push((number, finding));
+            }
             failed.is_empty()
         })?;
 
         // Shrink the earliest failure. Advise `--relaxed` only if that run would pass with it.
         let first = failed.into_iter().min_by_key(|(number, _)| *number);
         let failure = first
-            .map(|(number, it)| {
+            .map(|(number, finding)| {
                 let trial = mode.trial(number);
-                found(&trial.origin, &it);
-                let mut failure = check.shrink(trial, it)?;
+                found(&trial.origin, &finding);
+                let mut failure = check.shrink(trial, finding)?;
                 let relaxed = Mode { is_relaxed: true, ..mode }.trial(number);
                 check.verify_advice(&mut failure.finding, &relaxed.scenario)?;
                 Ok(failure)
@@ -157,8 +171,9 @@ impl Check {
         failure
     }
 
-    /// Runs a trial, and perhaps again to see that it repeats. A failure must do so in new
-    /// processes.
+    /// Runs a trial, and returns its finding. The trial is run a second time if it fails or is
+    /// marked as repeated, to check that the program is deterministic. After a failure, the second
+    /// run uses new processes.
     fn attempt(&self, trial: &Trial) -> io::Result<Option<Finding>> {
         let Record { finding, steps: first, .. } = self.run_despite_load(&trial.scenario)?;
         match &finding {
@@ -167,15 +182,20 @@ impl Check {
             None if trial.is_repeated => {}
             None => return Ok(None),
         }
-        let check = if finding.is_some() { self.anew() } else { self.clone() };
+
+        let check = if finding.is_some() { self.with_new_processes() } else { self.clone() };
         let Record { finding: again, steps: second, .. } =
             check.run_despite_load(&trial.scenario)?;
+
+        // If the two runs differ, report that rather than the first run's finding.
         Ok(again.filter(is_final).or_else(|| difference(&first, &second)).or(finding))
     }
 
-    /// Runs a scenario, and repeats it in new processes if an answer is missing. That is the
-    /// program's fault only if it happens at the same event twice in a row, on a host that lets the
-    /// program answer all earlier events promptly.
+    /// Runs a scenario, and repeats it in new processes if an answer is missing.
+    ///
+    /// A missing answer is the program's fault only if it is missing at the same event twice in a
+    /// row, and the host let the program answer all earlier events promptly. Otherwise the finding
+    /// becomes `BUSY`, which blames the host.
     fn run_despite_load(&self, scenario: &Scenario) -> io::Result<Record> {
         let mut record = self.run_once(scenario)?;
         let mut stuck_at = None;
@@ -183,11 +203,13 @@ impl Check {
             let Some(finding) = record.finding.as_mut().filter(|it| it.may_be_due_to_load()) else {
                 break;
             };
-            // At the first event, only a program that has promptly read it counts as hanging.
+            // At the first event, a program counts as hanging only if it has promptly read the
+            // event.
             let has_started = record.step_count > 1 || finding.is(rules::HANG);
-            let step = Some(record.step_count).filter(|_| {
-                has_started && !finding.is(rules::BUSY) && record.took.0 < ANSWER_TIMEOUT
-            });
+            let may_blame_program = has_started
+                && !finding.is(rules::BUSY)
+                && record.earlier_answers_took < ANSWER_TIMEOUT;
+            let step = may_blame_program.then_some(record.step_count);
             if step.is_some() && step == stuck_at {
                 break;
             }
@@ -196,7 +218,7 @@ impl Check {
                 finding.rule = rules::BUSY.text;
                 break;
             }
-            record = self.anew().run_once(scenario)?;
+            record = self.with_new_processes().run_once(scenario)?;
             stuck_at = step;
         }
         Ok(record)
@@ -213,8 +235,8 @@ impl Check {
         Ok(())
     }
 
-    /// Returns the same check with other processes.
-    fn anew(&self) -> Self {
+    /// Returns a copy of this check that reuses none of its processes.
+    fn with_new_processes(&self) -> Self {
         Self { program: self.program.anew(), ..self.clone() }
     }
 
@@ -228,13 +250,16 @@ impl Check {
                 record.steps.push(Step::new(at, server, input, output));
             }
             record.step_count += 1;
-            record.took = (record.took.0 + record.took.1, *took);
+            record.earlier_answers_took += record.last_answer_took;
+            record.last_answer_took = *took;
             let time_left = &mut *lock(&check.time_left);
             *time_left = time_left.saturating_sub(*took);
             time_left.is_zero().then(|| Finding::new(rules::SLOW, at, "the program is too slow"))
         };
         let finding = sandbox::run(&self.program, scenario, self.mode, Box::new(watch))?;
-        // In the stages before `figure-8`, a run ends without a verdict where it comes to that figure.
+
+        // Before the stage `figure-8`, a run that reaches the situation of figure 8 of the Raft
+        // paper ends without a finding.
         let counts = |it: &Finding| self.mode.stage >= Stage::Figure8 || !it.is(rules::OLD_TERM);
         Ok(Record { finding: finding.filter(counts), ..record.take() })
     }
@@ -249,12 +274,12 @@ impl Check {
     }
 }
 
-/// Whether another run would take too long, or tell nothing.
+/// Whether a finding is reported without a second run, which would take too long or add nothing.
 fn is_final(finding: &Finding) -> bool {
     finding.is_costly() || finding.is(rules::OUTPUT) || !finding.can_be_watched()
 }
 
-/// Hashes an answer. Some languages write the fields of an object in a random order.
+/// Hashes an answer with its JSON fields sorted, because some languages write them in random order.
 fn hash_of(answer: &str) -> u64 {
     let sorted = serde_json::from_str(answer).map(|mut json: Value| {
         json.sort_all_objects();

@@ -1,5 +1,6 @@
-//! Shrinks a failure with the laboratory's shrinker. A student runs the result again after fixing
-//! the mistake, so it must be a scenario that a correct Raft passes.
+//! Shrinks a scenario that a student's program fails, using the laboratory's shrinker. The student
+//! runs the result again after fixing the mistake, so it must remain a scenario that a correct Raft
+//! passes.
 
 use std::io;
 
@@ -12,22 +13,24 @@ use crate::finding::Finding;
 use crate::referee::rules;
 use crate::sandbox::SERVERS;
 
-/// The most runs, and the most steps of the program in all of them.
+/// The maximum number of runs while shrinking.
 const MAX_RUNS: u64 = 600;
+/// The maximum number of steps that the program takes in all those runs together.
 const MAX_STEPS: usize = 60_000;
-/// A storm takes thousands of steps in each run. Most storms need no fault, so these come first.
+/// Scenarios without faults. A message storm takes thousands of steps in each run, and most storms
+/// need no fault, so these scenarios are tried first.
 const CALM: [&str; 2] = [
     "servers 5\ntry timeout 1\nwait 5s",
     "servers 5\ntry timeout 1\nwait 100ms\ntry request 1\nwait 5s",
 ];
-/// These orders are refused if a server is in the wrong condition, or if none leads.
+/// These orders are refused if a server is in the wrong condition, or if there is no leader.
 const REFUSABLE: [&str; 6] = ["crash ", "recover ", "pause ", "timeout ", "request ", "snapshot "];
 
 /// Runs a scenario, and returns its finding and the number of its steps.
 type Run<'a> = &'a dyn Fn(&Scenario) -> io::Result<(Option<Finding>, usize)>;
 
-/// Shrinks a failure in place. `closing` is the number of final lines that heal the cluster, if no
-/// other line expects anything.
+/// Shrinks a failure in place. `closing` is the number of final lines that heal the cluster and
+/// expect progress. It is `None` if earlier lines have expectations too.
 pub(crate) fn shrink(
     failure: &mut Failure,
     closing: Option<usize>,
@@ -50,12 +53,15 @@ pub(crate) fn shrink(
         let (finding, taken) = run(candidate)?;
         // Detecting a hang takes seconds, so the budget allows only two such runs.
         let is_slow = |it: &Finding| it.is(rules::HANG) || it.is(rules::MEMORY);
-        steps += taken + if finding.as_ref().is_some_and(is_slow) { MAX_STEPS / 2 } else { 0 };
-        Ok(finding.filter(|it| it.name == failure.finding.name).map(|finding| {
-            failure.finding = finding;
-            failure.scenario = candidate.clone();
-            violation(&failure.finding)
-        }))
+        let penalty = if finding.as_ref().is_some_and(is_slow) { MAX_STEPS / 2 } else { 0 };
+        steps += taken + penalty;
+
+        let Some(finding) = finding.filter(|it| it.name == failure.finding.name) else {
+            return Ok(None);
+        };
+        failure.finding = finding;
+        failure.scenario = candidate.clone();
+        Ok(Some(violation(&failure.finding)))
     };
 
     if lacks_progress {
@@ -66,17 +72,21 @@ pub(crate) fn shrink(
     }
 
     // Most message storms need no fault, so try scenarios without faults first.
-    for calm in CALM.iter().filter(|_| is_storm) {
-        let calm = Scenario::parse(calm.as_bytes()).expect("invariant: these scenarios are valid");
-        if fails_alike(&calm)?.is_some() {
-            return Ok(());
+    if is_storm {
+        for calm in &CALM {
+            let calm =
+                Scenario::parse(calm.as_bytes()).expect("invariant: these scenarios are valid");
+            if fails_alike(&calm)?.is_some() {
+                return Ok(());
+            }
         }
     }
 
     // Replace expectations with waits, and let orders fail, so that any line can be removed. Waits
     // change the timing, so a mistake that needs a split vote may need another seed.
-    let own = ["wait 1s", "wait 500ms", "wait 5s"].map(|wait| (wait, original.seed));
-    for (wait, seed) in own.into_iter().chain((2..32).map(|seed| ("wait 400ms", Some(seed)))) {
+    let with_own_seed = ["wait 1s", "wait 500ms", "wait 5s"].map(|wait| (wait, original.seed));
+    let with_other_seeds = (2..32).map(|seed| ("wait 400ms", Some(seed)));
+    for (wait, seed) in with_own_seed.into_iter().chain(with_other_seeds) {
         let mut lenient = rewritten(&original, |line| match line {
             _ if line.starts_with("expect ") => wait.to_owned(),
             _ if is_refusable(line) => format!("try {line}"),
@@ -103,7 +113,8 @@ fn is_refusable(line: &str) -> bool {
         || line.contains("leader") && !line.starts_with("try ")
 }
 
-/// Whether an order could be refused because another program has other leaders.
+/// Whether an order could be refused when the scenario runs with another program, which may elect
+/// other leaders.
 fn may_be_refused(scenario: &Scenario) -> bool {
     let mut lines = scenario.steps.iter().map(|step| &*step.text);
     lines.clone().any(|line| line.contains("leader")) && lines.any(is_refusable)

@@ -6,10 +6,10 @@ use serde_json::Value;
 
 use super::{Append, Entry, Event, Message, Operation, Request, Role, Snapshot, State};
 
-/// The most entries of a list that a report shows.
+/// The maximum number of entries that a report shows. Earlier ones are left out.
 const SHOWN_ENTRIES: usize = 8;
 
-/// Lists the entries that follow an index, each as `INDEX@TERM`.
+/// Lists entries that start after the index `after`, each as `INDEX@TERM`.
 fn listed(after: usize, entries: &[Entry]) -> String {
     let skipped = entries.len().saturating_sub(SHOWN_ENTRIES);
     let shown = entries.iter().enumerate().skip(skipped);
@@ -30,7 +30,9 @@ impl Display for State {
         if self.log().is_empty() {
             return Ok(());
         }
-        self.snapshot.iter().try_for_each(|snapshot| write!(f, ", {snapshot}"))?;
+        if let Some(snapshot) = &self.snapshot {
+            write!(f, ", {snapshot}")?;
+        }
         let log = listed(self.base(), &self.log()[self.base()..]);
         write!(f, ", log {log}, commit_index={}", self.commit_index)?;
         if self.role != Role::Leader || self.next_index.is_empty() {

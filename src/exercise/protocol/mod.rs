@@ -1,5 +1,5 @@
 //! These types are the lines of JSON that a student's program reads and prints, as
-//! `solutions/PROTOCOL.md` describes them.
+//! `solutions/PROTOCOL.md` describes them. The program reads an `Event`, and prints an `Answer`.
 
 mod display;
 
@@ -10,12 +10,14 @@ use jangada_raft::ServerId;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
-/// The most entries of a log, and the most messages of one answer.
+/// The maximum length of a log.
 const MAX_ENTRIES: usize = 10_000;
+/// The maximum number of messages, and of replies to clients, in one answer.
 const MAX_MESSAGES: usize = 100;
 
 pub(crate) type Term = u32;
 
+/// One input line of the program.
 #[derive(Serialize)]
 #[serde(tag = "event", rename_all = "lowercase")]
 pub(crate) enum Event {
@@ -72,7 +74,8 @@ pub(crate) struct Reply {
     pub(crate) value: String,
 }
 
-/// A message with all that its sender has written, so that further fields reach the receiver.
+/// A parsed message with its original JSON, so that fields which a student has added reach the
+/// receiver.
 #[derive(Serialize)]
 #[serde(transparent)]
 pub(crate) struct Letter {
@@ -101,7 +104,8 @@ pub(crate) enum Message {
         snapshot: Snapshot,
     },
     InstallSnapshotReply(Outcome),
-    /// A message that is none of the above, and the reason why not. Only the relaxed check allows it.
+    /// A message that matches none of the above, with the parse error in `why`. Only the relaxed
+    /// check allows it.
     #[serde(skip)]
     Own {
         name: String,
@@ -125,6 +129,7 @@ pub(crate) struct Snapshot {
     pub(crate) data: String,
 }
 
+/// The arguments of `AppendEntries`.
 #[derive(Deserialize)]
 pub(crate) struct Append {
     pub(crate) term: Term,
@@ -138,10 +143,11 @@ pub(crate) struct Append {
 #[derive(Clone, PartialEq, Deserialize)]
 pub(crate) struct Entry {
     pub(crate) term: Term,
-    /// `None` is the no-op of section 8.
+    /// `None` is the no-op of section 8 of the Raft paper.
     pub(crate) command: Option<String>,
 }
 
+/// One output line of the program: its state after an event, and the actions that it requests.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Answer {
@@ -164,6 +170,7 @@ pub(crate) struct Outgoing {
     pub(crate) message: Letter,
 }
 
+/// A server's state, as in figure 2 of the Raft paper.
 #[derive(Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct State {
@@ -191,7 +198,7 @@ pub(crate) enum Role {
     Leader,
 }
 
-/// Some languages write an empty list as `null`.
+/// Deserializes `null` as the default value, because some languages write an empty list as `null`.
 fn or_default<'a, T: Default + Deserialize<'a>, D: Deserializer<'a>>(
     from: D,
 ) -> Result<T, D::Error> {
@@ -272,7 +279,10 @@ impl State {
 
     /// Returns the term of the entry at an index, and 0 for index 0.
     pub(crate) fn term_at(&self, index: usize) -> Option<Term> {
-        index.checked_sub(1).map_or(Some(0), |place| Some(self.log().get(place)?.term))
+        match index.checked_sub(1) {
+            None => Some(0),
+            Some(place) => self.log().get(place).map(|entry| entry.term),
+        }
     }
 
     /// Returns the term and the index of the last entry, which is the order in which logs compare.
@@ -287,7 +297,7 @@ impl State {
 }
 
 impl Append {
-    /// Returns the index of the last entry that the request has, or vouches for.
+    /// Returns the index of the request's last entry, or `prev_log_index` if it has no entries.
     pub(crate) fn last_index(&self) -> usize {
         self.prev_log_index.saturating_add(self.entries.len())
     }
@@ -317,7 +327,8 @@ impl Message {
         }
     }
 
-    /// Returns whether a reply says yes, and `None` for a request.
+    /// For a reply, returns whether it grants the vote or reports success. Returns `None` for a
+    /// request.
     pub(crate) fn agrees(&self) -> Option<bool> {
         match self {
             Self::RequestVoteReply { vote_granted, .. } => Some(*vote_granted),
@@ -333,7 +344,8 @@ impl Message {
         }
     }
 
-    /// Returns the indexes that a leader's request covers, as the one before them and the last.
+    /// For a leader's request, returns the index before the entries that it covers, and the index
+    /// of the last one.
     pub(crate) fn covered(&self) -> Option<(usize, usize)> {
         match self {
             Self::AppendEntries(it) => Some((it.prev_log_index, it.last_index())),

@@ -1,5 +1,5 @@
-//! These rules say what a server gives to its state machine: committed entries, or a snapshot in
-//! their place.
+//! The referee's rules for what a student's server passes to its state machine: committed entries,
+//! or a snapshot in their place.
 
 use super::rules::{Verdict, require};
 use super::{Referee, Step};
@@ -10,6 +10,7 @@ impl Referee {
         if step.answer.restore.is_some() { step.after.base() } else { self.applied }
     }
 
+    /// Checks that a step applies exactly the next committed entries, in order.
     pub(super) fn check_applied(&self, step: &Step<'_>) -> Verdict {
         self.check_restore(step)?;
         let Step { after, answer, .. } = step;
@@ -18,7 +19,7 @@ impl Referee {
         let last = first + answer.apply.len();
         for (place, command) in (first..).zip(&answer.apply) {
             let index = place + 1;
-            let entry = after.log().get(place).filter(|_| place < committed);
+            let entry = if place < committed { after.log().get(place) } else { None };
             let shown = command.as_deref().unwrap_or("a no-op");
             require!(
                 entry.is_some(),
@@ -40,6 +41,8 @@ impl Referee {
         Ok(())
     }
 
+    /// Checks that the state machine is restored from the snapshot when it must be, and never goes
+    /// back.
     fn check_restore(&self, Step { after, answer, .. }: &Step<'_>) -> Verdict {
         let base = after.base();
         let applied = self.applied;

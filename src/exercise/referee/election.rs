@@ -1,4 +1,5 @@
-//! These rules are about votes, roles and the election timer (sections 5.2 and 5.4.1).
+//! The referee's rules for the votes, roles and election timer of a student's server (sections 5.2
+//! and 5.4.1 of the Raft paper).
 
 use jangada_raft::ServerId;
 
@@ -15,25 +16,30 @@ impl Referee {
             self.check_role(step)?;
             check_timer(step)?;
         }
+
         for (_, message) in step.sent() {
             if let Message::RequestVote { last_log_term, last_log_index, .. } = *message {
                 let is_own = (last_log_term, last_log_index) == step.after.last();
                 require!(is_own, CAMPAIGN, "asks for votes with another last entry than its own");
             }
         }
+
+        // A leader must contact every peer when it is elected, and at each heartbeat.
         let owes_heartbeats = step.is_elected()
             || matches!(step.event, Event::Heartbeat) && step.after.role == Role::Leader;
-        match self.left_out(step).filter(|_| owes_heartbeats) {
-            Some(peer) => Err(rules::HEARTBEAT
+        if owes_heartbeats && let Some(peer) = self.left_out(step) {
+            return Err(rules::HEARTBEAT
                 .broken(format!("leads, and sends {peer} no heartbeat"))
-                .or_design(OWN_TIMERS)),
-            None => Ok(()),
+                .or_design(OWN_TIMERS));
         }
+        Ok(())
     }
 
+    /// Checks that a server starts an election when its timer expires.
     fn check_campaign(&self, step: &Step<'_>) -> Verdict {
         let after = step.after;
         let next = step.before.current_term.saturating_add(1);
+        // A server that is a majority by itself may become the leader at once.
         let stands = after.role == Role::Candidate || self.is_majority(0);
         require!(
             stands && after.current_term == next,
@@ -47,6 +53,7 @@ impl Referee {
         }
     }
 
+    /// Checks that a server changes its role when it must, and not otherwise.
     fn check_role(&self, step: &Step<'_>) -> Verdict {
         let old = step.before.role;
         let new = step.after.role;
@@ -99,22 +106,24 @@ impl Referee {
     }
 }
 
+/// Checks that a server votes only when asked, and keeps its vote for the whole term.
 fn check_vote(step: &Step<'_>) -> Verdict {
     let Step { before, after, .. } = step;
     let term = step.after.current_term;
-    let given = before.voted_for.filter(|_| before.current_term == term);
+    let earlier_vote = if before.current_term == term { before.voted_for } else { None };
     match step.current() {
         Some((from, &Message::RequestVote { last_log_term, last_log_index, .. })) => {
-            check_request(step, given, from, (last_log_term, last_log_index))?;
+            check_request(step, earlier_vote, from, (last_log_term, last_log_index))?;
         }
+        // A vote for the term's leader does no harm.
         Some((from, it)) if it.is_from_leader() && after.voted_for == Some(from) => {}
         _ => require!(
-            given.is_some() || after.voted_for.is_none(),
+            earlier_vote.is_some() || after.voted_for.is_none(),
             GRANT,
             "votes without being asked"
         ),
     }
-    if let Some(given) = given {
+    if let Some(given) = earlier_vote {
         require!(
             after.voted_for == Some(given),
             ONE_VOTE,
@@ -124,7 +133,8 @@ fn check_vote(step: &Step<'_>) -> Verdict {
     Ok(())
 }
 
-/// Checks the answer to a candidate whose log ends with `last`.
+/// Checks the reply to the candidate `from`, whose log ends with `last`. `given` is the vote that
+/// the server had already cast in this term.
 fn check_request(
     step: &Step<'_>,
     given: Option<ServerId>,
@@ -176,6 +186,8 @@ fn check_request(
     Ok(())
 }
 
+/// Checks that a server resets its election timer when it hears from its leader or grants a vote,
+/// and otherwise only if its role changes.
 fn check_timer(step: &Step<'_>) -> Verdict {
     let resets = step.answer.reset_timer;
     let Step { before, after, .. } = step;

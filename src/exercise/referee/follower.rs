@@ -1,10 +1,11 @@
-//! These rules say what the receiver of an `AppendEntries` does to its log (section 5.3).
+//! The referee's rules for how a student's server handles `AppendEntries` (section 5.3 of the Raft
+//! paper).
 
 use super::Step;
 use super::rules::{self, LAZY_COMMIT, Verdict, require};
 use crate::protocol::Append;
 
-/// Checks the answer to the leader of the current term.
+/// Checks a step that handles a request from the leader of the current term.
 pub(super) fn check(step: &Step<'_>, request: &Append) -> Verdict {
     let Step { before, after, .. } = step;
     let prev = request.prev_log_index;
@@ -56,7 +57,7 @@ pub(super) fn check(step: &Step<'_>, request: &Append) -> Verdict {
     Ok(())
 }
 
-/// Checks the success with which a follower replies to a request that reaches up to `last`.
+/// Checks the `match_index` in a follower's successful reply to a request that ends at `last`.
 pub(super) fn check_match_index(step: &Step<'_>, last: usize) -> Verdict {
     for reply in step.replies().filter_map(|(_, reply)| reply.outcome()) {
         let claimed = reply.match_index;
@@ -70,26 +71,33 @@ pub(super) fn check_match_index(step: &Step<'_>, last: usize) -> Verdict {
     Ok(())
 }
 
+/// Checks the follower's log after it has accepted a request. The first wrong entry determines
+/// which rule is reported.
 fn check_log(Step { before, after, .. }: &Step<'_>, request: &Append) -> Verdict {
     let old = before.log();
     let new = after.log();
     let prev = request.prev_log_index;
-    let equal =
+    let common_prefix =
         |one: &[_], other| one.iter().zip(other).take_while(|(one, other)| one == other).count();
-    let known = prev + equal(&old[prev..], &request.entries[..]);
-    let has_news = known < request.last_index();
-    let joined = has_news.then(|| [&old[..prev], &request.entries].concat());
-    let right = joined.as_deref().unwrap_or(old);
-    let index = equal(new, right) + 1;
-    if new == right {
+
+    // If the request has an entry that the follower lacks, its entries replace everything after
+    // `prev`. Otherwise the log must stay as it is.
+    let known = prev + common_prefix(&old[prev..], &request.entries[..]);
+    let has_new_entries = known < request.last_index();
+    let joined = has_new_entries.then(|| [&old[..prev], &request.entries].concat());
+    let expected = joined.as_deref().unwrap_or(old);
+    let must_keep = if has_new_entries { known } else { old.len() };
+
+    let index = common_prefix(new, expected) + 1;
+    if new == expected {
         Ok(())
-    } else if index <= if has_news { known } else { old.len() } {
+    } else if index <= must_keep {
         Err(rules::KEEP.broken(format!("deletes its entry {index}, which conflicts with nothing")))
     } else if index <= old.len() && new.get(index - 1) == old.get(index - 1) {
         let first = known + 1;
         Err(rules::CONFLICT
             .broken(format!("has a conflict at index {first}, and keeps its entry {index}")))
-    } else if index <= right.len() {
+    } else if index <= expected.len() {
         Err(rules::APPEND.broken(format!("does not put the leader's entry at index {index}")))
     } else {
         Err(rules::APPEND

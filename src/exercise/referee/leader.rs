@@ -1,5 +1,5 @@
-//! These rules say how a leader appends, sends and commits entries (sections 5.3 and 5.4.2), and
-//! that no other server does so.
+//! The referee's rules for how a student's leader appends, sends and commits entries (sections 5.3
+//! and 5.4.2 of the Raft paper). They also check that no other server does these things by itself.
 
 use std::time::Duration;
 
@@ -9,33 +9,39 @@ use super::rules::{self, LAZY_COMMIT, Verdict, require};
 use super::{Referee, Step};
 use crate::protocol::{Append, Entry, Event, Message, Outcome, Role};
 
-/// A leader is stuck with a follower that has answered so many heartbeats, for so long, in vain.
-const STUCK_AFTER: (u32, Duration) = (30, Duration::from_secs(2));
-/// A leader may resend entries that a follower has just confirmed fewer times in a row than this.
+/// A leader is stuck if a lagging follower replies to this many heartbeats without any progress,
+/// and `STUCK_AFTER_TIME` has passed.
+const STUCK_AFTER_HEARTBEATS: u32 = 30;
+const STUCK_AFTER_TIME: Duration = Duration::from_secs(2);
+/// A leader breaks a rule if it resends just-confirmed entries this many times in a row.
 const MAX_RESENDS: u32 = 5;
 /// A leader may consider a follower unreachable after two heartbeats without a reply.
 const CONTACT_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// What a leader has learnt of one follower.
+/// The referee's record of the messages between a leader and one follower, in the current term.
 #[derive(Default)]
 pub(super) struct Progress {
-    /// The highest `match_index` among the follower's successes.
+    /// The highest `match_index` in the follower's successful replies.
     confirmed: usize,
-    /// The same among those that the leader must count. It may ignore a success if its latest
-    /// request ends at another index.
+    /// The highest such `match_index` that the leader must not ignore. The leader may ignore a
+    /// successful reply if its latest request ends at another index.
     counted: usize,
     /// The index at which the latest request ends.
     last_sent: usize,
+    /// The lowest `prev_log_index` that the leader has sent.
     lowest_prev: Option<usize>,
-    /// Whether the latest reply was a success, and whether it has come since the last heartbeat.
+    /// Whether the latest reply was a success.
     has_succeeded: bool,
+    /// Whether a reply has arrived since the last heartbeat that counted as stuck.
     has_replied: bool,
     replied_at: Option<Duration>,
-    /// The answered heartbeats since anything has moved, and when that was.
-    stuck: (u32, Duration),
+    /// The number of answered heartbeats since the follower last made progress.
+    stuck_heartbeats: u32,
+    /// When the follower last made progress.
+    stuck_since: Duration,
     /// Whether the latest reply was a success for the latest request.
     has_confirmed_latest: bool,
-    /// The requests in a row that have started before what such a success has confirmed.
+    /// How many requests in a row have repeated entries that such a success had just confirmed.
     resends: u32,
 }
 
@@ -51,7 +57,9 @@ impl Progress {
             self.has_succeeded = success;
             self.has_replied = true;
             self.replied_at = Some(step.now);
-            self.confirmed = self.confirmed.max(if success { match_index } else { 0 });
+            if success {
+                self.confirmed = self.confirmed.max(match_index);
+            }
             // Figure 2 updates `matchIndex` only after an `AppendEntries`.
             let is_append = matches!(reply, Message::AppendEntriesReply(_));
             self.has_confirmed_latest = success && is_append && match_index == self.last_sent;
@@ -78,10 +86,13 @@ impl Progress {
         let is_behind = self.confirmed < last && term == step.after.current_term;
         // The leader is not to blame if the network drops the right entries.
         let sends_next = sent().any(|(prev, last)| (prev..last).contains(&self.confirmed));
-        if before != (self.confirmed, self.lowest_prev) || !is_behind || sends_next {
-            self.stuck = (0, step.now);
-        } else if matches!(step.event, Event::Heartbeat) {
-            self.stuck.0 += u32::from(std::mem::take(&mut self.has_replied));
+        let has_advanced = before != (self.confirmed, self.lowest_prev);
+        if has_advanced || !is_behind || sends_next {
+            self.stuck_heartbeats = 0;
+            self.stuck_since = step.now;
+        } else if matches!(step.event, Event::Heartbeat) && self.has_replied {
+            self.has_replied = false;
+            self.stuck_heartbeats += 1;
         }
     }
 
@@ -104,9 +115,13 @@ impl Progress {
             SEND["resending of confirmed entries"],
             "keeps resending entries that {peer} has confirmed"
         );
-        // The step that a student is shown must be one with that follower.
-        let has_replied = step.received().is_some_and(|(from, _)| from == peer);
-        if has_replied && self.stuck.0 >= STUCK_AFTER.0 && step.now >= self.stuck.1 + STUCK_AFTER.1
+
+        // Report a stuck follower only in a step that handles a message from it, because that step
+        // is shown to the student.
+        let is_from_peer = step.received().is_some_and(|(from, _)| from == peer);
+        if is_from_peer
+            && self.stuck_heartbeats >= STUCK_AFTER_HEARTBEATS
+            && step.now >= self.stuck_since + STUCK_AFTER_TIME
         {
             return Err(if self.has_succeeded {
                 rules::SEND.broken(format!("never brings entry {} to {peer}", confirmed + 1))
@@ -128,7 +143,7 @@ fn requests<'a>(step: &'a Step<'_>) -> impl Iterator<Item = (ServerId, &'a Appen
 }
 
 impl Referee {
-    /// Checks a step in which no leader has sent this server anything.
+    /// Checks a step that handles no request from a current leader. The server may have any role.
     pub(super) fn check_leader(&self, step: &Step<'_>) -> Verdict {
         check_log(step, self.mode.has_service())?;
         if step.after.role != Role::Leader {
@@ -195,6 +210,8 @@ impl Referee {
     }
 }
 
+/// Checks that the server appends only what it may: as the leader, a client's command, or a no-op
+/// when it is elected.
 fn check_log(step: &Step<'_>, has_service: bool) -> Verdict {
     let entry = |command| [Entry { term: step.after.current_term, command }];
     let Some(added) = step.after.log().strip_prefix(step.before.log()) else {
@@ -220,6 +237,7 @@ fn check_log(step: &Step<'_>, has_service: bool) -> Verdict {
     Ok(())
 }
 
+/// Checks that an `AppendEntries` agrees with the leader's log and commit index.
 fn check_request(Step { before, after, .. }: &Step<'_>, to: ServerId, request: &Append) -> Verdict {
     let Append { prev_log_index: prev, prev_log_term: term, leader_commit: commit, .. } = *request;
     require!(

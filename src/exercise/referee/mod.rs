@@ -1,6 +1,7 @@
-//! A [`Referee`] compares each step of one server with figure 2 of the paper. It knows only what
-//! that server knows, so it can name a mistake in the step that makes it, whether or not the
-//! mistake does harm in this run.
+//! A [`Referee`] compares each step of one server of a student's Raft with figure 2 of the Raft
+//! paper. A *step* is one event and the program's answer to it. The referee knows only what that
+//! server knows, so it can name a mistake in the step that makes it, whether or not the mistake
+//! does harm in this run.
 //!
 //! It allows what the figure leaves open, such as when a leader sends entries, and how many.
 //! In relaxed mode, it checks only what a server applies, saves and compacts, and leaves safety to
@@ -27,7 +28,7 @@ pub(crate) use self::snapshot::state_after;
 use crate::protocol::{Answer, Event, Message, Role, State};
 use crate::stage::Mode;
 
-/// The most requests with which a server may answer the messages of one second.
+/// The maximum number of requests that a server may send in reaction to messages, per second.
 const MAX_REQUESTS: usize = 2000;
 
 pub(crate) struct Referee {
@@ -40,13 +41,15 @@ pub(crate) struct Referee {
     pub(crate) applied: usize,
     /// The leader of its term, if it has heard of one.
     pub(crate) leader: Option<ServerId>,
-    /// The others whose votes it has received in its term, and those that have refused theirs.
+    /// The peers that have granted the server their votes in its current term.
     votes: BTreeSet<ServerId>,
+    /// The peers that have refused their votes.
     refusals: BTreeSet<ServerId>,
-    /// What it has heard from each follower as the leader of its term.
+    /// If the server leads its current term, what it has heard from each follower.
     progress: BTreeMap<ServerId, Progress>,
     promises: Promises,
-    /// The present second, and the requests that count towards [`MAX_REQUESTS`].
+    /// The current second of the run, and the number of requests in it that count towards
+    /// [`MAX_REQUESTS`].
     requests: (u64, usize),
 }
 
@@ -65,7 +68,7 @@ impl Step<'_> {
         Some((*from, &message.message))
     }
 
-    /// Returns the message that has arrived, unless it is of an earlier term.
+    /// Returns the received message, unless it is from an earlier term.
     fn current(&self) -> Option<(ServerId, &Message)> {
         self.received().filter(|(_, message)| message.term() >= self.before.current_term)
     }
@@ -78,6 +81,7 @@ impl Step<'_> {
         self.sent().filter(|(_, message)| message.agrees().is_some())
     }
 
+    /// Whether the server grants a vote, or replies with success.
     fn agrees(&self) -> bool {
         self.replies().any(|(_, reply)| reply.agrees() == Some(true))
     }
@@ -106,7 +110,7 @@ impl Referee {
         }
     }
 
-    /// Takes note of a step, and returns the first rule that it breaks. `after` is the
+    /// Records a step, and returns the first rule that it breaks. `after` is the
     /// [completed](Self::complete) state of the answer.
     pub(crate) fn judge(
         &mut self,
@@ -132,12 +136,13 @@ impl Referee {
         verdict
     }
 
-    /// Whether the server has sent more than [`MAX_REQUESTS`] in the present second.
+    /// Whether the server has sent more than [`MAX_REQUESTS`] in the current second.
     pub(crate) fn is_flooding(&self) -> bool {
         self.requests.1 > MAX_REQUESTS
     }
 
-    /// Checks the state with which the server would start if it crashed now, after sending.
+    /// Checks the state with which the server would restart if it crashed right after sending a
+    /// message.
     pub(crate) fn check_restored(&self, restored: &State) -> Verdict {
         if restored.persistent() == self.state.persistent() {
             return Ok(());
@@ -149,7 +154,8 @@ impl Referee {
     fn take_note(&mut self, step: &Step<'_>) {
         match step.received().filter(|(_, it)| it.term() == step.after.current_term) {
             Some((from, &Message::RequestVoteReply { vote_granted, .. })) => {
-                if vote_granted { &mut self.votes } else { &mut self.refusals }.insert(from);
+                let voters = if vote_granted { &mut self.votes } else { &mut self.refusals };
+                voters.insert(from);
             }
             Some((from, it)) if it.is_from_leader() && step.after.role == Role::Follower => {
                 self.leader = Some(from);
@@ -170,7 +176,8 @@ impl Referee {
         }
     }
 
-    /// One mistake may break several rules. They are ordered so that the first names its cause.
+    /// Checks all rules. One mistake may break several, so they are ordered such that the first
+    /// broken rule names the cause.
     fn check(&self, step: &Step<'_>) -> Verdict {
         if let Event::Start { .. } = step.event {
             self.promises.check_start(step)?;
@@ -204,7 +211,7 @@ impl Referee {
         }
     }
 
-    /// Whether this server and so many `others` are a majority.
+    /// Whether this server together with `others` other servers is a majority.
     fn is_majority(&self, others: usize) -> bool {
         others + 1 >= jangada_raft::internal::majority(self.peers.len() + 1)
     }

@@ -1,19 +1,22 @@
-//! These rules say what a server must know when it starts. The format of its saved state is up to
-//! the student, so a mistake becomes visible only when the server restarts from that state.
+//! The referee's rules for what a student's server must remember when it restarts. The format of
+//! the saved state is up to the student, so a mistake becomes visible only when the server restarts
+//! from that state.
 
 use super::Step;
 use super::rules::{self, Breach, Verdict, require};
 use crate::protocol::{Event, Role, State};
 
-/// What others may rely on.
+/// The persistent state that other servers may rely on, because this server has sent a message
+/// since it had that state.
 #[derive(Default)]
 pub(super) struct Promises {
-    /// The state in which the server has last sent a message, and each later one. A leader sends
-    /// with each heartbeat, and any other server with each timeout, so there are few.
+    /// The states with which the server may restart: the one in which it last sent a message, and
+    /// each later one. There are few, because a leader sends at each heartbeat, and any other
+    /// server at each timeout.
     states: Vec<State>,
-    /// The first step since the last `save` that has changed the persistent state.
+    /// Describes the first step since the last `save` that changed the persistent state.
     unsaved: Option<String>,
-    /// The step of the last `save`.
+    /// Describes the step of the last `save`.
     saved: Option<String>,
 }
 
@@ -41,7 +44,8 @@ impl Promises {
     pub(super) fn check_start(&self, Step { event, before, after, .. }: &Step<'_>) -> Verdict {
         require!(after.role == Role::Follower, START, "starts as a {}", after.role);
         let Some(promised) = self.states.first() else {
-            // `jangada exercise node` starts from a disk whose past nobody knows.
+            // This is the first start. Only `jangada exercise node` may already have a saved state
+            // then, from an earlier run that the referee has not seen.
             let has_disk = matches!(event, Event::Start { saved, .. } if !saved.is_null());
             let is_empty = after.persistent() == before.persistent();
             require!(
@@ -63,7 +67,8 @@ impl Promises {
         Err(self.loss(promised, after, |lost| format!("restarts without the {lost} that it had")))
     }
 
-    /// Explains why a state that was `restored` differs from the `promised` one.
+    /// Explains how the `restored` state differs from the `promised` one. `what` builds the
+    /// sentence from the name of the lost part, such as "vote".
     pub(super) fn loss(
         &self,
         promised: &State,

@@ -1,4 +1,5 @@
-//! These are all rules that a program can break, in the words that a student is shown.
+//! Lists all rules that a student's program can break, in the words that the student is shown.
+//! Figures and sections are those of the Raft paper.
 
 #[derive(Clone, Copy)]
 pub(crate) struct Rule {
@@ -11,7 +12,8 @@ pub(crate) struct Breach {
     pub(crate) rule: Rule,
     /// What the server does, as a sentence without its subject.
     pub(crate) what: String,
-    /// A safe design beyond figure 2 that behaves like this.
+    /// A safe design beyond figure 2 that would behave the same way, such as pre-vote. The student
+    /// is then advised to use the relaxed check.
     pub(crate) design: Option<&'static str>,
 }
 
@@ -24,13 +26,14 @@ impl Rule {
 }
 
 impl Breach {
+    /// Names a safe design that could also explain this breach.
     pub(crate) fn or_design(self, design: impl Into<Option<&'static str>>) -> Self {
         Self { design: design.into(), ..self }
     }
 }
 
-/// Returns a breach of the rule unless the condition holds. Brackets after the rule name a safe
-/// design that would also break it.
+/// Returns a breach of the rule from the calling function, unless the condition holds. Optional
+/// brackets after the rule, as in `TIMER[OWN_TIMERS]`, name a safe design that would also break it.
 macro_rules! require {
     ($holds:expr, $rule:ident $([$design:expr])?, $($what:tt)+) => {
         if !$holds {
@@ -41,6 +44,7 @@ macro_rules! require {
 }
 pub(crate) use require;
 
+// Safe designs that several rules mention.
 pub(super) const PRE_VOTE: &str = "pre-vote";
 pub(super) const STICKINESS: &str = "leader stickiness";
 pub(super) const OWN_TIMERS: &str = "timers of your own";

@@ -1,4 +1,5 @@
-//! These rules are about log compaction and `InstallSnapshot` (section 7 and figure 13).
+//! The referee's rules for log compaction and `InstallSnapshot` in a student's server (section 7
+//! and figure 13 of the Raft paper).
 //!
 //! The referee puts the entries that a snapshot has replaced back in front of the server's log. All
 //! other rules, and the monitor, therefore work with whole logs.
@@ -11,7 +12,8 @@ use super::rules::{self, Breach, Verdict, require};
 use super::{Referee, Step, follower};
 use crate::protocol::{Entry, Event, Message, Snapshot, State};
 
-/// How many entries of a new snapshot a server may keep in its log, in relaxed mode.
+/// In relaxed mode, how many of the entries that a new snapshot covers a server may keep in its
+/// log.
 const MAX_KEPT_ENTRIES: usize = 20;
 
 /// Returns the data of the snapshot that the laboratory's state machine has after these entries.
@@ -50,14 +52,17 @@ impl Referee {
         Ok(state)
     }
 
+    /// Returns the entries that a snapshot covers, from the server's earlier log or else from the
+    /// `committed` entries.
     fn covered_by<'a>(
         &'a self,
         snapshot: &Snapshot,
         committed: &'a [Entry],
     ) -> Result<&'a [Entry], Breach> {
         let Snapshot { last_included_index: index, last_included_term: term, .. } = *snapshot;
-        let logs = [self.state.log(), committed].into_iter().filter_map(|log| log.get(..index));
-        logs.into_iter().find(|log| log[index - 1].term == term).ok_or_else(|| {
+        let mut prefixes =
+            [self.state.log(), committed].into_iter().filter_map(|log| log.get(..index));
+        prefixes.find(|log| log[index - 1].term == term).ok_or_else(|| {
             rules::COMPACT.broken(match committed.get(index - 1) {
                 Some(entry) => {
                     format!("has a {snapshot}, but entry {index} is of term {}", entry.term)
@@ -134,7 +139,7 @@ pub(super) fn check_change(step: &Step<'_>) -> Verdict {
     Ok(())
 }
 
-/// Checks the answer to a snapshot from the leader of the current term.
+/// Checks a step that handles a snapshot from the leader of the current term.
 pub(super) fn check_install(step: &Step<'_>, snapshot: &Snapshot) -> Verdict {
     let Step { before, after, .. } = step;
     let index = snapshot.last_included_index;

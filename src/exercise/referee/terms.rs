@@ -1,5 +1,5 @@
-//! These rules hold for all servers: each request gets a reply, and the higher term wins (section
-//! 5.1).
+//! The referee's rules for a student's server in any role: each request gets a reply, and the
+//! higher term wins (section 5.1 of the Raft paper).
 
 use jangada_raft::ServerId;
 
@@ -17,6 +17,8 @@ pub(super) fn check(step: &Step<'_>) -> Verdict {
         _ if matches!(step.event, Event::Timeout) => {}
         _ => require!(new == old, OWN_TERM, "goes from term {old} to term {new} without a reason"),
     }
+
+    // Each message must carry the server's term, and suit its role.
     for (_, message) in step.sent() {
         let name = message.name();
         let term = message.term();
@@ -36,6 +38,7 @@ pub(super) fn check(step: &Step<'_>) -> Verdict {
     Ok(())
 }
 
+/// Checks that a request gets exactly one reply, and that the step sends no other reply.
 fn check_replies(step: &Step<'_>) -> Verdict {
     let request = step.received().filter(|(_, message)| message.agrees().is_none());
     if let Some((from, request)) = request {
@@ -54,6 +57,7 @@ fn check_replies(step: &Step<'_>) -> Verdict {
     Ok(())
 }
 
+/// Checks that a message with a higher term makes the server a follower in that term.
 fn check_higher(
     Step { before, after, .. }: &Step<'_>,
     from: ServerId,
@@ -68,16 +72,18 @@ fn check_higher(
         HIGHER_TERM[(name == "RequestVote").then_some("pre-vote or leader stickiness")],
         "sees the higher term {term} in {from}'s {name}, and is then a {role} in term {own}"
     );
-    // A vote for the leader of the new term does no harm.
-    let is_new = after.voted_for.is_none_or(|vote| vote == from && message.agrees().is_none());
+    // The new term may have no vote yet, or one for the sender of a request: a candidate, or the
+    // leader of that term, which does no harm.
+    let is_allowed = after.voted_for.is_none_or(|vote| vote == from && message.agrees().is_none());
     require!(
-        is_new || after.voted_for != before.voted_for,
+        is_allowed || after.voted_for != before.voted_for,
         NEW_VOTE,
         "enters term {term}, and keeps its vote of the earlier term"
     );
     Ok(())
 }
 
+/// Checks that a message from an earlier term changes nothing, and is not accepted.
 fn check_stale(step: &Step<'_>, message: &Message) -> Verdict {
     let Step { before, after, .. } = step;
     let name = message.name();

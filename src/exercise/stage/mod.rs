@@ -1,5 +1,7 @@
-//! Each [`Stage`] has classic situations, and further scenarios from seeds. None of them asks for
-//! more than the paper does, or for anything from a later stage.
+//! The exercise is divided into stages, which a student solves in order. Each [`Stage`] has
+//! *situations*, which are prepared scenarios for classic mistakes, and random scenarios that are
+//! generated from seeds. No scenario requires more than the Raft paper does, or anything from a
+//! later stage.
 
 mod random;
 
@@ -10,7 +12,7 @@ use random::generate;
 /// A part of the exercise.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Stage {
-    /// No client calls, and no server restarts.
+    /// Servers elect a leader. There are no client commands and no restarts.
     Election,
     /// Clients send commands.
     Replication,
@@ -35,11 +37,13 @@ pub struct Mode {
 
 /// One run of a stage.
 pub(crate) struct Trial {
+    /// Names the situation or the seed.
     pub(crate) origin: String,
     pub(crate) scenario: Scenario,
-    /// How many of the last lines heal the cluster and expect progress, if no others expect any.
+    /// The number of final lines that heal the cluster and expect progress. It is `None` for a
+    /// situation, whose earlier lines have expectations too.
     pub(crate) closing: Option<usize>,
-    /// Whether it is run twice, to see that the program is deterministic.
+    /// Whether the trial is run twice, to check that the program is deterministic.
     pub(crate) is_repeated: bool,
 }
 
@@ -63,7 +67,7 @@ impl Stage {
     /// The stages of a folder that declares none.
     pub(crate) const DEFAULT: &[Self] = Self::ALL.split_at(4).0;
 
-    /// Returns its name on the command line.
+    /// Returns the stage's name on the command line.
     pub fn name(self) -> &'static str {
         ["election", "replication", "persistence", "figure-8", "snapshots", "kv"][self as usize]
     }
@@ -136,9 +140,12 @@ impl Stage {
 }
 
 impl Mode {
-    /// Returns the mode for a scenario. A comment in its first line may name a stage in backticks,
-    /// and `--relaxed`. Without a stage, the scenario needs the service if it has clients, and
-    /// otherwise gets all rules of Raft that the `declared` stages have.
+    /// Returns the mode for a scenario.
+    ///
+    /// A comment in the scenario's first line may name a stage in backticks, and may contain
+    /// `--relaxed`. If it names no stage, a scenario with client calls gets the stage `kv`. Any
+    /// other scenario gets `snapshots` if the `declared` stages reach that far, and otherwise
+    /// `figure-8`.
     pub fn of_scenario(text: &str, declared: &[Stage]) -> Self {
         let comment = text.lines().next().filter(|line| line.starts_with('#')).unwrap_or_default();
         let is_call = |line: &str| {
@@ -164,6 +171,7 @@ impl Mode {
     pub(crate) fn trial(self, number: u64) -> Trial {
         let situations = self.stage.situations();
         let closing = self.closing();
+        // This is 0 for a situation, so all situations are repeated, and every tenth seed.
         let seed = (number + 1).saturating_sub(situations.len() as u64);
         let (origin, text, fixed) = match situations.get(number as usize) {
             Some((name, text)) => (format!("the situation {name}"), (*text).to_owned(), None),
@@ -179,7 +187,8 @@ impl Mode {
     /// Returns the lines that end all faults, and expect the cluster to work.
     fn closing(self) -> String {
         // Without the rules of figure 2, equal logs do not show that a command was applied.
-        let probes = if self.is_relaxed { Stage::Replication } else { Stage::Snapshots };
+        let probes_from = if self.is_relaxed { Stage::Replication } else { Stage::Snapshots };
+        // Each part applies from its stage on.
         let parts = [
             (Stage::Persistence, "try recover all\n"),
             (
@@ -187,7 +196,7 @@ impl Mode {
                 "heal\ntimer all run\nresume all\nexpect leader within 10s for 400ms\n",
             ),
             (Stage::Replication, "request leader\nexpect logs equal within 20s for 150ms\n"),
-            (probes, "expect progress within 20s\n"),
+            (probes_from, "expect progress within 20s\n"),
         ];
         parts.into_iter().filter(|(from, _)| *from <= self.stage).map(|(_, lines)| lines).collect()
     }

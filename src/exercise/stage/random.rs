@@ -1,4 +1,5 @@
-//! Generates a stage's scenario with random faults from a seed.
+//! Generates a random scenario for a stage of the exercise from a seed. The scenario is a series of
+//! rounds. Each round waits, injects one fault or repair, and may send client requests.
 
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -6,7 +7,7 @@ use rand_chacha::ChaCha8Rng;
 
 use crate::stage::Stage;
 
-/// The faults that each stage adds. `A` and `B` stand for any servers.
+/// The faults that each stage adds. `A` and `B` are replaced by random server IDs.
 const FAULTS: [(Stage, &[&str]); 4] = [
     (
         Stage::Election,
@@ -53,10 +54,12 @@ pub(crate) fn generate(stage: Stage, seed: u64) -> String {
     rng.set_stream(stage as u64);
     let servers = [3, 3, 3, 4, 5, 5][rng.random_range(0..6)];
     let all = FAULTS.iter().filter(|(from, _)| *from <= stage).flat_map(|(_, faults)| *faults);
-    // A run with few kinds of faults has more of each.
+    // Use about half of the kinds of fault, so that each chosen kind occurs more often.
     let mut faults: Vec<_> = all.filter(|_| rng.random_bool(0.5)).copied().collect();
     faults.extend(["heal", "heal\ntry resume all", "try timeout A"]);
-    faults.extend((stage >= Stage::Persistence).then_some("try recover all"));
+    if stage >= Stage::Persistence {
+        faults.push("try recover all");
+    }
     let mut text = format!("servers {servers}\nseed {seed}\n");
     if stage >= Stage::Snapshots {
         text += &format!("snapshots every {}\n", rng.random_range(2..12));
