@@ -1,5 +1,8 @@
-//! Reads content that was evicted from memory. The server provides a [`ChunkStore`] with the chunks
-//! of its durable snapshot, and a bounded cache keeps those that were read last.
+//! Reads file content that was evicted from memory. The server provides a [`ChunkStore`] with the
+//! chunks of its durable snapshot, and a bounded cache keeps the most recently read ones.
+//!
+//! Each piece of a file is a chunk of its own. A file's *tail*, the bytes after its last piece, is
+//! stored in a block together with other files.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -20,16 +23,18 @@ use crate::protocol::metadata::ContentHash;
 /// read and verified again for each small page of a file, and a block for each small file.
 const RECENT_BYTES: usize = 4 << 20;
 
-/// How many chunks are remembered of which a part was read. If another part is requested, the whole
-/// chunk is read.
+/// How many partly read chunks are remembered. If another part of such a chunk is requested, the
+/// whole chunk is read and cached.
 const RECENT_PARTS: usize = 16;
 
-/// Stores the chunks of the snapshots that a store has handed out: those of the latest durable one
-/// and of the one before.
+/// Stores the chunks of the file store's snapshots: those of the latest durable snapshot, and of
+/// the one before.
 pub trait ChunkStore {
-    /// Returns the bytes of a chunk, which match its hash. If a chunk cannot be read, a query that
-    /// needs it is refused, and a command goes on without its bytes. The store may then differ from
-    /// other copies of it, so a server that gets the chunk back restores the store.
+    /// Returns the bytes of a chunk, verified against its hash.
+    ///
+    /// If a chunk cannot be read, a query that needs it is refused, and a command continues without
+    /// its bytes. The file store may then differ from its other replicas, so a server that gets the
+    /// chunk back restores the file store from a snapshot.
     fn chunk(&self, id: &ContentHash) -> Option<Bytes>;
 
     /// Reads part of a chunk, if that is cheaper than all of it. The bytes need not be verified
@@ -48,15 +53,16 @@ pub trait ChunkStore {
 pub(crate) struct DurableBlock {
     pub(crate) id: ContentHash,
     pub(crate) files: usize,
-    /// The highest log index at which one of them was changed.
+    /// The highest log index at which one of the block's files was changed.
     pub(crate) last_change: u64,
     /// The version of the format that it was written in.
     pub(crate) version: u32,
-    /// Whether the block ends there regardless of what follows, by the rule of versions 3 and 4.
+    /// Whether the block ends at its last file regardless of which files follow, by the rule of
+    /// format versions 3 and 4.
     pub(crate) is_complete: bool,
 }
 
-/// A chunk store, if there is one, and what was recently read from it. Copies share both.
+/// An optional chunk store, with a cache of recent reads. Clones share both.
 #[derive(Clone, Default)]
 pub(crate) struct ChunkCache(Option<Rc<ReadThrough>>);
 
@@ -65,14 +71,16 @@ struct ReadThrough {
     recent: RefCell<Recent>,
     sectors: RefCell<Sectors>,
     lost: LostChunks,
-    /// The pieces in memory on which a later write has built. Their copies in the log are unverified.
+    /// The in-memory pieces that a later write has reused. Their copies in the log have not been
+    /// verified.
     reused: RefCell<BTreeMap<*const Piece, Weak<Piece>>>,
 }
 
-/// Chunks, the most recent last.
+/// The recently read chunks, with the most recent last.
 #[derive(Default)]
 struct Recent {
     chunks: VecDeque<(ContentHash, Bytes)>,
+    /// The total size of `chunks`.
     bytes: usize,
     /// Other chunks of which a part was read: at most [`RECENT_PARTS`].
     parts: VecDeque<ContentHash>,
@@ -132,6 +140,8 @@ impl ChunkCache {
 
     /// Returns some of the [bytes](Self::bytes) of a piece.
     pub(crate) fn part(&self, piece: &Piece, wanted: Range<usize>) -> Result<Bytes, LostChunk> {
+        // Only a large piece on disk is worth reading in sectors, and only if not all of it is
+        // wanted.
         let has_sectors = piece.len() > CHUNK_BYTES.max(wanted.len()) && piece.bytes().is_none();
         let Some(ReadThrough { chunks, recent, sectors, .. }) =
             self.0.as_deref().filter(|_| has_sectors)
@@ -161,8 +171,8 @@ impl ChunkCache {
         }
     }
 
-    /// Checks that a piece is intact in the chunk store; the cache does not count. A piece that is
-    /// not stored yet is [written anew](Self::bytes_to_store) instead.
+    /// Checks that a piece is intact in the chunk store, bypassing the cache. A piece that is still
+    /// in memory is instead marked to be [written anew](Self::bytes_to_store) by the next snapshot.
     pub(crate) fn verify(&self, piece: &Rc<Piece>) -> Result<(), LostChunk> {
         if piece.bytes().is_none() {
             return self.read_piece(piece).map(drop);
@@ -183,9 +193,11 @@ impl ChunkCache {
         self.verify(piece)
     }
 
-    /// Returns the bytes of a piece for a snapshot, if they are in memory. The storage recognizes
-    /// the bytes of an entry by their address, and refers to the log without reading it. So it gets
-    /// a copy of a piece on which a later write has built.
+    /// Returns the bytes of a piece for a snapshot, if they are in memory.
+    ///
+    /// The storage recognizes the bytes of a log entry by their address, and then refers to the log
+    /// without reading it. A reused piece is therefore returned as a copy, which makes the storage
+    /// write it anew.
     pub(crate) fn bytes_to_store(&self, piece: &Rc<Piece>) -> Option<Bytes> {
         let bytes = piece.bytes()?;
         let is_reused =
@@ -202,8 +214,9 @@ impl ChunkCache {
         }
     }
 
-    /// Runs a step whose result depends on stored bytes. It asks the chunk store even for chunks that
-    /// are known to be lost, because another server may have got them back.
+    /// Runs `step`, whose result depends on stored bytes. During the step, reads ask the chunk
+    /// store even for chunks that are known to be lost, because another server may have recovered
+    /// them.
     pub(crate) fn insisting<T>(&self, step: impl FnOnce() -> T) -> T {
         let Some(lost) = self.lost().filter(|lost| !lost.is_empty()) else { return step() };
         lost.is_insisting.set(true);
@@ -213,7 +226,8 @@ impl ChunkCache {
     }
 
     /// Reads a piece, and verifies it by its checksum, which is four times as fast as its hash. If
-    /// that is wrong, the chunk store finds out why.
+    /// the checksum is wrong, the chunk is read again in full, so that the chunk store finds the
+    /// cause.
     fn read_piece(&self, piece: &Piece) -> Result<Bytes, LostChunk> {
         let id = piece.hash();
         let read = self.0.as_ref().and_then(|inner| inner.chunks.chunk_range(&id, 0..piece.len()));
@@ -242,8 +256,8 @@ impl ChunkCache {
         self.0.as_ref()?.recent.borrow().get(id)
     }
 
-    /// Reads part of a chunk, which `read` decodes; it returns `None` if the bytes are wrong. If
-    /// parts of a chunk are requested repeatedly, all of it is read.
+    /// Reads part of a chunk, and decodes it with `read`, which returns `None` if the bytes are
+    /// wrong. If parts of a chunk are requested repeatedly, the whole chunk is read and cached.
     pub(crate) fn read_range<T>(
         &self,
         id: ContentHash,
@@ -251,7 +265,9 @@ impl ChunkCache {
         read: impl Fn(&[u8]) -> Option<T>,
     ) -> Result<T, LostChunk> {
         let inner = self.0.as_ref().ok_or(LostChunk(id))?;
-        // A part of a corrupted chunk may be intact.
+
+        // Try to read only the part. Always try that for a lost chunk, since a part of it may be
+        // intact.
         let should_read_whole =
             !inner.lost.contains(&id) && inner.recent.borrow_mut().should_read_whole(id);
         let part =
@@ -259,6 +275,8 @@ impl ChunkCache {
         if let Some(part) = part.and_then(|part| read(&part)) {
             return Ok(part);
         }
+
+        // Otherwise read the whole chunk. If it is corrupted, the part may still be intact.
         let whole = match self.cached(id, || self.read_uncached(id)) {
             Ok(whole) => whole,
             Err(lost) => {
@@ -267,7 +285,7 @@ impl ChunkCache {
             }
         };
         let part = whole.get(place).and_then(read);
-        // Continuing without it would silently truncate the file.
+        // Continuing without the part would silently truncate the file.
         Ok(part.expect("invariant: a chunk with the right name has what was found in it before"))
     }
 
@@ -278,7 +296,8 @@ impl ChunkCache {
 
     /// Reads a chunk that will not be needed again.
     pub(crate) fn read_uncached(&self, id: ContentHash) -> Result<Bytes, LostChunk> {
-        // A failed read starts a repair, which has already failed for a chunk that is lost.
+        // Do not ask for a lost chunk: the failed read would start a repair that has already
+        // failed.
         let inner = self.0.as_ref().filter(|inner| inner.lost.may_ask_for(id));
         inner.and_then(|inner| inner.chunks.chunk(&id)).ok_or(LostChunk(id))
     }
@@ -297,8 +316,8 @@ impl Recent {
         found.map(|(_, bytes)| bytes.clone())
     }
 
-    /// Returns whether to read all of a chunk of which a part is requested: it is in the cache, or
-    /// should be.
+    /// Returns whether to read a whole chunk when a part is requested: the chunk is cached, or a
+    /// part of it was requested recently. Otherwise, remembers this request.
     fn should_read_whole(&mut self, id: ContentHash) -> bool {
         if self.parts.contains(&id) || self.get(&id).is_some() {
             return true;
@@ -325,7 +344,8 @@ impl fmt::Debug for ChunkCache {
     }
 }
 
-/// The blocks of files in a durable snapshot that the live store has yet to evict.
+/// The blocks of a durable snapshot whose files' tails the live store has not yet evicted from
+/// memory.
 pub(crate) type DurableBlocks = Rc<RefCell<VecDeque<DurableBlock>>>;
 
 #[cfg(test)]

@@ -1,16 +1,17 @@
-//! Keeps contents usable whose chunks are corrupted beyond repair.
+//! Keeps a file usable when some of its chunks are *lost*, which means corrupted beyond repair.
 //!
-//! A content keeps referring to a lost chunk by its ID, so it is whole again as soon as the chunk
-//! store has that chunk. Only reads of the lost bytes fail meanwhile.
+//! A file's content keeps referring to a lost chunk by its ID, so the content is whole again as
+//! soon as the chunk store has that chunk. Until then, only reads of the lost bytes fail.
 //!
-//! A command cannot fail in this way, because it may have been acknowledged before the bytes were
-//! lost, and is only being replayed. It has its usual effect on names and sizes. A hash that
+//! A command must not fail because of lost bytes: it may have been acknowledged before the loss,
+//! and now only be replayed. The command has its usual effect on names and sizes. A hash that
 //! depends on the lost bytes becomes unknown, and a *placeholder* stands for each piece that the
-//! command would have made of them.
+//! command would have made from them.
 //!
-//! A server that lags may have a tail that all others have lost, and then install their snapshot.
-//! It must not use that tail, because the others may have applied commands without it. It only keeps
-//! the bytes for the operator.
+//! A file's *tail* is the bytes after its last piece. A lagging server may still have a tail that
+//! all other servers have lost, and then install their snapshot. It must not use that tail, because
+//! the others may have applied commands without it. It only keeps the bytes, as a *former tail*,
+//! for the operator.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +27,7 @@ use super::tree_hash::TreeHash;
 use super::{Content, Piece, StoredTail, Tail, TailBuffer};
 use crate::protocol::metadata::ContentHash;
 
-/// The most bytes of former tails that are kept, which is the size of a block.
+/// The maximum total size of the former tails that are kept. It equals the size of a block.
 const MAX_FORMER_BYTES: usize = 1 << 20;
 
 /// The chunks that the server has failed to repair. The server limits their number.
@@ -35,16 +36,18 @@ pub(crate) struct LostChunks {
     ids: RefCell<BTreeSet<ContentHash>>,
     /// Whether reads ask the chunk store for these chunks anyway.
     pub(super) is_insisting: Cell<bool>,
-    /// Those that were asked for in this way since the last entry. The preparation of an entry is
-    /// repeated after each search, and must not start another.
+    /// The lost chunks that were requested in this way since the last entry. The preparation of an
+    /// entry is repeated after each search for a chunk, and must not start another search.
     asked_for: RefCell<BTreeSet<ContentHash>>,
-    /// Those that only a restored snapshot has reported, and that the server has yet to confirm.
+    /// The lost chunks that only a restored snapshot has reported. The server has not yet confirmed
+    /// their loss.
     unconfirmed: RefCell<BTreeSet<ContentHash>>,
-    /// How often a chunk was lost, or a chunk or a tail came back.
+    /// Counts the changes: each time that a chunk was lost, or a chunk or a tail was recovered.
     changes: Cell<u64>,
     /// How many of those changes the latest durable snapshot reflects.
     saved_changes: Cell<u64>,
-    /// The tails that a restored snapshot lacks, and the state before it had, by their files.
+    /// The tails that the state had before a restore, but that the restored snapshot lacks, by file
+    /// UUID.
     former_tails: RefCell<BTreeMap<Uuid, Bytes>>,
 }
 
@@ -75,18 +78,21 @@ impl LostChunks {
         }
     }
 
-    /// Whether a read may ask the chunk store for this chunk.
+    /// Whether a read may ask the chunk store for this chunk. While `is_insisting` is set, a lost
+    /// chunk may be requested once per entry, and this call records that request.
     pub(super) fn may_ask_for(&self, id: ContentHash) -> bool {
         !self.contains(&id)
             || self.is_insisting.get() && self.asked_for.borrow_mut().insert(id)
             || self.unconfirmed.borrow().contains(&id)
     }
 
+    /// Marks the boundary between two log entries, after which each lost chunk may be requested
+    /// again.
     pub(crate) fn note_entry(&self) {
         self.asked_for.borrow_mut().clear();
     }
 
-    /// Adds a chunk of which the server may not know.
+    /// Adds a lost chunk that the server may not know about yet.
     pub(crate) fn insert_unconfirmed(&self, id: ContentHash) {
         if !self.contains(&id) {
             self.insert(id);
@@ -106,14 +112,16 @@ impl LostChunks {
         }
     }
 
-    /// Keeps the next snapshot from reusing subtrees, which may hide a block that is outdated now.
+    /// Counts a change. This keeps the next snapshot from reusing parts of the previous one (its
+    /// subtrees), which may contain a block that is now outdated.
     pub(crate) fn note_change(&self) {
         self.changes.update(|changes| changes + 1);
     }
 
     /// Returns the number of changes so far, unless the latest durable snapshot reflects them all.
     pub(crate) fn unsaved_changes(&self) -> Option<u64> {
-        Some(self.changes.get()).filter(|changes| *changes != self.saved_changes.get())
+        let changes = self.changes.get();
+        (changes != self.saved_changes.get()).then_some(changes)
     }
 
     pub(crate) fn mark_saved(&self, changes: u64) {
@@ -174,8 +182,8 @@ impl Content {
         })
     }
 
-    /// Returns the bytes of a lost tail, if this content is the same and has them. A failed read
-    /// starts no repair.
+    /// Returns the bytes of a lost tail, if this content has them, as shown by the checksum. A
+    /// failed read starts no repair.
     pub(crate) fn copy_of(&self, lost: &LostTail, cache: &ChunkCache) -> Option<Bytes> {
         let bytes = match &self.tail {
             Tail::InMemory(tail) => Bytes::copy_from_slice(&tail.bytes),
@@ -188,7 +196,8 @@ impl Content {
         (self.checksum_with(&tail) == lost.checksum).then_some(bytes)
     }
 
-    /// Replaces an evicted tail by these bytes, if they are the same. Returns whether it has.
+    /// Replaces an evicted tail with these bytes, if they match its checksum and hash. Returns
+    /// whether they did.
     pub(crate) fn repair_tail(&mut self, bytes: &[u8]) -> bool {
         let Some(stored) = self.lost_tail() else { return false };
         let mut tail = TailBuffer::default();
@@ -221,7 +230,7 @@ impl Content {
         });
     }
 
-    /// Turns a tail that cannot be read into a piece, so that something can follow it.
+    /// Turns an unreadable tail into a piece, so that more bytes can be appended after it.
     pub(super) fn freeze_lost_tail(&mut self) {
         let Some(tail) = self.lost_tail() else { return };
         let length = tail.length as usize;

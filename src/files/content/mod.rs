@@ -1,8 +1,14 @@
 //! Holds the bytes of files and uploads, in memory or on disk.
 //!
-//! A [`Content`] is a list of immutable [`pieces`], followed by a small tail that collects appends.
-//! Copies and snapshots share the pieces. Once a durable snapshot has a piece, it leaves memory,
-//! and is read through the [`chunk_cache`]. Nothing here knows the names of files, or commands.
+//! A [`Content`] is a list of immutable, or *frozen*, [`pieces`], followed by a small *tail* that
+//! collects appends. Copies and snapshots share the pieces. Once a durable snapshot has a piece,
+//! the piece is evicted from memory, and is read through the [`chunk_cache`]. Nothing here knows
+//! about file names or commands.
+//!
+//! A content has two digests. Its *checksum* is cheap, and lets servers compare their states. Its
+//! *hash* is the blake3 hash that clients see. That hash can only be extended at its end, so an
+//! upload that will be appended to a file continues the hash of that file, its *base*. If the base
+//! changes in the meantime, the upload is *rebased*, and its pieces are hashed again.
 
 pub mod checksum;
 pub(crate) mod chunk_cache;
@@ -31,8 +37,8 @@ use crate::protocol::metadata::ContentHash;
 /// The maximum size of the tail, before it becomes a piece.
 pub(crate) const TAIL_BYTES: usize = 64 * 1024;
 
-/// The minimum number of bytes to hash again in one step, if there are as many: this takes some
-/// milliseconds. Lower in tests, whose uploads are small.
+/// How many bytes one step of rehashing processes at least, unless fewer are left. A step takes a
+/// few milliseconds. The value is lower in tests, whose uploads are small.
 pub(crate) const HASH_STEP_BYTES: usize = if cfg!(test) { 1 << 10 } else { 1 << 20 };
 
 /// The checksum of the tail is computed in blocks of this size. An append only processes what
@@ -47,13 +53,13 @@ const CHECKSUM_BLOCK_BYTES: usize = 256;
 /// is 8 times faster than one by one.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Content {
-    /// Allocated separately, since most files are small and have none; and shared by copies until a
-    /// piece is added, since large files have many.
+    /// The pieces are allocated separately, because most files are small and have none. Copies
+    /// share them until a piece is added, because large files have many.
     frozen: Option<Rc<FrozenPieces>>,
     tail: Tail,
 }
 
-/// What follows the pieces: everything, for most files.
+/// The bytes after the last piece. For most files, that is the whole content.
 #[derive(Clone, Debug)]
 enum Tail {
     InMemory(TailBuffer),
@@ -66,11 +72,12 @@ struct TailBuffer {
     bytes: Vec<u8>,
     /// The checksum of its full blocks, in order.
     checksum: u64,
-    /// The hash of these bytes alone, once it was needed, unless they are few.
+    /// The cached hash of these bytes alone. It is not cached for a short tail.
     hash: OnceCell<Box<ContentHash>>,
 }
 
-/// Bytes in a block of a durable snapshot, and what is known about the content that ends with them.
+/// A tail that was evicted: its position in a block of a durable snapshot, and the checksum and
+/// hash of the whole content.
 #[derive(Clone, Debug)]
 struct StoredTail {
     block: Rc<DurableBlock>,
@@ -80,6 +87,7 @@ struct StoredTail {
     hash: ContentHash,
 }
 
+/// The pieces of a content, with their running checksum and hash.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FrozenPieces {
     pieces: Pieces,
@@ -87,14 +95,15 @@ pub(crate) struct FrozenPieces {
     size: u64,
     /// Their checksum, in order.
     checksum: u64,
-    /// The hash of the first of them, continued from that of the content this one is to follow.
+    /// The hash of the first `hashed` pieces. For an upload that will be appended to a file, it
+    /// continues the hash of that file.
     hash: TreeHash,
-    /// How many are in the hash: all of them, except in an upload that is to follow something else
-    /// by now.
+    /// How many pieces `hash` covers. That is all of them, unless hashing is still pending, as
+    /// after a rebase.
     hashed: usize,
 }
 
-/// Bytes that never change, and what is known about them, shared by every copy of their content.
+/// Immutable bytes with their checksum and hash. All copies of a content share its pieces.
 ///
 /// Once they are a chunk of a durable snapshot, they need not be in memory any more, and are
 /// [evicted](Piece::evict). From then on, they are read through the [`ChunkCache`].
@@ -144,8 +153,9 @@ impl Piece {
         (self.length, self.checksum, self.hash()) == (other.length, other.checksum, other.hash())
     }
 
-    /// Evicts its bytes from memory; the chunk store has them.
+    /// Evicts the bytes from memory. The chunk store must have them.
     pub(crate) fn evict(&self) {
+        // Compute the hash while the bytes are still here: it is their ID in the chunk store.
         self.hash();
         self.bytes.take();
     }
@@ -176,7 +186,7 @@ impl Content {
         content
     }
 
-    /// Returns the hash of the pieces that are hashed.
+    /// Returns the hash of those pieces that have been hashed so far.
     pub(crate) fn hash_of_pieces(&self) -> TreeHash {
         self.frozen.as_deref().map(|frozen| frozen.hash.clone()).unwrap_or_default()
     }
@@ -190,7 +200,7 @@ impl Content {
         self.frozen.as_deref().map_or(0, |frozen| frozen.hashed)
     }
 
-    /// Sets the hash of the first pieces.
+    /// Sets the hash, and the number of leading pieces that it covers.
     pub(crate) fn resume_hash(&mut self, hash: TreeHash, pieces: usize) {
         let frozen = self.frozen_mut();
         frozen.hash = hash;
@@ -207,8 +217,9 @@ impl Content {
         self.pieces().number_at(range.end) - self.pieces().number_at(range.start)
     }
 
-    /// Returns the content in a range that this one has, without a hash. It shares all pieces but
-    /// those at its ends.
+    /// Returns a range of this content, with an unknown hash. The range must lie within the
+    /// content. The result shares the pieces that lie wholly in the range, and copies the other
+    /// bytes.
     pub(crate) fn slice(&self, range: Range<u64>, cache: &ChunkCache) -> Self {
         let mut slice = Self::default();
         let mut offset = range.start;
@@ -222,7 +233,7 @@ impl Content {
             slice.share_piece(match next {
                 Some(whole) if whole.piece.len() == length => whole.piece,
                 _ => Rc::new(match cache.insisting(|| self.read(offset, length, cache)) {
-                    // A copy, or a few bytes would keep the whole piece in memory.
+                    // Copy the bytes, because a small slice would keep the whole piece in memory.
                     Ok(bytes) => Piece::new(Bytes::copy_from_slice(&bytes)),
                     Err(_) => Piece::placeholder([self.checksum(), offset], length),
                 }),
@@ -233,7 +244,7 @@ impl Content {
         slice
     }
 
-    /// Changes what this content will follow to `base` in its current state. Its pieces have to be
+    /// Prepares this content to be appended to `base` in its current state. The pieces must then be
     /// [hashed](Self::hash_some) again.
     pub(crate) fn rebase(&mut self, base: &Self, cache: &ChunkCache) {
         let frozen = self.frozen_mut();
@@ -271,14 +282,15 @@ impl Content {
         self.frozen_mut().push(Rc::new(piece));
     }
 
-    /// Shares the run that the last restored piece has completed, if it has. A copy of a large file
-    /// would otherwise take the memory of all its pieces until it is complete.
+    /// If the last restored piece has completed a run of pieces, shares that run with an identical
+    /// one that was restored earlier. Otherwise a copy of a large file would hold all its own
+    /// pieces in memory until it is complete.
     pub(crate) fn share_last_run(&mut self, shared: &mut Shared) {
         let frozen = self.frozen_mut();
         frozen.pieces.share_last_run(frozen.checksum, shared);
     }
 
-    /// Shares the pieces of a content that is completely restored with the earlier contents.
+    /// Deduplicates the pieces of a completely restored content against those restored earlier.
     pub(crate) fn share_pieces(&mut self, shared: &mut Shared) {
         let Some(frozen) = &mut self.frozen else { return };
         if frozen.pieces.len() > 1 {
@@ -292,24 +304,26 @@ impl Content {
         });
     }
 
-    /// Sets the hash of all pieces that a snapshot contains. Returns false if all pieces were read
-    /// and have another hash.
+    /// Sets the hash of all pieces to the one stored in a snapshot. Returns false if all pieces
+    /// were read and hashed during the restore, and their hash differs.
     pub(crate) fn restore_tree_hash(&mut self, hash: TreeHash) -> bool {
         let matches = !self.is_hashed() || !hash.is_known() || self.frozen_mut().hash == hash;
         self.set_hash_of_pieces(hash);
         matches
     }
 
-    /// Returns the hash of all pieces for a snapshot. It is empty if the hash of the only piece is
-    /// that of the whole content.
+    /// Encodes the hash of all pieces for a snapshot. The result is empty if a single piece is the
+    /// whole content, because that piece's ID is the hash.
     pub(crate) fn tree_hash_bytes(&self) -> Vec<u8> {
-        let frozen = self.frozen.as_ref().filter(|_| self.only_piece().is_none());
-        frozen.map(|frozen| frozen.hash.to_bytes()).unwrap_or_default()
+        match &self.frozen {
+            Some(frozen) if self.only_piece().is_none() => frozen.hash.to_bytes(),
+            _ => Vec::new(),
+        }
     }
 
     /// Returns the piece that is the whole content, if there is one.
     fn only_piece(&self) -> Option<Rc<Piece>> {
-        (self.pieces().len() == 1 && self.tail_len() == 0).then(|| self.piece(0))?
+        if self.pieces().len() == 1 && self.tail_len() == 0 { self.piece(0) } else { None }
     }
 
     pub(crate) fn is_hashed(&self) -> bool {
@@ -339,7 +353,13 @@ impl Content {
             .map_or((0, 0, 0), |frozen| (frozen.pieces.len() as u64, frozen.size, frozen.checksum))
     }
 
-    /// Returns what follows the pieces.
+    /// Returns the offset of the tail, which is the total size of the pieces.
+    fn tail_start(&self) -> u64 {
+        let (_, size, _) = self.frozen();
+        size
+    }
+
+    /// Returns the bytes after the last piece.
     ///
     /// # Errors
     /// If the chunk store does not have it.
@@ -377,7 +397,8 @@ impl Content {
         }
     }
 
-    /// Returns the ranges of chunks that make up a content whose tail is not in memory.
+    /// Returns where the content is stored: each chunk's ID, and the byte range within it. A tail
+    /// that is in memory is left out.
     pub(crate) fn extents(&self) -> Vec<(ContentHash, Range<usize>)> {
         let tail = match &self.tail {
             Tail::OnDisk(StoredTail { block, start, length: length @ 1.., .. }) => {
@@ -393,11 +414,12 @@ impl Content {
         if self.block().is_none() { self.tail_len() as u64 } else { 0 }
     }
 
-    /// Returns whether this is the tail, or was when it was evicted.
+    /// Returns whether these bytes are the tail. For an evicted tail, only the lengths are
+    /// compared.
     pub(crate) fn ends_with(&self, tail: &[u8]) -> bool {
         match &self.tail {
             Tail::InMemory(here) => here.bytes == tail,
-            // It has not changed since an earlier snapshot.
+            // An evicted tail has not changed since an earlier snapshot.
             Tail::OnDisk(stored) => stored.length as usize == tail.len(),
         }
     }
@@ -415,17 +437,16 @@ impl Content {
     /// Returns the same content for another file.
     pub(crate) fn for_copy(&self, cache: &ChunkCache) -> Self {
         let mut copy = self.clone();
-        // The block that has the tail does not describe the copy, and is not kept for it. If the
-        // tail is lost, both files lack the same block.
+        // Load the tail, because its block does not describe the copy, and is not retained for it.
+        // If the tail is lost, both files lack the same block.
         _ = copy.load_tail(cache);
         copy
     }
 
-    /// Returns this content for a file with the `equal` one, whose tail it takes. The result
-    /// shares only the pieces with this content.
+    /// Returns a content that replaces `equal`, which has the same bytes as this one. The result
+    /// shares this content's pieces, and reads its tail from `equal`.
     pub(crate) fn for_duplicate(&self, equal: &Self, cache: &ChunkCache) -> Self {
-        let (_, tail_start, _) = self.frozen();
-        let Ok(bytes) = equal.read(tail_start, self.tail_len(), cache) else {
+        let Ok(bytes) = equal.read(self.tail_start(), self.tail_len(), cache) else {
             return self.for_copy(cache);
         };
         let mut tail = TailBuffer::default();
@@ -465,7 +486,7 @@ impl Content {
     }
 
     pub(crate) fn size(&self) -> u64 {
-        self.frozen().1 + self.tail_len() as u64
+        self.tail_start() + self.tail_len() as u64
     }
 
     pub(crate) fn hash(&self) -> ContentHash {
@@ -504,7 +525,7 @@ impl Content {
         self.freeze();
         let frozen = self.frozen_mut();
         if frozen.pieces.is_empty() {
-            // An upload may have millions.
+            // Take the whole list at once, because an upload may have millions of pieces.
             frozen.clone_from(&added);
         } else {
             for placed in added.pieces.from(0) {
@@ -550,14 +571,14 @@ impl Content {
         if read.len() < wanted {
             let tail = self.tail(cache)?;
             let left = wanted - read.len();
-            let from = offset.saturating_sub(self.frozen().1) as usize;
+            let from = offset.saturating_sub(self.tail_start()) as usize;
             read.extend_from_slice(&tail[from..][..left]);
         }
         Ok(read.into())
     }
 
-    /// Returns how many bytes are best [read](Self::read) from `offset` on: the rest of a large
-    /// piece, which needs no copy, or else several small ones.
+    /// Returns the best length for a [read](Self::read) at `offset`. That is the rest of a large
+    /// piece, which can be returned without copying, or else enough for several small pieces.
     pub(crate) fn page_length(&self, offset: u64) -> u64 {
         let large = self.pieces_at(offset).next().filter(|it| it.piece.len() > TAIL_BYTES);
         large.map_or(CHUNK_BYTES as u64, |it| it.start + it.piece.len() as u64 - offset)
@@ -568,19 +589,19 @@ impl Content {
         let end = offset.saturating_add(length as u64).min(self.size());
         let mut wanted = self.pieces_at(offset).take_while(|placed| placed.start < end);
         let has_tail = || self.block().is_none_or(|block| cache.has_chunk(&block.id));
-        wanted.all(|placed| cache.has(&placed.piece)) && (end <= self.frozen().1 || has_tail())
+        wanted.all(|placed| cache.has(&placed.piece)) && (end <= self.tail_start() || has_tail())
     }
 
     fn pieces(&self) -> &Pieces {
         self.frozen.as_deref().map_or(const { &Pieces::NONE }, |frozen| &frozen.pieces)
     }
 
-    /// Returns the pieces from the one on that contains `offset`.
+    /// Returns the piece that contains `offset`, and all later ones.
     pub(crate) fn pieces_at(&self, offset: u64) -> impl Iterator<Item = PlacedPiece> {
         self.pieces().from(self.pieces().number_at(offset))
     }
 
-    /// Returns the hash of all of it, in a form that can be continued.
+    /// Returns the hash of the whole content, in a form that can be continued.
     fn tree_hash(&self, cache: &ChunkCache) -> TreeHash {
         let mut hash = self.hash_of_pieces();
         for piece in self.pieces_from(self.hashed_pieces()) {
@@ -638,7 +659,7 @@ impl TailBuffer {
 
     /// Returns the hash of its bytes, which every read and every listing of a small file needs.
     fn hash(&self) -> ContentHash {
-        /// The hash of fewer bytes is not worth its memory.
+        /// The hash of fewer bytes is not worth the memory to cache it.
         const MIN_BYTES: usize = 512;
         let compute = || ContentHash::from(blake3::hash(&self.bytes));
         match self.bytes.len() {

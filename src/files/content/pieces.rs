@@ -1,5 +1,6 @@
 //! The list of pieces that make up a file's content. It is cheap to copy, keep and drop, because a
-//! 1 TiB file has four million pieces.
+//! 1 TiB file has four million pieces. The pieces are grouped into immutable *runs* of fixed
+//! length, which copies of the list share.
 
 use std::cell::{Cell, RefCell};
 use std::mem;
@@ -25,7 +26,7 @@ pub(crate) struct PlacedPiece {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Pieces {
     runs: Vec<Rc<Run>>,
-    /// Those that do not fill a run yet.
+    /// The final pieces, which do not fill a run yet.
     last: Vec<PlacedPiece>,
 }
 
@@ -35,14 +36,16 @@ pub(crate) struct Run {
     /// The offset after its last piece.
     end: u64,
     pieces: RefCell<RunPieces>,
-    /// What stands for it in the latest durable snapshot, if that has lists.
+    /// The reference to this run's chunks in the latest durable snapshot, if that snapshot has
+    /// lists.
     pub(crate) subtree: Cell<Option<Subtree>>,
 }
 
 #[derive(Debug)]
 enum RunPieces {
+    /// Ordinary pieces, some of which may be in memory.
     Shared(Vec<PlacedPiece>),
-    /// All are evicted, and take a third of the memory, in one allocation.
+    /// All pieces are evicted. This compact form takes a third of the memory, in one allocation.
     Stored(Box<[StoredPiece]>),
 }
 
@@ -118,15 +121,17 @@ impl Pieces {
         }
     }
 
-    /// Shares the run that the last piece has completed, if it has. `checksum` is that of all
-    /// pieces.
+    /// If the last piece has completed a run, replaces that run with an identical one from
+    /// `shared`. `checksum` is the checksum of all pieces so far.
     pub(crate) fn share_last_run(&mut self, checksum: u64, shared: &mut Shared) {
-        if let Some(run) = self.runs.last_mut().filter(|_| self.last.is_empty()) {
+        if self.last.is_empty()
+            && let Some(run) = self.runs.last_mut()
+        {
             shared.runs.share(run, checksum, Run::is_same);
         }
     }
 
-    /// Shares each of the pieces that are in no run.
+    /// Replaces each piece that is in no run with an identical one from `shared`, if there is one.
     pub(crate) fn share_rest(&mut self, shared: &mut Shared) {
         self.last.shrink_to_fit();
         for PlacedPiece { piece, .. } in &mut self.last {
@@ -167,7 +172,8 @@ impl Run {
         }
     }
 
-    /// Keeps only what finds its pieces in the chunk store, if all of them are evicted.
+    /// Switches to the compact form if all pieces are evicted. That form keeps only what is needed
+    /// to find and verify them in the chunk store.
     pub(crate) fn shrink(&self) {
         let pieces = &mut *self.pieces.borrow_mut();
         if let RunPieces::Shared(shared) = pieces

@@ -1,8 +1,8 @@
 //! Lets a range of a large piece be read and verified without the rest of it.
 //!
-//! A snapshot has one checksum for a whole piece, so the first read of a range takes all of the
-//! piece. That read leaves a checksum for each *sector* of it here, and later reads take only the
-//! sectors that they need.
+//! A snapshot has one checksum for a whole piece, so the first read of a range must read the whole
+//! piece. That read records a checksum for each 32 KiB *sector* of the piece here. Later reads
+//! fetch and verify only the sectors that they need.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -13,14 +13,15 @@ use super::checksum;
 use crate::protocol::metadata::ContentHash;
 
 const SECTOR_BYTES: usize = 32 << 10;
-/// The most pieces whose checksums are kept: some 6 MiB of memory for 16 GiB of content.
+/// The maximum number of pieces whose checksums are kept: about 6 MiB of memory for 16 GiB of
+/// content.
 const MAX_PIECES: usize = 16_384;
 
 /// The checksums of the sectors of large pieces.
 #[derive(Default)]
 pub(super) struct Sectors {
     checksums: BTreeMap<ContentHash, Box<[u64]>>,
-    /// The same pieces, the oldest first.
+    /// The keys of `checksums`, oldest first, for eviction.
     order: VecDeque<ContentHash>,
 }
 

@@ -10,7 +10,8 @@ use std::rc::Rc;
 use super::pieces::Run;
 use super::{FrozenPieces, Piece};
 
-/// What was restored so far, of each kind that copies share.
+/// The values restored so far that copies can share: whole lists of pieces, runs of consecutive
+/// pieces, and single pieces.
 #[derive(Debug, Default)]
 pub(crate) struct Shared {
     pub(crate) contents: Originals<FrozenPieces>,
@@ -30,8 +31,8 @@ impl<T: ?Sized> Default for Originals<T> {
 }
 
 impl<T: ?Sized> Originals<T> {
-    /// Replaces `value` by an earlier one with this checksum, if that is the same. Checksums may
-    /// collide, and only tell where to look.
+    /// Replaces `value` with the first value that had this checksum, if `is_same` confirms that
+    /// they are equal. Checksums may collide, so they only find the candidate.
     pub(crate) fn share(
         &mut self,
         value: &mut Rc<T>,

@@ -1,39 +1,43 @@
-//! The ID under which a snapshot has stored a sequence of chunks. The live store keeps it beside
-//! data that has not changed, so that the next snapshot can refer to that data without visiting it.
+//! A [`Subtree`] is the ID under which a snapshot has stored a sequence of chunks. The live store
+//! keeps it beside unchanged data, so that the next snapshot can refer to that data without
+//! visiting it.
 
 use crate::protocol::metadata::ContentHash;
 
-/// Consecutive chunks of a snapshot, which the next one can name without looking at them.
+/// A reference to consecutive chunks of a snapshot, which the next snapshot can reuse.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Subtree {
-    /// Their list, or the only one of them.
+    /// The ID of the list of these chunks, or of the chunk itself if there is only one.
     pub(crate) id: ContentHash,
+    /// The checksum of the pieces among these chunks.
     pub(crate) pieces: PieceHashes,
 }
 
-/// The checksum of the hashes of consecutive pieces. From snapshot format 5 on it is a polynomial,
-/// so that a snapshot can add that of many pieces at once.
+/// The checksum of the hashes of consecutive pieces. From snapshot format 5 on, it is a polynomial
+/// in `BASE`, so that the checksums of two sequences can be combined without visiting their pieces.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct PieceHashes {
     pub(crate) checksum: u64,
-    /// How many they are, modulo 2^32, which no subtree reaches.
+    /// The number of pieces, modulo 2^32. No subtree has that many.
     pub(crate) count: u32,
 }
 
 impl PieceHashes {
     const BASE: u64 = 0x9e37_79b9_7f4a_7c15;
 
+    /// Appends the pieces of `more`.
     pub(crate) fn extend(&mut self, more: Self) {
         self.checksum = self.shifted(more.count).wrapping_add(more.checksum);
         self.count = self.count.wrapping_add(more.count);
     }
 
-    /// Returns those that were added to `before`.
+    /// Returns the checksum of the pieces that were appended since this value was `before`.
     pub(crate) fn since(self, before: Self) -> Self {
         let count = self.count.wrapping_sub(before.count);
         Self { checksum: self.checksum.wrapping_sub(before.shifted(count)), count }
     }
 
+    /// Returns what this checksum contributes after `count` more pieces have been appended.
     fn shifted(self, count: u32) -> u64 {
         self.checksum.wrapping_mul(Self::BASE.wrapping_pow(count))
     }

@@ -6,8 +6,10 @@
 //! bytes, whereas the crate's own hasher reserves 2 KiB for the largest possible input.
 //!
 //! A chunk's hash depends on its offset, but not on what comes before it. So the parts of a file
-//! can be hashed apart, and their hashes joined, if their offsets are known and are those of
-//! chunks.
+//! can be hashed separately, and their hashes joined, if their offsets are known and are multiples
+//! of the chunk size.
+//!
+//! In this file, *chunk* and *subtree* are blake3's terms, and have nothing to do with snapshots.
 
 use std::ops::RangeInclusive;
 
@@ -19,26 +21,29 @@ use blake3::{CHUNK_LEN, Hasher};
 
 use crate::protocol::metadata::ContentHash;
 
+/// The value of `start` that marks an unknown hash.
 const UNKNOWN: u64 = u64::MAX;
-/// The offsets for which a part can be hashed. The first chunk is hashed only with what follows it.
+/// The offsets at which a part can be hashed separately. A part cannot start at the second chunk,
+/// because the first chunk is only hashed together with what follows it.
 const OFFSETS: RangeInclusive<u64> = 2 * CHUNK_LEN as u64..=1 << 62;
 
-/// The hash of bytes that can be continued. Equal bytes have equal ones, however they were split.
+/// An incremental hash. Equal bytes give equal values, however they were split between updates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TreeHash {
-    /// The hashes of subtrees, the first and largest first. If there are only two left, they are
-    /// joined only when more follows, because the join at the root is computed differently.
+    /// The hashes of the complete subtrees, in order. The last two are joined only when more data
+    /// follows, because the join at the root is computed differently.
     subtrees: Vec<ChainingValue>,
     /// The number of the first chunk: 0, except in a part. [`UNKNOWN`] if nothing is hashed.
     start: u64,
-    /// The number of the chunk after them.
+    /// The number of the first chunk after the complete subtrees.
     chunks: u64,
     /// The bytes after the complete subtrees: less than a chunk, or the only chunk.
     rest: Vec<u8>,
 }
 
 impl TreeHash {
-    /// Begins the hash of a part at this offset; at 0 if no hash can be joined there.
+    /// Begins the hash of a part at this offset. If a hash at that offset could not be joined, the
+    /// hash begins at 0 instead.
     pub(crate) fn at(offset: u64) -> Self {
         let can_join = OFFSETS.contains(&offset) && offset.is_multiple_of(CHUNK_LEN as u64);
         let start = if can_join { offset / CHUNK_LEN as u64 } else { 0 };
@@ -122,7 +127,7 @@ impl TreeHash {
         [self.subtrees.as_flattened(), &self.rest].concat()
     }
 
-    /// Decodes the hash of so many bytes; `None` if the size is wrong.
+    /// Decodes the hash of `size` bytes. Returns `None` if the encoding has the wrong length.
     pub(crate) fn from_bytes(size: u64, bytes: &[u8]) -> Option<Self> {
         Self::part_from_bytes(0, size, bytes)
     }
@@ -144,7 +149,8 @@ impl TreeHash {
         })
     }
 
-    /// Returns the hash of the bytes. That of a part only tells it from others.
+    /// Returns the blake3 hash of the bytes. For a part that does not start at 0, the result is
+    /// only a fingerprint that distinguishes it from other parts.
     pub(crate) fn finish(mut self) -> ContentHash {
         match self.start {
             0 => {}
@@ -193,20 +199,24 @@ impl TreeHash {
     }
 }
 
-/// Returns the sizes of the largest subtrees of which the chunks from `start` to `end` consist.
-/// From 0 on, there is one for each bit that is set in `end`.
+/// Splits the chunks from `start` to `end` into the largest possible subtrees, and returns their
+/// sizes in chunks. If `start` is 0, there is one subtree for each bit that is set in `end`.
 fn subtree_sizes(mut start: u64, end: u64) -> impl Iterator<Item = u64> {
     std::iter::from_fn(move || {
-        let size = 1 << (end - start).checked_ilog2()?.min(start.trailing_zeros());
+        // A subtree's size is a power of two that fits into the rest, and that divides its start.
+        let largest_fitting = (end - start).checked_ilog2()?;
+        let size = 1 << largest_fitting.min(start.trailing_zeros());
         start += size;
         Some(size)
     })
 }
 
-/// Returns the number of subtrees for these chunks, followed by `rest` bytes: two instead of the
+/// Returns how many subtrees are kept for the chunks from `start` to `end`, followed by `rest`
+/// bytes. If the chunks are the whole input, at least two are kept, because their join would be the
 /// root.
 fn subtree_count(start: u64, end: u64, rest: usize) -> usize {
-    let least = if start > 0 || end == 0 || rest > 0 { 0 } else { 2 };
+    let is_whole_input = start == 0 && end > 0 && rest == 0;
+    let least = if is_whole_input { 2 } else { 0 };
     least.max(subtree_sizes(start, end).count())
 }
 

@@ -12,29 +12,29 @@ use super::name::{FileName, printable};
 use super::refusal::Refusal;
 use super::timestamp::Timestamp;
 
-/// The most bytes of an ID or a label.
+/// The maximum length of an ID or a label, in bytes.
 const MAX_TEXT: usize = 128;
-/// The most grants of one key.
+/// The maximum number of grants of one key.
 const MAX_GRANTS: usize = 64;
 
 /// An access key, without its secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct AccessKey {
-    /// What clients call it: up to 128 letters, digits, `_` and `-`.
+    /// The access key ID that clients send: up to 128 letters, digits, `_` and `-`.
     pub id: String,
-    /// What people call it: up to 128 bytes.
+    /// A description for people: up to 128 bytes.
     pub label: String,
-    /// What it may do in each of up to 64 buckets; `*` stands for all.
+    /// The key's rights in each of up to 64 buckets. The name `*` stands for all buckets.
     pub grants: BTreeMap<String, Access>,
-    /// A check value of the key from which its secret derives, by which a server notices that it
-    /// has another one.
+    /// A check value of the root key from which the secret is derived. It lets a server notice that
+    /// its own root key is a different one.
     pub check: [u8; 32],
     /// When it was added. The store sets this.
     pub created: Option<Timestamp>,
 }
 
-/// What an [`AccessKey`] may do in a bucket. Each includes those before it.
+/// What an [`AccessKey`] may do in a bucket. Each right includes the ones before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Access {
@@ -47,8 +47,8 @@ pub enum Access {
 }
 
 impl AccessKey {
-    /// Stands for the key of somebody who has none, in [`Query::Granted`](crate::Query::Granted). It
-    /// may read and list what the [settings](crate::BucketSettings) of a bucket make public.
+    /// The key ID of an anonymous client in [`Query::Granted`](crate::Query::Granted). Such a
+    /// client may read and list what the [settings](crate::BucketSettings) of a bucket make public.
     pub const ANONYMOUS: &str = "";
 
     /// Returns a key that may do nothing.
@@ -56,7 +56,7 @@ impl AccessKey {
         Self { id: id.into(), label: String::new(), grants: BTreeMap::new(), check, created: None }
     }
 
-    /// Returns what it may do in a bucket.
+    /// Returns the key's right in a bucket: the higher of its grants for that bucket and for `*`.
     pub fn access(&self, bucket: &str) -> Option<Access> {
         self.grants.get(bucket).max(self.grants.get("*")).copied()
     }

@@ -13,15 +13,16 @@ use super::name::printable;
 use super::refusal::Refusal;
 use super::timestamp::Timestamp;
 
-/// The permission bits of a file, with those for the user's and the group's ID and the sticky one.
+/// The Unix permission bits of a file, including setuid, setgid and the sticky bit.
 const MODE_BITS: u32 = 0o7777;
 
 /// The attributes of a file. An append drops its ETag and its checksum, and keeps the others.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Attributes {
-    /// When it was last changed, unless that was below the [level](crate::FeatureLevel::ATTRIBUTES)
-    /// that has times. In a command, `None` stands for the time of the leader. A rename keeps it.
+    /// The modification time. A file has none if it was last changed below the [feature
+    /// level](crate::FeatureLevel::ATTRIBUTES) that introduced times. In a command, `None` stands
+    /// for the leader's time. A rename keeps the time.
     pub modified: Option<Timestamp>,
     /// Its Unix permissions, at most `0o7777`.
     pub mode: Option<u32>,
@@ -33,7 +34,8 @@ pub struct Attributes {
     pub metadata: BTreeMap<String, String>,
     /// Its entity tag, without quotes. The store does not verify it.
     pub etag: Option<String>,
-    /// A checksum of its content, in a form of the client's. The store does not verify it.
+    /// A checksum of its content, in a format that the client chooses. The store does not verify
+    /// it.
     pub checksum: Option<String>,
 }
 
@@ -45,9 +47,9 @@ pub struct FileDetails {
     pub info: FileInfo,
     /// Its attributes.
     pub attributes: Attributes,
-    /// The number of parts that it was joined from; 0 if it was not.
+    /// The number of parts, if the file came from a multipart upload, and otherwise 0.
     pub parts: u32,
-    /// What makes it a lock, if it is one.
+    /// The lock's token and TTL, if the file is a lock.
     pub lock: Option<LockInfo>,
 }
 
@@ -57,7 +59,7 @@ pub struct FileDetails {
 pub struct Written {
     /// Its identity, size and hash.
     pub file: FileInfo,
-    /// Its time.
+    /// Its modification time.
     pub modified: Option<Timestamp>,
     /// Its [entity tag](FileDetails::etag).
     pub etag: String,
@@ -66,7 +68,8 @@ pub struct Written {
 }
 
 impl Attributes {
-    /// Checks the attributes as the store will, so that a client need not send a content in vain.
+    /// Checks the attributes as the store will, so that a client can fail before it uploads the
+    /// content.
     ///
     /// # Errors
     /// If they are too large, or could not be HTTP headers.
@@ -99,18 +102,20 @@ impl Attributes {
     }
 }
 
-/// Whether a browser opens a content of this type in its player, and never as a page.
+/// Whether a browser opens content of this type in its media player, and never as a web page.
 pub fn is_playable(content_type: &str) -> bool {
     let essence = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
-    // Browsers take the last type of a list. `codecs="a, b"` is no list.
+    // Browsers use the last type of a comma-separated list. A quoted comma, as in `codecs="a, b"`,
+    // does not make a list.
     let is_list = content_type.split('"').step_by(2).any(|unquoted| unquoted.contains(','));
     let is_media = ["audio/", "video/", "application/ogg"].iter().any(|it| essence.starts_with(it));
     is_media && !essence.contains("xml") && !is_list && !content_type.contains('\\')
 }
 
 impl FileDetails {
-    /// Returns its entity tag, without quotes: the one it was given, or else one of its uuid and
-    /// its revision. That has a `-`, by which S3 clients know that it is no MD5.
+    /// Returns the file's entity tag, without quotes. If the file was given none, the tag is built
+    /// from its uuid and its revision. That form contains a `-`, which tells S3 clients that it is
+    /// not an MD5 hash.
     pub fn etag(&self) -> String {
         etag(self.attributes.etag.clone(), self.info.uuid, self.info.revision)
     }
@@ -128,7 +133,8 @@ fn is_header_name(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(is_allowed)
 }
 
-/// Checks that a text is short, and could be the value of a header.
+/// Checks that a text has at most `limit` bytes, and could be the value of an HTTP header. `what`
+/// names the text in the refusal.
 pub(crate) fn check_text(what: &str, text: &str, limit: usize) -> Result<(), Refusal> {
     let fault = if text.len() > limit {
         format!("has more than {limit} bytes")

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::timestamp::Timestamp;
 use super::tokens::TokenId;
 
-/// A longer name of an author is cut to this many bytes.
+/// An author's name is truncated to this many bytes.
 const MAX_NAME_BYTES: usize = 128;
 
 /// How a client has reached the store. New variants are only ever added at the end.
@@ -27,28 +27,28 @@ pub enum Via {
     Certificate,
 }
 
-/// Says who has made the changes of one log entry.
+/// Records who made the changes of one log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Attribution {
     /// The index of the entry.
     pub index: u64,
-    /// The time at which the leader has logged it.
+    /// The time at which the leader logged the entry.
     pub time: Timestamp,
-    /// How the client has reached the store.
+    /// The API that the client used.
     pub via: Via,
-    /// The name of its token, certificate or access key. It is empty if the client needed none, or
-    /// if the key has been revoked since.
+    /// The name of the client's token, certificate or access key. It is empty if the client needed
+    /// none, or if the key has since been revoked.
     pub name: String,
-    /// The ID of its access key.
+    /// The ID of the client's access key.
     pub key: Option<String>,
-    /// The address from which it has connected.
+    /// The client's IP address.
     pub address: Option<IpAddr>,
-    /// What the entry has done, if it has changed limits, credentials or the settings of a bucket.
+    /// A description of the entry, if it changed limits, credentials or the settings of a bucket.
     pub act: Option<String>,
 }
 
-/// An author as a log entry names it.
+/// An author, as stored in a log entry.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Author<'a> {
     pub(crate) via: Via,
@@ -64,8 +64,8 @@ impl<'a> Author<'a> {
         Self { via, name, address: address.map(|it| it.to_canonical()), token: None }
     }
 
-    /// Makes the change depend on this token. The server that has accepted it may not know yet that
-    /// it has been revoked, but the store does.
+    /// Makes the change conditional on this token still being valid. The server that accepted the
+    /// token may not know yet that it was revoked, but the store knows when it applies the entry.
     pub fn with_token(self, token: TokenId) -> Self {
         Self { token: Some(token), ..self }
     }

@@ -1,6 +1,8 @@
 //! The settings of a bucket: what is publicly readable, which web origins may use it (CORS), when
-//! its files expire, and how large it may grow. They are a table of their own, because any writer
-//! may delete the record of a bucket, while only an administrator may change these.
+//! its files expire, and how large it may grow.
+//!
+//! The settings are stored apart from the bucket's *record*, the file that keeps an empty bucket in
+//! existence. Any writer may delete the record, but only an administrator may change the settings.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,15 +15,15 @@ use super::name::{FileName, printable};
 use super::refusal::Refusal;
 use super::tags::{MAX_BUCKET_TAGS, check_tags};
 
-/// The wording of an S3 document that a new bucket has, and that was deleted. No other wording outlasts
-/// the last setting.
+/// The value in `s3_wording` which records that an S3 document that new buckets have by default was
+/// deleted. It is the only value that is kept once a bucket has no other settings.
 pub const DELETED: &str = "deleted";
-/// The most items of each list in the settings of a bucket.
+/// The maximum number of items in each list of a bucket's settings.
 const MAX_RULES: usize = 100;
-/// The most bytes of the ID of a rule.
+/// The maximum length of a rule's ID, in bytes.
 const MAX_ID: usize = 255;
 
-/// Defines the settings, and a change with the same fields, each optional.
+/// Defines `BucketSettings`, and `BucketChange`, which has the same fields but each optional.
 macro_rules! settings {
     ($($(#[doc = $doc:literal])+ $name:ident: $kind:ident $(<$($item:ident),+>)?,)+) => {
         /// The settings of a bucket. By default, nothing is public, nothing expires, and there is no
@@ -58,10 +60,12 @@ macro_rules! settings {
                     $($name: change.$name.unwrap_or(self.$name),)+
                     s3_wording: BTreeMap::new(),
                 };
-                let has_any = settings != Self::default();
+                let has_settings = settings != Self::default();
                 settings.s3_wording = self.s3_wording;
                 settings.s3_wording.extend(change.s3_wording);
-                settings.s3_wording.retain(|_, text| has_any && !text.is_empty() || text == DELETED);
+                settings.s3_wording.retain(|_, text| {
+                    (has_settings && !text.is_empty()) || text == DELETED
+                });
                 settings.check().map(|()| settings)
             }
         }
@@ -111,8 +115,8 @@ pub struct Bucket {
 }
 
 impl Bucket {
-    /// Checks that the quota allows the bucket to grow by this many bytes. One that is above its
-    /// quota can still be changed in ways that add nothing.
+    /// Checks that the quota allows the bucket to grow by this many bytes. A bucket that is already
+    /// above its quota still accepts changes that add nothing.
     ///
     /// # Errors
     /// [`Refusal::QuotaExceeded`] if it does not.
@@ -134,8 +138,8 @@ impl BucketSettings {
 
     /// Returns whether everybody may list the keys with this prefix.
     pub fn lets_everybody_list(&self, prefix: &str) -> bool {
-        self.public_acls && self.has_public_acl
-            || self.public_list.iter().any(|public| prefix.starts_with(public))
+        let lists_by_acl = self.public_acls && self.has_public_acl;
+        lists_by_acl || self.public_list.iter().any(|public| prefix.starts_with(public))
     }
 
     pub(crate) fn check_quota(&self, bucket: &str, used: u64, bytes: u64) -> Result<(), Refusal> {
@@ -164,8 +168,8 @@ impl BucketSettings {
     }
 }
 
-/// Returns whether S3 allows a bucket name, which must be valid in DNS, and be neither an address
-/// nor Punycode.
+/// Returns whether S3 allows a bucket name. The name must be valid in DNS, and be neither an IP
+/// address nor Punycode.
 pub fn is_bucket_name(name: &str) -> bool {
     let is_label = |label: &str| {
         !label.is_empty()
@@ -178,7 +182,8 @@ pub fn is_bucket_name(name: &str) -> bool {
         && !name.starts_with("xn--")
 }
 
-/// Checks the IDs of rules, and names the first rule that has failed its own check.
+/// Checks that the rules have valid, distinct IDs, and refuses the first rule that is invalid. Each
+/// item is a rule's ID and the result of its own check.
 fn check_rules<'a>(
     kind: &str,
     rules: impl Iterator<Item = (&'a String, Result<(), String>)>,

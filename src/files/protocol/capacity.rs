@@ -5,9 +5,12 @@ use serde::{Deserialize, Serialize};
 
 use super::limits::Limits;
 
-/// How much a store may hold. Below [`ATTRIBUTES`](crate::FeatureLevel::ATTRIBUTES), that is what
-/// its [`Limits`] say. At that level, those that were left at their defaults rise to the defaults
-/// here, and a [command](crate::Command::SetCapacity) changes them.
+/// How much a store may hold.
+///
+/// Below the feature level [`ATTRIBUTES`](crate::FeatureLevel::ATTRIBUTES), the store's [`Limits`]
+/// decide that. When the store reaches that level, the limits that still have their default values
+/// rise to the defaults of this type. From then on, a [command](crate::Command::SetCapacity) can
+/// change them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Capacity {
@@ -15,11 +18,11 @@ pub struct Capacity {
     pub file_bytes: u64,
     /// Bytes of all files, uploads and parts. Default 16 TiB.
     pub store_bytes: u64,
-    /// Files. Default ten million.
+    /// The number of files. Default ten million.
     pub files: u64,
 }
 
-/// How much a store may hold, and how much it does.
+/// How much a store may hold, and how much it holds now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Usage {
@@ -49,12 +52,14 @@ impl Limits {
         self.files = usize::try_from(files).unwrap_or(usize::MAX);
     }
 
-    /// Raises what was left at its default to that of a [`Capacity`].
+    /// Raises each limit that still has its default value to the default of [`Capacity`].
     pub(crate) fn raise_defaults(&mut self) {
         let own = self.capacity();
-        let old = Self::default().capacity();
-        let new = Capacity::default();
-        let raised = |of: fn(Capacity) -> u64| if of(own) == of(old) { of(new) } else { of(own) };
+        let old_default = Self::default().capacity();
+        let new_default = Capacity::default();
+        let raised = |field: fn(Capacity) -> u64| {
+            if field(own) == field(old_default) { field(new_default) } else { field(own) }
+        };
         self.set_capacity(Capacity {
             file_bytes: raised(|it| it.file_bytes),
             store_bytes: raised(|it| it.store_bytes),

@@ -13,9 +13,9 @@ pub struct Change {
     pub index: u64,
     /// The file.
     pub uuid: Uuid,
-    /// Its name afterwards, or when it was deleted.
+    /// The file's name after the change. For a deletion, its last name.
     pub name: FileName,
-    /// Its revision afterwards, or when it was deleted.
+    /// The file's revision after the change. For a deletion, its last revision.
     pub revision: u64,
     /// What happened to it.
     pub kind: ChangeKind,

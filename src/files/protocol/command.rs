@@ -28,6 +28,7 @@ use super::tokens::BearerToken;
 #[cfg(doc)]
 use crate::{KEY_WINDOW, MAX_BATCH, MAX_FOLDER, MAX_TTL, MAX_VERSIONS, MIN_TTL, Refusal};
 
+/// How many commands of a batch its description shows.
 const MAX_DESCRIBED: usize = 3;
 
 /// A change of the files. Some commands have data, which is sent beside them (see
@@ -48,8 +49,8 @@ pub enum Command {
         /// The offset of the chunk in the upload, in bytes.
         offset: u64,
         /// The file that the upload will be appended to, the same for every chunk; `None` for a new
-        /// file. This is a hint, with which the hash of that file is continued chunk by chunk,
-        /// instead of when the upload is used.
+        /// file. This is a hint that lets the store continue that file's hash as each chunk
+        /// arrives, instead of all at once when the upload is used.
         onto: Option<Uuid>,
     },
     /// Creates a file from the data or from an upload, which is used up. It becomes visible as a
@@ -114,7 +115,7 @@ pub enum Command {
     /// [`Refusal::InBatch`]. Has at most [`MAX_BATCH`] commands, each of which changes one
     /// file or discards an upload. Created by [`Command::batch`].
     Batch {
-        /// The commands. Their data is that of the batch, one after the other.
+        /// The commands. The batch's data is the concatenation of their data.
         #[serde(deserialize_with = "nested::deserialize")]
         parts: Vec<BatchPart>,
     },
@@ -132,8 +133,8 @@ pub enum Command {
         #[serde(deserialize_with = "nested::deserialize")]
         command: Box<Command>,
     },
-    /// Renames all files whose names begin with `folder/`, at most [`MAX_FOLDER`]: the names begin
-    /// with `name/` then. No file may have one of the new names.
+    /// Renames all files whose names begin with `folder/`, at most [`MAX_FOLDER`], so that their
+    /// names begin with `name/` instead. No file may have one of the new names.
     RenameFolder {
         /// The folder, without a `/` at its end.
         folder: String,
@@ -143,8 +144,8 @@ pub enum Command {
     /// Creates a lock from the data: a file that is deleted unless it is [renewed](crate::renew) in
     /// time. Answered with [`Answer::Acquired`](crate::Answer::Acquired). A batch can have one.
     ///
-    /// It is a file like any other. Whoever deletes or replaces it ends the lock. Once it is
-    /// renamed, its token is refused, and it expires.
+    /// A lock is a file like any other, so deleting or replacing the file ends the lock. If the
+    /// file is renamed, the lock's token is refused from then on, and the lock expires.
     Acquire {
         /// Its uuid, which no file may have.
         uuid: Uuid,
@@ -216,7 +217,7 @@ pub enum Command {
         attributes: Box<Attributes>,
     },
     /// Executes a command, with the data of this one, only if all conditions hold. The answer is
-    /// that of the command, or the refusal of the first that fails.
+    /// that of the command, or the refusal of the first condition that fails.
     When {
         /// At most [`MAX_CONDITIONS`](crate::MAX_CONDITIONS).
         conditions: Vec<Condition>,
@@ -224,13 +225,14 @@ pub enum Command {
         #[serde(deserialize_with = "nested::deserialize")]
         command: Box<Command>,
     },
-    /// Deletes files, each regardless of the others. Answered with `Removals`.
+    /// Deletes files independently: one that fails its tests does not stop the others. Answered
+    /// with `Removals`.
     DeleteEach {
         /// At most [`MAX_DELETIONS`](crate::MAX_DELETIONS).
         files: Vec<Deletion>,
     },
     /// Deletes the record of a [bucket](Condition::Bucket) that has no other file, its settings,
-    /// and its uploads in parts. Answered with `Done`.
+    /// and its multipart uploads. Answered with `Done`.
     DeleteBucket {
         /// Its name, without a `/`.
         name: String,
@@ -241,10 +243,11 @@ pub enum Command {
         upload: Uuid,
         /// The offset of the chunk in the upload, in bytes.
         offset: u64,
-        /// What [`PutPart`](Self::PutPart) will say, so that chunks are hashed as they arrive.
+        /// The `at` of the later [`PutPart`](Self::PutPart), so that chunks can be hashed as they
+        /// arrive.
         at: u64,
     },
-    /// Begins an upload in parts, which belongs to no session. It expires when it has had no part
+    /// Begins a multipart upload, which belongs to no session. It expires if it receives no part
     /// for [a week](crate::MULTIPART_LIFETIME). Answered with `Begun`.
     BeginMultipart {
         /// The upload.
@@ -252,9 +255,9 @@ pub enum Command {
         /// The attributes that the file will have.
         attributes: Box<Attributes>,
     },
-    /// Adds a part, in place of the one with its number. Answered with `Part`.
+    /// Adds a part, and replaces any part with the same number. Answered with `Part`.
     PutPart {
-        /// The upload in parts.
+        /// The multipart upload.
         upload: Multipart,
         /// Which part.
         label: PartLabel,
@@ -268,7 +271,7 @@ pub enum Command {
     },
     /// Adds a part that shares up to 5 GiB with a file. Answered with `Part`.
     CopyPart {
-        /// The upload in parts.
+        /// The multipart upload.
         upload: Multipart,
         /// Which part.
         label: PartLabel,
@@ -277,21 +280,22 @@ pub enum Command {
         /// Which of its bytes; `None` for all.
         range: Option<Range<u64>>,
     },
-    /// Joins parts to a file, and ends their upload. Answered with `Written`, and so again while
-    /// that file has its name, whatever [`When`](Self::When) says of files by then.
+    /// Joins parts into a file, and ends their upload. Answered with `Written`. A repetition gets
+    /// the same answer as long as that file has its name, even if the file conditions of an
+    /// enclosing [`When`](Self::When) no longer hold.
     CompleteMultipart {
         /// The upload.
         upload: Multipart,
         /// Which parts, and how.
         completion: Completion,
     },
-    /// Drops an upload in parts. Answered with `Done`.
+    /// Drops a multipart upload. Answered with `Done`.
     AbortMultipart {
         /// The upload.
         upload: Multipart,
     },
-    /// Changes those limits of the [`Capacity`](crate::Capacity) that are given. What is above them
-    /// stays, but cannot grow. Answered with `Usage`.
+    /// Changes those limits of the [`Capacity`](crate::Capacity) that are given. Data that already
+    /// exceeds a new limit stays, but cannot grow. Answered with `Usage`.
     SetCapacity {
         /// Bytes of one file.
         file_bytes: Option<u64>,
@@ -304,7 +308,7 @@ pub enum Command {
     PutAccessKey {
         /// The key.
         key: AccessKey,
-        /// Whether it must exist, or must not.
+        /// If true, a key with this ID must already exist. If false, none may.
         replace: bool,
     },
     /// Removes an access key. Answered with `Done`.
@@ -335,8 +339,8 @@ pub enum Command {
         /// Whether it is to have that ACL.
         is_public: bool,
     },
-    /// Does what [`Copy`](Self::Copy) does, in place of a file that has the name. As in S3, the tags
-    /// and the ACL of the copy do not go with its other attributes.
+    /// Does what [`Copy`](Self::Copy) does, and replaces any file that has the name. As in S3, the
+    /// copy's tags and ACL are set separately from its other attributes.
     CopyObject {
         /// Which file to copy.
         file: String,
@@ -354,19 +358,19 @@ pub enum Command {
     /// Adds a token of the HTTP API. Only a server can send this, for an administrator. Answered
     /// with `Done`.
     AddToken {
-        /// The token, whose name no valid one may have.
+        /// The token. No valid token may already have its name.
         token: Box<BearerToken>,
     },
-    /// Revokes a token, unless it is the last of an administrator. Only a server can send this.
+    /// Revokes a token, unless it is the last administrator token. Only a server can send this.
     /// Answered with `Done`.
     RevokeToken {
-        /// The token, which may be one of a token file.
+        /// The token, which may come from a token file.
         token: Box<BearerToken>,
         /// The hashes of the administrators in the server's token file.
         administrators: Vec<String>,
     },
-    /// Records that a procedure is unfinished, in place of the record with its name. Only a server
-    /// can send this. Answered with `Done`.
+    /// Records that a procedure is unfinished, and replaces any record with the same name. Only a
+    /// server can send this. Answered with `Done`.
     RecordProcedure {
         /// The procedure.
         procedure: Box<Procedure>,
@@ -409,23 +413,23 @@ pub struct Request {
     pub command: Command,
 }
 
-/// Identifies a request in whatever session it is sent, by a number of the client's own. The first
-/// request with a number is executed; later ones are given its answer.
+/// Identifies a request independently of its session, by a number that the client chooses. The
+/// first request with a given number is executed, and later ones get the same answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdempotencyKey {
-    /// The client: a random number, or a hash of its name. From [`ONE_SHOT`](Self::ONE_SHOT) on,
-    /// the client makes no other request.
+    /// The client's ID: a random number, or a hash of its name. An ID of
+    /// [`ONE_SHOT`](Self::ONE_SHOT) or more means that the client makes no other request.
     pub client: u64,
     /// The client's number for the request. It must not be [`KEY_WINDOW`] or more below the highest
     /// one.
     pub serial: u64,
-    /// A hash of the request: if its number is used again for another one, that is refused.
+    /// A hash of the request. A different request that reuses the number is refused.
     pub fingerprint: u64,
 }
 
 impl IdempotencyKey {
-    /// The first client that makes only one request. There may be thousands of these per second, so
-    /// they are stored separately, and no other client is forgotten because of them.
+    /// The lowest ID of the clients that make only one request. There may be thousands of such
+    /// clients per second, so they are stored separately, and do not evict other clients.
     pub const ONE_SHOT: u64 = 1 << 63;
 }
 
@@ -557,9 +561,11 @@ impl Command {
         (Self::Batch { parts }, all.into())
     }
 
-    /// Returns whether it must not be part of a batch: it may change many files, or complete an
-    /// upload, which the batch could then use before it is hashed, or change what a batch does not
-    /// roll back.
+    /// Returns whether this command must not be part of a batch. There are three reasons:
+    ///
+    /// - It may change many files.
+    /// - It may complete an upload, which the batch could then use before it is hashed.
+    /// - It changes state that a failed batch does not roll back.
     pub(crate) fn is_barred_from_batches(&self) -> bool {
         let command = self.innermost();
         matches!(
@@ -604,10 +610,13 @@ impl Command {
         )
     }
 
-    /// Returns whether this command may give its time to a file or an upload in one of these buckets.
+    /// Returns whether this command may set the timestamp of a file or an upload in one of these
+    /// buckets.
     pub(crate) fn may_date_in(&self, buckets: &BTreeSet<String>) -> bool {
         let is_in = |name: &str| {
-            name.trim_start_matches('/').split_once('/').is_some_and(|it| buckets.contains(it.0))
+            name.trim_start_matches('/')
+                .split_once('/')
+                .is_some_and(|(bucket, _)| buckets.contains(bucket))
         };
         match self.innermost() {
             Self::Batch { parts } => parts.iter().any(|it| it.command.may_date_in(buckets)),
@@ -624,7 +633,7 @@ impl Command {
             Self::Append { file }
             | Self::AppendStaged { file, .. }
             | Self::SetAttributes { file, .. } => {
-                is_in(file) || !file.contains('/') && !buckets.is_empty()
+                is_in(file) || (!file.contains('/') && !buckets.is_empty())
             }
             _ => false,
         }
@@ -793,6 +802,7 @@ impl Command {
     }
 }
 
+/// Returns the first four hexadecimal digits of a uuid.
 fn short_uuid(uuid: Uuid) -> String {
     let (first, ..) = uuid.as_fields();
     format!("{:04x}…", first >> 16)

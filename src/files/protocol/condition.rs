@@ -24,9 +24,10 @@ pub enum Condition {
     },
     /// A bucket exists; otherwise refused with [`Refusal::NoSuchBucket`].
     ///
-    /// A bucket is a top folder, and exists while any name begins with its own and a `/`. The file
-    /// whose name is only that is its *record*, which keeps it when it is empty. So do its
-    /// [settings](crate::BucketSettings), if it has any.
+    /// A bucket is a top-level folder. It exists while any file's name begins with the bucket's
+    /// name and a `/`. The file whose name is exactly that prefix is the bucket's *record*, which
+    /// keeps an empty bucket in existence. A bucket that has [settings](crate::BucketSettings) also
+    /// exists.
     Bucket {
         /// Its name, without a `/`.
         name: String,
@@ -56,15 +57,16 @@ pub enum Test {
     EtagIn(Vec<String>),
     /// Its entity tag is none of these, or it does not exist.
     EtagNotIn(Vec<String>),
-    /// It was changed in a later second, or has no time.
+    /// It was modified after this time, compared in whole seconds, or it has no modification time.
     ModifiedSince(Timestamp),
-    /// It was not changed in a later second, or has no time.
+    /// It was not modified after this time, compared in whole seconds, or it has no modification
+    /// time.
     UnmodifiedSince(Timestamp),
-    /// It has this many bytes; otherwise refused with [`Refusal::WrongSize`]. An append with this
-    /// test is one at an offset, and cannot happen twice.
+    /// It has this many bytes; otherwise refused with [`Refusal::WrongSize`]. This test makes an
+    /// append happen at a given offset, and so at most once.
     Size(u64),
-    /// It has this uuid and this revision. Unlike the entity tag, that changes with every change.
-    /// This needs feature level 4.
+    /// It has this uuid and this revision. Unlike the entity tag, the version differs after every
+    /// change. This needs feature level 4.
     Version(Uuid, u64),
 }
 
@@ -78,7 +80,7 @@ pub struct Deletion {
     pub tests: Vec<Test>,
 }
 
-/// What has become of a [`Deletion`]. New variants are only ever added at the end.
+/// The outcome of a [`Deletion`]. New variants are only ever added at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Removal {

@@ -1,5 +1,6 @@
-//! Describes a file whose content a server has lost in part, and the old contents on which a
-//! command builds.
+//! Types that report files whose content a server has partly lost to disk corruption, and functions
+//! that tell which stored bytes a command reuses. If those bytes are corrupted, the command's
+//! result would be too.
 
 use std::ops::Range;
 
@@ -21,8 +22,8 @@ pub struct CorruptedFile {
     pub uuid: Uuid,
     /// The offset of the first byte that cannot be read.
     pub offset: u64,
-    /// The end of the file, or all of a small one, as the server had it before it installed a
-    /// snapshot that lacks those bytes.
+    /// The end of the file, or all of a small file, if the server still had those bytes before it
+    /// installed a snapshot that lacks them.
     pub former_end: Option<Bytes>,
 }
 
@@ -49,7 +50,7 @@ pub struct Dependency<'a> {
     pub is_copied: bool,
 }
 
-/// Returns the stored bytes on which a command builds.
+/// Returns the stored bytes that a command copies or appends to.
 pub fn dependencies(command: &Command) -> Vec<Dependency<'_>> {
     const ALL: Range<u64> = 0..u64::MAX;
     match command.innermost() {
@@ -86,7 +87,8 @@ pub fn appends(command: &Command) -> bool {
     }
 }
 
-/// Returns whether a command makes a file or a part of stored bytes. This allocates nothing.
+/// Returns whether a command builds a file or a part from bytes that are already stored. This
+/// allocates nothing.
 pub fn reuses_bytes(command: &Command) -> bool {
     match command.innermost() {
         Command::Batch { parts } => parts.iter().any(|part| reuses_bytes(&part.command)),

@@ -30,7 +30,7 @@ pub struct CorsRule {
 
 impl CorsRule {
     /// Returns a rule that allows these origins every method and header, and shows them the ETag,
-    /// which an upload in parts needs.
+    /// which a multipart upload needs.
     pub fn for_origins(origins: Vec<String>) -> Self {
         Self {
             id: String::new(),

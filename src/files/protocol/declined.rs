@@ -17,9 +17,11 @@ use super::command::Command;
 use super::name::FileName;
 use super::refusal::Refusal;
 
-/// What the name begins with. No name of a file begins with a `/`. This is stored, like the rest.
+/// The prefix of a stand-in's file name. No real file name begins with a `/`. Like the rest of the
+/// name, this prefix is a stored format.
 const PREFIX: &str = "/declined:";
-/// The most bytes of the code and of the detail of a refusal that is too long for a name.
+/// If a refusal is too long for a name, its code and its detail are truncated to these lengths in
+/// bytes.
 const MAX_CODE: usize = 64;
 const MAX_DETAIL: usize = 400;
 
@@ -38,7 +40,8 @@ impl Refusal {
         }
     }
 
-    /// Each byte of the encoding becomes the character with that number.
+    /// Encodes this refusal as a file name. Each byte of its postcard encoding becomes the
+    /// character with that code point.
     fn to_name(&self) -> String {
         let bytes = postcard::to_stdvec(self).expect("invariant: refusals serialize");
         PREFIX.chars().chain(bytes.into_iter().map(char::from)).collect()
@@ -66,6 +69,7 @@ pub impl Refusal {
             };
             name = Self::Declined { code, detail: cut(&self.to_string(), MAX_DETAIL) }.to_name();
         }
+        // A leading `/` makes a file reference match only an exact name.
         Command::Append { file: format!("/{name}") }
     }
 }

@@ -7,10 +7,12 @@
 //! | 4 | 126, that time, one byte of length, and an [`Author`] in postcard |
 //! | 5 | 125, that time, that length and author (or 0), and a [`Scope`] in postcard |
 //!
-//! Only a client with a scope has the last kind, which also precedes its other operations.
+//! Only a client with a *scope*, which limits it to certain name prefixes, uses the last kind. That
+//! envelope precedes all of the client's operations, not only its requests.
 //!
-//! An envelope [raises the level](super::operation::raise_level) to its own. Otherwise a leader
-//! that has not applied all entries yet could not know whether to use it.
+//! An envelope [raises the store's feature level](super::operation::raise_level) to the level in
+//! the table. Otherwise a leader that has not yet applied all entries could not know whether it may
+//! use the envelope.
 
 use bytes::Bytes;
 
@@ -20,21 +22,21 @@ use super::operation::{is_chunk, is_request};
 use super::scope::Scope;
 use super::timestamp::Timestamp;
 
-/// The first bytes of envelopes, which no operation has.
+/// The first byte of each kind of envelope. No operation begins with one of these.
 const TIMED: u8 = 127;
 const ATTRIBUTED: u8 = 126;
 const SCOPED: u8 = 125;
 /// The offset at which the time ends.
 const TIME_END: usize = 1 + size_of::<i64>();
 
-/// What the envelope of a payload says. All is empty if there is none.
+/// The parsed envelope of a payload. All fields are empty if the payload has no envelope.
 #[derive(Default)]
 pub(crate) struct Envelope<'a> {
     pub(crate) time: Option<Timestamp>,
     /// The encoded author.
     pub(crate) author: Option<&'a [u8]>,
     pub(crate) scope: Option<Scope<'a>>,
-    /// The offset of what follows.
+    /// The offset of the operation that follows the envelope.
     pub(crate) end: usize,
 }
 
@@ -78,7 +80,8 @@ impl<'a> Envelope<'a> {
         })
     }
 
-    /// Returns the feature level to which it raises the store.
+    /// Returns the feature level to which this envelope raises the store, or `None` if there is no
+    /// envelope.
     pub(crate) fn level(&self) -> Option<FeatureLevel> {
         self.time.map(|_| match (self.scope, self.author) {
             (Some(_), _) => FeatureLevel::SCOPES,
@@ -113,10 +116,12 @@ impl Author<'_> {
         bytes[..=TIME_END + length].into()
     }
 
-    /// Attributes a client's payload to this author, in place of whatever it claims.
+    /// Attributes a client's payload to this author, and discards any author that the payload
+    /// claims.
     pub fn attribute(&self, payload: Bytes) -> Bytes {
         match &payload[Envelope::of(&payload).end..] {
-            // A number that is not encoded in the shortest way could hide a request.
+            // An overlong varint could disguise a request as another operation, so such a payload
+            // is replaced with an empty, invalid one.
             [0x80..=0xff, ..] => Bytes::new(),
             request if is_request(request) && !is_chunk(&payload) => {
                 [&self.envelope::<Vec<u8>>(), request].concat().into()
@@ -126,8 +131,8 @@ impl Author<'_> {
     }
 }
 
-/// Gives a request the time of its changes, before it is logged. Returns any other payload as it
-/// is, and so a chunk of an upload, which needs no time and is not copied.
+/// Adds the leader's time to a request, before it is logged. Any other payload is returned
+/// unchanged. So is a chunk of an upload, which needs no time and should not be copied.
 pub fn timed(payload: Bytes, now: Timestamp) -> Bytes {
     let nanos = now.nanos().to_le_bytes();
     if matches!(
@@ -144,8 +149,8 @@ pub fn timed(payload: Bytes, now: Timestamp) -> Bytes {
     [&[TIMED][..], &nanos, &payload].concat().into()
 }
 
-/// Removes an envelope that has an author, for a cluster whose level has none. A scope always
-/// stays.
+/// Removes an envelope that has an author, for a cluster whose feature level is too low for
+/// authors. An envelope with a scope is never removed.
 pub fn without_author(payload: Bytes) -> Bytes {
     match Envelope::of(&payload) {
         Envelope { author: Some(_), scope: None, end, .. } => payload.slice(end..),

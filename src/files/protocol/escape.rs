@@ -3,16 +3,16 @@
 
 use std::borrow::Cow;
 
-/// Escapes text from others for a terminal: control characters except newlines and tabs, and marks
-/// for the direction of text, which can disguise a name.
+/// Escapes untrusted text for a terminal. This covers control characters except newlines and tabs,
+/// and bidirectional text marks, which can disguise a name.
 pub fn escape_control(text: &str) -> Cow<'_, str> {
-    let steers = |character: char| !matches!(character, '\n' | '\t') && is_control(character);
-    if !text.contains(steers) {
+    let needs_escape = |character: char| !matches!(character, '\n' | '\t') && is_control(character);
+    if !text.contains(needs_escape) {
         return text.into();
     }
     let mut shown = String::with_capacity(text.len());
     for character in text.chars() {
-        if steers(character) {
+        if needs_escape(character) {
             shown.extend(character.escape_unicode());
         } else {
             shown.push(character);
@@ -23,7 +23,7 @@ pub fn escape_control(text: &str) -> Cow<'_, str> {
 
 /// Whether a terminal obeys this character instead of showing it.
 pub fn is_control(character: char) -> bool {
-    // `char::is_control` does not include line separators and marks for the direction of text.
+    // `char::is_control` does not include line separators and bidirectional text marks.
     matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}') || character.is_control()
 }
 

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::tags::{MAX_TAGS, Tags, check_tags};
 use super::timestamp::Timestamp;
 
+/// The length of a day, in seconds.
 const DAY: i64 = 24 * 60 * 60;
 
 /// Selects files of a bucket, and says when they are deleted. As at Amazon, a number of days ends at
@@ -37,7 +38,8 @@ pub struct ExpiryRule {
 }
 
 impl ExpiryRule {
-    /// Returns when this rule deletes such a file of its bucket, if it does. `name` is its full name.
+    /// Returns when this rule deletes a file of its bucket that has these properties, or `None` if
+    /// it never does. `name` includes the bucket.
     pub fn expiry_of(
         &self,
         name: &str,
@@ -48,7 +50,7 @@ impl ExpiryRule {
         self.expiry_if_tagged(name, size, modified).filter(|_| self.selects_tags(tags))
     }
 
-    /// Returns when this rule deletes such a file, provided that it has the right tags.
+    /// Like `expiry_of`, but assumes that the file has the tags that the rule selects.
     pub(crate) fn expiry_if_tagged(
         &self,
         name: &str,
@@ -58,21 +60,27 @@ impl ExpiryRule {
         let is_selected = self.selects_name(name)
             && self.larger_than.is_none_or(|bound| size > bound)
             && self.smaller_than.is_none_or(|bound| size < bound);
-        let date = self.date.map(Timestamp::from_seconds);
-        is_selected.then(|| date.or_else(|| Some(midnight_after(modified?, self.days?))))?
+        if !is_selected {
+            return None;
+        }
+        match self.date {
+            Some(date) => Some(Timestamp::from_seconds(date)),
+            None => Some(midnight_after(modified?, self.days?)),
+        }
     }
 
     pub(crate) fn selects_tags(&self, tags: &Tags) -> bool {
         self.tags.iter().all(|(key, value)| tags.get(key) == Some(value))
     }
 
-    /// Returns when this rule aborts an upload in parts of its bucket, if it does.
+    /// Returns when this rule aborts a multipart upload of its bucket, or `None` if it never does.
     pub(crate) fn expiry_of_upload(
         &self,
         name: &str,
         began: Option<Timestamp>,
     ) -> Option<Timestamp> {
-        Some(midnight_after(began?, self.upload_days?)).filter(|_| self.selects_name(name))
+        let expiry = midnight_after(began?, self.upload_days?);
+        self.selects_name(name).then_some(expiry)
     }
 
     fn selects_name(&self, name: &str) -> bool {
@@ -84,14 +92,16 @@ impl ExpiryRule {
     pub(super) fn check(&self) -> Result<(), String> {
         check_tags(&self.tags, MAX_TAGS).map_err(|refusal| refusal.to_string())?;
         let selects_by_content =
-            !self.tags.is_empty() || self.larger_than.or(self.smaller_than).is_some();
-        let fault = if [self.days, self.upload_days].contains(&Some(0)) {
+            !self.tags.is_empty() || self.larger_than.is_some() || self.smaller_than.is_some();
+        let fault = if self.days == Some(0) || self.upload_days == Some(0) {
             "a number of days must be 1 or more"
         } else if self.days.is_some() && self.date.is_some() {
             "it can have days or a date, but not both"
         } else if self.date.is_some_and(|date| date % DAY != 0) {
             "its date must be a midnight in UTC"
-        } else if self.larger_than.zip(self.smaller_than).is_some_and(|(low, high)| low >= high) {
+        } else if let (Some(low), Some(high)) = (self.larger_than, self.smaller_than)
+            && low >= high
+        {
             "its lower bound of the size must be below the upper one"
         } else if self.upload_days.is_some() && selects_by_content {
             "uploads can be selected only by a prefix"
@@ -102,6 +112,7 @@ impl ExpiryRule {
     }
 }
 
+/// Returns the first midnight (UTC) after `days` days have passed since `time`.
 fn midnight_after(time: Timestamp, days: u32) -> Timestamp {
     Timestamp::from_seconds((time.seconds().div_euclid(DAY) + i64::from(days) + 1) * DAY)
 }

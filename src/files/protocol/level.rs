@@ -13,8 +13,8 @@ use super::refusal::Refusal;
 
 /// What all servers of a cluster understand. It is part of the replicated state, and only rises.
 ///
-/// An entry that needs a higher level changes nothing, just as on an older server, for which it is
-/// not a command. So old and new servers have the same state until the level is raised.
+/// An entry that needs a higher level changes nothing, just as on an older server that cannot
+/// decode it. So old and new servers have the same state until the level is raised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct FeatureLevel(u32);
@@ -24,7 +24,7 @@ impl FeatureLevel {
     pub const FIRST: Self = Self(1);
     /// Adds files with a time to live: locks, elections and presence.
     pub const LOCKS: Self = Self(2);
-    /// Adds times and other attributes, copies, uploads in parts, buckets, access keys, and limits
+    /// Adds times and other attributes, copies, multipart uploads, buckets, access keys, and limits
     /// that an operator can change.
     pub const ATTRIBUTES: Self = Self(3);
     /// Adds tags, and the settings of buckets: public reads, CORS, expiry and quotas. Large files
@@ -58,7 +58,7 @@ impl FeatureLevel {
         }
     }
 
-    /// Checks that this level has what `needed` brings.
+    /// Checks that this level is at least `needed`.
     pub(crate) fn require(self, needed: Self) -> Result<(), Refusal> {
         if self < needed { Err(Refusal::NeedsLevel { needed, level: self }) } else { Ok(()) }
     }

@@ -9,8 +9,8 @@ use super::refusal::Refusal;
 /// The recommended size of a chunk of a staged upload, in bytes.
 pub const CHUNK_BYTES: usize = 256 * 1024;
 
-/// The size of the chunks of a large content on a fast link. Sixteen of them fit into a segment of
-/// the log with their headers, where only fifteen of a whole MiB would.
+/// The chunk size for large uploads on a fast link. Sixteen such chunks fit into a log segment with
+/// their headers, whereas only fifteen chunks of 1 MiB would.
 pub const LARGE_CHUNK_BYTES: usize = 1008 * 1024;
 
 /// The most data one command may carry, in bytes.
@@ -33,8 +33,8 @@ pub const MAX_FOLDER: usize = 1000;
 /// The most versions that one [`Command::IfVersion`](crate::Command::IfVersion) names.
 pub const MAX_VERSIONS: usize = 16;
 
-/// How many serial numbers of a client are remembered, counted from the highest one in its
-/// [keys](crate::IdempotencyKey), with the answers to them.
+/// How many of a client's serial numbers are remembered with their answers, counting down from the
+/// highest one in its [keys](crate::IdempotencyKey).
 pub const KEY_WINDOW: u64 = 128;
 
 /// The shortest time to live of a [lock](crate::Command::Acquire). A holder could not renew a
@@ -44,10 +44,11 @@ pub const MIN_TTL: Duration = Duration::from_secs(1);
 /// The longest time to live of a [lock](crate::Command::Acquire).
 pub const MAX_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The most files with a time to live.
+/// The maximum number of locks.
 pub const MAX_LOCKS: usize = 65_536;
 
-/// The most clients that wait for [their turn](crate::Query::Turn) at one server.
+/// The maximum number of clients that wait for [their turn](crate::Query::Turn) to acquire a lock,
+/// at one server.
 pub const MAX_WAITERS: usize = 16_384;
 
 /// The most bytes in the names and values of a file's [metadata](crate::Attributes::metadata).
@@ -59,8 +60,8 @@ pub const MAX_HEADERS: usize = 4096;
 /// The most conditions of one [`Command::When`](crate::Command::When).
 pub const MAX_CONDITIONS: usize = 16;
 
-/// The most files of one [`Command::DeleteEach`](crate::Command::DeleteEach): one answer holds all
-/// of these changes.
+/// The maximum number of files in one [`Command::DeleteEach`](crate::Command::DeleteEach). One
+/// answer to a query for changes can hold all of these deletions.
 pub const MAX_DELETIONS: usize = MAX_FOLDER;
 
 /// The most files and folders in one [`Listing`](crate::Listing).
@@ -69,20 +70,23 @@ pub const MAX_LISTING: usize = 1000;
 /// The most parts of one [upload](crate::Command::BeginMultipart).
 pub const MAX_PARTS: usize = 10_000;
 
-/// The most bytes that are hashed again when parts are joined, because they were hashed for another
-/// offset than they get. With more, the hash of the file is [unknown](crate::ContentHash::UNKNOWN).
+/// The maximum number of bytes that are rehashed when parts are joined. A part must be rehashed if
+/// it was hashed for a different offset than the one it gets. Beyond this limit, the hash of the
+/// file is [unknown](crate::ContentHash::UNKNOWN).
 pub const MAX_REHASH: u64 = 64 << 20;
 
-/// How long an [upload in parts](crate::Command::BeginMultipart) is kept after its last part.
+/// How long a [multipart upload](crate::Command::BeginMultipart) is kept after its last part.
 pub const MULTIPART_LIFETIME: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
-/// The most access keys.
+/// The maximum number of access keys.
 pub const MAX_ACCESS_KEYS: usize = 1000;
 
-/// The most locks that one entry expires: one answer holds all of these changes.
+/// The maximum number of locks that one entry expires. One answer to a query for changes can hold
+/// all of these deletions.
 pub const MAX_EXPIRED: usize = MAX_FOLDER;
 
-/// The most ages that one entry reports.
+/// The maximum number of ages in one entry. An age tells a future leader how long ago a lock was
+/// renewed.
 pub const MAX_AGES: usize = 1024;
 
 /// The limits of the store. They must be equal on all servers, because a refusal is part of the
@@ -104,8 +108,8 @@ pub struct Limits {
     /// Bytes of all uploads that are waiting for an earlier chunk. Every server keeps them in
     /// memory until that arrives. Default 1 GiB.
     pub ahead_bytes: u64,
-    /// The part of these bytes that one session may have, so that a client whose uploads are stuck
-    /// does not stop those of others. Default 256 MiB, which is as much as one upload can have.
+    /// The share of `ahead_bytes` that one session may use, so that a client whose uploads are
+    /// stuck does not block other clients. Default 256 MiB, which is as much as one upload can use.
     pub session_ahead_bytes: u64,
     /// Sessions; opening one more expires the least recently used. Default 4096.
     pub sessions: usize,
@@ -117,13 +121,13 @@ pub struct Limits {
     /// Answers stored for one session because the client has not acknowledged them. Most have less
     /// than 100 bytes, none more than 16 KiB for each command. Default 256.
     pub unacknowledged: usize,
-    /// Bytes of the answers stored for all sessions, with 128 more for each answer, for what else
-    /// it takes in memory. Beyond that, the session with most of them expires, except for the one
-    /// in use. Default 64 MiB, which is more than one session can have.
+    /// Bytes of the answers stored for all sessions. Each answer counts 128 extra bytes for its
+    /// memory overhead. Beyond this limit, the session with the most bytes expires, unless it is
+    /// the one in use. Default 64 MiB, which is more than one session can have.
     pub answer_bytes: u64,
-    /// Bytes of the answers stored for clients that use keys, counted in the same way, and as many
-    /// for those that make only one request. Beyond that, the least recently used are forgotten.
-    /// Default 32 MiB.
+    /// Bytes of the answers stored for clients that use keys, counted like `answer_bytes`. Clients
+    /// that make only one request have a separate budget of the same size. Beyond this limit, the
+    /// least recently used clients are forgotten. Default 32 MiB.
     pub keyed_bytes: u64,
 }
 
@@ -156,9 +160,9 @@ pub struct HistoryLimits {
     /// Bytes of files that were deleted or replaced; the oldest are forgotten first. Default
     /// 256 MiB.
     pub bytes: u64,
-    /// The part of these bytes that cannot be evicted from memory: the last up to 64 KiB of each
-    /// file, and therefore all of most files, if no snapshot had them when the file was removed.
-    /// Default 256 MiB.
+    /// The share of `bytes` that cannot be evicted from memory. That is the tail of each removed
+    /// file, unless a snapshot already had it. A tail is up to 64 KiB at the end of a file, and so
+    /// the whole of most files. Default 256 MiB.
     pub tail_bytes: u64,
 }
 
@@ -176,7 +180,7 @@ pub(crate) fn check_count(what: &str, count: usize, limit: usize) -> Result<(), 
     Ok(())
 }
 
-/// Returns how many of something a query gets.
+/// Caps the number of items that a query asks for at `limit`.
 pub(crate) fn bounded(wanted: u64, limit: usize) -> usize {
     usize::try_from(wanted).map_or(limit, |wanted| wanted.min(limit))
 }

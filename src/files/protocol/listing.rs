@@ -20,8 +20,8 @@ pub(crate) const PAGE_BYTES: usize = 2 << 20;
 pub struct Selection {
     /// Only names that begin with this text are listed.
     pub prefix: String,
-    /// Names that contain this text after the prefix are listed as one folder, which ends with its
-    /// first occurrence.
+    /// Names that contain this text after the prefix are grouped into folders. A folder's name ends
+    /// with the first occurrence of the delimiter.
     pub delimiter: Option<String>,
     /// Only names and folders after this text.
     pub after: Option<String>,
@@ -47,7 +47,8 @@ pub struct Listing {
 pub struct Folder {
     /// The full name of the folder, which ends with the delimiter.
     pub prefix: String,
-    /// The time of the first file in it. In a bucket with a record, that is the record.
+    /// The modification time of the first file in the folder. If the folder is a bucket that has a
+    /// record (a file named like the folder), that file is the first.
     pub modified: Option<Timestamp>,
 }
 
@@ -57,7 +58,7 @@ pub struct Folder {
 pub enum Span {
     /// The bytes from this offset on.
     From(u64),
-    /// This many at the end.
+    /// This many bytes at the end of the file.
     Last(u64),
     /// The bytes of a part, counted from 1. A file that was not joined from parts has one.
     Part(u32),
@@ -81,7 +82,7 @@ impl Selection {
         Self { prefix: prefix.into(), delimiter: None, after: None, limit: MAX_LISTING as u64 }
     }
 
-    /// Returns the folder in which a name with the prefix is listed, if there is one.
+    /// Returns the folder under which `name` is listed, if any. `name` must begin with the prefix.
     pub(crate) fn folder_of<'a>(&self, name: &'a str) -> Option<&'a str> {
         let delimiter = self.delimiter.as_deref().filter(|delimiter| !delimiter.is_empty())?;
         let place = name[self.prefix.len()..].find(delimiter)?;

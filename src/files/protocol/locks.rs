@@ -10,11 +10,11 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use thiserror::Error;
 use uuid::Uuid;
 
-/// Proves that a lock is held: the log index at which it was acquired, and the cluster whose log
-/// that is. As text, it is `INDEX@CLUSTER`.
+/// A fencing token, which proves that a lock is held. It consists of the log index at which the
+/// lock was acquired, and the cluster's uuid. As text, it is `INDEX@CLUSTER`.
 ///
 /// Of two holders in one cluster, the later one has the higher [index](Self::index), so another
-/// system can refuse the earlier one. A token is no secret.
+/// system can refuse the earlier one. A token is not a secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LockToken {
     cluster: Uuid,
@@ -90,7 +90,7 @@ impl<'de> Deserialize<'de> for LockToken {
 pub struct LockInfo {
     /// The file.
     pub uuid: Uuid,
-    /// What its holder renews and releases it with, and makes commands depend on.
+    /// The token with which the holder renews and releases the lock, and fences its commands.
     pub token: LockToken,
     /// How long it lives after each renewal.
     pub ttl: Duration,

@@ -29,7 +29,7 @@ pub fn request_of(payload: &Bytes) -> Option<LoggedRequest> {
     Some(LoggedRequest { request, key, time: Envelope::of(payload).time, data })
 }
 
-/// What a command of unknown origin would be to the file store.
+/// How the file store would interpret a log entry's payload, which may come from any state machine.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Sample {
     /// The payload opens a session.
@@ -45,7 +45,7 @@ pub enum Sample {
     Invalid,
 }
 
-/// Returns what a payload would be to the file store. Accepts any bytes.
+/// Classifies a payload as the file store would interpret it. Accepts any bytes.
 pub fn sample_of(payload: &Bytes) -> Sample {
     match Operation::decode(payload) {
         Ok((Operation::OpenSession | Operation::RaiseLevel { opens_session: true, .. }, _)) => {
@@ -58,7 +58,7 @@ pub fn sample_of(payload: &Bytes) -> Sample {
     }
 }
 
-/// Returns the time in a payload that expires uploads in parts.
+/// If a payload expires multipart uploads, returns its time.
 pub fn expiry_of(payload: &Bytes) -> Option<Timestamp> {
     match Operation::decode(payload).ok()? {
         (Operation::ExpireMultiparts { now }, _) => Some(now),
@@ -66,7 +66,8 @@ pub fn expiry_of(payload: &Bytes) -> Option<Timestamp> {
     }
 }
 
-/// Returns the time in a payload that carries out expiry rules, and the files and uploads that it names.
+/// If a payload applies the expiry rules of buckets, returns its time, and the files and uploads
+/// that it names.
 pub fn expiry_by_rules_of(payload: &Bytes) -> Option<(Timestamp, Vec<Uuid>)> {
     match Operation::decode(payload).ok()? {
         (Operation::ExpireByRules { now, due }, _) => Some((now, due)),

@@ -37,7 +37,7 @@ pub struct VersionInfo {
     pub size: u64,
     /// The revision it had.
     pub revision: u64,
-    /// The log index of its last change until then.
+    /// The log index of the change that produced this version.
     pub index: u64,
 }
 
@@ -46,9 +46,9 @@ pub struct VersionInfo {
 pub struct ContentHash(pub [u8; 32]);
 
 impl ContentHash {
-    /// Stands for the hash of a file that was [joined](crate::Command::CompleteMultipart) from
-    /// parts whose hashes could not be. Its chunks have hashes like all others, by which servers
-    /// verify them, but a client cannot verify the whole.
+    /// The hash of a file that was [joined](crate::Command::CompleteMultipart) from parts whose
+    /// hashes could not be combined. Servers still verify each of the file's chunks by its own
+    /// hash, but a client cannot verify the file as a whole.
     pub const UNKNOWN: Self = Self([0; 32]);
 
     /// Returns whether this is a hash, and not [`UNKNOWN`](Self::UNKNOWN).

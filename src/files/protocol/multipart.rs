@@ -7,8 +7,8 @@ use uuid::Uuid;
 use super::attributes::Attributes;
 use super::timestamp::Timestamp;
 
-/// Identifies an upload in parts. Whoever uses it has to know both fields, so a right to some names
-/// is one to their uploads, and to no others.
+/// Identifies a multipart upload. Every request must give both fields, so a client that may access
+/// certain names can access their uploads, and no others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Multipart {
@@ -18,7 +18,7 @@ pub struct Multipart {
     pub id: Uuid,
 }
 
-/// An upload in parts that is not completed yet.
+/// A multipart upload that is not completed yet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct MultipartInfo {
@@ -34,13 +34,13 @@ pub struct MultipartInfo {
     pub bytes: u64,
 }
 
-/// A page of uploads in parts.
+/// A page of a listing of multipart uploads.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct MultipartListing {
     /// The uploads, by name and then by ID.
     pub uploads: Vec<MultipartInfo>,
-    /// What the names of others begin with, up to the delimiter.
+    /// The common prefixes of the other uploads' names, up to the delimiter.
     pub folders: Vec<String>,
     /// Whether there are more.
     pub more: bool,
@@ -52,7 +52,8 @@ pub struct MultipartListing {
 pub struct PartLabel {
     /// Its number, from 1 to [`MAX_PARTS`](crate::MAX_PARTS).
     pub number: u32,
-    /// What tells it from other parts that were sent with that number: up to 128 bytes.
+    /// Its ETag, which distinguishes it from other parts sent with the same number: up to 128
+    /// bytes.
     pub etag: String,
     /// A checksum of its content: up to 80 bytes.
     pub checksum: Option<String>,
@@ -62,7 +63,7 @@ pub struct PartLabel {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct PartInfo {
-    /// What the client has said about it.
+    /// The number, ETag and checksum that the client gave.
     pub label: PartLabel,
     /// Its size in bytes.
     pub size: u64,
@@ -92,17 +93,17 @@ pub struct JoinedPart {
     pub checksum: Option<String>,
 }
 
-/// How to make a file of an upload in parts.
+/// How to turn a multipart upload into a file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Completion {
     /// The numbers of the parts to join, ascending, and their ETags. Other parts are dropped.
     pub parts: Vec<(u32, String)>,
-    /// The ETag of the file, in place of one that the upload began with.
+    /// The ETag of the file. It replaces any ETag given when the upload began.
     pub etag: Option<String>,
-    /// Its checksum, in place of one that the upload began with.
+    /// The checksum of the file. It replaces any checksum given when the upload began.
     pub checksum: Option<String>,
-    /// The size that every part but the last must have at least.
+    /// The minimum size of every part except the last.
     pub min_part_bytes: u64,
     /// Whether a file that has the name is deleted, instead of the command being refused.
     pub replace: bool,

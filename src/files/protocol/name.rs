@@ -61,17 +61,22 @@ impl FileName {
         Self::check(text, text.len(), text)
     }
 
-    /// Validates `text` as a name that may be that of an object in a bucket: it may end with one
-    /// `/`, and a first segment of up to 63 bytes does not count towards its length.
+    /// Validates `text` as an *extended* name, which is what S3 objects need. Such a name may end
+    /// with one `/`, and a first segment of up to 63 bytes (the bucket) does not count towards its
+    /// length.
     ///
     /// # Errors
     /// The first rule it breaks.
     pub fn extended(text: &str) -> Result<Self, NameError> {
-        let key = text.split_once('/').filter(|(top, _)| top.len() <= Self::MAX_BUCKET_BYTES);
-        let length = key.map_or(text.len(), |(_, key)| key.len());
+        let length = match text.split_once('/') {
+            Some((bucket, key)) if bucket.len() <= Self::MAX_BUCKET_BYTES => key.len(),
+            _ => text.len(),
+        };
         Self::check(text, length, text.strip_suffix('/').unwrap_or(text))
     }
 
+    /// Validates `text`. `length` is the length that counts towards the limit, and `segments` is
+    /// the part of the text that must consist of valid segments.
     fn check(text: &str, length: usize, segments: &str) -> Result<Self, NameError> {
         if text.is_empty() {
             return Err(NameError::Empty);
@@ -133,8 +138,8 @@ impl Serialize for FileName {
     }
 }
 
-/// Truncates a text that was to name a file, for a refusal, to as much as can name one: a `/` and
-/// the longest name. The answer is stored, and the text may have hundreds of kilobytes.
+/// Truncates a file reference for a refusal, to the length of a `/` plus the longest name. The
+/// refusal is stored, and the client's text may have hundreds of kilobytes.
 pub(crate) fn truncated_name(text: &str) -> String {
     let mut end = text.len().min(1 + FileName::MAX_BYTES);
     while !text.is_char_boundary(end) {

@@ -12,11 +12,12 @@ pub(crate) const MAX_DEPTH: usize = 3;
 thread_local! {
     /// The depth of the value that is being decoded; deserializers cannot carry it.
     static DEPTH: Cell<usize> = const { Cell::new(0) };
-    /// Conditions on locks are counted apart, so that one can be put around any command.
+    /// The depth of lock conditions (`Command::IfLock`). They are counted separately, so that one
+    /// can wrap any command, however deeply nested.
     static FENCES: Cell<usize> = const { Cell::new(0) };
 }
 
-/// A level of nesting, until it is dropped.
+/// A guard that counts one level of nesting until it is dropped.
 struct Level(&'static LocalKey<Cell<usize>>);
 
 impl Level {

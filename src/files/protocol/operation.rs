@@ -20,23 +20,25 @@ use super::refusal::Refusal;
 use super::scope::Scope;
 use super::timestamp::Timestamp;
 
-/// The maximum size of a payload's header, which is everything before the data, for each command.
+/// The maximum size of a payload's header (everything before the data), per command in the payload.
 const MAX_HEADER: usize = 8 * 1024;
 
-/// The maximum size of a header at the level that has attributes, and lists of parts and deletions.
+/// The maximum size of a header from feature level 3 on, whose commands carry attributes, and long
+/// lists of parts or deletions.
 const MAX_LONG_HEADER: usize = 2 << 20;
 
 /// The uuid of the cluster that has logged an entry. The leader [fills it in](with_cluster).
 type ClusterId = [u8; 16];
 
-/// The first bytes of the operations that go on with a [`ClusterId`].
+/// The first bytes of the operations whose next field is a [`ClusterId`]: `WithCluster` and
+/// `Renew`.
 const WITH_CLUSTER: [u8; 2] = [4, RENEW];
 /// The first bytes of the operations that servers recognise without decoding them.
 const RENEW: u8 = 5;
 const EXPIRE: u8 = 6;
 const AGES: u8 = 7;
 const RAISE_LEVEL: u8 = 8;
-/// The first bytes of requests.
+/// The first bytes of `Request`, `Keyed` and `WithCluster`.
 const REQUESTS: [u8; 3] = [2, 3, 4];
 
 /// Everything that a log entry can be: the header of its payload. New variants are only ever added
@@ -49,7 +51,7 @@ pub(crate) enum Operation<R = Request> {
     },
     Request(R),
     Keyed(IdempotencyKey, R),
-    /// A request that needs more than the first level.
+    /// A request that needs more than the first feature level.
     WithCluster {
         cluster: ClusterId,
         key: Option<IdempotencyKey>,
@@ -59,8 +61,9 @@ pub(crate) enum Operation<R = Request> {
         cluster: ClusterId,
         token: LockToken,
     },
-    /// Files, and the indexes of their last renewals.
+    /// Expires locks. Each is given by its file's uuid and the index of its last renewal.
     Expire(Vec<(Uuid, u64)>),
+    /// Log indexes, each with how many milliseconds ago it was applied; see `report_ages`.
     Ages(Vec<(u64, u64)>),
     RaiseLevel {
         level: FeatureLevel,
@@ -69,13 +72,15 @@ pub(crate) enum Operation<R = Request> {
     ExpireMultiparts {
         now: Timestamp,
     },
-    /// Deletes those of these files and uploads in parts that an expiry rule selects at this time.
+    /// Deletes those of the `due` files and multipart uploads that an expiry rule selects at this
+    /// time.
     ExpireByRules {
         now: Timestamp,
         due: Vec<Uuid>,
     },
-    /// The data is the tail of this file. It changes no replicated state, and so needs no feature
-    /// level: a release that cannot decode it stays in step.
+    /// Restores the lost tail (the last bytes) of this file from the payload's data. This changes
+    /// no replicated state, and so needs no feature level: a release that cannot decode it keeps
+    /// the same state.
     RepairTail {
         file: Uuid,
     },
@@ -94,8 +99,8 @@ pub fn close_session(session: u64) -> Bytes {
 }
 
 /// Returns the payload that renews a lock; answered with `Renewed`, or refused with
-/// [`Refusal::LockLost`]. It may be logged twice, and so needs no session: however many holders
-/// there are, they take nothing from the tables of other clients.
+/// [`Refusal::LockLost`]. Logging it twice is harmless, so it needs no session. Lock holders
+/// therefore never evict the sessions of other clients, however many holders there are.
 pub fn renew(token: LockToken) -> Bytes {
     Operation::<()>::Renew { cluster: ClusterId::default(), token }.encode(&[])
 }
@@ -106,20 +111,20 @@ pub fn expire_locks(due: Vec<(Uuid, u64)>) -> Bytes {
     Operation::<()>::Expire(due).encode(&[])
 }
 
-/// Returns the payload that drops some of the uploads in parts that are abandoned at this time;
+/// Returns the payload that drops some of the multipart uploads that are abandoned at this time;
 /// answered with `Expired`.
 pub fn expire_multiparts(now: Timestamp) -> Bytes {
     Operation::<()>::ExpireMultiparts { now }.encode(&[])
 }
 
-/// Returns the payload that deletes those of these files and uploads in parts, at most
+/// Returns the payload that deletes those of these files and multipart uploads, at most
 /// [`MAX_DELETIONS`], that have expired at this time; answered with `Expired`.
 pub fn expire_by_rules(now: Timestamp, due: Vec<Uuid>) -> Bytes {
     Operation::<()>::ExpireByRules { now, due }.encode(&[])
 }
 
-/// Returns the payload that gives all servers the tail of a file back; answered with `Verified`.
-/// They ignore bytes that are not its tail.
+/// Returns the payload that restores the tail of a file on all servers; answered with `Verified`.
+/// The servers ignore the bytes if they are not that file's tail.
 pub fn repair_tail(file: Uuid, tail: &[u8]) -> Bytes {
     Operation::<()>::RepairTail { file }.encode(tail)
 }
@@ -129,25 +134,33 @@ pub(super) fn is_request(bytes: &[u8]) -> bool {
     bytes.first().is_some_and(|first| REQUESTS.contains(first))
 }
 
-/// Returns whether a payload stages a chunk. Small ones are not worth decoding.
+/// Returns whether a payload stages a large chunk of an upload. Small payloads are not worth
+/// decoding, and count as no chunk.
 pub(super) fn is_chunk(payload: &Bytes) -> bool {
-    let command = (payload.len() > 2 * MAX_HEADER).then(|| command_of(payload)).flatten();
+    if payload.len() <= 2 * MAX_HEADER {
+        return false;
+    }
+    let command = command_of(payload);
     matches!(command, Some(Command::Stage { .. } | Command::StagePart { .. }))
 }
 
-/// Returns whether a payload may give its time to something in one of these buckets.
+/// Returns whether a payload may set the timestamp of a file or an upload in one of these buckets.
 pub fn may_date_in(payload: &Bytes, buckets: &BTreeSet<String>) -> bool {
     command_of(payload).is_some_and(|it| it.may_date_in(buckets))
 }
 
 /// Returns the command of a payload, if it is a request.
 pub fn command_of(payload: &Bytes) -> Option<Command> {
-    Some(Operation::decode(payload).ok()?.0.into_request()?.0.command)
+    let (operation, _) = Operation::decode(payload).ok()?;
+    let (request, ..) = operation.into_request()?;
+    Some(request.command)
 }
 
-/// Returns the payload with which a leader tells its successors how far it has counted: log
-/// indexes, ascending and at most [`MAX_AGES`], each with how many milliseconds ago it was applied.
-/// The store keeps the last report, and concludes nothing from it.
+/// Returns the payload with which a leader tells its successors how much of the locks' TTLs has
+/// elapsed.
+///
+/// `ages` has at most [`MAX_AGES`] ascending log indexes, each with how many milliseconds ago that
+/// entry was applied. The store keeps the last report, but does not act on it.
 pub fn report_ages(ages: Vec<(u64, u64)>) -> Bytes {
     Operation::<()>::Ages(ages).encode(&[])
 }
@@ -162,7 +175,8 @@ pub fn renews(payload: &[u8]) -> bool {
     without_scope(payload).first() == Some(&RENEW)
 }
 
-/// Returns whether a payload only keeps the time of locks: it renews, ages or expires them.
+/// Returns whether a payload only concerns the TTLs of locks: it renews locks, reports their ages,
+/// or expires them.
 pub fn keeps_time(payload: &[u8]) -> bool {
     matches!(without_scope(payload).first(), Some(&(RENEW | EXPIRE | AGES)))
 }
@@ -184,17 +198,23 @@ pub fn raised_level(payload: &Bytes) -> Option<FeatureLevel> {
     if let Some(level) = Envelope::of(payload).level() {
         return Some(level);
     }
-    // The first byte of a number that is not encoded in the shortest way has the highest bit set.
-    payload.first().filter(|first| *first & 0x7f == RAISE_LEVEL)?;
+    // Decode only what may be a `RaiseLevel`. Ignore the highest bit, which an overlong varint
+    // sets.
+    let first = *payload.first()?;
+    if first & 0x7f != RAISE_LEVEL {
+        return None;
+    }
     match Operation::decode(payload) {
         Ok((Operation::RaiseLevel { level, .. }, _)) => Some(level),
         _ => None,
     }
 }
 
-/// Writes the uuid of the cluster into a payload that concerns locks, before it is logged, and
-/// returns any other as it is. The store cannot be told instead: a salvaged cluster has a new uuid,
-/// and must apply the entries of the old one as that did.
+/// Writes the uuid of the cluster into a payload that may concern locks, before it is logged. Any
+/// other payload is returned unchanged.
+///
+/// The uuid must be in the log, rather than a setting of the store: a salvaged cluster has a new
+/// uuid, but must apply the old cluster's entries exactly as the old cluster did.
 pub fn with_cluster(payload: Bytes, cluster: Uuid) -> Bytes {
     let start = Envelope::of(&payload).end;
     if payload.len() <= start + size_of::<ClusterId>()
@@ -239,9 +259,11 @@ pub(crate) fn describe(payload: &Bytes) -> String {
     }
 }
 
-/// Returns whether a payload frees space, or is what a client needs before it can do that: it
-/// deletes a file, drops an upload, or opens or closes a session. Locks are renewed and expire even
-/// on full disks, so that counts, too. Accepts any bytes.
+/// Returns whether a full disk should still accept a payload. Accepts any bytes.
+///
+/// That holds for a payload that frees space, such as deleting a file or dropping an upload. It
+/// also holds for opening or closing a session, which a client needs for that, and for renewing or
+/// expiring locks.
 pub fn makes_room(payload: &Bytes) -> bool {
     Operation::decode(payload).is_ok_and(|(operation, _)| match operation {
         Operation::Ages(_)
@@ -272,7 +294,7 @@ impl Request {
 
 impl<R: Serialize> Operation<R> {
     fn encode(&self, data: &[u8]) -> Bytes {
-        /// The size in which most headers fit.
+        /// A size that is enough for most headers.
         const TYPICAL_HEADER: usize = 128;
         let mut buffer = [0; TYPICAL_HEADER];
         if let Ok(header) = postcard::to_slice(self, &mut buffer) {
@@ -298,13 +320,14 @@ impl Operation {
             postcard::take_from_bytes::<Self>(front).map_err(|_| malformed())?;
         let header = front.len() - rest.len();
         let is_short = header <= MAX_HEADER * operation.commands().min(MAX_BATCH);
-        if !is_short && operation.level() < FeatureLevel::ATTRIBUTES || !operation.is_well_formed()
-        {
+        let is_too_long = !is_short && operation.level() < FeatureLevel::ATTRIBUTES;
+        if is_too_long || !operation.is_well_formed() {
             return Err(malformed());
         }
         if let Some(scope) = scope {
             operation.confine(scope)?;
         }
+
         let data = payload.slice(start + header..);
         if data.len() > MAX_DATA {
             let bytes = data.len() as u64;
@@ -318,8 +341,8 @@ impl Operation {
         }
     }
 
-    /// Refuses the operations of servers to a client with a scope, and gives the client's sessions
-    /// and keys their numbers in the store.
+    /// Applies a client's scope. Refuses operations that only servers may send, and translates the
+    /// client's session ID and idempotency key into those that the store uses for this scope.
     #[cold]
     fn confine(&mut self, scope: Scope<'_>) -> Result<(), Refusal> {
         let (session, key) = match self {
@@ -342,7 +365,7 @@ impl Operation {
         Ok(())
     }
 
-    /// Returns the level below which it changes nothing.
+    /// Returns the feature level that this operation needs. Below that level, it changes nothing.
     pub(crate) fn level(&self) -> FeatureLevel {
         match self {
             Self::OpenSession
@@ -384,7 +407,8 @@ impl Operation {
         }
     }
 
-    /// Returns its request, if it is one, with its key and the cluster that has logged it.
+    /// If this operation is a request, returns it with its idempotency key and the uuid of the
+    /// cluster that logged it. The uuid is nil if the operation has none.
     pub(crate) fn into_request(self) -> Option<(Request, Option<IdempotencyKey>, Uuid)> {
         match self {
             Self::Request(request) => Some((request, None, Uuid::nil())),
@@ -396,7 +420,7 @@ impl Operation {
         }
     }
 
-    /// Returns how many commands it consists of.
+    /// Returns how many commands this operation counts as, for the limit on its header size.
     fn commands(&self) -> usize {
         match self.request().map(|request| request.command.innermost()) {
             Some(Command::Batch { parts }) => parts.len().max(1),

@@ -1,5 +1,6 @@
-//! A download asks the store of its own process for one page after the other. Encoding an
-//! [`Answer`](crate::Answer) would copy each page, so the response to this query is the bare bytes.
+//! Defines the query with which a download reads a file, page by page, from the store in the same
+//! process. Encoding an [`Answer`](crate::Answer) would copy each page, so the response to this
+//! query is the bare bytes.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -8,11 +9,11 @@ use uuid::Uuid;
 /// The first byte of a [`PageQuery`], with which no [`Query`](crate::Query) begins.
 const PAGE: u8 = 127;
 
-/// Asks for some bytes of a content. The store chooses how many, so that it need not join large
-/// pieces. It answers with none if [`Query::Read`](crate::Query::Read) would be refused.
+/// Asks for the next bytes of a file. The store chooses how many, so that it need not copy large
+/// pieces together. The response is empty if [`Query::Read`](crate::Query::Read) would be refused.
 ///
 /// Never send this to another process. An older release would answer with an encoded refusal, and
-/// that would be taken for content.
+/// the caller would mistake that for content.
 #[derive(Serialize, Deserialize)]
 pub struct PageQuery {
     /// The uuid of the file.
@@ -28,8 +29,8 @@ pub struct PageQuery {
 }
 
 impl PageQuery {
-    /// Returns the query that reads nothing, and tells the store that the reader which it expects
-    /// at this offset has gone.
+    /// Returns a query that reads nothing. It tells the store that the download which had reached
+    /// this offset has ended.
     pub fn release(uuid: Uuid, offset: u64) -> Self {
         Self { uuid, offset, end: offset, limit: 0, is_first: false }
     }

@@ -1,9 +1,12 @@
-//! Compares and limits the public access of buckets, and marks how that access came about. The rules
-//! for settings, restores and recoveries all rest on these methods.
+//! Compares and limits the public access of buckets, and records how that access came about.
+//! Changes of settings, restores and recoveries all use these methods.
 //!
-//! The marks are entries of [`s3_wording`](BucketSettings::s3_wording), so their names are a stored
-//! format. A bucket without any setting would vanish with its last file, and a restore would take it
-//! for a deleted public bucket. The mark of a removal keeps such a bucket.
+//! Public access can be changed by a command, or be *declared* in the servers' configuration
+//! setting `buckets`. *Marks* record which of the two happened. The marks are entries of
+//! [`s3_wording`](BucketSettings::s3_wording), so their names are a stored format.
+//!
+//! A bucket without any settings would vanish with its last file, and a restore would mistake it
+//! for a deleted public bucket. The mark for removed access keeps such a bucket in existence.
 
 use easy_ext::ext;
 
@@ -11,7 +14,8 @@ use super::bucket::{BucketChange, BucketSettings, DELETED};
 
 /// Marks a bucket that has lost all its public access.
 const REMOVED: &str = "publicAccess";
-/// Marks, in addition, that the servers' setting `buckets` has removed it, and not a command.
+/// Marks, in addition to `REMOVED`, that the setting `buckets` removed the access, and not a
+/// command.
 const DECLARED_PRIVATE: &str = "declaredPrivate";
 /// Marks a bucket that the servers' setting `buckets` has made public.
 const DECLARED_PUBLIC: &str = "declaredPublic";
@@ -19,14 +23,17 @@ const DECLARED_PUBLIC: &str = "declaredPublic";
 /// The methods of [`BucketSettings`] that are for the other crates, and not for programs.
 #[ext(BucketSettingsExt)]
 pub impl BucketSettings {
-    /// Returns a change to these settings that also marks or unmarks a removal of public access, if
-    /// necessary. The settings must come from a linearizable read: stale ones may lack the public
-    /// access that the change removes.
+    /// Extends a change to these settings, so that it sets the mark for removed access if it makes
+    /// the bucket private, or clears the marks if the bucket ends up public.
+    ///
+    /// The settings must come from a linearizable read: stale ones may lack the public access that
+    /// the change removes.
     fn with_private_mark(&self, mut change: BucketChange) -> BucketChange {
         let Ok(new) = self.clone().changed(change.clone()) else { return change };
         if new.is_public() {
             for mark in [REMOVED, DECLARED_PRIVATE] {
                 if new.s3_wording.contains_key(mark) {
+                    // An empty value removes the entry.
                     change.s3_wording.insert(mark.to_owned(), String::new());
                 }
             }
@@ -66,7 +73,8 @@ pub impl BucketSettings {
         let mut change = self.limit_access_to(&BucketSettings::default());
         change.s3_wording.insert(DECLARED_PUBLIC.to_owned(), String::new());
 
-        // The setting may undo its own removal later, but not that of a command.
+        // The setting may later undo a removal that it made itself, but not one that a command
+        // made.
         let was_limited = self.was_declared_public() && !self.lets_everybody_read("");
         if self.is_public() && !was_limited {
             change.s3_wording.insert(DECLARED_PRIVATE.to_owned(), DELETED.to_owned());
@@ -74,15 +82,15 @@ pub impl BucketSettings {
         change
     }
 
-    /// Returns whether these settings let everybody read or list something that the others do not.
+    /// Returns whether these settings let everybody read or list something that `others` do not.
     fn grants_more_than(&self, others: &BucketSettings) -> bool {
         !self.public_read.iter().all(|prefix| others.lets_everybody_read(prefix))
             || !self.public_list.iter().all(|prefix| others.lets_everybody_list(prefix))
-            || self.public_acls && !others.public_acls
-            || self.lets_everybody_list("") && !others.lets_everybody_list("")
+            || (self.public_acls && !others.public_acls)
+            || (self.lets_everybody_list("") && !others.lets_everybody_list(""))
     }
 
-    /// Returns the change that leaves only the public access which the other settings grant, too.
+    /// Returns the change that keeps only the public access which `others` grant too.
     fn limit_access_to(&self, others: &BucketSettings) -> BucketChange {
         let lists_by_acl = self.public_acls && self.has_public_acl;
         let mut public_list = common_prefixes(&self.public_list, &others.public_list);

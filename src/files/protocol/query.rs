@@ -114,9 +114,10 @@ pub enum Query {
         #[serde(deserialize_with = "nested::deserialize")]
         query: Box<Query>,
     },
-    /// Whether to try to [acquire](crate::Command::Acquire) a name now; answered with `Turn`. A
-    /// server holds the answer back until no file has the name and nobody has waited longer, so a
-    /// release wakes only one client. If that does not take the name at once, the next is woken.
+    /// Whether to try to [acquire](crate::Command::Acquire) a lock now; answered with `Turn`. A
+    /// server holds the answer back until no file has the name and no other client has waited
+    /// longer, so a release wakes only one client. If that client does not take the lock at once,
+    /// the next one is woken.
     Turn {
         /// The exact name.
         name: String,
@@ -126,7 +127,7 @@ pub enum Query {
         wait: Duration,
     },
     /// All that is known about a file, and the first bytes of a span of it; answered with
-    /// `Excerpt`. `Read` returns the others.
+    /// `Excerpt`. `Read` returns the remaining bytes.
     Get {
         /// The file: a name, a uuid, or the beginning of a uuid.
         file: String,
@@ -152,11 +153,12 @@ pub enum Query {
         #[serde(deserialize_with = "nested::deserialize")]
         query: Box<Query>,
     },
-    /// The open uploads in parts, page by page; answered with `Multiparts`.
+    /// The open multipart uploads, page by page; answered with `Multiparts`.
     Multiparts {
         /// Selects the uploads by their names.
         selection: Selection,
-        /// Also those with a higher ID that have the name after which the selection begins.
+        /// Also lists the uploads whose name equals the selection's `after`, if their ID is higher
+        /// than this one.
         after_id: Option<Uuid>,
     },
     /// The parts of an upload; answered with `Parts`.
@@ -194,7 +196,7 @@ pub enum Query {
         query: Box<Query>,
     },
     /// The answer that a request with this key would get without being executed, or `Unanswered`.
-    /// Unlike a retry, this needs no room in the log.
+    /// Unlike a retry, this needs no space in the log.
     RecallKey(IdempotencyKey),
     /// The stored answer to a request in a session; answered with `Unanswered` if there is none.
     RecallSerial {
@@ -233,8 +235,8 @@ pub enum Query {
         /// Only those whose tokens have a higher index.
         after: u64,
     },
-    /// What `Changes` returns, and who has made those and any changes of settings between them;
-    /// answered with `AttributedChanges`.
+    /// Like `Changes`, but also returns the author of each change, and any changes of settings in
+    /// the same range; answered with `AttributedChanges`.
     AttributedChanges {
         /// Only changes of entries after this log index.
         after: u64,
@@ -266,9 +268,9 @@ pub enum Query {
         file: String,
         /// The bytes that remain to be verified. The range may end beyond the file.
         range: Range<u64>,
-        /// About how many of those bytes to read; at most 4 MiB are. With 0, only the bytes are
-        /// read that an append would be joined to. The query is also refused if the server knows
-        /// that the others are corrupted.
+        /// Roughly how many of those bytes to read, and at most 4 MiB. With 0, the server reads
+        /// only the bytes that an append would be joined to. The query is also refused if the
+        /// server already knows that the other bytes are corrupted.
         limit: u64,
     },
     /// Makes the asked server read those parts of an upload from its disk that were sent before a
@@ -276,16 +278,16 @@ pub enum Query {
     VerifyParts {
         /// The upload.
         upload: Multipart,
-        /// The numbers of the parts. The query is also refused if the server knows that one of the
-        /// recent ones is corrupted.
+        /// The numbers of the parts. Recent parts are not read, but the query is refused if the
+        /// server already knows that one of them is corrupted.
         numbers: Vec<u32>,
-        /// The present time. Without it, all parts are read.
+        /// The current time, which determines the recent parts. Without it, all parts are read.
         now: Option<Timestamp>,
         /// The offset in these parts at which to continue: 0, and then the last answer's `next`.
         from: u64,
     },
-    /// The files that end with bytes in one of these blocks of a snapshot, and whose bytes the asked
-    /// server cannot read there, page by page; answered with `UnreadableTails`.
+    /// The files whose last bytes are stored in one of these snapshot blocks, and are unreadable on
+    /// the asked server, page by page; answered with `UnreadableTails`.
     UnreadableTails {
         /// The IDs of the blocks.
         blocks: BTreeSet<ContentHash>,
@@ -301,10 +303,12 @@ pub enum Query {
 /// The first byte of an encoded [`Query::Turn`].
 const TURN: u8 = 12;
 
-/// Returns the name and the time of an encoded [`Query::Turn`]; `None` for any other bytes.
+/// Returns the `name` and the `wait` of an encoded [`Query::Turn`], or `None` for any other bytes.
 pub fn awaited_turn(query: &[u8]) -> Option<(String, Duration)> {
     let (_, query) = Scope::of_query(query);
-    query.first().filter(|first| **first == TURN)?;
+    if query.first() != Some(&TURN) {
+        return None;
+    }
     match Query::decode(query) {
         Ok(Query::Turn { name, wait, .. }) => Some((name, wait)),
         _ => None,
