@@ -7,6 +7,7 @@ use jangada_files::{Answer, Attribution, Change, MAX_PAGE, Query, Refusal};
 use jangada_host::internal::{ChangeFeed, ChangePage, LocalFuture};
 use serde_json::json;
 
+/// The audit log's source of changes, which reads from the local server only.
 pub(crate) struct FileChanges(Client);
 
 impl FileChanges {
@@ -38,17 +39,20 @@ impl ChangeFeed for FileChanges {
 fn lines(changes: &[Change], attributions: &[Attribution]) -> Vec<String> {
     let mut acts = attributions.iter().filter(|it| it.act.is_some()).peekable();
     let mut lines = Vec::new();
-    for change in changes.iter().map(Some).chain([None]) {
-        while let Some(act) = acts.next_if(|act| change.is_none_or(|it| act.index <= it.index)) {
-            let author = Author::from(act.clone());
-            let line =
-                json!({ "kind": "setting", "index": act.index, "act": act.act, "author": author });
-            lines.push(line.to_string());
+    let act_line = |act: &Attribution| {
+        let author = Author::from(act.clone());
+        json!({ "kind": "setting", "index": act.index, "act": act.act, "author": author })
+            .to_string()
+    };
+
+    // Merge the two lists by log index. An act comes before the changes of the same entry.
+    for change in changes {
+        while let Some(act) = acts.next_if(|act| act.index <= change.index) {
+            lines.push(act_line(act));
         }
-        if let Some(change) = change {
-            let line = serde_json::to_string(&AttributedChange::new(change, attributions));
-            lines.push(line.expect("invariant: all keys are text"));
-        }
+        let line = serde_json::to_string(&AttributedChange::new(change, attributions));
+        lines.push(line.expect("invariant: all keys are text"));
     }
+    lines.extend(acts.map(act_line));
     lines
 }

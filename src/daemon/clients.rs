@@ -11,25 +11,26 @@ use jangada_engine::{Client, Consistency};
 use jangada_files::{ByteSize, Limits};
 use jangada_host::internal::{Code, Owner, Problem, Reservation, Shared};
 
-/// The most clients of one worker for changes: enough for some 3,000 at a time.
+/// The maximum number of writer clients of one worker, which allows about 3,000 concurrent changes.
 const MAX_WRITERS: usize = 16;
 
-/// How long the servers may take to tell each other of a deletion that was just answered.
+/// The pause between checks of the free space. It gives the servers time to tell each other of a
+/// deletion that has just been acknowledged.
 const SPACE_CHECK_DELAY: Duration = Duration::from_millis(600);
 
-/// How many such delays a content waits at most for the space of what was deleted. If that takes
-/// longer, as on a large disk, the content is sent meanwhile.
+/// The maximum number of checks while an upload waits for the space of deleted files. If freeing
+/// takes longer, as on a large disk, the upload starts anyway.
 const SPACE_CHECKS: u32 = 8;
 
-/// If a leader refuses a chunk of an upload for lack of room, there is less than this: the chunk,
-/// and those that one server has in flight.
+/// When a leader refuses a chunk for lack of space, less than this many bytes are free. It covers
+/// the chunk itself and the chunks that one server has in flight.
 const UPLOAD_SPACE: u64 = 5 << 20;
 
 /// The clients with which one worker reads and changes the file store.
 pub(crate) struct StoreClients {
     pub(crate) shared: Arc<Shared>,
-    /// Hashes large contents on their way to the store. `None` in a simulation, which has one thread,
-    /// and in which computing takes no time.
+    /// Runs the hashing of large uploads on other threads. `None` in a simulation, which has one
+    /// thread, and in which computing takes no time.
     pub(crate) threads: Option<RunBlocking>,
     /// Sends queries, which need no session.
     client: Client,
@@ -76,37 +77,43 @@ impl StoreClients {
         Ok(another)
     }
 
-    /// Waits for the least memory with which an upload of several chunks works.
+    /// Waits for and reserves the minimum memory for an upload of several chunks.
     ///
-    /// The cluster stages only so many of these uploads at a time. In a large cluster, each counts
-    /// with more than it holds, so that slow uploads at all servers cannot take all those places.
+    /// The cluster stages only a limited number of such uploads at a time. In a large cluster, an
+    /// upload therefore reserves more memory than it uses. The memory limit then keeps slow uploads
+    /// at all servers together from taking every one of those slots.
     ///
     /// # Errors
-    /// If bodies, or those of this owner, take too much memory all the time.
+    /// Fails if the memory for request bodies, or this owner's share of it, stays exhausted.
     pub(crate) async fn reserve_for_chunks(
         &self,
         owner: Owner,
         bytes: usize,
     ) -> Result<Reservation, Problem> {
         let servers = self.shared.admin.connected_servers().len() + 1;
-        let bytes_per_place =
+        let bytes_per_slot =
             self.shared.request_memory_limit() / Limits::default().uploads * servers;
-        self.shared.reserve_for_request_of(owner, bytes.max(bytes_per_place)).await
+        self.shared.reserve_for_request_of(owner, bytes.max(bytes_per_slot)).await
     }
 
-    /// Returns the memory from which an upload takes further chunks while some is spare.
+    /// Returns an allowance with which an upload can buffer additional chunks while memory is
+    /// spare.
     pub(crate) fn chunk_memory(&self, owner: Owner) -> ChunkMemory {
         let mut spare = self.shared.spare_memory(owner);
         ChunkMemory::new(move |bytes| spare.try_resize(bytes))
     }
 
-    /// Says why a content of this length does not fit on the disks of a majority, if it does not.
+    /// Returns an explanation if `length` bytes do not fit on the disks of a majority. Returns
+    /// `None` if they fit, or if the free space is unknown. May wait a few seconds for deletions to
+    /// free space.
     pub(crate) async fn check_free_space(&self, length: u64) -> Option<String> {
         let admin = &self.shared.admin;
-        admin.lack_of_space(length, false).await.ok()??;
+        // `lack_of_space` names the full disks, or returns `None` if there is enough space. Its
+        // flag says whether space that is about to be freed counts as free.
+        let Ok(Some(_)) = admin.lack_of_space(length, false).await else { return None };
         for _ in 0..SPACE_CHECKS {
             tokio::time::sleep(SPACE_CHECK_DELAY).await;
-            let disks = admin.lack_of_space(length, false).await.ok()??;
+            let Ok(Some(disks)) = admin.lack_of_space(length, false).await else { return None };
             // Refuse only if the space that the latest deletions will free is not enough either.
             if admin.lack_of_space(length, true).await.ok()?.is_some() {
                 return Some(format!(
@@ -119,8 +126,8 @@ impl StoreClients {
         None
     }
 
-    /// Names the disks that have no room for the chunks of an upload, if those of a majority have
-    /// none. The refusal of a leader cannot name them.
+    /// Names the full disks if a majority has no space for the chunks of an upload. A leader's
+    /// refusal does not say which disks are full.
     pub(crate) async fn full_disks(&self) -> Option<String> {
         self.shared.admin.lack_of_space(UPLOAD_SPACE, false).await.ok()?
     }

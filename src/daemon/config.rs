@@ -21,7 +21,8 @@ pub use jangada_host::{
     log_filter,
 };
 
-/// All settings of a server: [`Settings`], and those that are newer than that type.
+/// All settings of a server: the basic [`Settings`], and the settings that were added after that
+/// type was released.
 #[derive(Clone, PartialEq, Debug)]
 #[non_exhaustive]
 pub struct Config {
@@ -31,7 +32,7 @@ pub struct Config {
     pub https: Option<IdentityFiles>,
     /// The servers that the cluster begins with, if a missing data directory is to be created.
     pub founders: Vec<ServerId>,
-    /// A file with the number of servers, if the members are to follow it.
+    /// A file with the desired number of servers. If it is set, the membership follows that number.
     pub replicas_file: Option<PathBuf>,
     /// The S3 port, if there is to be one. It needs the feature `s3`, which `jangada` turns on.
     pub s3: Option<S3Settings>,
@@ -119,7 +120,7 @@ impl Layers {
     }
 }
 
-/// Formats the effective values, with their origins, as a configuration file that gives the same.
+/// Formats the effective values, with their origins, as an equivalent configuration file.
 impl fmt::Display for Layers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)

@@ -1,9 +1,12 @@
 //! Keeps the list of the files that this server cannot read, for `jangada doctor` and for a metric.
 //!
-//! A server learns of corruption only when it reads, and its scrub takes a week. So the list is
-//! saved in the data directory, and those files are read again after a restart.
+//! A server notices corruption only when it reads a file, and its background scrub of all files
+//! takes a week. So the list is saved in the data directory, and the listed files are read again
+//! after a restart.
 //!
-//! If the server had the end of such a file before it installed a snapshot, it saves that, too.
+//! Installing a snapshot can replace a file whose last bytes this server had intact, but which the
+//! other servers have lost. The monitor then saves those bytes in a file of their own, for the
+//! operator.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,10 +25,13 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
+/// The name of the saved list in the data directory.
 pub(crate) const FILE: &str = "corrupted";
+/// The format version of the saved list.
 const FORMAT: u32 = 1;
 /// The most files that are counted and saved.
 const MAX_FILES: usize = 100_000;
+/// The size limit for reading the saved list.
 const MAX_FILE_BYTES: u64 = 16 << 20;
 /// The most files that a checkup names.
 const MAX_NAMED: usize = 100;
@@ -34,19 +40,21 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// A search visits all files, so the pause is this many times as long as the search, within limits.
 const PAUSE_FACTOR: u32 = 50;
 const MAX_INTERVAL: Duration = Duration::from_secs(60);
-/// How long a checkup waits for the saved list to be read again, and how often it looks.
+/// How long a checkup waits for the saved files to be read again after a restart.
 const START_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// The background task that tracks this server's corrupted files.
 pub(crate) struct CorruptionMonitor {
     environment: Environment,
     path: PathBuf,
     /// Whether the files of the saved list have been read again since the start.
     is_up_to_date: AtomicBool,
+    /// The metric `corrupted_files`.
     count: Gauge,
 }
 
-/// The file, as JSON.
+/// The JSON format of the saved list.
 #[derive(Serialize, Deserialize)]
 struct Saved {
     format: u32,
@@ -83,8 +91,8 @@ impl CorruptionMonitor {
         }
 
         let mut report = CorruptedFiles::default();
-        let mut following = Some(String::new());
-        while let Some(from) = following.take()
+        let mut next_page = Some(String::new());
+        while let Some(from) = next_page.take()
             && report.count < MAX_FILES as u64
             && let Some(page) = server.peek(Query::Corrupted { from }.encode()).await
             && let Ok(Answer::Corrupted { files, next }) = Answer::decode(&page)
@@ -92,7 +100,7 @@ impl CorruptionMonitor {
             report.count += files.len() as u64;
             report.names.extend(files.iter().map(|file| file.name.to_string()));
             report.names.truncate(MAX_NAMED);
-            following = next;
+            next_page = next;
         }
         if self.is_up_to_date.load(Ordering::Relaxed) {
             self.count.set(report.count as i64);
@@ -136,6 +144,7 @@ impl CorruptionMonitor {
         }
     }
 
+    /// Reads the saved list. A missing or unreadable list counts as empty.
     fn load(&self) -> Vec<Place> {
         let files = &self.environment.files;
         if files.status(&self.path).is_none() {
@@ -154,13 +163,13 @@ impl CorruptionMonitor {
         self.write(&self.path, encode(places).into()).await
     }
 
-    /// Saves the only intact copy of a file's end for the operator, unless that was done before.
-    /// Returns what it has saved where.
+    /// Saves the only intact copy of a file's last bytes for the operator, unless it is saved
+    /// already. Returns a message that says what was saved where.
     async fn save_former_end(&self, file: &CorruptedFile) -> Option<String> {
         let bytes = file.former_end.as_ref()?;
         let path = self.path.with_file_name(format!("rescued-{}", file.uuid));
-        if self.environment.files.status(&path).is_some() || !self.write(&path, bytes.clone()).await
-        {
+        let is_already_saved = self.environment.files.status(&path).is_some();
+        if is_already_saved || !self.write(&path, bytes.clone()).await {
             return None;
         }
 
@@ -176,7 +185,8 @@ impl CorruptionMonitor {
         Some(detail)
     }
 
-    /// Returns whether the file was written. The disk may be full, and the next search tries again.
+    /// Replaces a file on another thread, and returns whether that succeeded. After a failure, such
+    /// as a full disk, the next search tries again.
     async fn write(&self, path: &Path, bytes: Bytes) -> bool {
         let file = self.environment.files.locate(path);
         let (done, written) = oneshot::channel();
@@ -190,7 +200,8 @@ fn local_client(server: &ReplicaHandle) -> Client {
     server.client().with(Consistency::Stale).waiting_at(server.id())
 }
 
-/// Has the server read a place that was corrupted before the restart, and repair it if it can.
+/// Makes the server read a byte that was corrupted before the restart. The server then either
+/// repairs it or records the corruption again.
 async fn read_again(server: &ReplicaHandle, Place { uuid, offset }: Place) {
     let client = local_client(server);
     let file = uuid.to_string();

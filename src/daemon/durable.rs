@@ -8,13 +8,14 @@ use std::path::{Path, absolute};
 use jangada_text::internal::replace_durably;
 use tempfile::NamedTempFile;
 
-/// Durably replaces a file, and keeps its mode and its owner. A new file is for this user alone.
+/// Durably replaces a file, and keeps its mode and its owner. A new file is accessible only to the
+/// current user.
 pub fn replace(path: &Path, text: &str) -> Result<(), String> {
     let write = || -> io::Result<()> {
         let path = path.canonicalize().or_else(|_| absolute(path))?;
         let mut file = NamedTempFile::new_in(path.with_file_name(""))?;
         if let Ok(old) = path.metadata() {
-            // Only root can give a file to another user.
+            // Ignore a failure, because only root can give a file to another user.
             let _ = fchown(&file, Some(old.uid()), Some(old.gid()));
             file.as_file().set_permissions(old.permissions())?;
         }

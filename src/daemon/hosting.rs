@@ -33,6 +33,7 @@ use crate::s3::{S3Port, foreign_keys};
 const HISTORY: HistoryLimits =
     HistoryLimits { changes: 16_384, bytes: 256 << 20, tail_bytes: 8 << 20 };
 
+/// The parts of a file server besides its state machine. The host calls them through `Services`.
 struct FileServices {
     corruption: CorruptionMonitor,
     s3: Option<Arc<S3Port>>,
@@ -47,7 +48,7 @@ pub(crate) fn file_store() -> Hosted {
     file_store_from(FileStore::default)
 }
 
-/// Returns a file server's machine and services, with a store that begins as `empty` makes it.
+/// Like `file_store`, but `empty` creates the initial store.
 pub fn file_store_from(empty: fn() -> FileStore) -> Hosted {
     Hosted::new(MachineName::FILES, move || Box::new(empty().with_history(HISTORY)))
         .with_services(load_services)
@@ -72,7 +73,8 @@ fn load_services(
     let missing_data = Arc::new(MissingData::new(environment, data, tokens.clone()));
     let tokens = tokens.map(|tokens| ReplicatedTokens::open(environment, data, tokens));
     let ignores_tokens = tokens.is_none() && ReplicatedTokens::exist_in(environment, data);
-    // Other servers only warn, because earlier releases let them start.
+    // Only a standalone server refuses to start. Other servers just warn, because earlier releases
+    // allow them to start.
     if ignores_tokens && config.standalone.is_some() {
         let why = "the server has tokens, but the setting `tokens` is missing, which would turn \
                    authentication off: set `tokens` again, or delete this file to turn it off";
@@ -98,7 +100,8 @@ impl Services for FileServices {
 
     fn responder(&self, port: Port, worker: Worker, server: &ReplicaHandle) -> Rc<dyn Responder> {
         let missing_data = Arc::clone(&self.missing_data);
-        let Some(s3) = self.s3.clone().filter(|_| port == Port::S3) else {
+        let s3 = if port == Port::S3 { self.s3.clone() } else { None };
+        let Some(s3) = s3 else {
             let api = FileApi::new(worker, server.client(), self.s3.clone());
             return Rc::new(api.guarded_by(missing_data));
         };
@@ -122,9 +125,11 @@ impl Services for FileServices {
     }
 
     fn unready_reason(&self) -> Option<String> {
-        // A restore must be able to reach the server, also through a Service of Kubernetes.
-        let reason = self.s3.as_ref()?.buckets.unready_reason();
-        reason.filter(|_| self.missing_data.problem().is_none())
+        let reason = self.s3.as_ref()?.buckets.unready_reason()?;
+
+        // While data is missing, the server must count as ready. Otherwise a restore could not
+        // reach it through a Kubernetes Service.
+        if self.missing_data.problem().is_some() { None } else { Some(reason) }
     }
 
     fn error(&self) -> Option<String> {
@@ -185,8 +190,9 @@ impl Services for FileServices {
             // The `select!` below ends with its first branch, so the two finite tasks stay pending
             // when they are done.
             let create_buckets = async {
-                // Declared buckets would make the store look used, and their settings would
-                // conflict with the restored ones.
+                // If data is missing, create the declared buckets only after the restore. They
+                // would make the store look used, and their settings would conflict with the
+                // restored ones.
                 if self.missing_data.decide(admin, &client).await {
                     if let Some(s3) = &self.s3 {
                         s3.buckets.defer();

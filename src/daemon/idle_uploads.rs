@@ -14,8 +14,8 @@ use jangada_files::{Answer, ByteSize, PendingUploads, Query};
 use jangada_host::internal::expired;
 use tokio::time::Instant;
 
-/// How long a session may be idle before its uploads are dropped. Up to twice that after a change
-/// of leader.
+/// How long a session may be idle before its uploads are dropped. A new leader starts counting
+/// again, so it can take up to twice as long after a leader change.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 /// The time between two checks.
 const INTERVAL: Duration = Duration::from_secs(60);
@@ -23,7 +23,8 @@ const INTERVAL: Duration = Duration::from_secs(60);
 /// Drops abandoned uploads whenever this server is the leader. Runs until it is dropped.
 pub(crate) async fn drop_abandoned(handle: ReplicaHandle) {
     let client = handle.client();
-    // A session that is used again has another `last_used`, and so counts as another one.
+    // When each entry of `Query::Uploads` was first seen. An entry includes the session's
+    // `last_used`, so a session that is used again counts as a new entry.
     let mut idle = BTreeMap::new();
     loop {
         tokio::time::sleep(INTERVAL).await;
@@ -31,12 +32,13 @@ pub(crate) async fn drop_abandoned(handle: ReplicaHandle) {
             idle.clear();
             continue;
         }
-        // A linearizable read: this server may have been suspended, and another may lead by now.
+        // Use a linearizable read, because this server may have been suspended and lost its
+        // leadership.
         let Ok(done) = client.query(Query::Uploads).await else { continue };
         let Answer::Uploads(all) = done.answer else { continue };
         let abandoned = expired(&mut idle, IDLE_TIMEOUT, all.into_iter(), Instant::now());
         for PendingUploads { session, uploads, bytes, .. } in abandoned {
-            // If it fails, the next check tries it again.
+            // If closing fails, the next check tries again.
             if client.close_session(session).await.is_ok() {
                 let bytes = ByteSize(bytes);
                 log::info!(

@@ -1,5 +1,9 @@
-//! Gives the cluster a record of each incident that concerns more than one disk. `jangada doctor` then
-//! reports it even if the server that has noticed it is down, or has been replaced.
+//! Replicates the incidents that concern more than one disk, so that `jangada doctor` reports them
+//! even if the server that noticed them is down or has been replaced.
+//!
+//! An *incident* is an event that the operator should review, such as a salvage. Each server keeps
+//! its own until the operator dismisses them. This task stores them in the file store as records of
+//! unfinished procedures.
 
 use std::time::Duration;
 
@@ -18,15 +22,15 @@ const AUTHOR: &str = "doctor";
 /// The pause while the cluster has no leader, or too low a feature level.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Runs until it is dropped.
+/// Replicates this server's open incidents whenever there is a new one. Runs until it is dropped.
 pub(crate) async fn keep_recording(admin: &dyn Admin, client: Client) {
     let Some(incidents) = admin.open_incidents() else { return std::future::pending().await };
     let client = client.by(Author::new(Via::Http, AUTHOR, None));
     loop {
         while !records_of(incidents).is_empty() {
             let level = admin.level().await.map(|it| FeatureLevel::new(it.level));
-            let has_records = level.is_ok_and(|level| level >= FeatureLevel::RECOVERY);
-            if has_records && add_missing(incidents, &client).await.is_ok() {
+            let supports_records = level.is_ok_and(|level| level >= FeatureLevel::RECOVERY);
+            if supports_records && add_missing(incidents, &client).await.is_ok() {
                 break;
             }
             sleep(RETRY_PAUSE).await;
@@ -39,6 +43,7 @@ fn records_of(incidents: &OpenIncidents) -> Vec<Procedure> {
     incidents.all().iter().filter_map(Incident::record).collect()
 }
 
+/// Proposes a record for each open incident that the cluster does not have yet.
 async fn add_missing(incidents: &OpenIncidents, client: &Client) -> Result<(), ClientError> {
     let present = procedures(client).await?;
     for record in records_of(incidents).into_iter().filter(|it| !present.contains(it)) {
@@ -46,7 +51,8 @@ async fn add_missing(incidents: &OpenIncidents, client: &Client) -> Result<(), C
         let procedure = Box::new(record);
         unless_refused(client.propose(Command::RecordProcedure { procedure }).await)?;
 
-        // A dismissal in the meantime may have found no record to remove.
+        // If the operator has dismissed the incident meanwhile, the dismissal may have come before
+        // the record existed. Remove the record now.
         if records_of(incidents).iter().all(|it| it.name != name) {
             unless_refused(client.propose(Command::FinishProcedure { name }).await)?;
         }

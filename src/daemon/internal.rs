@@ -12,7 +12,7 @@ pub use crate::salvage::{
 };
 pub use crate::server::ServerExt;
 
-/// Returns a warning for each setting that probably does not mean what its author meant.
+/// Returns a warning for each setting that is valid but probably a mistake.
 pub fn setting_warnings(layers: &crate::config::Layers) -> Vec<String> {
     layers.0.warnings()
 }

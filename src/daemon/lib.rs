@@ -5,9 +5,9 @@
 //! HTTP server. This crate gives it the file store as its state machine, and the two ways in which
 //! clients reach that over HTTP: jangada's own API (`api/`) and S3 (`s3/`).
 //!
-//! The server's two actors, its connections and signal handling share the main thread. The disk has
-//! its own thread, and so has each worker of the HTTP server. If the process ends for any other
-//! reason than a signal, that is a [`ServerError`], which has an exit code.
+//! The server's two actors, its connections and signal handling share the main thread. The disk and
+//! each HTTP worker have a thread of their own. Any exit that a signal did not cause is reported as
+//! a [`ServerError`], which has an exit code.
 
 #![forbid(unsafe_code)]
 

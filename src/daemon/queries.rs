@@ -1,5 +1,7 @@
-//! The queries of the file store that both the handlers and the background tasks send. A leader of an
-//! earlier release refuses those that it does not know, and has nothing that they would return.
+//! The queries of the file store that both the handlers and the background tasks send.
+//!
+//! A leader of an earlier release refuses a query that it does not know. Such a leader has no data
+//! of that kind either, so a refusal counts as an empty result.
 
 use jangada_client::internal::api::Revocations;
 use jangada_engine::{Client, ClientError};
@@ -21,6 +23,7 @@ pub(crate) async fn configured_buckets(store: &Client) -> Result<Vec<Bucket>, Cl
     }
 }
 
+/// Returns the records of all unfinished procedures, such as restores.
 pub(crate) async fn procedures(store: &Client) -> Result<Vec<Procedure>, ClientError> {
     match ask(store, Query::Procedures).await? {
         Some(Answer::Procedures(all)) => Ok(all),
@@ -28,6 +31,7 @@ pub(crate) async fn procedures(store: &Client) -> Result<Vec<Procedure>, ClientE
     }
 }
 
+/// Returns the recorded revocations of access keys and of public access.
 pub(crate) async fn revocations(store: &Client) -> Result<Revocations, ClientError> {
     match ask(store, Query::Revocations).await? {
         Some(Answer::Revocations(all)) => Ok(all.into_iter().collect()),

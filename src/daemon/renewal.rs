@@ -2,9 +2,9 @@
 //! directory of `cluster create` or `cluster up`. The operator copies the new files to the hosts,
 //! where the servers reload them.
 //!
-//! During a rotation, the new CA is in the directory `next`, beside the old CA. The step `switch`
-//! moves its key out of that directory, and `finish` moves its certificate, so the files always
-//! show which step comes next.
+//! A rotation has three steps. `begin` creates the new CA in the subdirectory `next` of the old
+//! CA's directory. `switch` moves the new key out of `next`, and `finish` moves the new
+//! certificate. So the files always show which step comes next.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -23,15 +23,16 @@ const NEXT: &str = "next";
 /// The files that a command has written, or why it has failed.
 type Written = Result<Vec<PathBuf>, String>;
 
-/// What a running server has loaded: the marks of the authorities that it trusts, and that of its
-/// issuer.
+/// What a running server has loaded: its ID, the marks of the CAs that it trusts, and the mark of
+/// the CA that issued its certificate. A *mark* is a short text that identifies a CA.
 type Loaded = (ServerId, Vec<String>, Option<String>);
 
-/// An authority, and what was found of its certificates.
+/// A CA, together with the certificates that were found in its directories.
 pub struct Holdings {
     authority: Authority,
-    /// The folder of the authority.
+    /// The directory of the CA.
     pub home: PathBuf,
+    /// All directories that have a `ca.pem`, with `home` last.
     folders: Vec<PathBuf>,
     certificates: Vec<Certificate>,
 }
@@ -58,13 +59,15 @@ impl Holdings {
         // In the directory of a cluster, the servers and the client have their own directories
         // beside `authority`.
         let mut folders = Vec::new();
-        // The path may be `.`, or a link.
-        let named = if home.ends_with("authority") {
+        // Resolve the path if necessary, because it may be `.` or a symbolic link.
+        let resolved = if home.ends_with("authority") {
             home.clone()
         } else {
             home.canonicalize().map_err(at(&home))?
         };
-        if let Some(cluster) = named.parent().filter(|_| named.ends_with("authority")) {
+        if resolved.ends_with("authority")
+            && let Some(cluster) = resolved.parent()
+        {
             let names = (1..=ServerId::MAX_NUMBER)
                 .map(|number| number.to_string())
                 .chain(["client".to_owned()]);
@@ -97,7 +100,8 @@ impl Holdings {
         Ok(Self { authority, home, folders, certificates })
     }
 
-    /// Renews the certificates of these `owners`, or of all, and adds `hosts` to those of servers.
+    /// Renews the certificates of `owners`, or all certificates if `owners` is empty. Adds `hosts`
+    /// to the certificates of servers.
     pub fn renew(
         &mut self,
         owners: &[&str],
@@ -122,7 +126,7 @@ impl Holdings {
         self.certify(validity, has_new_keys)
     }
 
-    /// Makes a new authority, and has everybody trust both.
+    /// The first step of a rotation: creates a new CA, and makes every `ca.pem` trust both CAs.
     pub fn begin(&self) -> Written {
         let next = self.home.join(NEXT);
         if !next.join(CA).exists() {
@@ -130,11 +134,15 @@ impl Holdings {
             let _ = fs::remove_file(next.join(CA_KEY));
             Authority::create(&next, self.authority.cluster()).map_err(|it| it.to_string())?;
         }
+
+        // Remove the new CA from the old list first, in case this step is being repeated.
         let new = trusted_in(&next)?;
-        self.trust(&format!("{}\n{new}", trusted_in(&self.home)?.replace(&new, "").trim_end()))
+        let old = trusted_in(&self.home)?.replace(&new, "");
+        self.trust(&format!("{}\n{new}", old.trim_end()))
     }
 
-    /// Gives everybody a certificate of the new authority, if the `servers` trust it.
+    /// The second step of a rotation: reissues all certificates from the new CA, with new keys.
+    /// Fails unless all `servers` trust the new CA.
     pub fn switch(
         &mut self,
         validity: Validity,
@@ -150,7 +158,8 @@ impl Holdings {
         self.certify(validity, true)
     }
 
-    /// Ends the trust in the old authority, if none of the `servers` depends on it.
+    /// The last step of a rotation: removes the old CA from every `ca.pem`. Fails unless all
+    /// `servers` use certificates of the new CA.
     pub fn finish(&self, servers: impl FnOnce() -> Result<Vec<Loaded>, String>) -> Written {
         let next = self.successor()?;
         let is_new = |it: &Certificate| self.authority.has_signed(&it.path).unwrap_or(false);
@@ -166,14 +175,18 @@ impl Holdings {
         Ok(written)
     }
 
-    /// Returns the machine that needs a file.
+    /// Returns the host to which the operator must copy the file at `path`.
     pub fn host_of(&self, path: &Path) -> Option<&String> {
+        // A server's own directory belongs to one host. The CA's directory has files for many
+        // hosts, so there the file name must match, too.
         let mut beside = self.certificates.iter().filter(|it| it.path.parent() == path.parent());
-        let is_shared = !path.starts_with(&self.home);
-        beside.find(|it| is_shared || it.path.file_stem() == path.file_stem())?.hosts.first()
+        let is_outside_home = !path.starts_with(&self.home);
+        let certificate =
+            beside.find(|it| is_outside_home || it.path.file_stem() == path.file_stem())?;
+        certificate.hosts.first()
     }
 
-    /// Returns the folder of the new authority, once [`begin`](Self::begin) is complete.
+    /// Returns the directory of the new CA. Fails unless [`begin`](Self::begin) is complete.
     fn successor(&self) -> Result<PathBuf, String> {
         let next = self.home.join(NEXT);
         if next.join(CA).exists() && trusted_in(&self.home)?.contains(&trusted_in(&next)?) {
@@ -185,16 +198,17 @@ impl Holdings {
         }
     }
 
-    /// Signs all certificates anew, before it writes any.
+    /// Reissues all certificates. Nothing is written until all of them have been signed.
     fn certify(&self, validity: Validity, has_new_keys: bool) -> Written {
         let mut files = Vec::new();
         for Certificate { path, role, hosts } in &self.certificates {
             let key_path = path.with_extension("key");
-            let kept = Some(&*key_path).filter(|it| !has_new_keys && it.exists());
-            let made = self.authority.certify(role, hosts, validity, kept);
+            let keeps_key = !has_new_keys && key_path.exists();
+            let kept_key = keeps_key.then_some(key_path.as_path());
+            let made = self.authority.certify(role, hosts, validity, kept_key);
             let (certificate, key) =
                 made.map_err(|error| format!("{}: {error}", path.display()))?;
-            if kept.is_none() {
+            if !keeps_key {
                 files.push((key_path, key));
             }
             files.push((path.clone(), certificate));
@@ -202,7 +216,7 @@ impl Holdings {
         files.into_iter().map(|(path, text)| replace(&path, &text).map(|()| path)).collect()
     }
 
-    /// Puts these authorities into every folder, and returns the files.
+    /// Writes `authorities` as the `ca.pem` of every directory, and returns the paths.
     fn trust(&self, authorities: &str) -> Written {
         self.folders
             .iter()
@@ -221,7 +235,7 @@ impl Certificate {
     }
 }
 
-/// Returns whose certificate a file is by its name.
+/// Derives the owner of a certificate from its file name: `serverN.pem` or `client-NAME.pem`.
 fn role_of(path: &Path) -> Option<Role> {
     let name = path.file_name()?.to_str()?.strip_suffix(".pem")?;
     match name.strip_prefix("client-") {
@@ -230,11 +244,12 @@ fn role_of(path: &Path) -> Option<Role> {
     }
 }
 
+/// Returns the content of `ca.pem` in `folder`.
 fn trusted_in(folder: &Path) -> Result<String, String> {
     fs::read_to_string(folder.join(CA)).map_err(at(&folder.join(CA)))
 }
 
-/// Fails if a server has not taken the previous `step` of a rotation.
+/// Fails if any server has not yet loaded the files of `step`, the previous step of a rotation.
 fn confirm(
     step: &str,
     servers: &[Loaded],

@@ -1,8 +1,10 @@
 //! Keeps the tokens that a file server accepts in step with the replicated state.
 //!
-//! A server that starts without a leader has only its snapshot, which may be old. So it keeps a
-//! copy of the tokens in its data directory: otherwise it would accept revoked ones, and refuse its
-//! operator.
+//! A server that starts without a leader has only its snapshot, which may be old. It would then
+//! accept revoked tokens, and refuse newer ones such as its operator's. So it also keeps a copy of
+//! the tokens in its data directory.
+//!
+//! The server's tokens are *current* if it is known to have missed no revocation.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
@@ -20,6 +22,7 @@ use jangada_net::internal::lock;
 use jangada_raft::ServerId;
 use serde::{Deserialize, Serialize};
 
+/// The time between two polls of the replicated tokens.
 const INTERVAL: Duration = Duration::from_millis(200);
 const FILE: &str = "replicated-tokens";
 const FORMAT: u32 = 1;
@@ -31,13 +34,14 @@ pub(crate) struct ReplicatedTokens {
     tokens: Arc<Tokens>,
     /// The index and the checksum of the copy with which the server has started.
     at_start: (u64, u64),
-    /// The text of the file until it has been written, and whether a failure to do so was logged.
+    /// The text that still has to be written to the file, and whether a failure to write it has
+    /// been logged.
     unsaved: Arc<Mutex<Option<(String, bool)>>>,
     /// Whether the last attempt to write the file has failed.
     is_unsaved: AtomicBool,
 }
 
-/// The file, as JSON.
+/// The JSON format of the copy in the data directory.
 #[derive(Default, Serialize, Deserialize)]
 struct Saved {
     format: u32,
@@ -47,7 +51,7 @@ struct Saved {
 }
 
 impl ReplicatedTokens {
-    /// Gives `tokens` the copy in this data directory.
+    /// Loads the copy in the data directory into `tokens`.
     pub(crate) fn open(environment: &Environment, data: &Path, tokens: Arc<Tokens>) -> Self {
         let path = Self::path_in(data);
         let files = &environment.files;
@@ -82,20 +86,23 @@ impl ReplicatedTokens {
     /// Polls the replicated tokens, and applies and saves every change. Runs until it is dropped.
     pub(crate) async fn follow(&self, admin: &dyn Admin, server: ReplicaHandle) {
         let at_leader = server.client().with_retry_timeout(Duration::ZERO);
-        let (mut latest, mut known) = self.at_start;
+        let (mut latest_index, mut known_checksum) = self.at_start;
         let stale = at_leader.with(Consistency::Stale);
         let here = stale.waiting_at(server.id());
 
-        for turn in 0_usize.. {
+        for round in 0_usize.. {
             let is_ready = admin.ready().is_ok();
             let was_current = self.tokens.is_current();
-            // A server that has caught up once knows the feature level. At a low level, tokens
-            // cannot be revoked, so the server stays current even when it is not ready.
-            self.tokens.set_current(if admin.keeps_authors() {
+
+            // A server that is not ready may miss revocations, so it stops being current. But at a
+            // feature level without authors, tokens cannot be revoked. There, a server stays
+            // current once it has been ready, which is also when it has learnt the level.
+            let is_current = if admin.keeps_authors() {
                 is_ready && was_current
             } else {
                 is_ready || was_current
-            });
+            };
+            self.tokens.set_current(is_current);
 
             // Choose whom to ask: this server if its tokens are current, and otherwise the leader.
             let client = match (self.tokens.is_current(), is_ready) {
@@ -103,15 +110,15 @@ impl ReplicatedTokens {
                 (false, true) => Some(at_leader.clone()),
                 // Without a leader, for example after this server's removal, any other server may
                 // know more.
-                (false, false) => connected_server(admin, turn).map(|id| stale.at(id)),
+                (false, false) => connected_server(admin, round).map(|id| stale.at(id)),
             };
 
             // Accept only newer tokens, because the server that responds may lag behind.
             if let Some(client) = client
                 && let Ok(ClientResponse { index, answer: Answer::Tokens { tokens, checksum } }) =
-                    client.query(Query::Tokens { known: Some(known) }).await
+                    client.query(Query::Tokens { known: Some(known_checksum) }).await
             {
-                if index.0 > latest && checksum != known {
+                if index.0 > latest_index && checksum != known_checksum {
                     self.tokens.set_replicated(index.0, &tokens);
                     let text = serde_json::to_string(&Saved {
                         format: FORMAT,
@@ -121,9 +128,9 @@ impl ReplicatedTokens {
                     });
                     *lock(&self.unsaved) =
                         Some((text.expect("invariant: tokens serialize"), false));
-                    known = checksum;
+                    known_checksum = checksum;
                 }
-                latest = latest.max(index.0);
+                latest_index = latest_index.max(index.0);
                 self.tokens.set_current(is_ready);
             }
 
@@ -143,6 +150,7 @@ impl ReplicatedTokens {
         self.is_unsaved.load(Relaxed).then(warning)
     }
 
+    /// Writes the unsaved text on another thread. If that fails, the text stays unsaved.
     async fn save(&self) {
         let file = self.environment.files.locate(&self.path);
         let unsaved = Arc::clone(&self.unsaved);
@@ -165,10 +173,10 @@ impl ReplicatedTokens {
     }
 }
 
-/// Returns each server that this one is connected to, in turn.
-fn connected_server(admin: &dyn Admin, turn: usize) -> Option<ServerId> {
+/// Picks one of the connected servers, round-robin. Returns `None` if there is none.
+fn connected_server(admin: &dyn Admin, round: usize) -> Option<ServerId> {
     let all = admin.connected_servers();
-    Some(all[turn.checked_rem(all.len())?])
+    Some(all[round.checked_rem(all.len())?])
 }
 
 fn decode(text: &str) -> Result<Saved, String> {

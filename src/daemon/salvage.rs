@@ -28,9 +28,11 @@ pub struct Salvaged {
     pub incidents: Vec<Incident>,
 }
 
-/// Creates a data directory for a new cluster with everything that is in the one at `old`; see
-/// [`DataDir::salvage`]. Returns also how many files are lost with their names, and the names of
-/// those whose content is lost in part.
+/// Creates the data directory `data` for a new cluster, from everything in the directory `old`; see
+/// [`DataDir::salvage`].
+///
+/// Also returns the number of files that are lost together with their names, and the names of the
+/// files whose content is partly lost.
 ///
 /// # Errors
 /// Fails for the same reasons as [`DataDir::salvage`], or if the old disk has lost something else
@@ -48,11 +50,11 @@ pub fn salvage(
     Ok((salvage, corruption.missing_files, corruption.files))
 }
 
-/// Salvages a directory as [`salvage`] does, and returns all that is missing or corrupted. For a
-/// file store, that may include entries of the log, which the result of [`salvage`] cannot express.
+/// Like [`salvage`], but returns everything that is missing or corrupted. For a file store, this
+/// function also tolerates lost log entries, which the result of [`salvage`] could not report.
 ///
 /// # Errors
-/// Fails for the other reasons of [`salvage`].
+/// Fails for the same reasons as [`salvage`], except for those losses.
 pub fn salvage_corrupted(
     old: &DataPath,
     data: &DataPath,
@@ -61,11 +63,14 @@ pub fn salvage_corrupted(
     copy(old, data, cluster, tolerance_of(old))
 }
 
+/// Returns which losses a salvage of this directory can tolerate. Only a file store can survive the
+/// loss of more than chunks.
 fn tolerance_of(data: &DataPath) -> Tolerance {
     let is_file_store = data.machine().is_ok_and(|name| MachineName::FILES.admits(name));
     if is_file_store { Tolerance::Structure } else { Tolerance::Chunks }
 }
 
+/// Does the work of a salvage: copies the data, and records what the operator must check.
 fn copy(
     old: &DataPath,
     data: &DataPath,
@@ -76,8 +81,10 @@ fn copy(
     let machine = old.machine()?;
     let server = old.identify(ExpectedIdentity::default())?.server;
     let (salvage, former) = old.salvage(data, cluster, tolerance, |storage, lost| {
-        // Only the file store can do without a part of its snapshot.
-        if let Some(chunk) = lost.chunks.first().filter(|_| !MachineName::FILES.admits(machine)) {
+        // Only the file store can recover from a snapshot with missing chunks.
+        if let Some(chunk) = lost.chunks.first()
+            && !MachineName::FILES.admits(machine)
+        {
             return Err(storage.chunk_error(*chunk));
         }
         corruption = recover_files(storage, lost)?;
@@ -94,7 +101,8 @@ fn copy(
 
     // Record what the operator must check. The new server reports these incidents, and resolves
     // those that its archive can resolve.
-    let incidents = doubts(server, &former.members, &corruption, machine);
+    let incidents = incidents_to_review(server, &former.members, &corruption, machine);
+    // If log entries were lost, the data is only known to be complete up to the snapshot.
     let complete = if corruption.lost_entries > 0 { salvage.snapshot } else { salvage.last };
     let bootstrap_id = bootstrap_id_in(server, former.charter.as_deref());
     let mut written = Ok(());
@@ -112,8 +120,9 @@ fn copy(
     Ok(Salvaged { salvage, corruption, incidents })
 }
 
-/// Returns what the operator must check after the salvage of a server that knew these members.
-fn doubts(
+/// Returns what the operator must check after the salvage of `server`. `members` is the last
+/// membership that its data contains.
+fn incidents_to_review(
     server: ServerId,
     members: &[ServerId],
     corruption: &Corruption,
@@ -152,8 +161,11 @@ pub fn inspect_corruption(
     }
 }
 
-/// Returns the files of an intact directory whose bytes were given up when their block was replaced.
-/// This reads the directory again, so it looks only if the server has ever listed corrupted files.
+/// Returns the files that lost bytes to an earlier corruption, in a directory that is intact now
+/// because the corrupted block was replaced.
+///
+/// This reads the whole directory again, so it does that only if the server has ever saved a list
+/// of corrupted files.
 pub fn earlier_corruption(data: &DataPath, inspection: &Inspection) -> Option<Corruption> {
     data.join(crate::corrupted_files::FILE).read_to_string().ok()?;
     let (storage, lost) = data.find_losses(inspection.identity, tolerance_of(data)).ok()?;

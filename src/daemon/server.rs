@@ -16,14 +16,15 @@ use tokio::sync::oneshot;
 use crate::config::Config;
 use crate::hosting::file_store;
 
-/// A file server embedded in another program. It is the same that [`serve`](super::serve()) runs,
-/// with the HTTP API, on its own threads. It handles no signals, and never exits the process.
+/// A file server embedded in another program. It is the same server that [`serve`](super::serve())
+/// runs, including the HTTP API, but on its own threads. It handles no signals, and never exits the
+/// process.
 ///
 /// `examples/embedded_server.rs` creates one, and uses it over HTTP and directly.
 ///
-/// A server that fails stops by itself. Then [`observe`](ReplicaHandle::observe) on its handle
-/// returns nothing any more, and [`stop`](Self::stop) returns the error. Dropping a `Server` stops
-/// it without waiting.
+/// A server that fails stops by itself. [`observe`](ReplicaHandle::observe) on its handle then
+/// returns `None`, and [`stop`](Self::stop) returns the error. Dropping a `Server` stops it without
+/// waiting.
 #[must_use = "the server stops when this is dropped"]
 pub struct Server {
     control: Control,
@@ -33,19 +34,20 @@ pub struct Server {
 
 impl Server {
     /// Starts a server from its data directory, which [`bootstrap`](super::bootstrap()) or
-    /// [`join`](super::join) has created. Blocks until it serves, which takes as long as reading
-    /// its log. It may not know a leader yet.
+    /// [`join`](super::join) has created. Blocks until the server has read its log and serves
+    /// requests. It may not know a leader yet.
     ///
     /// # Errors
-    /// Why it could not start. Its addresses and its data directory are free again then.
+    /// Returns the reason why the server could not start. Its addresses and its data directory have
+    /// been released by then.
     pub fn start(settings: Settings) -> Result<Self, ServerError> {
         Self::start_with(settings.into())
     }
 
-    /// Does what [`start`](Self::start) does, with all settings.
+    /// Like [`start`](Self::start), but takes a full [`Config`].
     ///
     /// # Errors
-    /// Why it could not start.
+    /// Returns the reason why the server could not start.
     pub fn start_with(config: Config) -> Result<Self, ServerError> {
         Self::start_observed(config, |_, _, _| {})
     }
@@ -80,8 +82,8 @@ impl Server {
 /// The methods of [`Server`] that are for the other crates, and not for programs.
 #[ext(ServerExt)]
 pub impl Server {
-    /// Does what [`start_with`](Server::start_with) does. The server's thread calls `on_role` with
-    /// its role, its term and its leader: once it serves, and whenever they change.
+    /// Like [`start_with`](Server::start_with). The server's thread calls `on_role` with its role,
+    /// its term and its leader: first when it begins to serve, and then after each change.
     fn start_observed(
         config: Config,
         on_role: impl Fn(RoleKind, Term, Option<ServerId>) + Send + 'static,
@@ -103,6 +105,7 @@ pub impl Server {
     }
 }
 
+/// Waits for the server's thread to end, and returns its result.
 fn outcome(thread: JoinHandle<Result<(), ServerError>>) -> Result<(), ServerError> {
     // If it panicked, the panic hook has printed why.
     thread.join().unwrap_or_else(|_| Err(unexpected_end()))
@@ -110,8 +113,8 @@ fn outcome(thread: JoinHandle<Result<(), ServerError>>) -> Result<(), ServerErro
 
 /// Serves until a signal stops the process, or the server fails.
 ///
-/// The server takes over the process: it exits at once on a second signal, on a signal before it
-/// serves, and if its disk hangs. To run a server in another program, use
+/// The server takes over the process. It exits the process immediately on a second signal, on a
+/// signal during startup, or if its disk hangs. To run a server inside another program, use
 /// [`Server`].
 ///
 /// It reads certificates and tokens again when their files change. On SIGHUP it also calls `read`
@@ -135,7 +138,7 @@ impl Config {
         self.clone().into_host().check(&Environment::system(), &file_store())
     }
 
-    /// Does what [`serve`] does, with all settings.
+    /// Like [`serve`], but with a full `Config`.
     ///
     /// # Errors
     /// Why the server could not start, or failed.

@@ -1,5 +1,6 @@
-//! Decides which requests the HTTP API serves while [the cluster's data is missing](MissingData):
-//! those of a restore, and those that prepare the cluster for one.
+//! Decides which requests the HTTP API serves while [the cluster's data is missing](MissingData),
+//! as when all servers have started on empty disks. Only the requests of a restore are served then,
+//! and those that prepare the cluster for a restore.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -37,17 +38,18 @@ const ADMINISTRATION: [&str; 16] = [
     "uploads",
 ];
 
-/// The restores of clients up to 0.1.2 do not send the header [`RESTORE`]. They plan with these
-/// operations, and then leave their marker, which ends the wait.
+/// The operations with which a client up to release 0.1.2 plans a restore. Such a client does not
+/// send the header [`RESTORE`]. After planning, it begins an upload named `RESTORE_MARKER`, after
+/// which the server serves all requests.
 const PLANNING: [&str; 3] = ["list", "buckets", "bucket"];
-/// The header of a response that has the bootstrap ID.
+/// The response header that carries the bootstrap ID.
 const BOOTSTRAP_ID: &str = "x-jangada-founding";
 
 impl FileApi {
     /// Answers a request at a server that may not serve files yet.
     ///
-    /// An empty cluster does not know the tokens that its predecessor has created. Their owners
-    /// should learn that data is missing, and not only that their tokens are wrong.
+    /// An empty cluster does not know the tokens that the previous cluster created. So a 401
+    /// response also explains that the data is missing, rather than only that the token is wrong.
     pub(super) async fn answer_without_data(
         self: Rc<Self>,
         missing_data: Arc<MissingData>,
@@ -62,8 +64,9 @@ impl FileApi {
         let may_be_backup = is_up_to_0_1_2(&request) && request.path() == BUCKETS;
         let mut response = Self::answer(self, request, payload).await;
 
-        // A released client's backup sends the same requests as its restore, and must not save the
-        // empty store. Only the backup insists that the buckets are of the same cluster as the files.
+        // An old client sends the same requests for a backup as for a restore, but a backup must
+        // not save the empty store. Only a backup checks that the buckets have the same bootstrap
+        // ID as the files, so removing that header stops just the backup.
         if may_be_backup && !missing_data.may_serve() {
             response.headers_mut().remove(BOOTSTRAP_ID);
         }
@@ -86,11 +89,13 @@ impl FileApi {
         let found = ROUTER.find(request.method().as_str(), request.path(), request.query_string());
         let operation = found.and_then(Result::ok).map(|(route, _)| &route.operation);
 
-        // A job that asks for restore points must not be told that all is archived.
+        // A request for a restore point must be refused, or a backup job would believe that all
+        // data is archived.
         let asks_for_point = request.method() == Method::POST && request.path() == ARCHIVE;
 
-        // The cluster's own routes must work without a leader, which is when they are needed most.
-        // With a leader, they wait only so that no revoked token can change anything.
+        // Some requests pass without a verdict. The cluster's own routes (`None`) must work without
+        // a leader, which is when they are needed most. With a leader, their changes wait for the
+        // verdict only so that a revoked token cannot make one.
         let is_harmless = match operation {
             // A cluster at a low feature level cannot revoke tokens.
             Some(operation) => operation.name == "upgrade",
@@ -119,11 +124,12 @@ impl FileApi {
     }
 }
 
+/// Whether a request belongs to a restore, or may be needed to prepare one.
 fn helps_restore(request: &HttpRequest, operation: &Operation) -> bool {
     let leaves_marker = request.path().starts_with(&format!("{UPLOADS}/{RESTORE_MARKER}"));
 
     request.headers().contains_key(RESTORE)
         || ADMINISTRATION.contains(&operation.name)
         || leaves_marker
-        || is_up_to_0_1_2(request) && PLANNING.contains(&operation.name)
+        || (is_up_to_0_1_2(request) && PLANNING.contains(&operation.name))
 }

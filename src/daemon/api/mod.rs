@@ -53,9 +53,9 @@ pub(crate) struct FileApi {
     s3: Option<Arc<S3Port>>,
     /// The latest changes, while this worker has watches.
     feed: RefCell<Option<Rc<Feed>>>,
-    /// The feature level that the cluster had when it was last asked for. It never falls.
+    /// The cluster's feature level when this worker last asked for it. It never decreases.
     level: Cell<FeatureLevel>,
-    /// Decides whether files may be served. Without it, they always may.
+    /// Decides whether the server may serve files. If this is `None`, it always may.
     missing_data: Option<Arc<MissingData>>,
 }
 
@@ -71,7 +71,7 @@ impl FileApi {
         Self { missing_data: Some(missing_data), ..self }
     }
 
-    /// Reads a body of up to so many bytes, and returns it with the memory that is reserved for it.
+    /// Reads a body of up to `max_bytes`, and returns it with its memory reservation.
     async fn large_body(
         &self,
         request: &HttpRequest,
@@ -102,20 +102,21 @@ impl FileApi {
             let (route, subject) = found?;
             is_verbatim(query)?;
 
-            // A server that may have missed a revocation has the leader confirm the token: before a
-            // change, and after a read. The server may catch up while this request waits, after it
-            // has accepted the token, so note now whether it was in doubt.
+            // A server that may have missed a revocation asks the leader to confirm the token:
+            // before a change, and after a read. The server may catch up during one of the awaits
+            // below, when it has already accepted the token. So record now whether the token was in
+            // doubt.
             let was_doubtful = self.is_doubtful_change(request) || self.is_doubtful_read(request);
             let is_read = request.method().is_safe();
             if auth.token.as_ref().is_some_and(|token| token.scope().is_some()) {
                 Box::pin(self.require_level(FeatureLevel::SCOPES)).await?;
             }
-            if was_doubtful && !is_read || self.is_doubtful_change(request) {
+            if (was_doubtful && !is_read) || self.is_doubtful_change(request) {
                 Box::pin(self.confirm_token(auth)).await?;
             }
             match (route.handler)(&self, Call { request, payload, auth }, &subject).await {
                 Err(problem) => Err(Box::pin(self.with_full_disks(problem)).await),
-                Ok(response) if was_doubtful && is_read || self.is_doubtful_read(request) => {
+                Ok(response) if (was_doubtful && is_read) || self.is_doubtful_read(request) => {
                     Box::pin(self.confirm_token(auth)).await.map(|()| response)
                 }
                 response => response,
@@ -124,7 +125,8 @@ impl FileApi {
 
         // Load the leader's tokens first, so that a new token is not refused as unknown.
         if request.headers().contains_key(AUTHORIZATION) && self.may_lack_tokens() {
-            // Otherwise the connection would count the body as headers of the next request.
+            // Mark the request as in flight. Otherwise the connection would count the bytes of its
+            // body as headers of the next request.
             let _in_flight = self.shared.begin(request);
             Box::pin(self.load_tokens()).await;
         }

@@ -1,5 +1,5 @@
-//! Presents the body of a request as a source of chunks for the client of the file store, and
-//! hashes the content on its way if an idempotency key needs that.
+//! Adapts the body of a request to a source of chunks for the file store's client. If the request
+//! has an idempotency key, the content is also hashed as it passes, for the key's fingerprint.
 
 use std::io;
 
@@ -17,24 +17,24 @@ pub(crate) struct Upload {
     /// The first chunk, if it has been read already.
     pub(crate) first: Option<Bytes>,
     pub(crate) body: Body,
-    /// Hashes the content on its way, if the hash is needed.
+    /// Hashes the content as it is read. `None` if no hash is needed.
     hasher: Option<Box<OffloadedHasher<Box<blake3::Hasher>>>>,
     /// The metric of received bytes.
     received: Counter,
 }
 
 impl Upload {
-    /// A source of all of a body, which computes its hash if that `is_needed`.
-    pub(crate) fn new(body: Body, is_needed: bool, store: &StoreClients) -> Self {
-        let hasher = is_needed.then(|| {
+    /// Wraps a body. With `needs_hash`, the content is hashed as it is read.
+    pub(crate) fn new(body: Body, needs_hash: bool, store: &StoreClients) -> Self {
+        let hasher = needs_hash.then(|| {
             let update = |hasher: &mut Box<blake3::Hasher>, bytes: &[u8]| _ = hasher.update(bytes);
             Box::new(OffloadedHasher::new(Box::default(), update, store.threads.clone()))
         });
         Self { first: None, body, hasher, received: store.shared.metrics.received.clone() }
     }
 
-    /// Returns the hash of the content, if it is needed. What has not been read yet is read and
-    /// dropped, whatever its size.
+    /// Reads and discards the rest of the body, whatever its size, and returns the hash of the
+    /// whole content. Returns `None` if no hash was requested.
     pub(crate) async fn hash(&mut self) -> Result<Option<blake3::Hash>, Problem> {
         self.body.remove_limit();
         if self.first.is_some() {
@@ -45,7 +45,8 @@ impl Upload {
             None => None,
         };
 
-        // A refused request may have no memory reserved, so its pieces are hashed as they arrive.
+        // Hash the remaining pieces as they arrive, without buffering, because a refused request
+        // may have no memory reserved.
         loop {
             let piece = self.body.piece().await?;
             if piece.is_empty() {
@@ -80,7 +81,7 @@ fn not_hashed(error: &io::Error) -> Problem {
     Problem::new(Code::Overloaded, format!("{error}: send the request again"))
 }
 
-/// It is borrowed, because its hash is needed after the upload.
+/// The source borrows the `Upload`, because the caller needs its hash afterwards.
 impl Source for &mut Upload {
     async fn next(&mut self) -> io::Result<Option<Bytes>> {
         self.next_chunk().await.map_err(io::Error::other)

@@ -1,16 +1,20 @@
 //! Keeps an empty volume from silently becoming a new cluster.
 //!
 //! Servers whose volumes are not mounted bootstrap a cluster without files. They cannot refuse to
-//! start, because a restore needs just such a cluster. So if the archive has the restore points of
-//! an earlier cluster, they run, but serve no files until a restore begins. The store stays empty
-//! meanwhile, and an empty store gets no restore points.
+//! start, because a restore needs exactly such a cluster. So if the archive has restore points of
+//! an earlier cluster (a *predecessor*), the servers run, but serve no files until a restore
+//! begins. The store stays empty meanwhile, and an empty store gets no restore points.
 //!
-//! One empty server may only have a new disk, so the replicated state decides: a cluster that has a
-//! file, an upload or restore points of its own is in use. So is an empty one of which another member
-//! knows that, as after a salvage. The server keeps a file in its data directory until it knows that,
-//! so a restart changes nothing, even one without the archive.
+//! A single empty server may just have a new disk, so the replicated state decides. A cluster is
+//! *in use*, and serves files, if it has a file, an upload, a restore or restore points of its own.
+//! An empty cluster is also in use if another member knows that it needs no restore, as after a
+//! salvage.
 //!
-//! A [salvaged] server may lack revocations, so it also waits for the archive, but only briefly.
+//! Until the server knows that its cluster is in use, it is *in doubt*, and keeps a marker file in
+//! its data directory. So a restart changes nothing, even a restart without the archive.
+//!
+//! A [salvaged] server may have missed revocations, so it also waits for the archive before it
+//! serves files, but only briefly.
 
 mod not_restored;
 mod revocations;
@@ -41,10 +45,10 @@ use self::not_restored::NotRestored;
 use self::salvaged::SalvageRecord;
 use crate::queries::procedures;
 
-/// The data directory has this file until the server knows that its cluster lacks no data.
+/// The marker file, which exists until the server knows that its cluster's data is not missing.
 const FILE: &str = "started-empty";
 const FILE_TEXT: &str = "This server started without data, beside an archive that may have some.\n";
-/// A starting server waits this long for the object store. It asks again when it has a leader.
+/// How long a starting server waits for the object store. It asks again once it has a leader.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(3);
 /// The time between two checks of the file store.
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -60,7 +64,8 @@ const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 const UNDECIDED: &str = "this server started with an empty data directory, and serves no files \
                          until it knows whether the cluster's data is missing";
 
-/// Returns what tells this cluster's series from all others.
+/// A function that returns this cluster's identity, which distinguishes its series in the archive
+/// from all others.
 pub(crate) type Identity = Box<dyn Fn() -> String + Send + Sync>;
 
 /// Whether a server may serve files.
@@ -68,7 +73,7 @@ pub(crate) type Identity = Box<dyn Fn() -> String + Send + Sync>;
 pub(crate) enum Verdict {
     /// Nothing is missing, or a restore has begun. This is final.
     Serve,
-    /// The server has yet to hear from a leader, or from the archive.
+    /// The server is still waiting for a leader or for the archive.
     Undecided,
     /// The cluster is empty, and the server cannot decide, as the text explains.
     Stuck(String),
@@ -88,9 +93,12 @@ pub(crate) struct MissingData {
     verdict: Mutex<Verdict>,
     /// Whether the verdict is [`Verdict::Serve`], so that requests need no lock.
     may_serve: AtomicBool,
+    /// The metric `data_missing`.
     gauge: Gauge,
+    /// Warns if the cluster is in use without its predecessor's files.
     not_restored: NotRestored,
-    /// Where the salvaged data ends, until it has been compared with the archive.
+    /// The record of a salvage, if the salvaged data still had to be compared with the archive when
+    /// the server started.
     salvage: Option<SalvageRecord>,
     /// Whether requests wait for that comparison.
     awaits_comparison: AtomicBool,
@@ -146,8 +154,7 @@ impl MissingData {
             return Ok(());
         }
 
-        // Only an empty directory is suspect, or one that was empty at an earlier start and has not
-        // been cleared of doubt since.
+        // Only two cases are suspect: an empty log, and a marker file from an earlier start.
         let was_in_doubt = self.has_started_in_doubt.load(Relaxed);
         if !is_log_empty && !was_in_doubt {
             return Ok(());
@@ -182,16 +189,19 @@ impl MissingData {
     /// The cluster has just survived a disaster, so it serves files even while the archive cannot
     /// be read.
     pub(crate) async fn catch_up_after_salvage(&self, admin: &dyn Admin, client: &Client) {
-        let Some((salvage, (archive, _))) = self.salvage.as_ref().zip(self.archive.get()) else {
+        let (Some(salvage), Some((archive, _))) = (&self.salvage, self.archive.get()) else {
             return;
         };
         while !has_joined(admin).await {
             sleep(INTERVAL).await;
         }
 
-        // Requests wait for the first comparison only. If that is inconclusive, record which
-        // buckets are public now, so that a later one does not remove access that is granted from
-        // here on.
+        // Requests wait only for the first comparison. If it is inconclusive, record which buckets
+        // are public now, so that a later comparison does not remove access that is granted from
+        // now on.
+        //
+        // The outcome is `Ok(true)` if the archive has a restore point of the old cluster, and
+        // `Ok(false)` if it has none.
         let tokens = self.tokens.as_deref();
         let mut salvage = salvage.clone();
         let first = timeout(LISTING_TIMEOUT, salvage.compare(archive, tokens, admin, client)).await;
@@ -199,15 +209,15 @@ impl MissingData {
         if outcome != Ok(true) && salvage.note_public_buckets(client).await.is_ok() {
             let record = salvage.clone();
             let directory = self.directory.clone();
-            // If this fails, a later comparison can only remove more access.
+            // Ignore a failure: at worst, a later comparison removes too much access.
             let write = move || _ = record.write(&directory);
             self.environment.threads.run_blocking(Box::new(write)).await;
         }
         self.awaits_comparison.store(false, Relaxed);
         self.set(Verdict::Serve);
 
-        // An archive without the old cluster may be a volume that is not mounted. The server looks
-        // again until an administrator has reviewed the access.
+        // If the archive lacks the old cluster, it may be on a volume that is not mounted. Keep
+        // checking until an administrator has reviewed the access and dismissed the incident.
         loop {
             match outcome {
                 Ok(false) if may_lack_revocations(admin) => sleep(ABSENT_ARCHIVE_PAUSE).await,
@@ -224,7 +234,7 @@ impl MissingData {
         self.may_serve.load(Relaxed)
     }
 
-    /// Returns what the operator has to know, if anything.
+    /// Returns why the server serves no files, if the operator must act.
     pub(crate) fn problem(&self) -> Option<String> {
         match self.last_verdict() {
             Verdict::Serve | Verdict::Undecided => None,
@@ -237,8 +247,8 @@ impl MissingData {
         self.not_restored.warning()
     }
 
-    /// Returns the verdict for a request, whose client is willing to `wait` so long. It asks the
-    /// leader, because a restore may just have begun at another server.
+    /// Returns the verdict for a request, and waits up to `wait` while there is none. This asks the
+    /// leader, because a restore may have just begun at another server.
     pub(crate) async fn verdict(&self, client: &Client, wait: Option<Duration>) -> Verdict {
         let decided = async {
             while !self.may_serve() {
@@ -254,7 +264,8 @@ impl MissingData {
         self.last_verdict()
     }
 
-    /// Gives a waiting server the time to notice a restore that has just begun at another one.
+    /// Waits briefly while data is missing, so that a checkup reflects a restore that has just
+    /// begun at another server.
     pub(crate) async fn refresh(&self) {
         let noticed = async {
             while matches!(self.last_verdict(), Verdict::Missing(_)) {
@@ -271,7 +282,8 @@ impl MissingData {
         }
 
         let examine = async {
-            // A server learns the bootstrap ID, which is part of the identity, from its first leader.
+            // Wait until the store is known to be empty, and until this server has joined: it
+            // learns the bootstrap ID, which is part of the identity, from its first leader.
             while !has_joined(admin).await || self.check_use(admin, client).await != Some(false) {
                 sleep(INTERVAL).await;
             }
@@ -301,7 +313,7 @@ impl MissingData {
         is_missing
     }
 
-    /// Returns when a restore has begun, and has ended.
+    /// Waits until a restore has begun, and then until it has ended.
     pub(crate) async fn wait_for_restore(&self, admin: &dyn Admin, client: &Client) {
         self.wait_for_use(admin, client).await;
         log::info!("a restore has begun, so this server serves files now");
@@ -321,6 +333,7 @@ impl MissingData {
         self.not_restored.watch(archive, &identity(), client).await;
     }
 
+    /// Waits until the cluster is in use.
     async fn wait_for_use(&self, admin: &dyn Admin, client: &Client) {
         while !self.may_serve() && self.check_use(admin, client).await != Some(true) {
             sleep(INTERVAL).await;
@@ -337,8 +350,11 @@ impl MissingData {
         Some(is_in_use)
     }
 
-    /// Returns whether the store has a file, an upload or a restore, if a leader responds. Lets the server
-    /// serve if it has.
+    /// Returns whether the store has a file, an upload or a restore. If it has, the verdict becomes
+    /// `Serve`.
+    ///
+    /// Returns `None` if no leader responds, or while requests wait for the comparison after a
+    /// salvage.
     async fn check_store(&self, client: &Client) -> Option<bool> {
         if self.awaits_comparison.load(Relaxed) {
             return None;
@@ -353,7 +369,7 @@ impl MissingData {
         Some(is_in_use)
     }
 
-    /// Returns the verdict on an empty cluster, once that has its predecessors' revocations.
+    /// Repeats the predecessors' revocations in this empty cluster, and returns the verdict on it.
     async fn examine_archive(
         &self,
         archive: &Archive,
@@ -371,6 +387,7 @@ impl MissingData {
         lock(&self.verdict).clone()
     }
 
+    /// Changes the verdict, unless it is already `Serve`, which is final.
     fn set(&self, new: Verdict) {
         let mut verdict = lock(&self.verdict);
         if *verdict == Verdict::Serve || *verdict == new {
@@ -400,7 +417,7 @@ impl MissingData {
     }
 }
 
-/// Predecessors whose last restore points have no files leave nothing to wait for.
+/// Returns `Missing`, unless the predecessors' last restore points have no files to restore.
 fn verdict_on(predecessors: &Predecessors) -> Verdict {
     let mut summaries = predecessors.last_points.iter().map(|point| &point.summary);
     let example = match summaries.find(|summary| summary.files > 0) {
@@ -428,15 +445,18 @@ fn unreadable(error: &jangada_client::Error) -> String {
     format!("the archive cannot be read: {error}")
 }
 
+/// Whether an open incident says that revoked access may have come back.
 fn may_lack_revocations(admin: &dyn Admin) -> bool {
     let incidents = admin.open_incidents().map(OpenIncidents::all).unwrap_or_default();
     incidents.iter().any(|incident| incident.kind == IncidentKind::AccessMayBeBack)
 }
 
+/// Whether this server takes part in its cluster and has applied an entry.
 async fn has_joined(admin: &dyn Admin) -> bool {
     admin.status().await.is_ok_and(|status| !status.recovering && status.last_applied > 0)
 }
 
+/// Selects only the first name with this prefix.
 fn first_of(prefix: &str) -> Selection {
     let mut selection = Selection::new(prefix);
     selection.limit = 1;
@@ -445,7 +465,7 @@ fn first_of(prefix: &str) -> Selection {
 
 async fn has_upload(client: &Client, prefix: &str) -> Result<bool, ClientError> {
     match client.multiparts(first_of(prefix), None).await {
-        // A leader of an early release has no such uploads.
+        // The leader runs a release that predates multipart uploads.
         Err(ClientError::Refused(_)) => Ok(false),
         listing => Ok(!listing?.uploads.is_empty()),
     }

@@ -1,6 +1,6 @@
-//! Warns of a cluster that is in use, but has never got the files of its predecessor: it has started
-//! without its archive too, or only a few files were restored. That may be intended, so the cluster
-//! serves files meanwhile.
+//! Warns if a cluster is in use, but never got the files of the earlier cluster in its archive (its
+//! *predecessor*). That happens if the cluster first started without the `archive` setting, or if
+//! only a few files were restored. It may be intended, so the cluster keeps serving files.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -33,7 +33,8 @@ impl NotRestored {
         lock(&self.warning).clone()
     }
 
-    /// Keeps the warning up to date, and returns when there is no more reason for it.
+    /// Keeps the warning up to date. Returns once there is no unrestored restore point, or most of
+    /// it has been restored.
     pub(super) async fn watch(&self, archive: &Archive, identity: &str, client: &Client) {
         loop {
             match archive.unrestored_point(identity).await {
@@ -50,6 +51,7 @@ impl NotRestored {
         self.set(None);
     }
 
+    /// Warns until the store has grown to more than half the size of `point`.
     async fn warn_until_restored(&self, point: &ArchivePoint, client: &Client) {
         loop {
             if let Ok(Answer::Usage(usage)) = client.query(Query::Usage).await.map(|it| it.answer) {
@@ -66,9 +68,12 @@ impl NotRestored {
         }
     }
 
+    /// Replaces the warning, and logs it if it is new.
     fn set(&self, new: Option<String>) {
         let mut warning = lock(&self.warning);
-        if let Some(text) = new.as_ref().filter(|_| *warning != new) {
+        if let Some(text) = &new
+            && *warning != new
+        {
             // Finding: not_restored
             log::warn!("{text}");
         }

@@ -1,8 +1,11 @@
-//! The token file, the settings and old backups outlive the data directory, but revocations do not. So
-//! an empty cluster repeats the revocations that it finds in its predecessors' restore points.
+//! Makes an empty cluster repeat the revocations of its *predecessors*, the earlier clusters in its
+//! archive.
 //!
-//! If the file's administrator was revoked, nobody could run the restore. The cluster then also
-//! accepts the administrators that the predecessor had.
+//! The token file, the settings and old backups outlive a lost data directory, but the revocations
+//! do not. Without this module, revoked tokens and access would be valid again.
+//!
+//! If a predecessor revoked an administrator token of the token file, nobody might be left to run
+//! the restore. The cluster then also accepts the administrator tokens that this predecessor had.
 
 use std::collections::BTreeSet;
 
@@ -42,22 +45,24 @@ pub(super) async fn inherit(
                 log::warn!("tokens that were revoked earlier may be accepted again: {why}");
                 let detail = format!("the restore point {} is corrupted", point.summary.id);
                 let incident = Incident { kind: IncidentKind::AccessMayBeBack, server: 0, detail };
-                admin.open_incidents().inspect(|all| all.record(incident));
+                if let Some(incidents) = admin.open_incidents() {
+                    incidents.record(incident);
+                }
             }
             found => saved.push(found.map_err(|it| unreadable(&it))?),
         }
     }
 
     if let Some(tokens) = tokens {
-        let tables = Vec::from_iter(saved.iter().map(|it| it.credentials.tokens.clone()));
-        repeat(&tables, &tokens.in_file(), tokens, client).await?;
+        let token_lists = Vec::from_iter(saved.iter().map(|it| it.credentials.tokens.clone()));
+        repeat(&token_lists, &tokens.in_file(), tokens, client).await?;
     }
 
     // Record the other revocations of the newest cluster only, because it may have granted again
     // what an older one had revoked.
     let level = admin.level().await.map_err(|_| "the feature level is not known yet".to_owned())?;
-    let has_records = FeatureLevel::new(level.level) >= FeatureLevel::RECOVERY;
-    if let Some(newest) = saved.first().filter(|_| has_records) {
+    let supports_records = FeatureLevel::new(level.level) >= FeatureLevel::RECOVERY;
+    if supports_records && let Some(newest) = saved.first() {
         let recorded = remember(newest, tokens, client).await;
         recorded
             .map_err(|it| format!("the earlier cluster's revocations cannot be stored: {it}"))?;
@@ -65,7 +70,8 @@ pub(super) async fn inherit(
     Ok(())
 }
 
-/// Records what a cluster has revoked, so that neither an older backup nor a setting brings it back.
+/// Records a predecessor's revocations in this cluster, so that neither an older backup nor a
+/// setting can grant that access again.
 async fn remember(
     saved: &StoreSettings,
     tokens: Option<&Tokens>,
@@ -87,7 +93,8 @@ async fn remember(
         unless_refused(writer.propose(Command::RecordRevocation { revocation }).await)?;
     }
 
-    // Add the created tokens that were revoked, unless this cluster already knows their hashes.
+    // Record the revoked tokens that were created through the API rather than listed in a token
+    // file, unless this cluster already knows their hashes.
     let Some(tokens) = tokens else { return Ok(()) };
     let found = client.query(Query::Tokens { known: None }).await?;
     let Answer::Tokens { tokens: present, .. } = found.answer else { return Ok(()) };
@@ -107,7 +114,8 @@ fn administrators_in_file(tokens: &Tokens) -> Vec<String> {
     administrators.map(|token| token.hash).collect()
 }
 
-/// Revokes those of the `accepted` tokens that are revoked in any of the `saved` tables.
+/// Revokes each of the `accepted` tokens that is revoked in `saved`, which has the tokens of each
+/// predecessor.
 pub(super) async fn repeat(
     saved: &[Vec<BearerToken>],
     accepted: &[BearerToken],
@@ -123,9 +131,11 @@ pub(super) async fn repeat(
     })
 }
 
-/// What an empty cluster takes over from its predecessors.
+/// The changes to tokens that a cluster takes over from its predecessors.
 struct Changes {
+    /// The tokens to revoke.
     revoked: Vec<BearerToken>,
+    /// The administrator tokens to add in place of revoked ones.
     successors: Vec<BearerToken>,
 }
 
@@ -137,7 +147,8 @@ impl Changes {
         let is_revoked = |token: &&BearerToken| revoked_hashes.contains(&token.hash);
         let revoked = Vec::from_iter(in_file.iter().filter(is_revoked).cloned());
 
-        // Only a cluster that has revoked an administrator of this very file passes on its own.
+        // Take over administrators only from the newest predecessor that has revoked an
+        // administrator of this same token file.
         let is_lost_administrator = |token: &BearerToken| {
             token.is_revoked
                 && revoked.iter().any(|own| own.hash == token.hash && own.is_administrator())
@@ -151,7 +162,7 @@ impl Changes {
     async fn apply(self, tokens: &Tokens, client: &Client) -> Result<(), ClientError> {
         let writer = client.clone().by(Author::new(Via::Http, AUTHOR, None));
 
-        // An administrator can be revoked only when its successor is there.
+        // Add the successors first, because the store does not revoke the last administrator.
         for mut token in self.successors {
             token.created = None;
             match writer.propose(Command::AddToken { token: Box::new(token) }).await {
@@ -168,7 +179,8 @@ impl Changes {
             writer.propose(Command::RevokeToken { token, administrators }).await?;
         }
 
-        // The next request must not depend on when this server applies those entries.
+        // Refresh this server's copy now, so that the next request does not depend on when the
+        // server applies those entries.
         let found = client.query(Query::Tokens { known: None }).await?;
         if let Answer::Tokens { tokens: replicated, .. } = found.answer {
             tokens.set_replicated(found.index.0, &replicated);

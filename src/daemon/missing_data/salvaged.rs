@@ -1,5 +1,8 @@
-//! A salvaged server may have missed the last revocations of its old cluster. If the archive has a
-//! later restore point of that cluster, the server repeats them, and tells the operator of the point.
+//! Compares salvaged data with the archive, because the salvaged server may have missed the last
+//! revocations of its old cluster.
+//!
+//! If the archive has a later restore point of that cluster, the server repeats the revocations in
+//! it, and tells the operator that the restore point exists.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -27,7 +30,7 @@ use crate::queries::{configured_buckets, unless_refused};
 pub(super) const FILE: &str = "salvaged";
 const FORMAT: u32 = 1;
 
-/// The file, as JSON.
+/// What a salvage records about the old cluster, as the JSON in `FILE`.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct SalvageRecord {
     format: u32,
@@ -50,7 +53,8 @@ impl SalvageRecord {
         directory.join(FILE).replace(&self.encode())
     }
 
-    /// Reads the record. Without one, the incident of the salvage still warns the operator.
+    /// Reads the record, or returns `None` if it is missing or unreadable. The operator is still
+    /// warned then, by the incident that the salvage recorded.
     pub(super) fn read(directory: &DataPath) -> Option<Self> {
         Self::decode(&directory.join(FILE).read_to_string().ok()?)
     }
@@ -63,8 +67,8 @@ impl SalvageRecord {
         serde_json::from_str::<Self>(text).ok().filter(|record| record.format == FORMAT)
     }
 
-    /// Notes which buckets are public, unless an earlier start has. A later comparison must not remove
-    /// the access that an administrator grants from now on.
+    /// Records which buckets are public, unless an earlier start has done so. A later comparison
+    /// must not remove the access that an administrator grants from now on.
     pub(super) async fn note_public_buckets(&mut self, client: &Client) -> Result<(), ClientError> {
         if self.public_buckets.is_none() {
             let buckets = configured_buckets(client).await?.into_iter();
@@ -74,8 +78,9 @@ impl SalvageRecord {
         Ok(())
     }
 
-    /// Takes over the revocations of a later restore point, if there is one. Returns whether the archive
-    /// has any point of the old cluster. This can be repeated.
+    /// Repeats the revocations of a restore point that is later than the salvaged data, if there is
+    /// one. Returns whether the archive has any restore point of the old cluster. It is safe to
+    /// call this again.
     pub(super) async fn compare(
         &self,
         archive: &Archive,
@@ -112,6 +117,8 @@ impl SalvageRecord {
         Ok(true)
     }
 
+    /// Reduces the public access of each bucket to what the `later` restore point allows, unless an
+    /// administrator has widened that access since the salvage.
     async fn limit_public_access(
         &self,
         later: &StoreSettings,
@@ -134,6 +141,7 @@ impl SalvageRecord {
     }
 }
 
+/// Revokes the tokens that this server accepts but the `later` restore point lists as revoked.
 async fn revoke_tokens(
     later: &StoreSettings,
     tokens: &Tokens,
@@ -149,6 +157,8 @@ async fn revoke_tokens(
     revocations::repeat(saved, &accepted, tokens, client).await
 }
 
+/// Revokes the access keys that the `later` restore point lists as revoked, or lacks although they
+/// existed before it.
 async fn revoke_keys(
     later: &StoreSettings,
     point: &Point,
@@ -156,10 +166,11 @@ async fn revoke_keys(
 ) -> Result<(), ClientError> {
     let point_time = Timestamp::from_nanos(point.summary.time_ms.saturating_mul(1_000_000));
     for key in unless_refused(client.access_keys().await)?.unwrap_or_default() {
-        // The new cluster may have been in use while the archive could not be read.
+        // A key that is newer than the restore point stays: the new cluster may have created it
+        // while the archive could not be read.
         let is_older = key.created.is_none_or(|created| created <= point_time);
         let is_absent = later.credentials.keys.iter().all(|it| it.id != key.id);
-        if is_absent && is_older || later.revocations.access_keys.contains(&key.id) {
+        if (is_absent && is_older) || later.revocations.access_keys.contains(&key.id) {
             // Finding: archive_is_newer
             log::warn!("revoking the access key `{}`, as the earlier cluster had done", key.label);
             unless_refused(client.propose(Command::RevokeAccessKey { id: key.id }).await)?;

@@ -1,8 +1,11 @@
 //! Creates the buckets of the setting `buckets` when the server starts. It never deletes one.
 //!
-//! A bucket that this module has made public has a mark in its settings, so the bucket becomes private
-//! again when `:public` is removed from the setting. Only `:private` also changes a bucket that was
-//! made public in another way. `:public` never undoes a command that has removed public access.
+//! A bucket in the setting can have the suffix `:public` or `:private`:
+//!
+//! - `:public` makes the bucket public, and marks that in the bucket's settings. It never undoes a
+//!   command that has removed public access.
+//! - Without a suffix, a bucket with that mark becomes private again.
+//! - `:private` also makes a bucket private that was made public in another way.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -18,7 +21,7 @@ use crate::queries::{revocations, unless_refused};
 
 /// The time until the next attempt after the store has refused a bucket.
 const RETRY: Duration = Duration::from_secs(5);
-/// How often a waiting task looks at the progress, which happens only during the start.
+/// How often a waiting request polls the progress. Requests wait only while the server starts.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 pub(crate) struct DeclaredBuckets {
@@ -28,12 +31,13 @@ pub(crate) struct DeclaredBuckets {
 
 #[derive(Clone, PartialEq)]
 enum Progress {
+    /// The first attempt to create the buckets is under way.
     Started,
     /// The cluster has not responded yet.
     Delayed,
     /// The store has refused a bucket, for this reason.
     Refused(String),
-    /// A restore comes first, and needs a server that is ready.
+    /// Creation waits for a restore, which needs the server to be ready.
     Deferred,
     Done,
 }
@@ -49,7 +53,7 @@ impl DeclaredBuckets {
         *lock(&self.progress) = Progress::Deferred;
     }
 
-    /// Returns when all buckets exist.
+    /// Creates all buckets, and retries until they exist.
     pub(crate) async fn create(&self, client: Client) {
         for bucket in &self.buckets {
             while let Err(error) = create(&client, bucket).await {
@@ -58,10 +62,13 @@ impl DeclaredBuckets {
                     sleep(25 * POLL_INTERVAL).await;
                     continue;
                 };
+
+                // Log a refusal only if it differs from the previous one.
                 let why =
                     format!("cannot set up `{}` of the setting `buckets`: {refusal}", bucket.name);
                 let progress = Progress::Refused(why.clone());
-                if std::mem::replace(&mut *lock(&self.progress), progress.clone()) != progress {
+                let previous = std::mem::replace(&mut *lock(&self.progress), progress.clone());
+                if previous != progress {
                     // Finding: not_ready
                     log::error!("{why}");
                 }
@@ -71,8 +78,8 @@ impl DeclaredBuckets {
         *lock(&self.progress) = Progress::Done;
     }
 
-    /// Returns the buckets that are declared public. Servers that differ in these undo each other's
-    /// changes whenever they start.
+    /// Returns a line for each bucket that is declared public, from which a fingerprint is made.
+    /// Servers that disagree on these buckets undo each other's changes whenever they start.
     pub(super) fn public(&self) -> Vec<String> {
         let public = self.buckets.iter().filter(|it| it.is_public == Some(true));
         public.map(|it| format!("\n{}", it.name)).collect()
@@ -87,7 +94,8 @@ impl DeclaredBuckets {
         }
     }
 
-    /// Waits for the first attempt. Clients that only wait for the port then find their buckets.
+    /// Waits until the first attempt to create the buckets has ended. A client that starts as soon
+    /// as the port is open then finds its buckets.
     pub(super) async fn wait_for_attempt(&self) {
         while *lock(&self.progress) == Progress::Started {
             sleep(POLL_INTERVAL).await;
@@ -95,10 +103,12 @@ impl DeclaredBuckets {
     }
 }
 
+/// Creates one bucket if necessary, and makes it public or private as declared.
 async fn create(client: &Client, declared: &DeclaredBucket) -> Result<(), ClientError> {
     let DeclaredBucket { name, is_public } = declared;
 
-    // Without its record, a bucket would end with its last file.
+    // Create the bucket's own record, the file `NAME/`. Without that record, a bucket disappears
+    // with its last file.
     if unless_refused(client.details(&format!("{name}/")).await)?.is_none() {
         let exists = unless_refused(client.bucket(name).await)?.is_some();
         match client.create_bucket(name).await {
@@ -109,7 +119,7 @@ async fn create(client: &Client, declared: &DeclaredBucket) -> Result<(), Client
     }
 
     let settings = match client.bucket_details(name).await {
-        // The leader is of a release without bucket settings.
+        // The leader runs a release that predates bucket settings.
         Err(ClientError::Refused(Refusal::Malformed { .. })) => BucketSettings::default(),
         found => found?.settings,
     };
@@ -118,13 +128,14 @@ async fn create(client: &Client, declared: &DeclaredBucket) -> Result<(), Client
     if *is_public == Some(true) {
         return make_public(client, name, &settings).await;
     }
-    if is_marked || *is_public == Some(false) && settings.is_public() {
+    if is_marked || (*is_public == Some(false) && settings.is_public()) {
         client.configure_bucket(name, settings.declare_private()).await?;
         log::info!("the bucket `{name}` is private now");
     }
     Ok(())
 }
 
+/// Makes a bucket public, unless a command has removed its public access.
 async fn make_public(
     client: &Client,
     name: &str,

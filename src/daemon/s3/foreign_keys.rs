@@ -28,7 +28,9 @@ pub(crate) async fn report(port: Option<&S3Port>, handle: ReplicaHandle) {
         }
         let foreign = port.foreign(&keys);
         let mismatch = port.secret.mismatch(&foreign);
-        if let Some(news) = mismatch.as_ref().filter(|_| mismatch != logged) {
+        if let Some(news) = &mismatch
+            && mismatch != logged
+        {
             // No finding: the keys fail without changing anything; `settings_differ` finds another secret.
             log::error!("{news}");
         }

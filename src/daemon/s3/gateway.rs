@@ -37,7 +37,7 @@ pub(super) use jangada_s3::internal::RootKey;
 
 const XML: &str = "application/xml";
 
-/// The operation of a request that is refused before it is routed.
+/// The operation name in metrics and logs for a request that is refused before it is routed.
 const UNKNOWN: &str = "Unknown";
 
 /// The S3 port of one worker.
@@ -47,7 +47,8 @@ struct Gateway {
     service: Rc<Service>,
 }
 
-/// What the S3 service of one worker gets from the server.
+/// The server's side of the `Host` trait, through which the S3 service of one worker gets clients,
+/// memory and the time.
 struct PortHost {
     store: Rc<StoreClients>,
     port: Arc<S3Port>,
@@ -59,6 +60,7 @@ struct Incoming {
     received: Counter,
 }
 
+/// A future that owns the body while it reads the next piece, and returns both.
 type NextPiece = Pin<Box<dyn Future<Output = (Box<Body>, Result<Option<Bytes>, Problem>)>>>;
 
 /// The body of a response.
@@ -66,7 +68,7 @@ struct Outgoing {
     size: BodySize,
     pieces: RequestBody,
     sent: Counter,
-    /// Keeps requests behind it in the socket.
+    /// Marks the request as in flight, so that pipelined requests stay unread in the socket.
     _in_flight: Option<InFlight>,
 }
 
@@ -75,7 +77,7 @@ pub(super) fn root_key(material: &[u8]) -> Option<RootKey> {
 }
 
 impl S3Port {
-    /// Returns what answers the S3 requests of one worker.
+    /// Returns the responder for the S3 requests of one worker.
     pub(crate) fn responder(self: Arc<Self>, store: StoreClients) -> Rc<dyn Responder> {
         let store = Rc::new(store);
         let host = Rc::new(PortHost { store: Rc::clone(&store), port: Arc::clone(&self) });
@@ -88,7 +90,8 @@ impl S3Port {
         Rc::new(Gateway { store, port: self, service: Rc::new(service) })
     }
 
-    /// Returns a presigned URL; `None` if the endpoint is not one of HTTP or HTTPS without a path.
+    /// Returns a presigned URL. Returns `None` unless the endpoint is an HTTP or HTTPS URL without
+    /// a path.
     pub(crate) fn sign_link(
         &self,
         link: &LinkRequest,
@@ -96,14 +99,17 @@ impl S3Port {
         now: u64,
     ) -> Option<String> {
         let endpoint: http02::Uri = link.endpoint.trim().to_ascii_lowercase().parse().ok()?;
-        let scheme = endpoint.scheme_str().filter(|_| endpoint.path() == "/")?;
-        let usual_port = match scheme {
+        if endpoint.path() != "/" {
+            return None;
+        }
+        let scheme = endpoint.scheme_str()?;
+        let default_port = match scheme {
             "http" => ":80",
             "https" => ":443",
             _ => return None,
         };
-        // Browsers leave that port out of `Host`, which is signed.
-        let host = endpoint.authority()?.as_str().trim_end_matches(usual_port);
+        // Browsers omit the default port from `Host`, and the signature covers that header.
+        let host = endpoint.authority()?.as_str().trim_end_matches(default_port);
         let path = format!("/{}", signer::encode(&link.name));
         let secret = self.secret_of(key)?;
         let request = signer::Request::with_key("GET", &path, (&link.key, &secret), now);
@@ -147,6 +153,7 @@ impl Gateway {
         }
     }
 
+    /// Passes a request to the S3 service, and returns the name of its operation with the response.
     async fn dispatch(
         &self,
         request: &HttpRequest,
@@ -172,7 +179,8 @@ impl Gateway {
         let Refusal { code, reason, request, access_key } = refusal;
         let limiter = &self.port.refusal_logs[usize::from(access_key.is_some())];
         let access_key = access_key.unwrap_or_default();
-        // A client that is refused for each of its files takes one line a minute.
+        // Log equal refusals once a minute, so that a client that is refused for each of its files
+        // does not flood the log.
         let kind = format!("{access_key} {operation} {code} {reason}");
         let Some(left_out) = lock(limiter).allow_new(kind) else { return };
         let client = from.peer_addr().map(|address| address.ip().to_string()).unwrap_or_default();
@@ -182,7 +190,8 @@ impl Gateway {
         );
     }
 
-    /// Converts a request. Signatures cover its target as it was sent.
+    /// Converts an actix request for the S3 service. The URI is passed unchanged, because the
+    /// signature covers it as it was sent.
     fn request(&self, request: &HttpRequest, payload: Payload) -> http02::Request<RequestBody> {
         let body = Body::raw(request, payload, &self.store.shared.config.limits);
         let next = next_piece(Box::new(body));
@@ -202,6 +211,7 @@ impl Gateway {
         converted
     }
 
+    /// Converts a response of the S3 service for actix.
     fn response(
         &self,
         request: &HttpRequest,
@@ -307,7 +317,7 @@ impl Host for PortHost {
     }
 }
 
-/// The refusal of a request that has not been read.
+/// Returns the refusal to log for a request that was refused before it was read.
 fn unread(code: &str, reason: &str) -> Refusal {
     let code = code.to_owned();
     let reason = reason.to_owned();
@@ -365,7 +375,8 @@ impl MessageBody for Outgoing {
     }
 }
 
-/// What S3 answers to a request that has this problem with its headers, before it disconnects.
+/// Returns the S3 error for a request whose head is malformed, too large or too slow. The server
+/// sends it and closes the connection.
 fn raw_refusal(problem: &Problem) -> RawResponse {
     let code = match problem.code {
         Code::TooSlow => "RequestTimeout",

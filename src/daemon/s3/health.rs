@@ -5,8 +5,8 @@ use actix_web::http::header::{AUTHORIZATION, HOST};
 use actix_web::{HttpRequest, HttpResponse};
 use jangada_host::internal::{Admin, Code, Problem, health};
 
-/// Responds to a health check. A request that is signed, or that names a bucket in its host, is an
-/// S3 request for the same path.
+/// Responds to a health check. Returns `None` for any other request, including an S3 request that
+/// happens to have the path of a health check.
 pub(super) fn respond(
     request: &HttpRequest,
     domains: &[String],
@@ -20,19 +20,32 @@ pub(super) fn respond(
         | "/minio/health/cluster/read" => Admin::ready,
         _ => return None,
     };
-    let host = request.headers().get(HOST).and_then(|it| it.to_str().ok()).unwrap_or_default();
-    let host =
-        host.split(':').next().unwrap_or_default().trim_end_matches('.').to_ascii_lowercase();
-    let query = request.query_string();
-    let is_s3 = !request.method().is_safe()
-        || query.contains("Signature=")
-        || !query.is_empty() && !request.path().starts_with("/minio/")
-        || request.headers().get(AUTHORIZATION).is_some_and(|it| it.as_bytes().starts_with(b"AWS"))
-        || !domains.contains(&host) && domains.iter().any(|it| host.ends_with(&format!(".{it}")));
-    if !is_s3 && query.contains("maintenance=true") {
+    if is_s3_request(request, domains) {
+        return None;
+    }
+
+    if request.query_string().contains("maintenance=true") {
         // MinIO responds with 200 only if the server can be stopped without an outage.
         let detail = "`maintenance` is not supported: use `jangada doctor` before a restart";
         return Some(Problem::new(Code::PreconditionFailed, detail).response());
     }
-    (!is_s3).then(|| health(check(admin)).unwrap_or_else(|problem| problem.response()))
+    Some(health(check(admin)).unwrap_or_else(|problem| problem.response()))
+}
+
+/// Whether a request with the path of a health check is really meant for a bucket or an object.
+fn is_s3_request(request: &HttpRequest, domains: &[String]) -> bool {
+    let query = request.query_string();
+    let is_signed = query.contains("Signature=")
+        || request.headers().get(AUTHORIZATION).is_some_and(|it| it.as_bytes().starts_with(b"AWS"));
+
+    // Only MinIO's health checks have query parameters.
+    let has_s3_parameters = !query.is_empty() && !request.path().starts_with("/minio/");
+
+    let host = request.headers().get(HOST).and_then(|it| it.to_str().ok()).unwrap_or_default();
+    let host =
+        host.split(':').next().unwrap_or_default().trim_end_matches('.').to_ascii_lowercase();
+    let has_bucket_in_host =
+        !domains.contains(&host) && domains.iter().any(|it| host.ends_with(&format!(".{it}")));
+
+    !request.method().is_safe() || is_signed || has_s3_parameters || has_bucket_in_host
 }

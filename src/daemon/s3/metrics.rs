@@ -16,7 +16,7 @@ pub(crate) struct S3Metrics {
     pub(super) received: Counter,
     pub(super) sent: Counter,
     pub(crate) foreign_keys: Gauge,
-    /// The sums of `requests`: of all, and of those with a server error.
+    /// The number of all requests, and the number of those that ended in a server error.
     totals: [Counter; 2],
 }
 
@@ -28,14 +28,19 @@ impl S3Metrics {
 
     pub(super) fn record(&self, operation: &'static str, status: u16, took: Duration) {
         let operation = ("operation", operation);
-        // The server has not failed if it refuses a feature, so alerts on `5xx` must not see that.
+        // 501 only says that a feature is not supported. It gets its own label, so that alerts on
+        // `5xx` do not fire.
         let class = if status == 501 { "501" } else { status_class(status) };
         self.requests.get_or_create(&[operation, ("status", class)]).inc();
         self.durations.get_or_create(&[operation]).observe(took.as_secs_f64());
-        self.totals[0].inc();
-        self.totals[1].inc_by((class == "5xx").into());
+        let [all, server_errors] = &self.totals;
+        all.inc();
+        if class == "5xx" {
+            server_errors.inc();
+        }
     }
 
+    /// Returns the number of all requests, and the number of those that ended in a server error.
     pub(crate) fn totals(&self) -> [u64; 2] {
         self.totals.each_ref().map(Counter::get)
     }

@@ -1,5 +1,5 @@
 //! Closes the S3 port while [the cluster's data is missing](MissingData). A restore does not use that
-//! port, and its clients would take an empty bucket for the truth.
+//! port, and S3 clients would conclude from an empty bucket that their objects do not exist.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use jangada_host::internal::{
 use super::{S3Port, health};
 use crate::missing_data::{MissingData, Verdict};
 
-/// Stands in front of the S3 port of one worker.
+/// Wraps the S3 gateway of one worker, and refuses requests until the server may serve files.
 pub(crate) struct Barrier {
     pub(crate) gateway: Rc<dyn Responder>,
     pub(crate) port: Arc<S3Port>,
@@ -47,11 +47,13 @@ impl Responder for Barrier {
 }
 
 impl Barrier {
+    /// Returns the response that refuses a request, or `None` if the request goes on to the
+    /// gateway.
     async fn refusal(&self, request: &HttpRequest) -> Option<HttpResponse> {
         let _in_flight = self.shared.begin(request);
 
-        // A restart would not help, so the server counts as alive. A server that is not ready for
-        // another reason says so at once.
+        // Let a liveness check pass, because a restart would not help. Also let a readiness check
+        // pass that fails for another reason, so that it responds at once.
         let health = health::respond(request, &self.port.domains, &*self.shared.admin);
         if let Some(health) = &health
             && (request.path().contains("live") || !health.status().is_success())
@@ -60,8 +62,10 @@ impl Barrier {
         }
 
         let verdict = self.missing_data.verdict(&self.client, None).await;
+        if verdict == Verdict::Serve {
+            return None;
+        }
         let mut response = match health {
-            _ if verdict == Verdict::Serve => return None,
             Some(_) => Problem::new(Code::NotReady, verdict.explanation()).response(),
             None => service_unavailable(verdict.explanation()),
         };

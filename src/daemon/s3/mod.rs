@@ -1,5 +1,9 @@
 //! The S3 port lets S3 clients use the file store. The crate `jangada-s3` implements the protocol,
 //! and this module connects it to the connections, workers and limits that the HTTP API uses, too.
+//!
+//! Most access keys are replicated, and their secrets are derived from the setting `s3-secret`. A
+//! *chosen* key is instead listed in the server's settings, with a secret that the operator chose.
+//! A *foreign* key was created with an `s3-secret` that this server does not have.
 #![cfg_attr(not(feature = "s3"), allow(dead_code, reason = "no port can be loaded"))]
 
 mod declared_buckets;
@@ -39,13 +43,16 @@ pub(crate) struct S3Port {
     pub(crate) metrics: S3Metrics,
     /// The scheme of the port, and the address on which it listens.
     pub(crate) url: String,
+    /// The setting `s3-domains`: the domains under which a host name can name a bucket.
     domains: Vec<String>,
-    /// Limits public reads, and preflights, each to this many a second.
+    /// The rate limiters for anonymous reads and for CORS preflights, and the number of requests
+    /// per second that each allows.
     anonymous: ([RateLimiter; 2], u32),
-    /// Limits the memory of the responses to those, in bytes.
+    /// Limits the memory of the responses to anonymous reads, in bytes.
     public_memory: Arc<Semaphore>,
-    /// Limits how often refusals are logged: separately for requests without and with a valid
-    /// signature, so that unknown senders cannot crowd out what the users of the port need to know.
+    /// Limits how often refusals are logged. Requests without a valid signature use the first
+    /// limiter, and signed ones the second, so that strangers cannot crowd out the refusals of real
+    /// users.
     refusal_logs: [Mutex<LogLimiter>; 2],
 }
 
@@ -61,7 +68,8 @@ impl S3Port {
         Ok(Self {
             url: format!("{}://{}", if tls.is_some() { "https" } else { "http" }, settings.address),
             anonymous: (Default::default(), settings.anonymous_rate),
-            // All responses may take three quarters, so one is left for signed requests.
+            // All responses together may take three quarters of `body_memory`. Anonymous ones get
+            // half of it, which leaves a quarter for signed requests.
             public_memory: Arc::new(Semaphore::new((body_memory / 2).min(Semaphore::MAX_PERMITS))),
             secret: read(&settings.secret)?,
             previous_secret: settings.previous_secret.as_deref().map(read).transpose()?,
@@ -89,15 +97,15 @@ impl S3Port {
         })
     }
 
-    /// Returns a few characters by which two servers can be seen to have different chosen keys.
-    /// They depend on `s3-secret`, so they do not help to guess a chosen secret.
+    /// Returns a short hash of the chosen keys, which shows whether two servers have different
+    /// ones. The hash depends on `s3-secret`, so it does not help to guess a chosen secret.
     pub(crate) fn chosen_keys_fingerprint(&self) -> String {
         let line =
             |user: &S3User| format!("\n{} {} {:?}", user.key.name, user.secret, user.key.grants());
         self.fingerprint(self.users.iter().map(line).collect())
     }
 
-    /// Describes the buckets that are declared public, in the same way.
+    /// Returns a short hash of the buckets that are declared public, for the same comparison.
     pub(crate) fn public_buckets_fingerprint(&self) -> String {
         format!("{} (public ones)", self.fingerprint(self.buckets.public()))
     }

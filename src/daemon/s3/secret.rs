@@ -18,6 +18,8 @@ use super::gateway::{RootKey, root_key};
 const MIN_CHARACTERS: usize = 32;
 const MAX_FILE_BYTES: u64 = 4096;
 
+/// The content of the `s3-secret` file, as a root key from which the secrets of access keys are
+/// derived.
 pub(crate) struct Secret {
     pub(super) root: RootKey,
     path: PathBuf,
@@ -25,7 +27,8 @@ pub(crate) struct Secret {
 }
 
 impl Secret {
-    /// Reads the file. Blanks around its text, and its encoding, make no difference.
+    /// Reads the file. Surrounding whitespace and the file's text encoding do not affect the
+    /// secret.
     pub(super) fn read(files: Arc<dyn FileSystem>, path: &Path) -> Result<Self, ConfigError> {
         let text = read_text(&*files, path, MAX_FILE_BYTES)?;
         let text = trim(&text);
@@ -42,13 +45,13 @@ impl Secret {
         Ok(Self { root, path: path.to_owned(), files })
     }
 
-    /// Returns a few digits by which two servers can be seen to have different secrets.
+    /// Returns a short hash that shows whether two servers have different secrets.
     pub(crate) fn fingerprint(&self) -> String {
         let [first, second, ..] = self.root.check();
         format!("file {first:02x}{second:02x}")
     }
 
-    /// A key without rights.
+    /// Returns an access key that belongs to this secret, and has no grants yet.
     pub(crate) fn new_key(&self, id: &str) -> AccessKey {
         AccessKey::new(id, self.root.check())
     }
@@ -63,7 +66,8 @@ impl Secret {
         key.check == self.root.check()
     }
 
-    /// Returns what to tell the operator about keys of another secret, if there are any.
+    /// Returns an error message about the `foreign` keys, which were created with another secret.
+    /// Returns `None` if there are none.
     pub(crate) fn mismatch(&self, foreign: &[&AccessKey]) -> Option<String> {
         let (first, others) = foreign.split_first()?;
         let more = match others.len() {
@@ -79,13 +83,15 @@ impl Secret {
         ))
     }
 
-    /// A warning if every user can read the file.
+    /// Returns a warning if the file is world-readable.
     pub(super) fn permission_warning(&self) -> Option<String> {
         let mode = self.files.status(&expand_home(&self.path))?.mode;
-        (mode & 0o004 != 0 && !self.files.is_stream(&self.path)).then(|| {
-            let path = name(&self.path);
-            format!("every user can read {path} (`s3-secret`): restrict it with `chmod 600`")
-        })
+        let is_world_readable = mode & 0o004 != 0;
+        if !is_world_readable || self.files.is_stream(&self.path) {
+            return None;
+        }
+        let path = name(&self.path);
+        Some(format!("every user can read {path} (`s3-secret`): restrict it with `chmod 600`"))
     }
 }
 

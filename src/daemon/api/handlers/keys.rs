@@ -17,6 +17,7 @@ use crate::api::answers::refuse_or_replay;
 use crate::s3::S3Port;
 
 impl FileApi {
+    /// Creates an access key, and responds with its ID and its secret.
     pub(crate) async fn create_key(
         &self,
         request: &HttpRequest,
@@ -33,11 +34,13 @@ impl FileApi {
         let port = self.port_for(&keys);
         let new_uuid = || self.shared.config.environment.new_uuid();
 
-        // A retry recognizes the key of an earlier attempt by the first part of its ID. The rest is
-        // random, so that no request can bring back a key that was revoked.
-        let of_request = sender.request_id.map_or_else(new_uuid, |id| id.uuid_for_lock("", &body));
-        let front = format!("JG{}", letters(of_request));
-        let is_own = |key: &jangada_files::AccessKey| key.id.starts_with(&front);
+        // A retry recognizes the key of an earlier attempt by the prefix of its ID, which is
+        // derived from the request. The rest of the ID is random, so that no request can recreate a
+        // revoked key.
+        let request_uuid =
+            sender.request_id.map_or_else(new_uuid, |id| id.uuid_for_lock("", &body));
+        let id_prefix = format!("JG{}", letters(request_uuid));
+        let is_own = |key: &jangada_files::AccessKey| key.id.starts_with(&id_prefix);
 
         // Create the key, unless an earlier attempt has done so.
         if !keys.iter().any(is_own) {
@@ -46,14 +49,16 @@ impl FileApi {
                 .cloned()
                 .chain(self.chosen_keys())
                 .any(|other| other.label == wanted.name);
-            let name_exists = || {
-                let detail = format!("there is a key named `{}`: revoke it first", wanted.name);
-                Problem::new(Code::NameExists, detail)
+            let checked_port = match port.clone() {
+                Ok(_) if is_taken => {
+                    let detail = format!("there is a key named `{}`: revoke it first", wanted.name);
+                    Err(Problem::new(Code::NameExists, detail))
+                }
+                other => other,
             };
-            match port.clone().and_then(|port| if is_taken { Err(name_exists()) } else { Ok(port) })
-            {
+            match checked_port {
                 Ok(port) => {
-                    let id = format!("{front}{}", letters(new_uuid()));
+                    let id = format!("{id_prefix}{}", letters(new_uuid()));
                     let mut key = port.secret.new_key(&id);
                     key.grants = wanted.grants();
                     key.label = wanted.name;
@@ -92,14 +97,15 @@ impl FileApi {
         Ok(json(response, &AccessKey::new(&key, port.secret_of(&key))))
     }
 
-    /// The S3 port of this server, if it can make a key in addition to these.
+    /// Returns this server's S3 port. Fails if there is none, or if any of `keys` was derived from
+    /// a different `s3-secret`.
     pub(super) fn port_for(&self, keys: &[jangada_files::AccessKey]) -> Result<&S3Port, Problem> {
         let Some(port) = &self.s3 else {
             let detail = "this server has no S3 port: give it the settings `s3` and `s3-secret`, \
                           as `jangada cluster up --s3` does";
             return Err(Problem::new(Code::Refused, detail));
         };
-        // A key from a second secret would leave no server that accepts all keys.
+        // If keys were derived from two different secrets, no server would accept all of them.
         if let Some(mismatch) = port.secret.mismatch(&port.foreign(keys)) {
             let detail = format!("{}: {mismatch}", self.shared.config.server);
             return Err(Problem::new(Code::Refused, detail));
@@ -107,6 +113,7 @@ impl FileApi {
         Ok(port)
     }
 
+    /// Lists the replicated access keys and those in this server's settings, without secrets.
     pub(crate) async fn keys(&self) -> Result<HttpResponse, Problem> {
         let keys = self.store.reader(Consistency::Linearizable).access_keys().await?;
         let keys = keys.into_iter().chain(self.chosen_keys());
@@ -120,7 +127,8 @@ impl FileApi {
         self.s3.iter().flat_map(|port| port.chosen_keys())
     }
 
-    /// Signs a link with an access key, whose secret only the servers know.
+    /// Responds with a presigned S3 URL. The server signs it, because only the servers can derive
+    /// the secret of the access key.
     pub(crate) async fn link(
         &self,
         request: &HttpRequest,
@@ -128,6 +136,8 @@ impl FileApi {
     ) -> Result<HttpResponse, Problem> {
         let wanted: LinkRequest = parse_json(&self.worker.small_body(request, payload).await?)?;
         let bucket = wanted.bucket().map_err(|why| Problem::new(Code::BadBody, why))?;
+
+        // Check that the access key may read the bucket, and that the file exists.
         let reader = self.store.reader(Consistency::Linearizable);
         let chosen = self.chosen_keys().find(|key| key.id == wanted.key);
         let key = chosen
@@ -137,6 +147,7 @@ impl FileApi {
         let key = key.ok_or_else(|| Problem::new(Code::Refused, detail()))?;
         let port = self.port_for(std::slice::from_ref(&key))?;
         reader.stat(&wanted.name).await?;
+
         let now = self.shared.config.environment.now().as_secs();
         let detail = "`endpoint` must be the URL of the S3 port, such as https://s3.example.org";
         let url = port
@@ -147,6 +158,7 @@ impl FileApi {
         Ok(json(response, &Link { url, expires: now + u64::from(wanted.seconds) }))
     }
 
+    /// Revokes a replicated access key. A key from the settings cannot be revoked.
     pub(crate) async fn revoke_key(
         &self,
         request: &HttpRequest,
@@ -166,7 +178,8 @@ impl FileApi {
     }
 }
 
-/// Nine capital letters and digits. An id has twenty, like those of Amazon.
+/// Derives nine capital letters and digits from `seed`. An access key ID is `JG` and two such
+/// groups, which makes twenty characters, as at Amazon.
 fn letters(seed: Uuid) -> String {
     const ALPHABET: &[u8; 32] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZ234567";
     let letter = |byte: &u8| char::from(ALPHABET[usize::from(byte % 32)]);

@@ -1,5 +1,6 @@
 //! These handlers read and set the limits of the store. Other handlers use the checks here to
-//! refuse a content before it is sent, if it would exceed a limit or needs a higher feature level.
+//! refuse a write before its body is sent, if it would exceed a limit or needs a higher feature
+//! level.
 
 use actix_web::dev::Payload;
 use actix_web::{HttpRequest, HttpResponse};
@@ -14,7 +15,7 @@ use super::sender::{Sender, unexpected};
 use crate::api::FileApi;
 use crate::api::headers::prefer::with_wait;
 
-/// What a content does to the file that it is for.
+/// Whether a write replaces the content of its file or appends to it.
 #[derive(Clone, Copy)]
 pub(crate) enum Growth {
     Replace,
@@ -43,9 +44,11 @@ impl FileApi {
         Ok(json(HttpResponse::Ok(), &StoreLimits::from(usage)))
     }
 
-    /// Refuses a content of this length before it is sent, if it is beyond a limit or does not fit
-    /// on the disks. Without an answer from the cluster it passes: the change itself is checked,
-    /// too.
+    /// Refuses a write of `length` bytes before its body is sent, if it would exceed a limit or
+    /// does not fit on the disks.
+    ///
+    /// The check is only an optimization, because the store checks the change itself, too. It
+    /// passes if the body is at most one chunk, or if the cluster does not respond.
     pub(crate) async fn check_limits(
         &self,
         request: &HttpRequest,
@@ -59,7 +62,7 @@ impl FileApi {
         let excess = async |consistency| {
             excess(&self.reader(request, consistency), file, growth, length).await
         };
-        // This server answers at once, but may be behind.
+        // A stale read is fast, but may be outdated. Confirm an excess with a linearizable read.
         if excess(Consistency::Stale).await.is_some()
             && let Some(problem) = excess(Consistency::Linearizable).await
         {
@@ -71,11 +74,15 @@ impl FileApi {
         }
     }
 
-    /// Names the full disks in a problem that they may have caused. Chunks that wait for space are
-    /// not confirmed, so their upload seems lost, although sending it again would not help.
+    /// Turns a problem into `StoreFull`, with a list of the full disks, if those may have caused
+    /// it.
+    ///
+    /// Chunks that wait for free space are not acknowledged. Their upload then seems lost, although
+    /// sending it again would not help.
     pub(crate) async fn with_full_disks(&self, problem: Problem) -> Problem {
-        let is_refused = || problem.detail.contains(&DiskFull.to_string());
-        if problem.code != Code::UploadLost && !(problem.code == Code::StoreFull && is_refused()) {
+        let may_be_due_to_full_disk = problem.code == Code::UploadLost
+            || (problem.code == Code::StoreFull && problem.detail.contains(&DiskFull.to_string()));
+        if !may_be_due_to_full_disk {
             return problem;
         }
         match self.store.full_disks().await {
@@ -89,16 +96,19 @@ impl FileApi {
         self.has_level(FeatureLevel::ATTRIBUTES).await
     }
 
+    /// Whether the cluster's feature level is at least `needed`. Asks the cluster only if the
+    /// cached level is too low.
     pub(super) async fn has_level(&self, needed: FeatureLevel) -> Result<bool, Problem> {
         // The rare case is boxed, because it would enlarge the future of every write.
         Ok(self.level.get() >= needed || Box::pin(self.has_reached_level(needed)).await?)
     }
 
-    /// Whether the cluster has reached this level since it was last asked.
+    /// Refreshes the cached feature level, and returns whether it is now at least `needed`.
     async fn has_reached_level(&self, needed: FeatureLevel) -> Result<bool, Problem> {
         self.level.set(self.recorded_level().await?);
         if self.level.get() < needed {
-            // This server may not have heard of a raise that is complete, or of its first leader.
+            // This server may have missed a completed raise of the level, or may not have heard
+            // from any leader yet. Ask the leader.
             let asked = self.store.reader(Consistency::Linearizable).query(Query::Level).await;
             let applied = match asked.map(|done| done.answer) {
                 Ok(Answer::Level(level)) => level,
@@ -132,8 +142,8 @@ impl FileApi {
     }
 }
 
-/// Returns the limit that a content of this length would exceed, if any. Also returns `None` if the
-/// cluster does not respond.
+/// Returns the problem if a write of `length` bytes to `file` would exceed a limit. Returns `None`
+/// if the write fits, or if the cluster does not respond.
 async fn excess(client: &Client, file: &str, growth: Growth, length: u64) -> Option<Problem> {
     let Usage { capacity, files, bytes, .. } = client.capacity().await.ok()?;
     let old = match client.query(Query::Stat { file: file.to_owned() }).await.map(|it| it.answer) {
@@ -142,7 +152,9 @@ async fn excess(client: &Client, file: &str, growth: Growth, length: u64) -> Opt
         _ => return None,
     };
 
-    let (size, others) = match growth {
+    // `size` is the size of the file after the write. `kept_bytes` is the part of the store's
+    // current usage that the write does not replace.
+    let (size, kept_bytes) = match growth {
         Growth::Replace => (length, bytes.saturating_sub(old.unwrap_or(0))),
         Growth::Append => (length.saturating_add(old?), bytes),
     };
@@ -154,7 +166,7 @@ async fn excess(client: &Client, file: &str, growth: Growth, length: u64) -> Opt
             Code::TooLarge,
             format!("the file would have {size} bytes; the limit of a file is {limit}"),
         )
-    } else if others.saturating_add(length) > capacity.store_bytes {
+    } else if kept_bytes.saturating_add(length) > capacity.store_bytes {
         let used = ByteSize(bytes);
         let limit = ByteSize(capacity.store_bytes);
         (

@@ -1,5 +1,9 @@
 //! These handlers acquire, renew and release locks, and report who holds one. A lock is a file with
-//! a TTL. A request may wait for its turn, and a retry finds the lock that an earlier attempt took.
+//! a TTL. A request may wait in a queue until the lock is free.
+//!
+//! A retry of a request must find the lock that an earlier attempt acquired. With an idempotency
+//! key, all attempts therefore derive the same UUID for the lock's file, and number their commands
+//! in the same way (see `Claim`).
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -33,33 +37,38 @@ use crate::api::headers::prefer::with_wait;
 use crate::api::watch::feed::subscription::Subscription;
 use crate::api::watch::freshness::NOTHING;
 
-/// A request for a lock.
+/// One attempt of an HTTP request to acquire a lock.
 ///
-/// With an idempotency key, its commands are numbered, and the last may be a refusal. Every attempt
-/// at the request goes through the same numbers, so it learns what the others were told.
+/// A request that waits may send several `Acquire` commands, and may end by logging a refusal. If
+/// the request has an idempotency key, each of these commands gets the next serial number under
+/// that key. A retry goes through the same serial numbers, so the store replays the answers that
+/// the earlier attempts got.
 struct Claim<'a> {
     api: &'a FileApi,
     request: &'a HttpRequest,
     name: &'a FileName,
-    /// The uuid that the file is to have.
+    /// The UUID that the lock's file will have.
     uuid: Uuid,
+    /// The `Acquire` command.
     command: Command,
+    /// The content of the lock's file.
     value: Bytes,
-    /// The key for its next command.
+    /// The idempotency key for the next command, if the request has a key.
     key: Cell<Option<IdempotencyKey>>,
 }
 
-/// What has become of one command of a [`Claim`].
+/// The outcome of one command of a [`Claim`].
 enum Step {
-    /// It has the lock, with all of its time.
+    /// The request holds the lock, with a full TTL.
     Held(LockInfo),
-    /// The name was taken.
+    /// Another lock or file has the name.
     Taken,
-    /// It got the lock in an earlier attempt, and that is gone; or its answer is forgotten.
+    /// The command belongs to an earlier attempt and is of no use now: either the lock that it
+    /// acquired has been lost, or the store has forgotten its answer.
     Outdated,
 }
 
-/// What currently has the name of the lock.
+/// What is currently stored under the name of the lock.
 enum Occupant {
     Nothing,
     /// A file without a time to live.
@@ -68,10 +77,11 @@ enum Occupant {
     Lock(LockInfo, Bytes),
 }
 
-/// After this time, a waiting request checks what has the name. Most have the lock by then.
-const LOOK_AFTER: Duration = Duration::from_millis(100);
-/// How often a waiter checks whether the server is stopping.
-const TICK: Duration = Duration::from_millis(250);
+/// How long a request waits before it checks what occupies the lock's name. Most requests have
+/// acquired the lock by then, and so avoid the query.
+const OCCUPANT_CHECK_DELAY: Duration = Duration::from_millis(100);
+/// How often a waiting request checks whether the server is stopping.
+const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Parameters of a request for a lock.
 #[derive(Debug, Deserialize)]
@@ -99,6 +109,8 @@ pub(crate) struct HolderParameters {
 }
 
 impl FileApi {
+    /// Acquires a lock, whose value is the request body. Waits up to `wait` for the lock to be
+    /// free.
     pub(crate) async fn lock(
         &self,
         request: &HttpRequest,
@@ -108,13 +120,16 @@ impl FileApi {
     ) -> Result<HttpResponse, Problem> {
         let LockParameters { ttl, wait, replace } = query::from_request(request)?;
         if ttl < MIN_TTL {
-            // The store would refuse this, too, but only after the request has waited for its turn.
+            // The store would refuse this TTL, too, but only after the request has waited in the
+            // queue.
             return Err(ClientError::from(Refusal::BadTtl { ttl }).into());
         }
         let sender = Sender::of(request, auth, fence::token(request)?)?;
         let limits = &self.shared.config.limits;
         let mut body = Body::new(request, payload, limits, MAX_VALUE_BYTES as u64)?;
         let value = body.chunk(MAX_VALUE_BYTES + 1).await?;
+
+        // With an idempotency key, every attempt derives the same UUID.
         let uuid = match sender.request_id {
             Some(id) => self.with_bootstrap_id(id.uuid_for_lock(name.as_str(), &value)).await?,
             None => self.store.reader(Consistency::Linearizable).new_uuid(),
@@ -122,8 +137,10 @@ impl FileApi {
         let command = sender.guard(Command::Acquire { uuid, name: name.to_string(), ttl, replace });
         let key = Cell::new(sender.request_id.map(|request_id| request_id.key_for_lock(uuid)));
         let claim = Claim { api: self, request, name, uuid, command, value, key };
-        let lock =
-            claim.acquire_or_record_refusal(if replace { Duration::ZERO } else { wait }).await?;
+
+        // A request that replaces the current holder has nothing to wait for.
+        let wait = if replace { Duration::ZERO } else { wait };
+        let lock = claim.acquire_or_record_refusal(wait).await?;
         Ok(json(HttpResponse::Created(), &holder(name, &lock, &claim.value)))
     }
 
@@ -145,9 +162,10 @@ impl FileApi {
             Some((self.wait(request, Wait::Change)?, Subscription::new(self, name).await?))
         };
 
-        // Read the holder after every change, until there is news or the wait times out.
+        // Read the holder after every change, until the awaited event happens or the wait times
+        // out.
         loop {
-            let (answer, is_news) = match (self.occupant(request, name).await?, token) {
+            let (answer, is_wait_over) = match (self.occupant(request, name).await?, token) {
                 (Occupant::Lock(lock, value), _) if token.is_none_or(|it| it == lock.token) => {
                     (Ok(json(HttpResponse::Ok(), &holder(name, &lock, &value))), token.is_none())
                 }
@@ -161,7 +179,10 @@ impl FileApi {
                 }
             };
 
-            let Some((_, changes)) = waiting.as_mut().filter(|_| !is_news) else { return answer };
+            if is_wait_over {
+                return answer;
+            }
+            let Some((_, changes)) = waiting.as_mut() else { return answer };
             match timeout_at(until, changes.changed()).await {
                 Ok(changed) => changed?,
                 // The wait has timed out. Read the holder once more, because the last answer is
@@ -190,18 +211,20 @@ impl FileApi {
     /// an ETag, which must not recur if the cluster is bootstrapped again.
     async fn with_bootstrap_id(&self, uuid: Uuid) -> Result<Uuid, Problem> {
         if self.shared.admin.founding().is_none() && self.shared.admin.leader().is_none() {
-            // A new server learns the bootstrap from its first leader, for which this waits.
+            // A new server learns the bootstrap ID from its first leader. This query waits for one.
             self.store.reader(Consistency::Linearizable).query(NOTHING).await?;
         }
         let bits = uuid.as_u128() ^ self.shared.admin.founding().unwrap_or_default().as_u128();
         Ok(uuid::Builder::from_random_bytes(bits.to_be_bytes()).into_uuid())
     }
 
-    /// A client for what needs no session, so that it works however many changes are in flight.
+    /// Returns a client for queries and renewals. These need no session, so they work even if all
+    /// sessions are busy with changes.
     fn sessionless(&self, request: &HttpRequest) -> Client {
         with_wait(self.reader(request, Consistency::Linearizable), request)
     }
 
+    /// Reads what is currently stored under `name`.
     async fn occupant(&self, request: &HttpRequest, name: &FileName) -> Result<Occupant, Problem> {
         let file = file_reference(name, By::Name);
         let query = Query::Fetch { file, offset: 0, limit: MAX_VALUE_BYTES as u64 };
@@ -215,7 +238,8 @@ impl FileApi {
         }
     }
 
-    /// Until the result is dropped, the request counts as waiting, and ends if its client leaves.
+    /// Registers the request as waiting until the returned guards are dropped. A waiting request is
+    /// cancelled if its client disconnects.
     fn wait(
         &self,
         request: &HttpRequest,
@@ -231,10 +255,12 @@ impl FileApi {
 }
 
 impl Claim<'_> {
-    /// [Acquires](Self::acquire_within) the lock. If it gives up, it logs that under its key, so
-    /// that a delayed attempt does not take a lock that nobody waits for.
+    /// [Acquires](Self::acquire_within) the lock. If the request gives up, it logs the refusal
+    /// under its idempotency key, so that a delayed attempt does not acquire a lock that nobody
+    /// waits for.
     async fn acquire_or_record_refusal(&self, mut wait: Duration) -> Result<LockInfo, Problem> {
         loop {
+            // Only the first iteration waits, because `take` leaves zero behind.
             let problem = match self.acquire_within(std::mem::take(&mut wait)).await {
                 Err(problem) if matches!(problem.code, Code::LockHeld | Code::NameExists) => {
                     problem
@@ -243,18 +269,19 @@ impl Claim<'_> {
             };
             let Some(key) = self.key.get() else { return Err(problem) };
             let client = self.api.writer(self.request)?.with_key(key);
-            // Unless this fails with the refusal, another attempt has got further.
+            // Normally `step` fails here with the logged refusal. If it does not, another attempt
+            // has already used this serial number, and this attempt follows its outcome.
             if let Step::Held(lock) = self.step(client.decline(to_refusal(&problem)).await).await? {
                 return Ok(lock);
             }
         }
     }
 
-    /// Takes the lock, and waits for it at most this long. A waiter holds nothing: the time to live
-    /// begins with the attempt that succeeds.
+    /// Acquires the lock, waiting at most `wait` for it. The time spent waiting does not count
+    /// against the TTL, which begins with the command that succeeds.
     async fn acquire_within(&self, wait: Duration) -> Result<LockInfo, Problem> {
-        let waiting = (!wait.is_zero()).then(|| self.api.wait(self.request, Wait::Lock));
-        let waiting = waiting.transpose()?;
+        let waiting =
+            if wait.is_zero() { None } else { Some(self.api.wait(self.request, Wait::Lock)?) };
         let until = Instant::now() + wait;
         let mut place = None;
         let client = self.api.sessionless(self.request);
@@ -280,18 +307,22 @@ impl Claim<'_> {
         }
     }
 
-    /// Returns `None` if the name is taken.
+    /// Sends `Acquire` commands until one of them decides the outcome. Returns `None` if the name
+    /// is taken.
     async fn attempt(&self) -> Result<Option<LockInfo>, Problem> {
         let client = self.api.writer(self.request)?;
         loop {
             let key = self.key.get();
             let done = match (client.request(self.command.clone(), &self.value, key).await, key) {
-                // This very entry has made the lock, so it needs no renewal.
+                // The lock was created by this log entry, not replayed from an earlier attempt, so
+                // its TTL is full and it needs no renewal.
                 (Ok(ClientResponse { index, answer: Answer::Acquired { lock, .. } }), _)
                     if key.is_none() || lock.token.index() == index.0 =>
                 {
                     return Ok(Some(lock));
                 }
+                // A full disk refuses new entries, but the store may still have the answer to an
+                // earlier attempt.
                 (
                     Err(full @ ClientError::NotDone(NotDone::Refused { refusal: DiskFull, .. })),
                     Some(key),
@@ -306,12 +337,13 @@ impl Claim<'_> {
         }
     }
 
-    /// Takes the answer to a command, which may be that to an earlier attempt, and goes on to the
-    /// next key.
+    /// Interprets the answer to a command, and advances the idempotency key to the next serial
+    /// number. The answer may be a replay of an earlier attempt's answer.
     async fn step(&self, done: Result<ClientResponse, ClientError>) -> Result<Step, Problem> {
-        let mut next = self.key.get().map_or(0, |key| key.serial + 1);
+        let mut next_serial = self.key.get().map_or(0, |key| key.serial + 1);
         let step = match done.map(|done| done.answer) {
             Ok(Answer::Acquired { lock, .. }) => {
+                // A replayed answer may be old, so renew the lock to restore its full TTL.
                 self.renewed(lock.token).await?.map_or(Step::Outdated, Step::Held)
             }
             Ok(_) => return Err(unexpected()),
@@ -319,20 +351,20 @@ impl Claim<'_> {
                 Step::Taken
             }
             Err(ClientError::Refused(Refusal::KeyForgotten { first, .. })) => {
-                next = first;
+                // Skip to the first serial number that the store has not forgotten.
+                next_serial = first;
                 Step::Outdated
             }
             Err(error) => return Err(error.into()),
         };
-        self.key.set(self.key.get().map(|key| IdempotencyKey { serial: next, ..key }));
+        self.key.set(self.key.get().map(|key| IdempotencyKey { serial: next_serial, ..key }));
         Ok(step)
     }
 
-    /// Returns the lock, with all of its time, if an earlier attempt with the same key has taken
-    /// it.
+    /// Renews and returns the lock if an earlier attempt with the same idempotency key acquired it.
     ///
     /// # Errors
-    /// If the occupant never expires.
+    /// Fails if the occupant is an ordinary file, which never expires.
     async fn reclaim(&self, occupant: &Occupant) -> Result<Option<LockInfo>, Problem> {
         match occupant {
             Occupant::Lock(lock, _) if lock.uuid == self.uuid => self.renewed(lock.token).await,
@@ -341,7 +373,7 @@ impl Claim<'_> {
         }
     }
 
-    /// Returns a lock with all of its time; `None` if it is gone.
+    /// Renews a lock to its full TTL and returns it. Returns `None` if the lock has been lost.
     async fn renewed(&self, token: LockToken) -> Result<Option<LockInfo>, Problem> {
         match self.api.sessionless(self.request).renew(token).await.map(|done| done.answer) {
             Ok(Answer::Renewed(lock)) => Ok(Some(lock)),
@@ -357,16 +389,17 @@ impl Claim<'_> {
         }
     }
 
-    /// Completes if there is no point in waiting on: the lock is its own, the name is that of an
-    /// ordinary file, or the server stops.
+    /// Completes when further waiting is pointless. Returns the lock if an earlier attempt of this
+    /// request holds it. Fails if the name belongs to an ordinary file, or if the server is
+    /// stopping.
     async fn until_waiting_is_useless(&self) -> Result<LockInfo, Problem> {
-        sleep(LOOK_AFTER).await;
+        sleep(OCCUPANT_CHECK_DELAY).await;
         let occupant = self.api.occupant(self.request, self.name).await?;
         if let Some(lock) = self.reclaim(&occupant).await? {
             return Ok(lock);
         }
         while !self.api.shared.admin.is_stopping() {
-            sleep(TICK).await;
+            sleep(SHUTDOWN_POLL_INTERVAL).await;
         }
         Err(Problem::new(
             Code::Unavailable,
@@ -375,7 +408,7 @@ impl Claim<'_> {
     }
 }
 
-/// Asks about files, and which of them are locks.
+/// Runs a query about files, and also returns the locks among the files in its answer.
 pub(crate) async fn query_with_locks(
     client: &Client,
     query: Query,
@@ -384,7 +417,7 @@ pub(crate) async fn query_with_locks(
         Ok(ClientResponse { index, answer: Answer::WithLocks { answer, locks } }) => {
             Ok((ClientResponse { index, answer: *answer }, locks))
         }
-        // The leader is from before locks, so the cluster has none.
+        // The leader runs a release that predates locks, so the cluster has none.
         Err(ClientError::Refused(Refusal::Malformed { .. })) => {
             Ok((client.query(query).await?, Vec::new()))
         }
@@ -396,6 +429,7 @@ fn holder(name: &FileName, lock: &LockInfo, value: &[u8]) -> Holder {
     Holder::new(name.to_string(), value, lock.token, lock.ttl)
 }
 
+/// Returns the problem for a lock that somebody else holds.
 fn held(name: &FileName, occupant: &Occupant) -> Problem {
     let whom = match occupant {
         Occupant::Lock(_, value) if !value.is_empty() => {
@@ -407,6 +441,7 @@ fn held(name: &FileName, occupant: &Occupant) -> Problem {
     Problem::new(Code::LockHeld, format!("the lock `{name}` is held by {whom}"))
 }
 
+/// Returns the problem for a name that belongs to an ordinary file.
 fn no_lock(name: &FileName) -> Problem {
     let detail = format!(
         "`{}` is a file without a time to live, not a lock: delete it, or choose another name",
@@ -415,6 +450,7 @@ fn no_lock(name: &FileName) -> Problem {
     Problem::new(Code::NameExists, detail)
 }
 
+/// Deserializes a query parameter such as `10s`, up to the longest TTL.
 fn duration<'de, D: Deserializer<'de>>(from: D) -> Result<Duration, D::Error> {
     match jangada_text::duration(&String::deserialize(from)?).map_err(de::Error::custom)? {
         time if time <= jangada_files::MAX_TTL => Ok(time),

@@ -14,21 +14,25 @@ use super::sender::unexpected;
 use crate::api::FileApi;
 use crate::api::headers::prefer::with_wait;
 
+/// Parameters of a request for the size of a folder.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Counting {
+struct FolderSizeParameters {
     prefix: String,
     after: Option<String>,
     consistency: Consistency,
 }
 
+/// Parameters of the list of locks.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct LaterLocks {
+struct HoldersParameters {
+    /// The value of `next` in the previous page, which is the log index of its last lock.
     after: u64,
 }
 
 impl FileApi {
+    /// Responds with the sender's roles and scope, and with this server's free space and S3 URL.
     pub(crate) async fn overview(&self, auth: &AuthContext) -> Result<HttpResponse, Problem> {
         let roles =
             [Role::Read, Role::Write, Role::Admin].into_iter().filter(|role| auth.has_role(*role));
@@ -44,7 +48,7 @@ impl FileApi {
     }
 
     pub(crate) async fn folder_size(&self, request: &HttpRequest) -> Result<HttpResponse, Problem> {
-        let Counting { prefix, after, consistency } = query::from_request(request)?;
+        let FolderSizeParameters { prefix, after, consistency } = query::from_request(request)?;
         let found = with_wait(self.reader(request, consistency), request)
             .query(Query::FolderSize { prefix, after })
             .await?;
@@ -52,12 +56,13 @@ impl FileApi {
         Ok(json(HttpResponse::Ok(), &size))
     }
 
+    /// Responds with one page of the list of all locks.
     pub(crate) async fn holders(
         &self,
         request: &HttpRequest,
         token: Option<&Token>,
     ) -> Result<HttpResponse, Problem> {
-        let LaterLocks { after } = query::from_request(request)?;
+        let HoldersParameters { after } = query::from_request(request)?;
         let found = with_wait(self.reader(request, Consistency::Linearizable), request)
             .query(Query::Locks { after })
             .await?;
@@ -68,7 +73,7 @@ impl FileApi {
             })
         };
         let locks: Vec<_> = locks.into_iter().filter_map(holder).collect();
-        let next = locks.last().filter(|_| more).map(|lock| lock.token.index());
+        let next = if more { locks.last().map(|lock| lock.token.index()) } else { None };
         self.large_json(token, &HolderPage { locks, next })
     }
 }

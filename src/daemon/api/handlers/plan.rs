@@ -1,5 +1,9 @@
-//! This handler tells a client what some writes would do. It reads the rules of buckets and the usage
-//! of the store without the sender's scope, and responds only with what concerns names in that scope.
+//! This handler predicts the effects of writes that a client plans, and what would obstruct them.
+//! It changes nothing.
+//!
+//! The handler reads the settings of buckets and the usage of the store regardless of the sender's
+//! scope (the name prefixes that its token may access). The response only covers names in that
+//! scope.
 
 use actix_web::HttpResponse;
 use jangada_client::internal::Facts;
@@ -40,12 +44,15 @@ impl FileApi {
         if wanted.is_upload || wanted.growth.is_some() {
             facts.limits = unless_refused(store.capacity().await)?.map(Into::into);
         }
-        if let Some(name) = wanted.stored.as_ref().filter(|_| !facts.buckets.is_empty()) {
-            let own = with_wait(self.reader(request, Consistency::Linearizable), request);
-            let file = unless_refused(own.details(name).await)?.filter(|it| it.lock.is_none());
+        if let Some(name) = &wanted.stored
+            && !facts.buckets.is_empty()
+        {
+            let scoped = with_wait(self.reader(request, Consistency::Linearizable), request);
+            let file = unless_refused(scoped.details(name).await)?.filter(|it| it.lock.is_none());
             facts.stored = file.map(|it| PlannedFile::new(name, it.info.size, &it.attributes));
         }
 
+        // Make the plan, and add an obstacle if the disks lack the space for it.
         let mut plan = facts.judge(&wanted);
         if let Some(growth) = wanted.growth.filter(|it| it.disk_bytes > 0)
             && let Some(disks) = self.shared.admin.lack_of_space(growth.disk_bytes, true).await?

@@ -42,13 +42,13 @@ use crate::api::headers::dates::LastModified;
 use crate::api::headers::preconditions::{Preconditions, if_range_matches};
 use crate::api::headers::prefer::{wants_hash, with_wait};
 
-/// A version of a file, and some of its bytes.
+/// A version of a file, with any bytes that were fetched together with its metadata.
 struct Found {
     stat: Stat,
-    /// Where `loaded` begins.
+    /// The offset of `loaded` in the file.
     offset: u64,
     loaded: Bytes,
-    /// The log index that this reflects.
+    /// The log index at which the query was answered.
     index: u64,
 }
 
@@ -105,6 +105,7 @@ pub(crate) struct List {
 }
 
 impl FileApi {
+    /// Answers `GET` and `HEAD` for the content of a file.
     pub(crate) async fn get(
         &self,
         request: &HttpRequest,
@@ -118,14 +119,15 @@ impl FileApi {
 
         // Ranges are defined for `GET` alone (RFC 9110, section 14.2).
         let wanted = requested_range(request.headers()).filter(|_| with_body);
-        let (offset, most) = bounds_of(wanted.as_ref());
+        let (offset, max_length) = bounds_of(wanted.as_ref());
 
-        // Fetch the first page together with the metadata, unless it may turn out not to be needed.
+        // Fetch the first page together with the metadata, unless the response may have no body.
         let fetches = with_body && conditions.is_empty();
-        let limit = if fetches { self.shared.first_page_bytes().min(most) } else { 0 };
+        let limit = if fetches { self.shared.first_page_bytes().min(max_length) } else { 0 };
         let client = self.reader(request, consistency);
         let file = file_reference(name, by);
-        // The rest of the content is read when the client no longer waits for the response.
+        // `Prefer: wait` limits only the queries before the response begins, not those for the rest
+        // of the body.
         let first = with_wait(client.clone(), request);
         let Found { stat, offset, loaded, index } = match at {
             Some(index) => find_earlier(&first, file.clone(), index).await?,
@@ -163,6 +165,7 @@ impl FileApi {
         if let Some(hash) = &hash {
             response.insert_header((HASH, hash.as_str()));
         }
+        // The current version of a file without a hash gets the header even if it has no parts.
         if stat.parts > 0 || (hash.is_none() && at.is_none()) {
             response.insert_header((PARTS, stat.parts));
         }
@@ -197,7 +200,7 @@ impl FileApi {
         let memory = length.min(Download::MEMORY as u64) as usize;
         let is_paged = (loaded.len() as u64) < length;
         let memory =
-            is_paged.then(|| self.shared.reserve_for_response(token, memory)).transpose()?;
+            if is_paged { Some(self.shared.reserve_for_response(token, memory)?) } else { None };
         let local = client.with(Consistency::Stale).at(self.shared.config.server);
         if is_paged {
             local.check_not_corrupted(uuid, range.clone()).await?;
@@ -206,11 +209,10 @@ impl FileApi {
 
         // Unless the stored hash covers the response, hashing takes an extra pass over the range.
         if wants_hash(request) && blocks.is_none() {
-            let hash = match hash.filter(|_| length == size) {
-                Some(known) => known,
-                None => {
-                    hash_of(Download::new(source.clone(), range.clone(), loaded.clone())).await?
-                }
+            let is_whole_file = length == size;
+            let hash = match hash {
+                Some(known) if is_whole_file => known,
+                _ => hash_of(Download::new(source.clone(), range.clone(), loaded.clone())).await?,
             };
             response.insert_header((BODY_HASH, hash));
         }
@@ -230,6 +232,8 @@ impl FileApi {
         })
     }
 
+    /// Responds with the metadata of a file. With `verify`, it first checks the content from that
+    /// offset for corruption.
     pub(crate) async fn stat(
         &self,
         request: &HttpRequest,
@@ -274,15 +278,13 @@ impl FileApi {
         let version = (stat.file.uuid, stat.file.revision);
         let mut response = HttpResponse::Ok();
         insert_version_headers(&mut response, version, index);
-        if conditions.evaluate(
-            version,
-            LastModified::of(stat.attributes.modified, self.shared.config.environment.now()),
-        )? {
+        let date = LastModified::of(stat.attributes.modified, self.shared.config.environment.now());
+        if conditions.evaluate(version, date)? {
             return Ok(response.status(StatusCode::NOT_MODIFIED).finish());
         }
 
-        // A client that meant the file `NAME/stat`, behind a proxy that decodes `%2F`, notices by
-        // this that it has not got a content.
+        // A proxy that decodes `%2F` turns a request for the content of a file named `NAME/stat`
+        // into this request. The hash does not match the body, so that client notices the mistake.
         if let Some(hash) = &stat.file.hash {
             response.insert_header((HASH, hash.as_str()));
         }
@@ -295,6 +297,7 @@ impl FileApi {
         self.shared.buffered_response(token, response, described.into())
     }
 
+    /// Responds with one page of a listing of files and folders.
     pub(crate) async fn list(
         &self,
         request: &HttpRequest,
@@ -323,7 +326,7 @@ impl FileApi {
             Err(ClientError::Refused(Refusal::Malformed { .. })) if is_plain => {
                 let (done, locks) = query_with_locks(&client, Query::List { after, limit }).await?;
                 let Answer::List { files, more } = done.answer else { return Err(unexpected()) };
-                let next = files.last().filter(|_| more).map(|file| file.name.to_string());
+                let next = if more { files.last().map(|file| file.name.to_string()) } else { None };
                 let files = files.into_iter().map(|file| with_ttl(file.into(), &locks)).collect();
                 Page { files, folders: Vec::new(), next, index: done.index.0 }
             }
@@ -381,6 +384,7 @@ async fn find(client: &Client, file: String, offset: u64, limit: u64) -> Result<
             loaded: excerpt.bytes,
             index: index.0,
         }),
+        // The leader predates `Query::Get`.
         Err(ClientError::Refused(Refusal::Malformed { .. })) => {
             let (done, locks) = query_with_locks(client, Query::Stat { file }).await?;
             let Answer::Stat(info) = done.answer else { return Err(unexpected()) };
@@ -410,13 +414,13 @@ async fn find_earlier(client: &Client, file: String, index: u64) -> Result<Found
     Ok(Found::without_bytes(stat, done.index.0))
 }
 
-/// The parts of a file that was just found.
+/// Returns the parts of a file that was just found. Fails if the file has changed since.
 async fn current_layout(client: &Client, found: &Stat) -> Result<Vec<FilePart>, Problem> {
     match client.layout(found.file.uuid).await {
         Ok(layout) if layout.len() == found.parts as usize => {
             Ok(layout.into_iter().map(FilePart::from).collect())
         }
-        // An append keeps the uuid, and forgets the parts.
+        // An append keeps the file's UUID but discards its parts, so their number can differ.
         Ok(_) | Err(ClientError::Refused(Refusal::Gone { .. })) => Err(Problem::new(
             Code::Unavailable,
             "the file has changed while it was read: read it again",
@@ -425,7 +429,8 @@ async fn current_layout(client: &Client, found: &Stat) -> Result<Vec<FilePart>, 
     }
 }
 
-/// The parts that a file had after the log entry `index`; none if the leader is too old to say.
+/// Returns the parts that a file had after the log entry `index`. The list is empty if the leader
+/// predates the query.
 async fn earlier_layout(
     client: &Client,
     file: String,
@@ -444,7 +449,7 @@ impl Found {
     }
 }
 
-/// Adds its time to live to a file, if it is among the locks.
+/// Returns the `Stat` of a file, with its TTL if the file is one of `locks`.
 fn with_ttl(file: File, locks: &[LockInfo]) -> Stat {
     let lock = locks.iter().find(|lock| lock.uuid == file.uuid);
     Stat::new(file, lock.map(|lock| lock.ttl), Attributes::default())
@@ -460,13 +465,14 @@ pub(crate) fn page_size(limit: Option<u64>) -> Result<u64, Problem> {
     Ok(limit)
 }
 
-/// Whether the client names the type of blocks with hashes, without a weight.
+/// Whether `Accept` lists the media type of hashed blocks. An item with a `q` weight does not
+/// count.
 fn accepts_blocks(headers: &HeaderMap) -> bool {
     let lists = headers.get_all(ACCEPT).filter_map(|it| it.to_str().ok());
     lists.flat_map(|it| it.split(',')).any(|it| it.trim().eq_ignore_ascii_case(blocks::MEDIA_TYPE))
 }
 
-/// Returns where a range begins and how long it is at most, before the size of the file is known.
+/// Returns the offset and the maximum length of a range, before the size of the file is known.
 fn bounds_of(wanted: Option<&ByteRangeSpec>) -> (u64, u64) {
     match wanted {
         None => (0, u64::MAX),
@@ -503,8 +509,8 @@ fn satisfiable_range(
     }
 }
 
-/// The range of bytes that the client wants. Anything but a single one is ignored, as RFC 9110
-/// allows, and the response has the whole content.
+/// Parses the `Range` header. Anything but a single byte range is ignored, as RFC 9110 allows, and
+/// the response then has the whole content.
 fn requested_range(headers: &HeaderMap) -> Option<ByteRangeSpec> {
     match headers.get(RANGE)?.to_str().ok()?.parse::<Range>().ok()? {
         Range::Bytes(mut ranges) if ranges.len() == 1 => ranges.pop(),

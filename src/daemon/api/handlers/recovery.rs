@@ -1,5 +1,6 @@
-//! These handlers read and change the records of unfinished procedures and of revocations. Each
-//! change can be repeated without an idempotency key.
+//! These handlers read and change two kinds of replicated records: those of unfinished procedures,
+//! such as a restore, and those of revoked credentials. All changes are idempotent, so they need no
+//! idempotency key.
 
 use actix_web::{HttpRequest, HttpResponse};
 use jangada_client::internal::api::{
@@ -12,9 +13,9 @@ use jangada_host::internal::{Call, Code, Problem, Role, Token, json, parse_json}
 use crate::api::FileApi;
 use crate::queries;
 
-/// The largest revocations as JSON, in bytes.
+/// The size limit of a JSON body with revocations, in bytes.
 const MAX_REVOCATIONS_BYTES: usize = 256 << 10;
-/// The most records of a token without the role `admin`.
+/// The maximum number of unfinished restores for a token without the role `admin`.
 const MAX_RESTORES_OF_A_TOKEN: usize = 20;
 
 impl FileApi {
@@ -29,6 +30,8 @@ impl FileApi {
         Ok(HttpResponse::NoContent().finish())
     }
 
+    /// Records the progress or the end of a restore. Unlike `update_procedure`, this also serves
+    /// tokens without the role `admin`.
     pub(crate) async fn update_restore(&self, call: Call<'_>) -> Result<HttpResponse, Problem> {
         let Call { request, payload, auth } = call;
         let mut update: ProcedureUpdate =
@@ -43,7 +46,7 @@ impl FileApi {
 
         if !auth.has_role(Role::Admin) {
             // Tag the record with its owner, so that a token without the role `admin` can neither
-            // fill the table nor finish the restore of another token.
+            // use up all records nor finish the restore of another token.
             let suffix = format!("{OWNER}{}", auth.owner());
             update.procedure.name += &suffix;
             let others = names.filter(|it| it.ends_with(&suffix) && *it != update.procedure.name);
@@ -69,6 +72,7 @@ impl FileApi {
         self.large_json(token, &queries::revocations(&store).await?)
     }
 
+    /// Adds the revocations from a backup to those that the cluster has.
     pub(crate) async fn restore_revocations(
         &self,
         call: Call<'_>,
@@ -79,7 +83,8 @@ impl FileApi {
             self.large_body(request, payload, token, MAX_REVOCATIONS_BYTES).await?;
         let saved: Revocations = parse_json(&body)?;
 
-        // A repeated request goes on where the last one has stopped.
+        // Skip the revocations that are recorded already, so that a retry resumes where the last
+        // attempt stopped.
         let present = queries::revocations(&self.store.reader(Consistency::Linearizable)).await?;
         let present = Vec::from_iter(present.records());
         for revocation in saved.records().filter(|it| !present.contains(it)) {
@@ -88,7 +93,8 @@ impl FileApi {
         Ok(HttpResponse::NoContent().finish())
     }
 
-    /// Sends a command in the sender's name. The records are outside every scope.
+    /// Sends a command that is attributed to the sender. The token's scope is not applied, because
+    /// the records lie outside every scope.
     async fn change_record(&self, request: &HttpRequest, command: Command) -> Result<(), Problem> {
         self.require_level(FeatureLevel::RECOVERY).await?;
         self.unscoped_writer(request)?.propose(command).await?;

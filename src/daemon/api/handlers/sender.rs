@@ -1,5 +1,7 @@
-//! Sends the changes and queries of one request to the file store, with the name and the scope of
-//! its sender.
+//! Builds the file store clients through which a request sends its changes and queries.
+//!
+//! A client carries the sender's *scope*, the name prefixes to which its token is restricted. A
+//! client for changes also carries the sender's name, which the store records as the *author*.
 
 use std::sync::Arc;
 
@@ -15,12 +17,12 @@ use crate::api::headers::agent::is_up_to_0_1_2;
 use crate::api::headers::idempotency::RequestId;
 use crate::api::headers::prefer::with_wait;
 
-/// Who makes a change.
+/// The idempotency key and the fencing token with which a request makes its change.
 #[derive(Clone, Copy)]
 pub(crate) struct Sender {
     /// The identity that the header `Idempotency-Key` gives the request, if it has one.
     pub(crate) request_id: Option<RequestId>,
-    /// The lock that it must hold.
+    /// The fencing token of the lock that must still be held when the change is applied.
     fence: Option<LockToken>,
 }
 
@@ -30,7 +32,8 @@ impl Sender {
         auth: &AuthContext,
         fence: Option<LockToken>,
     ) -> Result<Self, Problem> {
-        // An earlier token of the same name may have had a wider scope.
+        // Idempotency keys are private to a token's name and scope. The scope is included because
+        // an earlier token of the same name may have had a wider one.
         let scope = auth.token.as_deref().and_then(Token::scope);
         let scoped = scope.map(|scope| format!("{}\n{scope}", auth.owner()));
         let owner = scoped.as_deref().unwrap_or(auth.owner());
@@ -62,19 +65,22 @@ impl FileApi {
     /// scope.
     pub(crate) fn writer(&self, request: &HttpRequest) -> Result<Client, Problem> {
         let mut client = scoped(with_wait(self.store.writer()?, request), request);
-        // These clients give up after eight seconds, so they could not copy a large file at all.
+        // Old clients time out after eight seconds. With full verification, they could never copy a
+        // large file.
         if is_up_to_0_1_2(request) {
             client = client.with_short_verification();
         }
         Ok(if self.shared.admin.keeps_authors() { attributed(client, request) } else { client })
     }
 
-    /// Returns a client that has only the sender's name. The cluster must keep authors.
+    /// Returns a client that has the sender's name but no scope. The cluster's feature level must
+    /// support authors.
     pub(super) fn unscoped_writer(&self, request: &HttpRequest) -> Result<Client, Problem> {
         Ok(attributed(with_wait(self.store.writer()?, request), request))
     }
 }
 
+/// Restricts a client to the scope of the request's token, if it has one.
 fn scoped(client: Client, request: &HttpRequest) -> Client {
     match request.extensions().get::<Arc<Token>>().and_then(|token| token.scope()) {
         Some(scope) => client.within(scope),

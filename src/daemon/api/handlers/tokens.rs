@@ -1,5 +1,9 @@
-//! These handlers create, list and revoke tokens, and save and restore all credentials. Each change
-//! can be repeated without an idempotency key.
+//! These handlers create, list and revoke tokens, and save and restore all credentials. All changes
+//! are idempotent, so they need no idempotency key.
+//!
+//! A token is either replicated in the store or listed in the server's token file. Each server
+//! authenticates requests with its own copy of the replicated tokens, which can be stale. The
+//! helpers here decide when that copy must first be refreshed from the leader.
 
 use actix_web::{HttpRequest, HttpResponse};
 use jangada_client::internal::api::{Credentials, NewToken, TokenList, check_credential_name};
@@ -65,11 +69,13 @@ impl FileApi {
         Ok(HttpResponse::NoContent().finish())
     }
 
+    /// Responds with all access keys and tokens, for a backup.
     pub(crate) async fn credentials(&self, token: Option<&Token>) -> Result<HttpResponse, Problem> {
         let keys = self.store.reader(Consistency::Linearizable).access_keys().await?;
         self.large_json(token, &Credentials { keys, tokens: self.all_tokens().await? })
     }
 
+    /// Adds the access keys and tokens from a backup, and repeats its revocations.
     pub(crate) async fn restore_credentials(
         &self,
         Call { request, payload, auth }: Call<'_>,
@@ -95,6 +101,8 @@ impl FileApi {
         Ok(HttpResponse::NoContent().finish())
     }
 
+    /// Whether this server's copy of the tokens may be stale, so that it could accept a revoked
+    /// token.
     fn may_lack_revocations(&self) -> bool {
         self.shared.config.tokens.as_ref().is_some_and(|tokens| !tokens.is_current())
     }
@@ -109,8 +117,10 @@ impl FileApi {
         _ = tokio::time::timeout(LOAD_TIMEOUT, self.all_tokens()).await;
     }
 
-    /// Whether the leader must confirm the token before this change. The store checks that of an
-    /// author, but a new server names none before it has learnt the cluster's feature level.
+    /// Whether this request is a change whose token the leader must confirm first.
+    ///
+    /// Normally the store itself checks the token of a change's author. But a new server sends no
+    /// author until it has learnt the cluster's feature level.
     pub(crate) fn is_doubtful_change(&self, request: &HttpRequest) -> bool {
         !request.method().is_safe()
             && !self.shared.admin.keeps_authors()
@@ -135,6 +145,7 @@ impl FileApi {
         }
     }
 
+    /// Adds an access key from a backup, unless it exists. The key is renamed if its name is taken.
     async fn restore_key(&self, request: &HttpRequest, mut key: AccessKey) -> Result<(), Problem> {
         self.port_for(std::slice::from_ref(&key))?;
         let present = self.store.reader(Consistency::Linearizable).access_keys().await?;
@@ -147,6 +158,7 @@ impl FileApi {
         }
     }
 
+    /// Adds a token from a backup, or revokes it if the backup lists it as revoked.
     async fn restore_token(
         &self,
         request: &HttpRequest,
@@ -154,12 +166,19 @@ impl FileApi {
     ) -> Result<(), Problem> {
         let mut token = checked(saved)?;
         let present = self.all_tokens().await?;
-        match (present.iter().find(|other| other.hash == token.hash), saved.is_revoked) {
-            // This cluster may have the token file of the saved one, or get it later.
-            (same, true) if same.map_or(saved.created.is_none(), |same| !same.is_revoked) => {
+        let existing = present.iter().find(|other| other.hash == token.hash);
+        let needs_revocation = match existing {
+            Some(existing) => !existing.is_revoked,
+            // A token without a creation time comes from a token file. This cluster may have the
+            // same file as the cluster that was backed up, or get it later.
+            None => saved.created.is_none(),
+        };
+        match (existing, saved.is_revoked) {
+            (_, true) if needs_revocation => {
                 self.change_tokens(request, self.revocation(token)).await
             }
-            // An older backup must not bring it back.
+            // Record the revocation of an unknown token, so that restoring an older backup does not
+            // bring the token back.
             (None, true) if self.remembers_revocations().await? => {
                 token.created = saved.created;
                 self.change_tokens(request, self.revocation(token)).await
@@ -178,8 +197,10 @@ impl FileApi {
         Ok(self.shared.config.tokens.is_some() && self.has_level(FeatureLevel::RECOVERY).await?)
     }
 
-    /// Returns the replicated tokens and those of the file, by name. From then on, this server
-    /// accepts exactly the valid ones among them.
+    /// Returns the replicated tokens and those of the token file, sorted by name.
+    ///
+    /// As a side effect, this refreshes the server's copy of the replicated tokens. From then on,
+    /// the server accepts exactly the valid tokens in the result.
     async fn all_tokens(&self) -> Result<Vec<BearerToken>, Problem> {
         let mut all = Vec::new();
         if self.has_level(FeatureLevel::BUCKET_SETTINGS).await? {
@@ -205,12 +226,15 @@ impl FileApi {
         self.shared.config.tokens.as_ref().map(|tokens| tokens.in_file()).unwrap_or_default()
     }
 
+    /// Returns the command that revokes `token`. It lists the administrator tokens in this server's
+    /// token file, which the store cannot see.
     fn revocation(&self, token: Box<BearerToken>) -> Command {
         let administrators =
             self.tokens_in_file().into_iter().filter(BearerToken::is_administrator);
         Command::RevokeToken { token, administrators: administrators.map(|it| it.hash).collect() }
     }
 
+    /// Proposes a command that adds or revokes a token, and refreshes this server's copy.
     async fn change_tokens(&self, request: &HttpRequest, command: Command) -> Result<(), Problem> {
         if self.shared.config.tokens.is_none() {
             let detail = "token authentication is off on this server: create the first token with \
@@ -225,23 +249,24 @@ impl FileApi {
         };
         self.require_level(level).await?;
         self.writer(request)?.propose(command).await?;
-        // If this fails, the server takes the change over in a moment.
+        // If the refresh fails, the server still learns of the change shortly afterwards.
         let _ = self.all_tokens().await;
         Ok(())
     }
 }
 
-/// Returns a token with its roles and its hash in their usual spelling.
+/// Validates a token, and returns it with its roles and its hash in canonical form.
 fn checked(token: &BearerToken) -> Result<Box<BearerToken>, Problem> {
     let invalid = |why| Problem::new(Code::BadBody, format!("the token is not valid: {why}"));
     Ok(Box::new(Token::from_record(token).map_err(invalid)?.to_record()))
 }
 
+/// Whether `other` is a different, valid token with the same name as `token`.
 fn has_name_of(other: &BearerToken, token: &BearerToken) -> bool {
     other.name == token.name && other.hash != token.hash && !other.is_revoked
 }
 
-/// Returns the name for a restored key or token whose own is taken.
+/// Returns a new name for a restored key or token whose original name is taken.
 fn restored_name(name: &str, identity: &str) -> String {
     format!("{name}-restored-{}", &blake3::hash(identity.as_bytes()).to_hex()[..4])
 }

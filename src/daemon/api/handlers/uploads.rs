@@ -98,6 +98,7 @@ impl FileApi {
         Ok(json(response, &api::Upload::begun(name, id, attributes)))
     }
 
+    /// Stores the request body as one part of a multipart upload.
     pub(crate) async fn put_part(
         &self,
         request: &HttpRequest,
@@ -121,6 +122,7 @@ impl FileApi {
         let admitted = async {
             body.check_length()?;
             self.require_attributes().await?;
+            // Listing zero parts only checks that the upload exists.
             client.parts(upload, 0, 0).await?;
             let file = format!("/{}", upload.name);
             self.check_limits(request, &file, Growth::Replace, length.unwrap_or(0)).await?;
@@ -196,13 +198,17 @@ impl FileApi {
         let Parts { parts } = parse_json(&body)?;
         let mut completion =
             Completion::new(parts.into_iter().map(|it| (it.number, it.hash)).collect());
-        // The store takes a completion with the same ETag for a repetition, which succeeds.
+
+        // The store treats a completion with the same ETag as a retry, which succeeds. Derive an
+        // ETag from the request, unless the upload was begun with one.
         let reader = with_wait(self.reader(request, Consistency::Linearizable), request);
         let open = reader.parts(upload, 0, 0).await;
-        if !open.is_ok_and(|open| open.upload.attributes.etag.is_some()) {
+        let has_etag = open.is_ok_and(|open| open.upload.attributes.etag.is_some());
+        if !has_etag {
             completion.etag = Some(etag_of(&completion.parts, sender));
         }
         completion.replace = replace.unwrap_or(true);
+
         let file = format!("/{}", upload.name);
         let has_date = conditions.if_unmodified_since.is_some();
         let command = conditions
@@ -240,8 +246,10 @@ impl FileApi {
     }
 }
 
-/// The ETag at the S3 port of a file from these parts. It differs for other parts, and for another
-/// idempotency key: of two clients that share an upload, only one may be told that it has won.
+/// Returns the S3 ETag of a file that is assembled from `parts`.
+///
+/// The ETag depends on the parts and on the idempotency key. If two clients complete the same
+/// upload, only one of them may be told that it succeeded.
 fn etag_of(parts: &[(u32, String)], sender: Sender) -> String {
     let described = format!("{parts:?} {:?}", sender.request_id);
     format!("{}-{}", &blake3::hash(described.as_bytes()).to_hex()[..32], parts.len())

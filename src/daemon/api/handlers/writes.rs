@@ -1,6 +1,6 @@
 //! These handlers change files: they put, append, copy, rename and delete them, and set their
-//! attributes. Each builds one command, and wraps it in the conditions and the lock that the
-//! request names, so that the store checks these when it applies the change.
+//! attributes. Each handler builds one command, and wraps it in the request's preconditions and
+//! fencing token, so that the store checks those when it applies the change.
 
 use actix_web::dev::Payload;
 use actix_web::http::StatusCode;
@@ -51,18 +51,21 @@ pub(crate) struct NewName {
     pub(crate) folder: bool,
 }
 
-/// A change with a content: a new file, or an append.
+/// A change that has a request body: a put or an append.
 struct ContentChange {
+    /// The file, as `file_reference` returns it.
     file: String,
     headers: ChangeHeaders,
     /// The name of the new file, and whether it may replace another; `None` for an append.
     create: Option<(String, bool)>,
-    /// The attributes in the query.
+    /// The attributes that the request gives as query parameters.
     given: Attributes,
-    /// All attributes of the new file, if its command has some.
+    /// The attributes to store with the new file. `None` for an append, and for a put that uses
+    /// `Command::Create`.
     attributes: Option<Box<Attributes>>,
 }
 
+/// What the headers of a request say about its change.
 pub(crate) struct ChangeHeaders {
     pub(crate) conditions: Preconditions,
     pub(crate) sender: Sender,
@@ -79,10 +82,10 @@ const MAX_LIST_BODY: usize = 4 << 20;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum By {
-    /// As a name.
+    /// By name only.
     #[default]
     Name,
-    /// As a name, else as a uuid, else as the first digits of one.
+    /// By name, or else by UUID, or else by the first digits of a UUID.
     Any,
 }
 
@@ -110,7 +113,7 @@ pub(crate) struct Change {
     redirect: bool,
 }
 
-/// Parameters of a change that has no others.
+/// Parameters of a change whose only parameter is `fenced`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Fenced {
@@ -139,7 +142,7 @@ pub(crate) enum AttributeSource {
 }
 
 impl FileApi {
-    /// Reads the conditions of a change, and who makes it.
+    /// Parses the preconditions, the idempotency key and the fencing token of a change.
     pub(crate) async fn change_headers(
         &self,
         request: &HttpRequest,
@@ -172,7 +175,8 @@ impl NewName {
 }
 
 impl ContentChange {
-    /// The command. It refers to the upload, or its content is sent with it if there is none.
+    /// Builds the command. `upload` identifies the staged content. If it is `None`, the content
+    /// travels with the command.
     fn command(&mut self, uuid: Uuid, size: u64, upload: Option<Uuid>) -> Command {
         let file = self.file.clone();
         let command = match (self.create.clone(), upload) {
@@ -190,7 +194,7 @@ impl ContentChange {
         self.headers.sender.request_id.is_some()
     }
 
-    /// Its idempotency key, if the request has one, and the content has this hash.
+    /// Returns the idempotency key for this change and this content hash, if the request has a key.
     fn key(&self, content: blake3::Hash) -> Option<IdempotencyKey> {
         let request_id = self.headers.sender.request_id?;
         let create = self.create.as_ref();
@@ -199,7 +203,8 @@ impl ContentChange {
         Some(request_id.key_for_content(&self.file, create, conditions, content, &given))
     }
 
-    /// The client to make this change with. `content` is the hash, which only a key needs.
+    /// Adds the idempotency key to `client`, if the request has one. `content` is the hash of the
+    /// content, which is computed only for such requests.
     fn client(&self, client: Client, content: Option<blake3::Hash>) -> Client {
         match content.and_then(|content| self.key(content)) {
             Some(key) => client.with_key(key),
@@ -264,10 +269,14 @@ impl FileApi {
         given: &Attributes,
     ) -> Result<Option<Box<Attributes>>, Problem> {
         let declared = attributes::declared_type(request.headers());
-        if *given != Attributes::default() || FileName::new(name.as_str()).is_err() {
+        // `FileName::new` rejects names that are valid only for objects in a bucket.
+        let needs_put_command =
+            *given != Attributes::default() || FileName::new(name.as_str()).is_err();
+        if needs_put_command {
             self.require_attributes().await?;
         } else if declared.is_none() || !self.keeps_attributes().await? {
-            // `Content-Type` has always been accepted, and was not kept.
+            // A `Content-Type` alone must not fail the request: below the feature level of
+            // attributes, it is accepted and ignored.
             return Ok(None);
         }
         let mut attributes = Box::new(given.clone());
@@ -276,6 +285,7 @@ impl FileApi {
         Ok(Some(attributes))
     }
 
+    /// Copies the file that the parameter `from` names to `name`.
     pub(crate) async fn copy(
         &self,
         request: &HttpRequest,
@@ -313,7 +323,8 @@ impl FileApi {
         let has_date = conditions.if_unmodified_since.is_some();
         let mut command = conditions.guard(&target, copy);
         if has_date {
-            // A missing target fails the condition, as for a put. Only the source is "not found".
+            // A missing target must fail the precondition, as it does for a put. "Not found" is
+            // reserved for a missing source.
             command = command.if_version(target, Vec::new(), true);
         }
 
@@ -401,8 +412,8 @@ impl FileApi {
             Err(problem) => return Err(problem),
         };
 
-        // The writer is taken only after the first chunk has arrived. Otherwise slow senders could
-        // hold all writers.
+        // Take one of the limited writer clients only after the first chunk has arrived. Otherwise
+        // slow senders could hold all of them.
         let client = self.writer(request)?;
         let is_small = first.len() < CHUNK_BYTES || body.is_complete();
         let mut content = Upload::new(body, change.is_keyed(), &self.store);
@@ -411,6 +422,8 @@ impl FileApi {
             return change.stage_and_commit(client, content, None).await;
         }
 
+        // A large append looks up the content that it continues. With an idempotency key, the file
+        // may be missing: it may have been deleted since an earlier attempt succeeded.
         let mut may_be_gone = change.is_keyed();
         if is_on(Bug::LargeAppendNeedsFile) {
             may_be_gone = false;
@@ -430,7 +443,7 @@ impl FileApi {
         task.await.unwrap_or_else(|_| Err(unexpected()))
     }
 
-    /// Waits for the least memory with which the content in a body can be uploaded.
+    /// Waits for and reserves the minimum memory that uploading `body` needs.
     pub(super) async fn reserve_for_content(
         &self,
         owner: Owner,
@@ -458,6 +471,7 @@ impl FileApi {
         Ok(HttpResponse::NoContent().insert_header((INDEX, done.index.0)).finish())
     }
 
+    /// Deletes the files that the request body lists.
     pub(crate) async fn delete_each(
         &self,
         request: &HttpRequest,
@@ -555,7 +569,8 @@ impl FileApi {
         Ok(json(response, &Renamed { uuid, from, name, revision, index }))
     }
 
-    /// Applies a change without content, under the request's idempotency key, if it has one.
+    /// Applies a change without content. If the request has an idempotency key, the key is combined
+    /// with the command.
     pub(crate) async fn change(
         &self,
         request: &HttpRequest,
@@ -588,8 +603,9 @@ impl FileApi {
         Ok(client.change(sender.guard(command), &[]).await?)
     }
 
-    /// Refuses a request that [`change_as_requested`](Self::change_as_requested) would have carried
-    /// out, unless its idempotency key has an answer already.
+    /// Refuses a request in place of [`change_as_requested`](Self::change_as_requested). If an
+    /// earlier attempt with the same idempotency key has an answer, that answer is returned
+    /// instead.
     pub(crate) async fn refuse_as_requested(
         &self,
         request: &HttpRequest,
@@ -619,7 +635,9 @@ fn deletion_of(
         return Err(Problem::new(Code::TooLarge, detail));
     }
 
-    names.iter().try_for_each(|name| checked_name(name).map(drop))?;
+    for name in &names {
+        checked_name(name)?;
+    }
     let parse = |texts: Vec<String>| {
         let versions: Option<Vec<_>> = texts.iter().map(|text| parse_version(text)).collect();
         let detail = "`versions` must have one UUID.REVISION for each name";
@@ -645,14 +663,16 @@ fn deletion_of(
     for (file, etag) in files.iter_mut().zip(s3_etags.into_iter().flatten()) {
         file.tests.push(Test::EtagIn(vec![etag]));
     }
-    for (file, (uuid, revision)) in files.iter_mut().zip(versions).filter(|_| tests_versions) {
-        file.tests.push(Test::Version(uuid, revision));
+    if tests_versions {
+        for (file, (uuid, revision)) in files.iter_mut().zip(versions) {
+            file.tests.push(Test::Version(uuid, revision));
+        }
     }
     Ok(Command::DeleteEach { files })
 }
 
-/// The response to a change that has written a file. Without a `status`, it says whether the file
-/// is new.
+/// Builds the response to a change that has written a file. The default `status` is 201 for a new
+/// file, and 200 for a replaced one.
 pub(crate) fn written(
     done: ClientResponse,
     status: Option<StatusCode>,

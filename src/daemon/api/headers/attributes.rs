@@ -20,11 +20,13 @@ use serde::de::DeserializeOwned;
 use super::dates::LastModified;
 
 const BYTES: &str = "application/octet-stream";
-/// The type that curl declares for any data, and which therefore says nothing.
+/// The type that curl declares by default for any data, so it says nothing about the content.
 const FORM: &str = "application/x-www-form-urlencoded";
-/// A stored page or SVG is of no origin, runs no script, sends no form, and loads nothing.
+/// The default `Content-Security-Policy`. A stored page or SVG gets no origin, runs no script,
+/// submits no form, and loads nothing.
 const SANDBOX: &str = "sandbox; default-src 'none'; style-src 'unsafe-inline'";
-/// A browser's player fetches a sound or a video again, which it may only from the same origin.
+/// The `Content-Security-Policy` for audio and video. A browser's player fetches the file a second
+/// time, which it may only do from the same origin.
 const PLAYER: &str =
     "sandbox allow-same-origin; default-src 'none'; media-src 'self'; style-src 'unsafe-inline'";
 /// The most entries of user metadata that are sent as headers.
@@ -50,6 +52,7 @@ pub(crate) fn from_request<T: DeserializeOwned>(
     parse(request.query_string())
 }
 
+/// Splits a query string into the attributes and the other parameters, which are parsed as `T`.
 pub(crate) fn parse<T: DeserializeOwned>(query: &str) -> Result<(Attributes, T), Problem> {
     query::check_encoding(query)?;
     let mut attributes = Attributes::default();
@@ -67,7 +70,7 @@ pub(crate) fn parse<T: DeserializeOwned>(query: &str) -> Result<(Attributes, T),
     Ok((attributes, query::parse(&others.join("&"))?))
 }
 
-/// The type that a request declares for its body, if that says anything.
+/// Returns the `Content-Type` of a request, unless it is invalid or only a generic default.
 pub(crate) fn declared_type(headers: &HeaderMap) -> Option<String> {
     let kind = parse_type(headers.get(CONTENT_TYPE)?.to_str().ok()?).ok()?;
     let essence = kind.split(';').next()?.trim_end();
@@ -93,7 +96,7 @@ pub(crate) fn insert_headers(
     if let Some(mode) = attributes.mode {
         response.insert_header((MODE, format_mode(mode)));
     }
-    // Clients and proxies refuse an answer with too many. `stat` has all.
+    // Clients and proxies refuse a response with too many headers. `stat` returns all metadata.
     for (name, value) in attributes.metadata.iter().take(MAX_META_HEADERS) {
         if let Ok(name) = HeaderName::try_from(format!("{META}{name}")) {
             response.insert_header((name, escape(value)));
@@ -101,22 +104,27 @@ pub(crate) fn insert_headers(
     }
 }
 
+/// Adds `Content-Type` for a file with the `stored` type, and the headers that make it safe to open
+/// in a browser. A type that is missing or unsafe is replaced by `application/octet-stream`.
 fn insert_type(response: &mut HttpResponseBuilder, request: &HeaderMap, stored: Option<&str>) {
-    // Browsers have shown the parts of a multipart response without its policy.
+    // Some browsers have rendered the parts of a multipart response without applying its security
+    // policy.
     let stored = stored.filter(|kind| !kind.to_ascii_lowercase().contains("multipart/"));
-    // A client would look for hashes in the content.
+    // With the media type of hashed blocks, a client would try to parse the content as such blocks.
     let stored = stored.filter(|kind| !kind.to_ascii_lowercase().contains(blocks::MEDIA_TYPE));
     let Some(stored) = stored.and_then(|kind| HeaderValue::from_str(kind).ok()) else {
         response.insert_header((CONTENT_TYPE, BYTES));
         return;
     };
     let policy = if stored.to_str().is_ok_and(is_playable) { PLAYER } else { SANDBOX };
-    // The client of every release takes any other type for the page of a proxy.
-    let is_own = request.get(USER_AGENT).is_some_and(|it| it.as_bytes().starts_with(b"jangada/"));
-    let kind = if is_own { HeaderValue::from_static(BYTES) } else { stored };
+
+    // jangada's own client, in every release, treats any other type as an error page from a proxy.
+    let is_own_client =
+        request.get(USER_AGENT).is_some_and(|it| it.as_bytes().starts_with(b"jangada/"));
+    let kind = if is_own_client { HeaderValue::from_static(BYTES) } else { stored };
     response.insert_header((CONTENT_TYPE, kind)).append_header((VARY, "user-agent"));
     response.insert_header((CONTENT_SECURITY_POLICY, policy));
-    // Otherwise any site could include it as a script or an image.
+    // Without this header, any site could embed the file as a script or an image.
     response.insert_header(("cross-origin-resource-policy", "same-origin"));
 }
 

@@ -1,5 +1,6 @@
-//! HTTP dates have whole seconds (RFC 9110, section 5.6.7), and the times of files are finer. This
-//! module converts between them for `Last-Modified` and for conditional requests.
+//! HTTP dates have a resolution of one second (RFC 9110, section 5.6.7), whereas the modification
+//! times of files are more precise. This module converts between the two for `Last-Modified` and
+//! for conditional requests. All section numbers refer to RFC 9110.
 
 use std::fmt;
 use std::time::{Duration, UNIX_EPOCH};
@@ -10,9 +11,10 @@ use jangada_files::Timestamp;
 /// The time of a file's last change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct LastModified {
-    /// Since the Unix epoch.
+    /// Seconds since the Unix epoch.
     pub(crate) seconds: i64,
-    /// Its second is over, so it can tell versions apart (section 8.8.2.2).
+    /// Whether the date is a strong validator (section 8.8.2.2): its second has passed, so no later
+    /// version of the file can get the same date.
     pub(crate) is_strong: bool,
 }
 
@@ -20,7 +22,10 @@ impl LastModified {
     /// `None` if the file has no time, or one before 1970. A time in the future counts as the
     /// present (section 8.8.2.1).
     pub(crate) fn of(modified: Option<Timestamp>, now: Duration) -> Option<Self> {
-        let seconds = Some(modified?.seconds()).filter(|seconds| *seconds >= 0)?;
+        let seconds = modified?.seconds();
+        if seconds < 0 {
+            return None;
+        }
         let now = i64::try_from(now.as_secs()).ok()?;
         Some(Self { seconds: seconds.min(now), is_strong: seconds < now })
     }
@@ -32,11 +37,15 @@ impl fmt::Display for LastModified {
     }
 }
 
-/// The date in a header, in seconds since the Unix epoch. `None` unless there is exactly one, and
-/// it is valid: anything else must be ignored (sections 13.1.3 and 13.1.4).
+/// Returns the date in the header `name`, in seconds since the Unix epoch. Returns `None` if the
+/// header is missing, repeated or invalid, because it must then be ignored (sections 13.1.3 and
+/// 13.1.4).
 pub(crate) fn date_in(headers: &HeaderMap, name: &HeaderName) -> Option<i64> {
     let mut values = headers.get_all(name);
-    let value = values.next().filter(|_| values.next().is_none())?;
+    let value = values.next()?;
+    if values.next().is_some() {
+        return None;
+    }
     since_epoch(value.to_str().ok()?.parse::<HttpDate>().ok()?.into())
 }
 

@@ -1,16 +1,16 @@
 //! The header `If-Lock` fences a request: the store carries it out only while that lock is held.
 //!
-//! Servers that predate locks ignore headers that they do not know, and would make the change no
-//! matter who holds the lock. But they refuse parameters that they do not know. So a fenced change
-//! of a file has both the header and `fenced=true`, and either is refused without the other: a
-//! client that works with this server is also safe with older ones.
+//! A server that predates locks ignores the unknown header, and would make the change no matter who
+//! holds the lock. But it does refuse unknown query parameters. A fenced change of a file must
+//! therefore have both the header and `fenced=true`, and this server refuses either one without the
+//! other. So any client that works with this server is also safe with older servers.
 
 use actix_web::HttpRequest;
 use jangada_client::internal::api::IF_LOCK;
 use jangada_files::LockToken;
 use jangada_host::internal::{Code, Problem};
 
-/// The token in the header, if there is one.
+/// Returns the fencing token in `If-Lock`, if the request has that header.
 ///
 /// # Errors
 /// If it is malformed, or there are several.
@@ -24,20 +24,24 @@ pub(crate) fn token(request: &HttpRequest) -> Result<Option<LockToken>, Problem>
     token.map(Some).map_err(|error| bad(format!("`If-Lock`: {error}")))
 }
 
-/// The token of a request that makes no sense without one.
+/// Returns the fencing token in `If-Lock`, and fails if the header is missing.
 pub(crate) fn required(request: &HttpRequest) -> Result<LockToken, Problem> {
     token(request)?
         .ok_or_else(|| bad("this request needs the header `If-Lock` with the token of a lock"))
 }
 
-/// The lock that a change of a file depends on. `fenced` is its parameter.
+/// Returns the fencing token of a change to a file. `fenced` is the value of the query parameter,
+/// which must be true exactly if the request has `If-Lock`.
 pub(crate) fn of_change(request: &HttpRequest, fenced: bool) -> Result<Option<LockToken>, Problem> {
     if fenced {
         return required(request).map(Some);
     }
     let detail = "`If-Lock` needs `?fenced=true`: an older server would ignore the header, but \
                   refuses the parameter";
-    token(request)?.map_or(Ok(None), |_| Err(Problem::new(Code::BadParameter, detail)))
+    match token(request)? {
+        Some(_) => Err(Problem::new(Code::BadParameter, detail)),
+        None => Ok(None),
+    }
 }
 
 fn bad(detail: impl Into<String>) -> Problem {

@@ -1,12 +1,15 @@
-//! The header `Idempotency-Key` identifies a request across its retries. This module turns it into
-//! a key of the store, with a fingerprint of the request that shows if the key is reused for
-//! another one.
+//! The header `Idempotency-Key` identifies a request across its retries. This module turns the
+//! header into the store's `IdempotencyKey`. That key includes a *fingerprint*, a hash of the
+//! request, with which the store detects that a key is reused for a different request.
 //!
-//! Keys are stored in logs and snapshots, so the text that is hashed for a fingerprint is a format:
-//! it must not change, or a retry across an upgrade is refused as a reused key. It reads like Rust,
-//! but is spelled out here, so that types and fields can be renamed. Only the quoting of names is
-//! the standard library's. It escapes characters that its version of Unicode has not assigned, so
-//! the fingerprint of a name with such a character can change with the compiler.
+//! Keys are stored in logs and snapshots, so the text that is hashed for a fingerprint is a
+//! persistent format. If it changed, a retry across an upgrade would be refused as a reused key.
+//! The text looks like `Debug` output, but the `encode_*` functions write it explicitly, so that
+//! types and fields can be renamed.
+//!
+//! Only the quoting of names uses the standard library's `Debug`. That escapes the characters that
+//! its version of Unicode has not assigned, so the fingerprint of a name with such a character can
+//! change with the compiler.
 
 use actix_web::HttpRequest;
 use actix_web::http::header::{HeaderMap, HeaderValue, IF_MATCH, IF_NONE_MATCH};
@@ -22,7 +25,8 @@ const HEADER: &str = "idempotency-key";
 /// The longest key, in bytes.
 const MAX_BYTES: usize = 256;
 
-/// The client of a request, and the client's number for it.
+/// A parsed `Idempotency-Key`: a hash that identifies the client, and the client's serial number
+/// for the request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct RequestId {
     client: u64,
@@ -32,9 +36,11 @@ pub(crate) struct RequestId {
 }
 
 impl RequestId {
-    /// Parses the header. It is `CLIENT:NUMBER` from a program that has a uuid and numbers its
-    /// requests, or any other text that is unique to the request. Both may be quoted. Equal keys of
-    /// different owners are distinct.
+    /// Parses the value of the header, which may be quoted. Returns `None` if it is malformed.
+    ///
+    /// The value is either `CLIENT:NUMBER`, from a program that has a UUID and numbers its
+    /// requests, or any other text that is unique to the request. `owner` is hashed in, so equal
+    /// keys of different owners are distinct.
     pub(crate) fn parse(text: &str, owner: &str) -> Option<Self> {
         let text = text.trim();
         let inner = text.strip_prefix('"').and_then(|text| text.strip_suffix('"'));
@@ -43,10 +49,16 @@ impl RequestId {
         if !fits || !text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'"') {
             return None;
         }
+
+        // `parse` alone would accept a serial number with a leading `+`.
         let numbered = text.rsplit_once(':').and_then(|(client, serial)| {
-            let digits = serial.bytes().all(|byte| byte.is_ascii_digit());
-            Some((Uuid::try_parse(client).ok()?, serial.parse().ok().filter(|_| digits)?))
+            if !serial.bytes().all(|byte| byte.is_ascii_digit()) {
+                return None;
+            }
+            Some((Uuid::try_parse(client).ok()?, serial.parse().ok()?))
         });
+
+        // Any other text counts as a one-shot client, which makes only this request.
         let owner = owner.as_bytes();
         Some(match numbered {
             Some((client, serial)) => {
@@ -87,8 +99,8 @@ impl RequestId {
         Self { fence, ..self }
     }
 
-    /// The key for the first command of a request for the lock with this uuid. A request that waits
-    /// sends several, so it is a client of its own, and numbers them.
+    /// Returns the key for the first command of a request for the lock with this UUID. A waiting
+    /// request sends several commands, so it acts as a separate client with its own serial numbers.
     pub(crate) fn key_for_lock(self, uuid: Uuid) -> IdempotencyKey {
         let client = hash(&[b"lock", uuid.as_bytes()]) | IdempotencyKey::ONE_SHOT;
         Self { client, serial: 0, ..self }.key(&[])
@@ -99,8 +111,8 @@ impl RequestId {
         self.key(&[encode_access_key(label).as_bytes()])
     }
 
-    /// The uuid for the file of a lock, by which a retry knows the lock of an earlier attempt, even
-    /// when the cluster has forgotten its key.
+    /// Derives the UUID of a lock's file from the request. A retry recognizes the lock of an
+    /// earlier attempt by this UUID, even after the cluster has forgotten the idempotency key.
     pub(crate) fn uuid_for_lock(self, name: &str, value: &[u8]) -> Uuid {
         let client = self.client.to_le_bytes();
         let serial = self.serial.to_le_bytes();
@@ -109,9 +121,11 @@ impl RequestId {
         uuid::Builder::from_random_bytes(bits.into_bytes()).into_uuid()
     }
 
-    /// The key for a request that stores content with this hash. `create` is the name of a new file
-    /// and whether it may replace another; `None` for an append. `attributes` are the parameters
-    /// for them. `Content-Type` and dates were once ignored, so they are no part of any key.
+    /// Returns the key for a put or an append whose content has the hash `content`.
+    ///
+    /// `create` is the name of the new file and whether it may replace another, or `None` for an
+    /// append. `attributes` are the file's attributes as query parameters. Older servers ignore
+    /// `Content-Type` and date preconditions, so those are not part of any fingerprint.
     pub(crate) fn key_for_content(
         self,
         file: &str,
@@ -139,15 +153,16 @@ impl RequestId {
         self.key(&parts)
     }
 
-    /// The key for a request of feature level 3, with this body or its hash.
+    /// Returns a key whose fingerprint covers the method, path, query, ETag preconditions and
+    /// `body` (or a hash of the body). The requests of feature level 3 and above use this key.
     pub(crate) fn key_for_request(self, request: &HttpRequest, body: &[u8]) -> IdempotencyKey {
         let lines = |name| request.headers().get_all(name).map(HeaderValue::as_bytes);
-        let [is, is_not] =
+        let [if_match, if_none_match] =
             [IF_MATCH, IF_NONE_MATCH].map(|name| lines(name).collect::<Vec<_>>().concat());
-        // Proxies differ in what they encode.
+        // Decode the path, because proxies differ in which characters they percent-encode.
         let path = percent_decode(request.uri().path()).unwrap_or_default();
         let target = [request.method().as_str(), &path, request.query_string()].map(str::as_bytes);
-        self.key(&[&target[..], &[&is[..], &is_not[..], body]].concat())
+        self.key(&[&target[..], &[&if_match[..], &if_none_match[..], body]].concat())
     }
 
     /// The key for a request that deletes, renames or releases; `None` if the command does
@@ -156,8 +171,7 @@ impl RequestId {
         Some(self.key(&[encode_command(command)?.as_bytes()]))
     }
 
-    /// The key for a request with these contents. If it is reused for other contents, that is
-    /// noticed.
+    /// Returns the key whose fingerprint covers `contents` and the fencing token, if there is one.
     fn key(self, contents: &[&[u8]]) -> IdempotencyKey {
         let Self { client, serial, fence } = self;
         let fingerprint = match fence {
@@ -168,6 +182,8 @@ impl RequestId {
     }
 }
 
+/// Returns the text that is hashed for a command's fingerprint, or `None` if the command has no
+/// such text.
 fn encode_command(command: &Command) -> Option<String> {
     Some(match command {
         Command::Delete { file } => format!("Delete {{ file: {file:?} }}"),

@@ -1,6 +1,7 @@
-//! A conditional request names the versions or the date for which it holds (RFC 9110, section 13).
-//! The server evaluates the conditions of a read itself. Those of a change travel with its command,
-//! so that nothing can come between the check and the change.
+//! Parses and evaluates the preconditions of a request, such as `If-Match` (RFC 9110, section 13).
+//!
+//! The server evaluates the preconditions of a read itself. The preconditions of a change travel
+//! with its command, so that the store checks them atomically with the change.
 
 use actix_web::http::header::{
     HeaderMap, IF_MATCH, IF_MODIFIED_SINCE, IF_NONE_MATCH, IF_RANGE, IF_UNMODIFIED_SINCE,
@@ -27,16 +28,22 @@ impl Preconditions {
     /// Reads the conditions from the headers.
     ///
     /// # Errors
-    /// If one is malformed: ignoring it would treat it as fulfilled.
+    /// Fails if an ETag precondition is malformed. Ignoring it would treat it as fulfilled.
     pub(crate) fn from_headers(headers: &HeaderMap) -> Result<Self, Problem> {
         let versions = |name| Versions::in_header(headers, &name);
         let if_match = versions(IF_MATCH)?;
         let if_none_match = versions(IF_NONE_MATCH)?;
-        // An ETag is more exact (section 13.2.2).
-        let if_unmodified_since =
-            date_in(headers, &IF_UNMODIFIED_SINCE).filter(|_| if_match.is_none());
-        let if_modified_since =
-            date_in(headers, &IF_MODIFIED_SINCE).filter(|_| if_none_match.is_none());
+
+        // A date is ignored if the request also has the corresponding ETag precondition, which is
+        // more exact (section 13.2.2).
+        let if_unmodified_since = match if_match {
+            Some(_) => None,
+            None => date_in(headers, &IF_UNMODIFIED_SINCE),
+        };
+        let if_modified_since = match if_none_match {
+            Some(_) => None,
+            None => date_in(headers, &IF_MODIFIED_SINCE),
+        };
         Ok(Self { if_match, if_none_match, if_unmodified_since, if_modified_since })
     }
 
@@ -46,7 +53,7 @@ impl Preconditions {
 
     /// Wraps a command so that it is applied only if the conditions hold for the file at that time.
     pub(crate) fn guard(self, file: &str, command: Command) -> Command {
-        let command = match self.if_unmodified_since.map(Timestamp::from_seconds) {
+        let mut command = match self.if_unmodified_since.map(Timestamp::from_seconds) {
             Some(date) => {
                 let file = file.to_owned();
                 let test = Test::UnmodifiedSince(date);
@@ -54,21 +61,24 @@ impl Preconditions {
             }
             None => command,
         };
-        let conditions = [(self.if_none_match, false), (self.if_match, true)];
-        conditions.into_iter().fold(command, |command, (versions, is)| match versions {
-            None => command,
-            Some(Versions::Any) => command.if_version(file, Vec::new(), is),
-            // None of the ETags can belong to a file. An empty list would match any version, so use
-            // one that no file has.
-            Some(Versions::These(versions)) if versions.is_empty() => {
-                command.if_version(file, vec![(Uuid::nil(), 0)], is)
-            }
-            Some(Versions::These(versions)) => command.if_version(file, versions, is),
-        })
+
+        for (versions, must_match) in [(self.if_none_match, false), (self.if_match, true)] {
+            let versions = match versions {
+                None => continue,
+                // To the store, an empty list means any version.
+                Some(Versions::Any) => Vec::new(),
+                // None of the request's ETags can belong to a file, so use a version that no file
+                // has.
+                Some(Versions::These(versions)) if versions.is_empty() => vec![(Uuid::nil(), 0)],
+                Some(Versions::These(versions)) => versions,
+            };
+            command = command.if_version(file, versions, must_match);
+        }
+        command
     }
 
-    /// Evaluates the conditions for a read of this version. Returns whether the client has it
-    /// already.
+    /// Evaluates the preconditions for a read that found this version. Returns true if the client
+    /// already has the version, so that the response is 304 Not Modified.
     ///
     /// # Errors
     /// If `If-Match` or `If-Unmodified-Since` does not hold.
@@ -84,19 +94,25 @@ impl Preconditions {
             );
             return Err(Problem::new(Code::PreconditionFailed, detail));
         }
-        if let Some((since, date)) = self.if_unmodified_since.zip(date)
+        if let Some(since) = self.if_unmodified_since
+            && let Some(date) = date
             && date.seconds > since
         {
             let detail = format!("the file was changed after `If-Unmodified-Since`, on {date}");
             return Err(Problem::new(Code::PreconditionFailed, detail));
         }
-        let is_old =
-            self.if_modified_since.zip(date).is_some_and(|(since, it)| it.seconds <= since);
-        Ok(is_old || self.if_none_match.as_ref().is_some_and(|versions| versions.include(found)))
+
+        let is_unmodified = match (self.if_modified_since, date) {
+            (Some(since), Some(date)) => date.seconds <= since,
+            _ => false,
+        };
+        Ok(is_unmodified
+            || self.if_none_match.as_ref().is_some_and(|versions| versions.include(found)))
     }
 }
 
-/// Whether `Range` applies to this version: `If-Range` names no other.
+/// Whether `Range` applies: `If-Range` is absent, or names this version by its ETag or by a strong
+/// date.
 pub(crate) fn if_range_matches(
     headers: &HeaderMap,
     found: Version,

@@ -6,7 +6,8 @@ use jangada_engine::Client;
 use jangada_engine::internal::prelude::*;
 use jangada_host::internal::preferred_wait;
 
-/// Returns the same client, which retries refusals no longer than the request prefers to wait.
+/// Limits the time for which `client` retries after refusals to the request's `Prefer: wait`, if it
+/// has one.
 pub(crate) fn with_wait(client: Client, request: &HttpRequest) -> Client {
     match preferred_wait(request) {
         Some(wait) => client.with_retry_timeout(wait),

@@ -37,10 +37,12 @@ use crate::api::routes::{FILE_ROUTES, UNREACHABLE};
 const NAMES: &[Code] = &[Code::BadName];
 /// Errors of operations on a file that has to exist.
 const EXISTING: &[Code] = &[Code::NoSuchFile];
+/// Errors of operations that change the file store.
 const CHANGES: &[Code] =
     &[Code::KeyReused, Code::KeyForgotten, Code::OutcomeUnknown, Code::StoreFull];
 /// Errors of operations that take `If-Lock`.
 const FENCES: &[Code] = &[Code::LockLost, Code::NeedsUpgrade];
+/// Errors of operations that have a request body.
 const BODIES: &[Code] = &[
     Code::TooLarge,
     Code::TooSlow,
@@ -49,6 +51,7 @@ const BODIES: &[Code] = &[
     Code::BadHeader,
     Code::FormRefused,
 ];
+/// Errors of operations that upload the content of a file.
 const UPLOADS: &[Code] = &[Code::LengthRequired, Code::UploadLost];
 /// Errors of operations that require a role.
 const AUTHORIZATION: &[Code] = &[Code::Unauthorized, Code::Forbidden];
@@ -60,7 +63,7 @@ const ALWAYS: &[Code] = &[
     Code::PreconditionFailed,
     Code::BadHeader,
 ];
-/// Errors of all operations: these checks come first.
+/// Errors of the checks of `Host` and `Origin`, which come before all other checks.
 const HOST_CHECKS: &[Code] = &[Code::HostRefused, Code::OriginRefused];
 
 pub(super) const FILE: &str = "/v1/files/{name}";
@@ -71,6 +74,7 @@ pub(super) fn documented() -> impl Iterator<Item = &'static Operation> {
     FILE_ROUTES.iter().map(|route| &route.operation).chain(of_cluster).filter(|it| it.path != "/")
 }
 
+/// Returns the whole OpenAPI document as JSON.
 pub(super) fn document() -> String {
     let mut paths = Paths::new();
     for operation in documented() {
@@ -84,12 +88,39 @@ pub(super) fn document() -> String {
         paths.add_path_operation(operation.path, method, to_openapi(operation));
     }
 
+    // The components are the schemas, the security scheme and the response headers.
     let token = HttpBuilder::new()
         .scheme(HttpAuthScheme::Bearer)
         .description(Some("A token with the role that the operation requires."))
         .build();
+    let mut components = ComponentsBuilder::new()
+        .schemas_from_iter(named_schemas())
+        .security_scheme("token", SecurityScheme::Http(token));
+    for header in RESPONSE_HEADERS {
+        let built = HeaderBuilder::new()
+            .schema(Some(value_schema(header.kind)))
+            .description(Some(header.description));
+        components = components.header(header.name, built.build());
+    }
 
-    // Register the schemas that the operations refer to by name.
+    let license = "MIT OR Apache-2.0";
+    let license = LicenseBuilder::new().name(license).identifier(Some(license)).build();
+    let info = InfoBuilder::new()
+        .title("jangada")
+        .version("v1")
+        .description(Some("A replicated file store; docs/http.md has the details."))
+        .license(Some(license))
+        .build();
+
+    let document: OpenApi =
+        OpenApiBuilder::new().info(info).paths(paths).components(Some(components.build())).build();
+    let mut text = document.to_pretty_json().expect("invariant: the document serializes");
+    text.push('\n');
+    text
+}
+
+/// Returns the schemas that the operations refer to by name.
+fn named_schemas() -> Vec<(String, RefOr<Schema>)> {
     let mut schemas = Vec::new();
     schemas.push((File::name().into_owned(), file_with_attributes()));
     add::<Names>(&mut schemas);
@@ -140,34 +171,10 @@ pub(super) fn document() -> String {
     add::<Health>(&mut schemas);
     add::<Version>(&mut schemas);
     add::<Details>(&mut schemas);
-
-    // The components are the schemas, the security scheme and the response headers.
-    let mut components = ComponentsBuilder::new()
-        .schemas_from_iter(schemas)
-        .security_scheme("token", SecurityScheme::Http(token));
-    for header in RESPONSE_HEADERS {
-        let built = HeaderBuilder::new()
-            .schema(Some(value_schema(header.kind)))
-            .description(Some(header.description));
-        components = components.header(header.name, built.build());
-    }
-
-    let license = "MIT OR Apache-2.0";
-    let license = LicenseBuilder::new().name(license).identifier(Some(license)).build();
-    let info = InfoBuilder::new()
-        .title("jangada")
-        .version("v1")
-        .description(Some("A replicated file store; docs/http.md has the details."))
-        .license(Some(license))
-        .build();
-
-    let document: OpenApi =
-        OpenApiBuilder::new().info(info).paths(paths).components(Some(components.build())).build();
-    let mut text = document.to_pretty_json().expect("invariant: the document serializes");
-    text.push('\n');
-    text
+    schemas
 }
 
+/// Adds the property `author` to the schema of an object.
 fn with_author(mut schema: RefOr<Schema>) -> RefOr<Schema> {
     if let RefOr::T(Schema::Object(object)) = &mut schema {
         object.properties.insert("author".to_owned(), Ref::from_schema_name("Author").into());
@@ -197,7 +204,8 @@ fn file_with_attributes() -> RefOr<Schema> {
     schema
 }
 
-/// The schema of a change of members, with what the server demands and its type cannot express.
+/// The schema of a membership change, with the constraints that the server checks but the Rust type
+/// cannot express.
 fn change_of_members() -> RefOr<Schema> {
     let mut schema = ChangeMembers::schema();
     if let RefOr::T(Schema::Object(change)) = &mut schema
@@ -293,15 +301,16 @@ fn only_reads(operation: &Operation) -> bool {
 
 /// Adds the headers that the response with this status has, besides those of all responses.
 fn with_headers(operation: &Operation, answer: ResponseBuilder, status: &str) -> ResponseBuilder {
-    let of_version = operation.takes(&IF_MATCH) && matches!(status, "200" | "201" | "206" | "304");
+    let describes_version =
+        operation.takes(&IF_MATCH) && matches!(status, "200" | "201" | "206" | "304");
     let has = |name: &str| match name {
-        "ETag" | "X-Jangada-Revision" => of_version,
+        "ETag" | "X-Jangada-Revision" => describes_version,
         "X-Jangada-Index" => {
-            of_version
+            describes_version
                 || (status == "200" && operation.name == "list")
                 || (status == "204" && operation.path.starts_with(FILE))
         }
-        "X-Jangada-Hash" => of_version && only_reads(operation) && status != "304",
+        "X-Jangada-Hash" => describes_version && only_reads(operation) && status != "304",
         "X-Jangada-Body-Hash" => {
             operation.name == "get" && operation.method == "GET" && status.starts_with('2')
         }
@@ -311,9 +320,10 @@ fn with_headers(operation: &Operation, answer: ResponseBuilder, status: &str) ->
         "Content-Range" => matches!(status, "206" | "416"),
         "Location" => {
             status == "307"
-                || (status == "201" && (of_version || operation.name == "begin_upload"))
+                || (status == "201" && (describes_version || operation.name == "begin_upload"))
                 || (status == "200" && operation.path.ends_with("rename"))
         }
+        // The remaining header is `Retry-After`.
         _ => matches!(status, "429" | "503" | "504"),
     };
     let names = RESPONSE_HEADERS.iter().map(|header| header.name).filter(|name| has(name));
@@ -322,10 +332,10 @@ fn with_headers(operation: &Operation, answer: ResponseBuilder, status: &str) ->
     })
 }
 
-/// All possible errors, by status.
+/// Returns the error codes that an operation can respond with, grouped by HTTP status.
 fn problems(operation: &Operation) -> BTreeMap<u16, Vec<String>> {
     let needs_files = REFUSED_FILE_ROUTES.find(operation.method, operation.path, "").is_some();
-    let of_file = operation.takes(&PREFER);
+    let uses_store = operation.takes(&PREFER);
     let changes = !only_reads(operation);
     let none: &[Code] = &[];
     let named = operation.path.starts_with(FILE);
@@ -333,14 +343,14 @@ fn problems(operation: &Operation) -> BTreeMap<u16, Vec<String>> {
     // Each property of the operation contributes a group of error codes.
     let all = [
         operation.codes,
-        if of_file { UNREACHABLE } else { none },
+        if uses_store { UNREACHABLE } else { none },
         if needs_files { &[Code::OtherMachine] } else { none },
         if operation.path.contains("{name}") { NAMES } else { none },
         if named && operation.method != "PUT" { EXISTING } else { none },
-        if changes && of_file { CHANGES } else { none },
+        if changes && uses_store { CHANGES } else { none },
         if operation.takes(&IF_LOCK) { FENCES } else { none },
         if operation.body.is_some() { BODIES } else { none },
-        if of_file && matches!(operation.body, Some(Media::Bytes)) { UPLOADS } else { none },
+        if uses_store && matches!(operation.body, Some(Media::Bytes)) { UPLOADS } else { none },
         if operation.role.is_some() { AUTHORIZATION } else { none },
         if operation.is_monitoring { none } else { ALWAYS },
         if operation.hosts == Hosts::Any { &[Code::OriginRefused] } else { HOST_CHECKS },

@@ -12,11 +12,11 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::api::FileApi;
 
-/// How long the server may be not ready: an election should end no watch.
+/// How long the server may be unready before its watches end. An election should not end them.
 pub(super) const GRACE: Duration = Duration::from_millis(1500);
 /// How often a server with watches confirms that it is current.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// How often the state of the server is looked at.
+/// How often the server's readiness and applied index are polled.
 const TICK: Duration = Duration::from_millis(50);
 /// A query that returns nothing but the index of its answer.
 pub(crate) const NOTHING: Query = Query::Changes { after: u64::MAX, limit: 0 };
@@ -24,7 +24,7 @@ pub(crate) const NOTHING: Query = Query::Changes { after: u64::MAX, limit: 0 };
 /// Confirms that the server is current. Returns the index that the leader had applied.
 ///
 /// # Errors
-/// Why it is not.
+/// The problem says why the server is not current.
 pub(super) async fn confirm(api: &FileApi) -> Result<u64, Problem> {
     tokio::select! {
         biased;
@@ -71,9 +71,10 @@ async fn until_unready(api: &FileApi) -> Problem {
     }
 }
 
-/// Checks that the server has what the leader has, or is getting it, and returns the leader's
-/// index. Being ready is not enough: a server whose replies are lost still gets heartbeats, but no
-/// entries.
+/// Checks that the server has applied what the leader has, or is making progress towards that.
+/// Returns the leader's applied index.
+///
+/// Readiness is not enough: a server whose replies are lost still gets heartbeats, but no entries.
 async fn follow_leader(api: &FileApi) -> Result<u64, Problem> {
     let applied = async |consistency| {
         let done = api.store.reader(consistency).query(NOTHING).await;
@@ -85,6 +86,7 @@ async fn follow_leader(api: &FileApi) -> Result<u64, Problem> {
         }
         let before = applied(Consistency::Stale).await?;
         let leader = applied(Consistency::Linearizable).await?;
+        // If the server is behind, wait until it applies at least one more entry.
         while before < leader && applied(Consistency::Stale).await? == before {
             sleep(TICK).await;
         }
@@ -97,7 +99,7 @@ async fn follow_leader(api: &FileApi) -> Result<u64, Problem> {
 }
 
 /// Returns the problem that ends or refuses a watch. Its code is not `not_ready`, because clients
-/// take that for the answer to a probe, and would not try another server.
+/// treat that code as the response to a readiness probe, and would not try another server.
 fn not_current(api: &FileApi, reason: &str) -> Problem {
     let code = match api.shared.admin.leader() {
         None => Code::NoLeader,

@@ -1,14 +1,16 @@
 //! A watch sends the changes of files to a client as server-sent events, in the order of the log.
 //!
 //! The watches of one worker share a [`Feed`], which polls the server for changes while there are
-//! watches, and keeps the latest ones. A watch takes changes from there when its connection accepts
-//! more data. If it is further behind, it queries the server itself. If the server no longer has
-//! the changes it needs, it sends a `gone` event and ends. So a slow client holds one page in
-//! memory. Watches end, and new ones are refused, when the server is not [current](freshness).
+//! watches, and keeps the latest ones. A watch takes changes from the feed whenever its connection
+//! accepts more data. A watch that has fallen behind the feed queries the server itself, so a slow
+//! client holds only one page in memory. If the server no longer has the next changes, the watch
+//! sends a `gone` event and ends. Watches also end, and new ones are refused, when the server is
+//! not [current](freshness).
 //!
-//! A browser cannot add the bootstrap ID when it reconnects. So a request whose `User-Agent` begins
-//! with `Mozilla/` also gets blocks named `bookmark`, with the id `INDEX@FOUNDING` and no data.
-//! They are not events, but an `EventSource` sends their id in `Last-Event-ID`.
+//! A log index is only valid together with the bootstrap ID, but a browser cannot add that ID when
+//! it reconnects. So a request whose `User-Agent` begins with `Mozilla/` also gets *bookmarks*:
+//! blocks with the ID `INDEX@FOUNDING` and no data. The browser does not show them to the page as
+//! events, but its `EventSource` sends their ID in `Last-Event-ID`.
 
 pub(super) mod feed;
 pub(super) mod freshness;
@@ -45,20 +47,22 @@ use uuid::Uuid;
 
 use super::FileApi;
 
+/// The body of the response to a watch request: an endless stream of events.
 struct Watch {
     api: Rc<FileApi>,
     prefix: String,
     /// All changes up to this index have been handled.
     position: u64,
-    /// How many of the matching changes of the next entry have been handled, too.
+    /// How many matching changes of the entry after `position` have already been sent. One entry
+    /// can have more changes than are sent at a time.
     part: usize,
     /// The latest index that was sent to the client.
     last_sent: u64,
     /// The index that the leader had applied when the watch began.
     began: u64,
-    /// The bootstrap of the cluster, if the client is to be told it with its position.
+    /// The bootstrap ID, if the client gets bookmarks.
     founding: Option<Uuid>,
-    /// What is sent before anything else.
+    /// The bookmark to send before anything else.
     opening: Option<String>,
     feed: Rc<Feed>,
     head: watch::Receiver<Head>,
@@ -67,7 +71,7 @@ struct Watch {
     /// The step that is being waited for.
     next: Option<Pin<Box<dyn Future<Output = Step>>>>,
     ended: bool,
-    /// The token of the client, with which the watch ends.
+    /// The client's token. The watch ends if the token is revoked or changed.
     token: Option<Arc<Token>>,
     _permits: WatchPermits,
 }
@@ -88,8 +92,9 @@ enum Step {
 /// keeps many times as many changes, so that the client can resume from that index at another
 /// server.
 const PROGRESS_ENTRIES: u64 = 1024;
-/// The most changes that a watch sends at a time, and that it queries itself while it is further
-/// behind. They are not counted towards the memory for bodies, and names may be long.
+/// The maximum number of changes that a watch sends at a time, or queries at a time when it is
+/// behind the feed. The number is small because these changes do not count towards the memory limit
+/// for bodies, and names may be long.
 const PIECE_CHANGES: usize = 64;
 
 /// Parameters of `watch`.
@@ -158,7 +163,7 @@ impl FileApi {
                 let feed = Feed::of(self, applied);
                 return Ok(response.body(Watch::new(self, feed, prefix, last, permits)));
             }
-            // actix-http would read the body to its end without sending it, and a watch has none.
+            // Send no stream: actix-http would read the body to its end, and a watch never ends.
             return Ok(response.body(body::None::new()));
         }
 
@@ -168,8 +173,8 @@ impl FileApi {
         watch.token = auth.token.clone();
         // Only browsers get bookmarks. Some libraries would show them to programs as events.
         let agent = request.headers().get(USER_AGENT);
-        watch.founding =
-            founding.filter(|_| agent.is_some_and(|it| it.as_bytes().starts_with(b"Mozilla/")));
+        let is_browser = agent.is_some_and(|it| it.as_bytes().starts_with(b"Mozilla/"));
+        watch.founding = if is_browser { founding } else { None };
         watch.opening = watch.bookmark();
         if start.is_none() {
             // Send the starting index at once: if the connection breaks before the first change,
@@ -184,7 +189,8 @@ impl FileApi {
             requests.watch();
         }
         let mut response = response.body(watch);
-        // The connection counts as that of a watch to its end: a later request might not be read.
+        // Close the connection after the watch. It stays marked as a watch's connection, so a later
+        // request on it might not be read.
         response.head_mut().set_connection_type(ConnectionType::Close);
         if request.version() < Version::HTTP_11 {
             // HTTP/1.0 has no chunked encoding: the response ends with the connection.
@@ -247,10 +253,10 @@ impl Watch {
                 return Step::Nothing;
             }
 
-            // Take the page from the shared feed if possible.
+            // Take the page from the shared feed if possible. That is not possible if a file was
+            // renamed into or out of the token's scope, because only the store can say how such a
+            // rename appears within the scope.
             let scope = token.as_deref().and_then(Token::scope);
-            // A rename across the border of the scope rules that out, because only the store knows
-            // how the scope sees it.
             let crosses = |it: &Change| {
                 it.index > position && scope.is_some_and(|own| Scope::new(own).is_crossed_by(it))
             };
@@ -268,7 +274,9 @@ impl Watch {
             }
             let index = head.borrow().index;
             let end = head.borrow().end.clone();
-            if let Some(reason) = end.clone().filter(|_| index <= position) {
+            if index <= position
+                && let Some(reason) = end
+            {
                 return Step::End(reason);
             }
 
@@ -328,13 +336,18 @@ impl Watch {
 
                 // If changes are left, stop before the entry of the next one, and remember how many
                 // changes of that entry have been sent.
-                (self.position, self.part) = match news.get(end) {
-                    None => (page.next, 0),
-                    Some(next) => {
-                        let first = news.partition_point(|change| change.index < next.index);
-                        (next.index - 1, end - first)
+                match news.get(end) {
+                    None => {
+                        self.position = page.next;
+                        self.part = 0;
                     }
-                };
+                    Some(next) => {
+                        let first_of_entry =
+                            news.partition_point(|change| change.index < next.index);
+                        self.position = next.index - 1;
+                        self.part = end - first_of_entry;
+                    }
+                }
             }
             Step::Nothing => {}
             Step::Gone(first) => {
@@ -347,14 +360,15 @@ impl Watch {
             }
         }
 
-        // A client that asked for past changes needs to know when it has all of them.
+        // Send a progress event as a heartbeat, at the end, after many entries without a match, and
+        // when a client that asked for past changes has received all of them.
         let caught_up = self.last_sent < self.began && self.position >= self.began;
         if matches!(step, Step::Nothing | Step::End(_))
             || caught_up
             || self.position - self.last_sent >= PROGRESS_ENTRIES
         {
-            // Some clients take ids only from events with a `data` field. Others take any data for
-            // a change, so the field is empty.
+            // The event has an empty `data` field. Some clients ignore the ID of an event without
+            // that field, and others treat any non-empty data as a change.
             let _ = write!(text, "event: progress\nid: {}\ndata:\n\n", self.position);
             self.last_sent = self.position;
         }
@@ -370,9 +384,10 @@ impl Watch {
         text
     }
 
-    /// The position with its bootstrap. It has no data, and so is no event: a page sees only ids
-    /// that are numbers. But its `EventSource` remembers this id, and sends it when it connects
-    /// again.
+    /// Returns a bookmark for the last index sent, or `None` if the client gets no bookmarks.
+    ///
+    /// A bookmark has no data, so it is not an event, and a web page sees only numeric IDs. But the
+    /// page's `EventSource` remembers the bookmark's ID, and sends it when it reconnects.
     fn bookmark(&self) -> Option<String> {
         Some(format!("event: bookmark\nid: {}@{}\n\n", self.last_sent, self.founding?))
     }

@@ -5,16 +5,16 @@ use actix_web::HttpRequest;
 use jangada_host::internal::{Code, Problem};
 use uuid::Uuid;
 
-/// A position in the log, as far as a request names one.
+/// The start position that a request names. Both parts are optional.
 pub(super) struct Start {
     index: Option<u64>,
-    /// The bootstrap whose log is meant.
+    /// The bootstrap ID of the cluster whose log `index` refers to.
     founding: Option<Uuid>,
 }
 
 impl Start {
-    /// Reads `Last-Event-ID`, which is `INDEX` or `INDEX@FOUNDING`, and overrides the
-    /// parameters.
+    /// Returns the start from the header `Last-Event-ID`, which is `INDEX` or `INDEX@FOUNDING`. The
+    /// query parameters `from` and `founding` supply whatever the header does not.
     pub(super) fn of(
         request: &HttpRequest,
         from: Option<u64>,
@@ -37,7 +37,7 @@ impl Start {
         })
     }
 
-    /// Returns the index, unless it is one of another bootstrap than the server's `own`.
+    /// Returns the index. Fails if the request names a bootstrap ID other than the server's `own`.
     pub(super) fn index_in(self, own: Option<Uuid>) -> Result<Option<u64>, Problem> {
         let Some(other) = self.founding.filter(|named| Some(*named) != own) else {
             return Ok(self.index);

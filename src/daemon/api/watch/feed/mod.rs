@@ -26,12 +26,12 @@ pub(crate) struct Feed {
     pub(super) subscribers: Subscribers,
 }
 
-/// How far a feed has come.
+/// The progress of a feed, which its watches wait on.
 #[derive(Clone, Default)]
 pub(super) struct Head {
     /// The index up to which changes are known.
     pub(super) index: u64,
-    /// Why no more will come, once that is so.
+    /// The reason why the feed has ended. `None` while it runs.
     pub(super) end: Option<String>,
 }
 
@@ -43,17 +43,17 @@ pub(super) struct ChangePage {
     pub(super) attributions: Vec<Attribution>,
 }
 
-/// How often the server is polled for changes, unless it had a whole page of them.
+/// The pause between polls for changes. There is none while the server has more changes ready.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// How long a feed that ends may take to fetch the last changes.
-const LAST_POLLS: Duration = Duration::from_millis(500);
-/// The most pages kept for watches that are a little behind, each with 500 changes at the most, and
-/// the rest of those of one entry.
+/// How long an ending feed may take to fetch the last changes.
+const FINAL_POLLS_TIMEOUT: Duration = Duration::from_millis(500);
+/// The maximum number of pages kept for watches that are slightly behind. A page has up to 500
+/// changes, plus the remaining changes of its last log entry.
 const MAX_PAGES: usize = 64;
 
 impl Feed {
-    /// The feed of a worker. If it has none, one begins at `index`, and runs as long as it has
-    /// subscribers and the server is current.
+    /// Returns the worker's feed, and starts one at `index` if there is none. A feed runs as long
+    /// as it has subscribers and the server keeps up with the leader.
     pub(super) fn of(api: &Rc<FileApi>, index: u64) -> Rc<Self> {
         let start = || {
             let feed = Rc::<Self>::default();
@@ -64,6 +64,7 @@ impl Feed {
         Rc::clone(api.feed.borrow_mut().get_or_insert_with(start))
     }
 
+    /// Polls for changes until the last subscriber has left or the server is no longer current.
     async fn run(self: Rc<Self>, api: Rc<FileApi>) {
         let poll = async {
             while self.head.receiver_count() > 0 {
@@ -79,9 +80,10 @@ impl Feed {
         };
         api.feed.take();
         if let Some(problem) = lost {
-            // After a restart, the server knows no changes from before its snapshot. So watches
-            // must end at an index that is not older than that.
-            let _ = timeout(LAST_POLLS, async { while self.poll_changes(&api).await {} }).await;
+            // Fetch the last changes before the watches end. After a restart, the server has no
+            // changes from before its snapshot, so a client could not resume from an older index.
+            let _ = timeout(FINAL_POLLS_TIMEOUT, async { while self.poll_changes(&api).await {} })
+                .await;
             self.head.send_modify(|head| head.end = Some(problem.detail.clone()));
             self.subscribers.wake_all();
         }
@@ -108,11 +110,12 @@ impl Feed {
                 self.subscribers.wake_all();
                 false
             }
-            // The server is busy. If that lasts, it is not current.
+            // The server is busy. If that persists, the freshness check ends the feed.
             Err(_) => false,
         }
     }
 
+    /// Appends a page, evicts the oldest one if the feed is full, and wakes those who wait.
     pub(super) fn push(&self, page: ChangePage) {
         self.head.send_modify(|head| head.index = page.next);
         self.subscribers.wake(&page.changes);

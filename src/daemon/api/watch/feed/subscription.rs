@@ -1,5 +1,5 @@
-//! Lets a request wait until one name changes, as for the next holder of a lock. Unlike a watch, a
-//! subscription costs nothing while other files change.
+//! Lets a request wait until the file with one name changes, for example until a lock gets a new
+//! holder. Unlike a watch, a subscription is not woken by changes to other files.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -14,10 +14,11 @@ use super::{Feed, Head};
 use crate::api::FileApi;
 use crate::api::watch::freshness::NOTHING;
 
-/// Those who wait, by name.
+/// The channels that wake the subscriptions, by file name.
 #[derive(Default)]
 pub(crate) struct Subscribers(RefCell<BTreeMap<FileName, watch::Sender<()>>>);
 
+/// One request's interest in changes to one name.
 pub(crate) struct Subscription {
     feed: Rc<Feed>,
     name: FileName,
@@ -27,6 +28,8 @@ pub(crate) struct Subscription {
 }
 
 impl Subscribers {
+    /// Wakes the subscriptions to the changed names. A rename changes both the old and the new
+    /// name.
     pub(super) fn wake(&self, changes: &[Change]) {
         let by_name = self.0.borrow();
         for change in changes {
@@ -48,7 +51,8 @@ impl Subscribers {
 }
 
 impl Subscription {
-    /// Subscribes to the changes of a name that a later linearizable read does not include.
+    /// Subscribes to changes of `name`. A linearizable read after this call either includes a
+    /// change, or the subscription reports it.
     pub(crate) async fn new(api: &Rc<FileApi>, name: &FileName) -> Result<Self, Problem> {
         let applied = api.store.reader(Consistency::Stale).query(NOTHING).await?.index.0;
         let feed = Feed::of(api, applied);
@@ -64,13 +68,17 @@ impl Subscription {
         // Cannot fail: the feed keeps the sender.
         let _ = self.changes.changed().await;
         let end = self.head.borrow().end.clone();
-        end.map_or(Ok(()), |reason| Err(Problem::new(Code::Unavailable, reason)))
+        match end {
+            Some(reason) => Err(Problem::new(Code::Unavailable, reason)),
+            None => Ok(()),
+        }
     }
 }
 
 impl Drop for Subscription {
     fn drop(&mut self) {
         let by_name = &mut *self.feed.subscribers.0.borrow_mut();
+        // The last subscription to a name removes its channel.
         if by_name.get(&self.name).is_some_and(|it| it.receiver_count() == 1) {
             by_name.remove(&self.name);
         }
