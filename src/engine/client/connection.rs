@@ -22,20 +22,21 @@ use crate::runtime::random::{RngStream, seeded_rng};
 struct RemoteTransport {
     peers: Peers,
     pending_calls: Arc<PendingCalls>,
-    /// How many voters are up, and how many there are, if somebody counts them.
+    /// The number of voters that are up, and the number of all voters, if `set_voters_up` has been
+    /// called.
     up: Cell<Option<(usize, usize)>>,
 }
 
 /// Creates clients that share one process's connections to the servers of a cluster. They use the
 /// servers' own protocol, on the native port.
 ///
-/// Calls that arrive during a write are written together next, and answered in any order, so
-/// throughput comes from many concurrent calls: from clones of one [`Client`](crate::Client), which
-/// share its session ([`Limits::unacknowledged`](jangada_files::Limits::unacknowledged) changes
-/// under way at most), and from several clients.
+/// Throughput comes from many concurrent calls: those that are made during one socket write are
+/// batched into the next, and responses arrive in any order. Concurrent calls can come from several
+/// clients, or from clones of one [`Client`](crate::Client). Clones share a session, which allows
+/// at most [`Limits::unacknowledged`](jangada_files::Limits::unacknowledged) changes in flight.
 ///
-/// It stays with the bootstrap of the cluster that answers it first. If the cluster is bootstrapped
-/// again, its clients fail with [`NotDone::OtherCluster`]: open another connection.
+/// A connection is bound to the bootstrap ID of the first server that responds. If the cluster is
+/// bootstrapped again, the clients fail with [`NotDone::OtherCluster`]: open another connection.
 ///
 /// ```no_run
 /// use std::collections::BTreeMap;
@@ -70,12 +71,13 @@ pub struct Connection {
     transport: Rc<RemoteTransport>,
     clock: Clock,
     seed: u64,
+    /// The number of clients created so far. Each gets its own stream of random numbers.
     clients: Rc<Cell<u64>>,
 }
 
 impl Connection {
-    /// Starts to connect as the configuration says: to which servers, in which role, and whether in
-    /// plain text. Every process needs another seed. The connections are tasks of the current tokio
+    /// Starts to connect. The configuration names the servers, the role, and whether to use TLS.
+    /// Every process needs a different seed. The connections run as tasks of the current tokio
     /// runtime, which can be of any kind.
     ///
     /// # Errors
@@ -84,8 +86,9 @@ impl Connection {
         Self::open_with(None, config).await
     }
 
-    /// [Opens](Self::open) a connection for the clients of one state machine. They talk to no
-    /// server of another, and fail with [`NotDone::OtherMachine`] if there are only such.
+    /// [Opens](Self::open) a connection for the clients of one state machine. The clients skip
+    /// servers that run a different state machine, and fail with [`NotDone::OtherMachine`] if all
+    /// servers do.
     ///
     /// # Errors
     /// If the configuration asks to listen, and that fails.
@@ -143,7 +146,7 @@ impl Connection {
 /// The methods of [`Connection`] that are for the other crates, and not for programs.
 #[ext(ConnectionExt)]
 pub impl Connection {
-    /// Sets how many voters are up, and how many there are, so that clients do not try in vain.
+    /// Sets how many of the voters are up, so that clients fail at once if there is no quorum.
     fn set_voters_up(&self, up: usize, voters: usize) {
         self.transport.up.set(Some((up, voters)));
     }

@@ -34,7 +34,7 @@ pub(crate) use transport::ClientTransport;
 pub(crate) use transport::PortableTransport;
 use upload_window::{Permit, UploadWindow};
 
-/// Asks one server after the other until one answers. It does not know what requests mean.
+/// Sends opaque requests to one server after another, until one of them answers.
 pub(crate) struct Requester {
     pub(crate) transport: Rc<dyn ClientTransport>,
     pub(crate) clock: Clock,
@@ -42,8 +42,9 @@ pub(crate) struct Requester {
     /// The server that answered last, or was named as the leader.
     target: Cell<Option<ServerId>>,
     pub(crate) timeout: Cell<Duration>,
+    /// Whether to send some requests twice, to test deduplication.
     pub(crate) duplicates_requests: Cell<bool>,
-    /// The state machine that its requests are for, if only the requester knows.
+    /// The state machine that the requests are for. `None` leaves that to the transport.
     machine: Option<MachineName>,
     /// The window for uploads, unless the transport has one for all its clients.
     own_window: UploadWindow,
@@ -54,16 +55,17 @@ pub(crate) struct Requester {
 pub(crate) struct Attempts {
     /// The only server to ask; without it, the client looks for the leader.
     pub(crate) pinned: Option<ServerId>,
-    /// Whether to give up, not retry, when a write may have been applied. Each attempt may then
-    /// take the whole timeout.
+    /// Whether to give up instead of retrying when a write may have been applied. Each attempt may
+    /// then take the whole timeout.
     pub(crate) at_most_once: bool,
     /// How long to retry a request that is refused, if that is less than the timeout.
     pub(crate) retry_timeout: Duration,
-    /// How long to wait for a server of which nothing is known.
+    /// How long to wait for one server, unless it is the known leader or its link is busy.
     pub(crate) per_server: Duration,
     /// The timeout, if it is not that of the requester.
     pub(crate) timeout: Option<Duration>,
-    /// Whether to wait for as long as the server reports that it is running the query.
+    /// Whether to probe the server during a query, and keep waiting while it reports that it is
+    /// running the query.
     pub(crate) probes: bool,
 }
 
@@ -85,6 +87,7 @@ struct Attempt<'a> {
     /// The leader that was known when it began.
     known: Option<ServerId>,
     attempts: Attempts,
+    /// The request's place in the upload window, if it is a chunk.
     permit: Option<&'a Permit<'a>>,
 }
 
@@ -96,7 +99,7 @@ pub(crate) struct Timeout {
 
 impl Timeout {
     pub(crate) fn end(&self) -> Instant {
-        // An instant cannot be arbitrarily far away.
+        // Cap the length, because adding a huge duration to an `Instant` would overflow.
         self.from + self.length.min(Duration::from_secs(1 << 30))
     }
 
@@ -104,15 +107,19 @@ impl Timeout {
         self.from.elapsed() >= self.length
     }
 
+    /// Moves the start forward to `at`. Does nothing if `at` is `None` or earlier than the start.
     fn restart(&mut self, at: Option<Instant>) {
-        self.from = at.map_or(self.from, |at| at.max(self.from));
+        if let Some(at) = at {
+            self.from = at.max(self.from);
+        }
     }
 }
 
 /// The outcome of a request.
 pub(crate) struct Outcome {
     pub(crate) answered: Result<Response, NotDone>,
-    /// Whether a server took it and did not answer: it may be applied, whatever other servers say.
+    /// Whether a server received the write and did not answer. The write may then be applied,
+    /// whatever other servers say.
     pub(crate) maybe_applied: bool,
 }
 
@@ -195,7 +202,8 @@ pub enum NotDone {
 }
 
 impl NotDone {
-    /// Returns the error of a client that is for `wanted`, unless the server may run that.
+    /// Returns `OtherMachine` if a server that `runs` this state machine cannot serve a client of
+    /// `wanted`.
     pub(crate) fn of_machine(
         server: ServerId,
         runs: Option<MachineName>,
@@ -207,17 +215,19 @@ impl NotDone {
 
 /// How long a client keeps trying by default.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long it waits for a server of which it knows nothing, before it asks another. It waits on
-/// for the leader, and while data is moving: a second attempt would only queue behind the first.
+/// How long a client waits for a server before it asks another. It keeps waiting for the known
+/// leader, and while the link is moving data, because a retry would only queue behind the first
+/// attempt.
 pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1500);
-/// A link counts as moving data if it did so this long ago.
+/// A link counts as busy if it has moved data within this time.
 pub(crate) const BUSY_WITHIN: Duration = Duration::from_millis(500);
-/// How long a write that is not to be repeated still waits for a leader that has been replaced. If
-/// that has handed over, it may yet refuse the write, which is better than an unknown outcome.
+/// How long an at-most-once write keeps waiting for a deposed leader. If that leader has handed
+/// over, it may still refuse the write, which is better than an unknown outcome.
 const LAST_ANSWER_TIME: Duration = Duration::from_millis(100);
 /// The longest pause between two attempts.
 pub(crate) const MAX_RETRY_DELAY: Duration = Duration::from_millis(40);
-/// How long a server that is not a member keeps trying, because it may just have been added.
+/// How long a client keeps trying if its own server is not a member. The server may have just been
+/// added.
 const NON_MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Requester {
@@ -234,7 +244,7 @@ impl Requester {
         }
     }
 
-    /// Returns the same requester, which sends nothing to servers of another machine than this.
+    /// Makes the requester skip all servers that do not run `machine`.
     pub(crate) fn only_for(self, machine: MachineName) -> Self {
         Self { machine: Some(machine), ..self }
     }
@@ -263,15 +273,16 @@ impl Requester {
 
         // Remember informative errors to report instead of the last one, which may only name the
         // leader.
-        let mut full = None;
+        let mut disk_full = None;
         let mut last_refusal = None;
         let mut mismatch = None;
         let mut known = None;
         let answered = loop {
             // Make one attempt. Prefer a leader that has become known since the previous attempt,
             // and skip a server that runs a different state machine.
-            let before = std::mem::replace(&mut known, self.known_leader());
-            let target = self.target(pinned.or(known.filter(|_| known != before)));
+            let previously_known = std::mem::replace(&mut known, self.known_leader());
+            let new_leader = if known == previously_known { None } else { known };
+            let target = self.target(pinned.or(new_leader));
             let attempt = Attempt { target, known, attempts, permit: permit.as_ref() };
             let unsuited = self.transport.mismatch(target, self.machine);
             let answer = match unsuited {
@@ -299,7 +310,7 @@ impl Requester {
                     match refusal {
                         Refusal::TooLarge => break Err(refused),
                         Refusal::NotLeader(it) | Refusal::HandingOver(it) => leader = Some(it),
-                        Refusal::DiskFull => full = full.or(Some(refused)),
+                        Refusal::DiskFull => disk_full = disk_full.or(Some(refused)),
                         _ => {}
                     }
                     if leader.is_none() {
@@ -308,7 +319,7 @@ impl Requester {
                     // Retry the leader if one is known: another server could only redirect to it,
                     // and may itself be down.
                     next = leader.or(known);
-                    full.unwrap_or(refused)
+                    disk_full.unwrap_or(refused)
                 }
                 Err(CallError::Unreachable) => {
                     if began.elapsed() >= retry_timeout.min(NON_MEMBER_TIMEOUT)
@@ -336,9 +347,13 @@ impl Requester {
             let is_unsuited = |id| self.transport.mismatch(id, self.machine).is_some();
             let all_are_unsuited =
                 unsuited.is_some() && self.transport.servers().into_iter().all(is_unsuited);
-            let last = pinned.is_some() || (at_most_once && maybe_applied) || all_are_unsuited;
+            let must_not_retry =
+                pinned.is_some() || (at_most_once && maybe_applied) || all_are_unsuited;
             let is_refused = last_refusal.is_some() && leader.is_none() && !maybe_applied;
-            if last || timeout.has_expired() || is_refused && began.elapsed() >= retry_timeout {
+            if must_not_retry
+                || timeout.has_expired()
+                || (is_refused && began.elapsed() >= retry_timeout)
+            {
                 break Err(reason);
             }
 
@@ -378,7 +393,9 @@ impl Requester {
 
         let (reply, mut answer) = oneshot::channel();
         self.transport.call(target, Call { request: request.clone(), reply: reply.into() });
-        if let (true, Request::Read(query, _)) = (attempts.probes, request) {
+        if attempts.probes
+            && let Request::Read(query, _) = request
+        {
             return self.await_query(target, known, attempts, query, answer, timeout).await;
         }
 
@@ -423,14 +440,16 @@ impl Requester {
         self.transport.upload_window().unwrap_or(&self.own_window)
     }
 
-    /// Waits until a chunk of an upload may be sent, or the timeout expires. That begins anew
-    /// whenever another chunk is confirmed.
+    /// Waits until the upload window has space for a chunk. Returns `None` if the timeout expires
+    /// first. The timeout restarts whenever another chunk is confirmed.
     async fn admit(&self, bytes: usize, timeout: &mut Timeout) -> Option<Permit<'_>> {
         let mut admitted = std::pin::pin!(self.window().admit(bytes));
-        let confirmed = self.window().confirmed_at();
+        let confirmed_before = self.window().confirmed_at();
         loop {
             let permit = timeout_at(timeout.end(), admitted.as_mut()).await.ok();
-            timeout.restart(self.window().confirmed_at().filter(|at| Some(*at) > confirmed));
+            let newly_confirmed =
+                self.window().confirmed_at().filter(|at| Some(*at) > confirmed_before);
+            timeout.restart(newly_confirmed);
             if permit.is_some() || timeout.has_expired() {
                 return permit;
             }
@@ -451,7 +470,8 @@ impl Requester {
         *self.transport.leader()?.borrow()
     }
 
-    /// Waits until a server is known to lead that is not one of these.
+    /// Waits until a leader is known that is not one of `these`. Never completes if the transport
+    /// does not track the leader.
     async fn leader_other_than(&self, these: [Option<ServerId>; 2]) {
         let is_other = |leader: &Option<ServerId>| leader.is_some() && !these.contains(leader);
         if let Some(mut leader) = self.transport.leader().cloned()
@@ -466,7 +486,7 @@ impl Requester {
         preferred.or(self.target.get()).unwrap_or_else(|| self.transport.default_server())
     }
 
-    /// Returns the server after this one, in a circle.
+    /// Returns the server with the next higher ID, wrapping around to the first.
     fn next_server(&self, asked: ServerId) -> Option<ServerId> {
         let servers = self.transport.servers();
         servers.iter().find(|id| **id > asked).or(servers.first()).copied()

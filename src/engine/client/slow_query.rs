@@ -19,8 +19,10 @@ const TIMEOUT_WHILE_RUNNING: Duration = Duration::from_secs(3);
 
 impl Requester {
     /// Waits for the `answer` of the server `target`. `known` is the leader that was known when the
-    /// query was sent. If the server dies while it runs the query, the timeout expires at once,
-    /// because the query may be the cause.
+    /// query was sent.
+    ///
+    /// If the server dies while it runs the query, `timeout` is set to zero. The query may have
+    /// caused the crash, so it must not be sent to another server.
     pub(super) async fn await_query(
         &self,
         target: ServerId,
@@ -84,12 +86,13 @@ impl Requester {
 
             // After a change of leader, stay with the old one only if it is already running the
             // query.
-            if attempt.has_expired() || is_deposed && !is_running {
+            if attempt.has_expired() || (is_deposed && !is_running) {
                 return Err(CallError::Unknown);
             }
         }
     }
 
+    /// Asks `target` how far it is with `query`. No response by `deadline` counts as `Absent`.
     async fn probe(&self, target: ServerId, query: &[u8], deadline: Instant) -> Progress {
         let (reply, answer) = oneshot::channel();
         let request = Request::Read(Probe::encode(query), Consistency::Stale);

@@ -17,15 +17,16 @@ use super::{Attempt, Attempts, NotDone, RequestError, Requester, Timeout};
 ///
 /// The client of `jangada-machine` has types and sessions, and works on any thread.
 ///
-/// It is the same from a [`Sandbox`](crate::Sandbox), a
+/// This client behaves the same whether it comes from a [`Sandbox`](crate::Sandbox), a
 /// [`Connection`](crate::Connection) or a [`ReplicaHandle`](crate::ReplicaHandle).
 ///
-/// While there is no leader, it waits, for 5 s unless [`set_timeout`](Self::set_timeout) says
-/// otherwise; but not if too few servers are known to be up. It retries a command only if that was
-/// not applied and will not be. If the command may have been applied, the error is
-/// [`RequestError::Unknown`]. Retrying is then safe only if the state machine recognises
-/// duplicates, as that of `examples/own_machine.rs` does. A command whose future is dropped may be
-/// applied, too.
+/// While there is no leader, a request waits for up to 5 s, or as long as
+/// [`set_timeout`](Self::set_timeout) says. It fails at once if too few servers are known to be up.
+///
+/// The client retries a command only if the command was not applied and will not be. If the command
+/// may have been applied, the error is [`RequestError::Unknown`]. Retrying is then safe only if the
+/// state machine recognises duplicates, as the one in `examples/own_machine.rs` does. A command
+/// whose future is dropped may be applied, too.
 #[derive(Clone)]
 pub struct StateMachineClient {
     requester: Rc<Requester>,
@@ -48,8 +49,8 @@ impl StateMachineClient {
         self.requester.timeout.set(timeout);
     }
 
-    /// Proposes a command of at most 4 MiB, and returns the answer when it was applied, which
-    /// happens once.
+    /// Proposes a command of at most 4 MiB, and returns its answer once it has been applied. The
+    /// command is applied at most once.
     ///
     /// # Errors
     /// [`RequestError`] lists the ways in which this can fail.
@@ -73,7 +74,7 @@ impl StateMachineClient {
 }
 
 impl StateMachineClient {
-    /// Makes one attempt, and takes its time from `timeout`.
+    /// Makes one attempt at `server`. If it fails, the time spent is subtracted from `timeout`.
     async fn ask(
         &self,
         server: ServerId,
@@ -102,12 +103,12 @@ impl StateMachineClient {
 /// The methods of [`StateMachineClient`] that are for the other crates, and not for programs.
 #[ext(StateMachineClientExt)]
 pub impl StateMachineClient {
-    /// Sends one request in eight twice from now on, as a network might.
+    /// Makes the client send one request in eight twice, as a faulty network might.
     fn duplicate_requests(&self) {
         self.requester.duplicates_requests.set(true);
     }
 
-    /// Sends a request that does no harm if it is repeated, to the leader unless it is `pinned`.
+    /// Sends an idempotent request, with retries, to the `pinned` server or else to the leader.
     /// Also returns whether an attempt that got no answer may have been applied.
     async fn repeat(
         &self,
@@ -135,7 +136,8 @@ pub impl StateMachineClient {
         timeout: Duration,
     ) -> Result<Response, NotDone> {
         let attempts = Attempts { per_server: timeout, ..Attempts::UNLIMITED };
-        self.ask(server, request, attempts, &mut { timeout }).await
+        let mut remaining = timeout;
+        self.ask(server, request, attempts, &mut remaining).await
     }
 
     /// Sends a query of a typed state machine to one server, once. The server gets the whole
@@ -157,7 +159,7 @@ pub impl StateMachineClient {
         self.requester.transport.servers()
     }
 
-    /// Returns who leads, if it runs beside a server that knows.
+    /// Returns the leader, if the client runs in the process of a server that knows it.
     fn leader(&self) -> Option<ServerId> {
         self.requester.known_leader()
     }

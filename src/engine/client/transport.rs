@@ -1,5 +1,8 @@
 //! A client reaches the servers through the trait in this module. It is implemented by the network
 //! of a sandbox, by a replica for the clients in its process, and by a connection over TCP.
+//!
+//! A client *runs beside* a server if both are in the same process. Such a client can use what the
+//! server knows, such as the leader. The default methods describe a client without that knowledge.
 
 use std::rc::Rc;
 
@@ -21,35 +24,38 @@ pub(crate) trait ClientTransport {
     /// Returns every server, running or not.
     fn servers(&self) -> Vec<ServerId>;
 
-    /// Returns how many voters are running, and how many there are, if somebody counts them and
-    /// knows no leader. Otherwise, the servers say themselves that they have no quorum.
+    /// Returns the number of running voters and the number of all voters, if the transport tracks
+    /// them and knows no leader. Without this, a client learns of a missing quorum only from the
+    /// servers' refusals.
     fn voters_up(&self) -> Option<(usize, usize)> {
         None
     }
 
-    /// Returns an error if a server is known to be of another bootstrap, or not to run the state
-    /// machine that a call is for: the `wanted` one, or else that of the transport.
+    /// Returns an error if the server is known to have another bootstrap ID, or to run the wrong
+    /// state machine. The right one is `wanted`, or else the transport's own.
     fn mismatch(&self, _server: ServerId, _wanted: Option<MachineName>) -> Option<NotDone> {
         None
     }
 
-    /// Returns the window that the uploads of all its clients share, if they do.
+    /// Returns the upload window that all clients of this transport share, if there is one.
     fn upload_window(&self) -> Option<&UploadWindow> {
         None
     }
 
-    /// Returns the server that the client runs beside, if that knows that it is not a member.
+    /// Returns the server that the client runs beside, if that server knows that it is not a
+    /// member.
     fn non_member(&self) -> Option<ServerId> {
         None
     }
 
-    /// Returns whether the disk of a server is known to be nearly full after so many more bytes.
+    /// Whether some server's disk is known to be nearly full after `rest` more bytes.
     fn is_short_of_space(&self, _rest: u64) -> bool {
         false
     }
 
-    /// Whether a command has the stored bytes verified that it reuses. A sandbox does without that
-    /// query, so that its traces and lessons show only the command.
+    /// Whether the client checks stored bytes for corruption before a command, such as a copy,
+    /// reuses them. A sandbox skips that query, so that its traces and lessons show only the
+    /// command.
     fn verifies_reused_bytes(&self) -> bool {
         true
     }
@@ -74,10 +80,12 @@ pub(crate) trait ClientTransport {
         None
     }
 
-    /// Whether data that a call to this server may be waiting behind is moving.
+    /// Whether the link to this server is moving data, so that a call may just be queued behind
+    /// that data.
     fn is_busy(&self, server: ServerId) -> bool;
 
-    /// Returns a way to the same servers for another thread, if there is one.
+    /// Returns a function that builds an equivalent transport on another thread, if that is
+    /// possible.
     fn portable(&self) -> Option<PortableTransport> {
         None
     }

@@ -1,10 +1,13 @@
 //! Controls the flow of uploads: how many bytes may be in flight, and how large a chunk is.
 //!
-//! The log is one queue: every write waits for the chunks before it. So the window follows the time
-//! that chunks take, as in FAST TCP: it grows until they wait for each other a little, and shrinks
-//! if they wait longer. That keeps a high-latency link full, and the queue of a low-bandwidth link
-//! short. Only response times are measured, so it does not matter whether a link, a disk or the
-//! processor is the limit.
+//! The *window* is the number of bytes that may be unconfirmed at a time. The log is one queue, so
+//! every write waits for the chunks before it. The window therefore follows the response time of
+//! chunks, as in FAST TCP: it grows until chunks queue behind each other a little, and shrinks if
+//! they queue for longer.
+//!
+//! That keeps a high-latency link full, and the queue of a low-bandwidth (*narrow*) link short.
+//! Only response times are measured, so it does not matter whether a link, a disk or the processor
+//! is the bottleneck.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -15,9 +18,9 @@ use jangada_net::internal::lock;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// The largest window after a first, small chunk.
+/// The upper limit of the initial window, which is set when the first chunk is confirmed.
 const FIRST_BYTES: usize = 128 << 10;
-/// How long that window may take at the speed of the first chunk.
+/// The initial window is what the link carries in this time, at the speed of the first chunk.
 const FIRST_TIME: Duration = Duration::from_millis(300);
 /// The largest window. A full disk must have space for the deletion that comes after its chunks.
 const MAX_BYTES: usize = 16 * CHUNK_BYTES;
@@ -25,41 +28,51 @@ const MAX_BYTES: usize = 16 * CHUNK_BYTES;
 const MIN_CHUNK_BYTES: usize = 16 << 10;
 /// The smallest window: one chunk is sent while the answer to another is on its way.
 const MIN_BYTES: usize = 2 * MIN_CHUNK_BYTES;
-/// How long chunks may wait behind each other: the first, and as long as one takes alone, because
-/// TCP's pauses grow with the round trip; but no more than the second.
-const QUEUEING: (Duration, Duration) = (Duration::from_millis(150), Duration::from_millis(500));
-/// The limit of that wait while the window of a short link is below one full chunk. On such a narrow
-/// link, a chunk takes long because of its size, and the renewals of locks must still get through.
+/// The acceptable queueing delay of a chunk is this time plus the time that a chunk takes alone.
+/// The second term is there because TCP's pauses grow with the round-trip time.
+const BASE_QUEUEING: Duration = Duration::from_millis(150);
+/// The upper limit of the acceptable queueing delay.
+const MAX_QUEUEING: Duration = Duration::from_millis(500);
+/// The upper limit of that delay on a narrow link, which has a short round trip but a window below
+/// one full chunk. There, a chunk is slow because of its size, and lock renewals must still get
+/// through.
 const NARROW_QUEUEING: Duration = Duration::from_millis(200);
-/// On a fast link, a chunk takes no longer than the first of these times, plus the second if the
-/// largest window is full. Chunks become large after a whole such window, which is more than a
-/// narrow link lets pass in a burst.
-const FAST: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(100));
+/// A chunk is *prompt* if it is confirmed within this time, plus a share of `PROMPT_QUEUEING`. A
+/// link counts as fast, and gets large chunks, after `MAX_BYTES` of prompt chunks in a row. That is
+/// more than a narrow link lets pass in a burst.
+const PROMPT_TIME: Duration = Duration::from_millis(20);
+/// The extra time for a prompt chunk if `MAX_BYTES` are in flight. It is proportionally less with
+/// fewer bytes.
+const PROMPT_QUEUEING: Duration = Duration::from_millis(100);
 /// An unused window halves in this time, because the link may have changed.
 const HALF_LIFE: Duration = Duration::from_millis(500);
-/// After so long without an upload, everything is measured anew.
+/// After this long without an upload, the measurements are discarded.
 const MEMORY: Duration = Duration::from_secs(10);
 
 /// The window that the uploads of a client share, or those of a process.
 #[derive(Default)]
 pub(crate) struct UploadWindow {
     state: Mutex<State>,
-    /// Held by the chunk that is next, so that all are sent in the order in which they came.
+    /// A fair lock that the next chunk holds while it waits, so that chunks are admitted in FIFO
+    /// order.
     turn: tokio::sync::Mutex<()>,
+    /// Notified whenever a chunk leaves the window.
     room: Notify,
 }
 
 struct State {
+    /// The size of the window.
     bytes: usize,
+    /// The target size of the next chunks.
     chunk_bytes: usize,
     in_flight: usize,
-    /// How many bytes in a row were confirmed as on a [fast](FAST) link, up to the largest window.
+    /// How many bytes of [prompt](PROMPT_TIME) chunks were confirmed in a row, up to `MAX_BYTES`.
     prompt_bytes: usize,
-    /// The shortest time that a chunk took.
+    /// The shortest response time of a chunk, which estimates the time without any queueing.
     alone: Option<Duration>,
     /// The shortest time that any other request took.
     round_trip: Option<Duration>,
-    /// When the chunk that was confirmed last had been sent, and when it was confirmed.
+    /// The most recently confirmed chunk: when it was sent, and when it was confirmed.
     latest: Option<(Instant, Instant)>,
     /// Since when nothing has been in flight.
     idle_since: Option<Instant>,
@@ -90,7 +103,7 @@ impl Default for State {
 }
 
 impl State {
-    /// Forgets what was measured before a pause.
+    /// Shrinks the window after an idle period, and resets it after a long one.
     fn age(&mut self) {
         let Some(idle) = self.idle_since.map(|since| since.elapsed()) else { return };
         if idle >= MEMORY {
@@ -104,32 +117,37 @@ impl State {
         }
     }
 
-    /// Returns how long a chunk takes alone, after one `took` so long.
+    /// Records a chunk's response time, and returns the shortest one so far.
     ///
-    /// The first chunk also sets the first window. Up to two round trips of its time say nothing about
-    /// the width of the link, because TCP starts slowly.
+    /// The first chunk also sets the initial window. Up to two round trips of its time are due to
+    /// TCP's slow start, and say nothing about the bandwidth, so they are subtracted.
     fn measure(&mut self, in_flight: usize, took: Duration) -> Duration {
         if self.alone.is_none() {
             let sending = took.saturating_sub(2 * self.round_trip.unwrap_or_default());
             let carried = (in_flight as f64 * FIRST_TIME.div_duration_f64(sending)) as usize;
             self.bytes = carried.clamp(MIN_BYTES, FIRST_BYTES);
         }
-        *self.alone.insert(self.alone.map_or(took, |alone| alone.min(took)))
+        let alone = self.alone.map_or(took, |alone| alone.min(took));
+        self.alone = Some(alone);
+        alone
     }
 
-    /// The bytes that may be in flight. The first chunk goes alone: with others, it would be logged
-    /// and confirmed together, and its time would be that of all.
+    /// The number of bytes that may be in flight. It is zero until a chunk has been measured, so
+    /// that the first chunk goes alone. Otherwise several chunks would be committed together, and
+    /// the measured time would cover all of them.
     fn limit(&self) -> usize {
         if self.alone.is_some() { self.bytes } else { 0 }
     }
 }
 
 impl UploadWindow {
-    /// Returns the size of the next chunk, if so many bytes are at hand, and that of the window.
+    /// Returns the size of the next chunk if `at_hand` bytes are ready to be sent, and the size of
+    /// the window.
     pub(crate) fn sizes(&self, at_hand: usize) -> (usize, usize) {
         let state = &mut *lock(&self.state);
         state.age();
-        // Equal parts, so that no tiny one is left.
+        // Split the bytes into equal parts of about the target size, so that no tiny chunk is left
+        // over.
         let parts = (at_hand + state.chunk_bytes / 2) / state.chunk_bytes;
         (at_hand.div_ceil(parts.max(1)).min(MAX_DATA), state.limit())
     }
@@ -175,7 +193,8 @@ impl UploadWindow {
 }
 
 impl Permit<'_> {
-    /// Returns when the last chunk was confirmed, if this one was waiting behind it.
+    /// Returns when the latest chunk was confirmed, if it was sent before this one. That shows that
+    /// the queue ahead of this chunk is moving.
     pub(crate) fn advanced_at(&self) -> Option<Instant> {
         let latest = lock(&self.window.state).latest;
         latest.filter(|(sent, _)| *sent <= self.sent).map(|(_, confirmed)| confirmed)
@@ -196,8 +215,9 @@ impl Permit<'_> {
         // `scale` is the ratio of the acceptable response time to the measured one.
         let alone = state.measure(self.in_flight, took);
         let is_narrow = state.bytes < CHUNK_BYTES && state.round_trip < Some(NARROW_QUEUEING / 2);
-        let most = if is_narrow { NARROW_QUEUEING } else { QUEUEING.1 };
-        let scale = (alone + (QUEUEING.0 + alone).min(most)).div_duration_f64(took);
+        let max_queueing = if is_narrow { NARROW_QUEUEING } else { MAX_QUEUEING };
+        let acceptable = alone + (BASE_QUEUEING + alone).min(max_queueing);
+        let scale = acceptable.div_duration_f64(took);
         // If even the smallest window takes too long, the link's latency may have grown, so measure
         // it again.
         if scale < 1.0 && state.bytes == MIN_BYTES && self.in_flight <= MIN_BYTES.max(self.bytes) {
@@ -207,14 +227,16 @@ impl Permit<'_> {
         // Each chunk scales its own share, so one round trip scales the whole window. The window
         // doubles at most, because a link may let a first burst pass at any speed. It does not grow
         // while the source is the bottleneck.
-        let is_used = 2 * self.in_flight >= state.bytes;
-        let scaled = (self.bytes as f64 * scale.min(if is_used { 2.0 } else { 1.0 })) as usize;
+        let is_window_used = 2 * self.in_flight >= state.bytes;
+        let max_scale = if is_window_used { 2.0 } else { 1.0 };
+        let scaled = (self.bytes as f64 * scale.min(max_scale)) as usize;
         state.bytes = (state.bytes + scaled).saturating_sub(self.bytes).clamp(MIN_BYTES, MAX_BYTES);
 
         // A chunk is a quarter of the expected window, so that every hop has something to do. Only
         // a link that has been fast for a whole window of the maximum size gets large chunks.
         let quarter = (state.bytes as f64 * scale.max(1.0) / 4.0) as usize;
-        let is_prompt = took <= FAST.0 + FAST.1.mul_f64(self.in_flight as f64 / MAX_BYTES as f64);
+        let fill_ratio = self.in_flight as f64 / MAX_BYTES as f64;
+        let is_prompt = took <= PROMPT_TIME + PROMPT_QUEUEING.mul_f64(fill_ratio);
         state.prompt_bytes =
             if is_prompt { MAX_BYTES.min(state.prompt_bytes + self.bytes) } else { 0 };
         state.chunk_bytes = match state.prompt_bytes {

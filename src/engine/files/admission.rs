@@ -32,11 +32,11 @@ pub(crate) struct FileAdmission {
     shared: SharedStatus,
     renewals: Renewals,
     bulk: BulkQueue,
-    /// The bootstrap of the cluster, if it had one when the current batch began.
+    /// The bootstrap ID, if it was known when the current batch began.
     founding: Option<Uuid>,
     /// Whether all servers understood commands with a time when the current batch began.
     adds_time: bool,
-    /// Whether they understood commands with an author.
+    /// Whether all servers understood commands with an author when the current batch began.
     keeps_authors: bool,
     /// Whether the clocks of other servers were far ahead at the last command.
     is_clock_behind: Cell<bool>,
@@ -56,21 +56,28 @@ impl FileAdmission {
         }
     }
 
-    /// Returns the time for a command when this server's clock shows `own`.
+    /// Returns the timestamp for a command. That is `own`, the time of this server's clock, unless
+    /// the other servers' clocks are far ahead.
     fn corrected(&self, command: &Bytes, own: Timestamp) -> Timestamp {
         if is_on(Bug::DatesByOwnClock) {
             return own;
         }
         let Some(agreed) = self.shared.agreed_date() else { return own };
+
+        // Warn once when this server's clock falls behind.
         let latest = agreed.for_change(own, true);
-        if !self.is_clock_behind.replace(latest != own) && latest != own {
+        let is_behind = latest != own;
+        let was_behind = self.is_clock_behind.replace(is_behind);
+        if is_behind && !was_behind {
             let seconds = latest.seconds() - own.seconds();
             // Finding: clock_apart
             log::warn!(seconds; "other servers' clocks are ahead of this server's, so new files \
                 may get their timestamps from those clocks: synchronize the clocks of all hosts, \
                 for example with NTP");
         }
-        let may_expire = latest != own && self.shared.may_expire(|it| may_date_in(command, it));
+
+        // A timestamp from a slow clock could make the new file expire too early.
+        let may_expire = is_behind && self.shared.may_expire(|it| may_date_in(command, it));
         agreed.for_change(own, may_expire)
     }
 }
@@ -96,18 +103,24 @@ impl Admission for FileAdmission {
 
     fn rewrite(&self, command: Bytes, date: &mut dyn FnMut() -> Timestamp) -> Bytes {
         let command = if self.keeps_authors { command } else { without_author(command) };
-        // The level comes first, because the envelope with the time would count as raising it.
-        let command = self.shared.feature_level().impose_on(command);
-        let time = self.adds_time.then(|| self.corrected(&command, date()));
-        if let Some((history, time)) = self.shared.clock_history().zip(time) {
+        // Impose the level first, because the envelope that carries the time would count as raising
+        // the level.
+        let mut command = self.shared.feature_level().impose_on(command);
+
+        let time = if self.adds_time { Some(self.corrected(&command, date())) } else { None };
+        if let Some(history) = self.shared.clock_history()
+            && let Some(time) = time
+        {
             history.observe(time);
         }
-        let command = if let Some(time) = time { timed(command, time) } else { command };
+        if let Some(time) = time {
+            command = timed(command, time);
+        }
         if is_on(Bug::TokensIgnoreFounding) {
             return with_cluster(command, self.cluster);
         }
-        // Lock tokens name the bootstrap, because a cluster that is bootstrapped again has the same
-        // uuid.
+        // Lock tokens carry the bootstrap ID, because a cluster that is bootstrapped again keeps
+        // its UUID.
         with_cluster(command, self.founding.unwrap_or(self.cluster))
     }
 
@@ -129,7 +142,7 @@ impl Admission for FileAdmission {
         }
     }
 
-    /// The routine entries of the file store are those that renew, age or expire locks.
+    /// Counts the routine entries at the end of `entries`: those that renew, age or expire locks.
     fn routine_tail(&self, entries: &Entries) -> usize {
         entries.iter().fold(0, |tail, entry| match &entry.payload {
             Payload::Command(command) if keeps_time(command) => tail + 1,

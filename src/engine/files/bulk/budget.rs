@@ -4,6 +4,11 @@
 //! latency of a write that does not queue. Only commit latencies are measured, so it does not matter
 //! whether a link, a disk or the processor is the limit. On a link with a long round trip, the budget
 //! exceeds what uploads have in flight, and delays no chunk.
+//!
+//! The target depends on two latencies. The *shortest* is the lowest commit latency seen so far.
+//! The *recent* one is measured while no chunk is in flight. During an upload, that takes a
+//! *probe*: chunks are held back until the log has drained, and a write that changes nothing is
+//! timed.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -16,10 +21,12 @@ const TIMES_SHORTEST: u32 = 5;
 /// The target is also at least this multiple of the recent latency without chunks in flight. That
 /// keeps the link busy after the majority has come to include a distant server.
 const TIMES_RECENT: u32 = 2;
-/// While the recent latency matters, probes measure it after this time. They leave the link idle,
-/// so the time is also at least this multiple of that latency.
-const PROBE_INTERVAL: (Duration, u32) = (Duration::from_millis(400), 60);
-/// This long after the last chunk, ordinary writes measure the recent latency.
+/// The minimum time between two rounds of probes.
+const MIN_PROBE_INTERVAL: Duration = Duration::from_millis(400);
+/// Probes leave the link idle, so their interval is also at least this multiple of the recent
+/// latency.
+const PROBE_INTERVAL_FACTOR: u32 = 60;
+/// Once no chunk has been in flight for this long, ordinary writes measure the recent latency.
 const IDLE_TIME: Duration = Duration::from_secs(1);
 /// The number of probes in a row, of which the fastest counts. The first one is slow because the
 /// servers still apply the chunks before it.
@@ -45,17 +52,19 @@ pub(super) struct Budget {
     chunks_until: Option<Time>,
     /// No chunk is admitted until the proposals up to this index are committed.
     barrier: Index,
+    /// The shortest commit latency.
     shortest: Option<Duration>,
     /// The last latencies of probes, or of writes while there was no upload.
     latest: [Duration; PROBES],
-    /// When the last one was measured, or a probe was sent to measure another.
+    /// When the recent latency was last measured, or a probe was last sent.
     measured_at: Option<Time>,
     /// The number of probes that are due. Each waits until nothing is ahead of it.
     due_probes: usize,
 }
 
-/// The entries that the leader has appended in one turn.
+/// The entries that the leader has appended in one batch.
 struct Proposal {
+    /// The index of the last entry.
     last: Index,
     at: Time,
     chunks: usize,
@@ -85,7 +94,8 @@ impl Budget {
         self.chunks + self.new_chunks == 0
     }
 
-    /// Begins the next proposal. Chunks of the last one that were not appended have been refused.
+    /// Begins the next proposal. If chunks or a probe are still counted for the previous one, the
+    /// node has refused them.
     pub(super) fn begin_proposal(&mut self) {
         self.new_chunks = 0;
         self.has_new_probe = false;
@@ -103,21 +113,25 @@ impl Budget {
         self.measured_at = Some(now);
     }
 
-    /// Prepares probes if the recent latency is out of date, and either a chunk `is_delayed`, or
-    /// that latency has raised the target.
+    /// Schedules probes if the recent latency is out of date and matters: either a chunk is waiting
+    /// (`is_delayed`), or the recent latency has raised the target.
     pub(super) fn schedule_probes(&mut self, is_delayed: bool, now: Time) {
-        let interval = PROBE_INTERVAL.0.max(self.recent() * PROBE_INTERVAL.1);
+        let interval = MIN_PROBE_INTERVAL.max(self.recent() * PROBE_INTERVAL_FACTOR);
         let is_outdated = self.measured_at.is_none_or(|at| now.since(at) >= interval);
         if is_outdated && (is_delayed || self.is_raised()) {
             self.due_probes = PROBES;
         }
     }
 
-    /// Forgets the shortest latency if writes miss the target even without an upload.
+    /// Replaces the shortest latency by the recent one if writes miss the target even without an
+    /// upload.
     pub(super) fn note_idle(&mut self) {
         let recent = self.recent();
-        self.shortest =
-            self.shortest.map(|it| if recent > it * TIMES_SHORTEST { recent } else { it });
+        if let Some(shortest) = self.shortest
+            && recent > shortest * TIMES_SHORTEST
+        {
+            self.shortest = Some(recent);
+        }
     }
 
     /// The recent latency without chunks in flight. A single stall does not raise it.
@@ -125,6 +139,7 @@ impl Budget {
         self.latest[0].min(self.latest[1])
     }
 
+    /// The commit latency that a small write should not exceed.
     fn target(&self) -> Duration {
         (self.shortest.unwrap_or_default() * TIMES_SHORTEST).max(self.recent() * TIMES_RECENT)
     }
@@ -134,8 +149,10 @@ impl Budget {
         self.shortest.is_some_and(|it| self.target() > it * TIMES_SHORTEST)
     }
 
-    /// Records the state of the leader's log, in which `bytes` are uncommitted.
+    /// Records the state of the leader's log: its commit index, its last index, and the number of
+    /// uncommitted `bytes`.
     pub(super) fn observe(&mut self, commit: Index, last: Index, bytes: u64, now: Time) {
+        // Measure the proposals that have been committed.
         while self.proposals.front().is_some_and(|it| it.last <= commit)
             && let Some(proposal) = self.proposals.pop_front()
         {
@@ -144,14 +161,19 @@ impl Budget {
             }
             self.chunks -= proposal.chunks;
             self.measure(&proposal, now);
-            // The writes behind a chunk that exceeds the budget have waited long enough. The next
-            // chunk would compete with them for the processor, and share their fsync.
+
+            // The writes behind a chunk that exceeded the budget have waited long enough, so let
+            // them commit before the next chunk. That chunk would compete with them for the
+            // processor, and share their fsync.
             let is_over_budget = self.limit.is_some_and(|limit| proposal.bytes > limit);
             if proposal.chunks > 0 && self.chunks == 0 && is_over_budget {
                 self.barrier = last;
             }
         }
-        if last > self.proposals.back().map_or(commit, |it| it.last) {
+
+        // Record the entries that were appended since the last call as a new proposal.
+        let last_recorded = self.proposals.back().map_or(commit, |it| it.last);
+        if last > last_recorded {
             let chunks = std::mem::take(&mut self.new_chunks);
             let has_probe = std::mem::take(&mut self.has_new_probe);
             self.chunks += chunks;
@@ -177,9 +199,12 @@ impl Budget {
             self.latest = [took; PROBES];
             self.measured_at = None;
         }
+
         if proposal.chunks == 0 || took.is_zero() {
             return;
         }
+
+        // `fitting` is the number of bytes that would just meet the target at this proposal's rate.
         let target = self.target();
         let fitting = MIN_BYTES.max((proposal.bytes as f64 * target.div_duration_f64(took)) as u64);
         self.limit = match self.limit {

@@ -26,12 +26,12 @@ use crate::messages::call::Call;
 use crate::runtime::clock::Clock;
 use budget::Budget;
 
-/// How long after the last chunk, or the last small request, more of them are expected.
+/// An upload, or small traffic, counts as ongoing for this long after its last request.
 const MEMORY: Duration = Duration::from_secs(2);
-/// Only a write of this size is checked for being a chunk while no upload is in progress.
+/// While no upload is in progress, only a write of at least this size is checked for being a chunk.
 const MIN_CHUNK_BYTES: usize = 16 << 10;
-/// The most calls that wait, their size, and the longest wait. Beyond any of these limits, the oldest
-/// call is proposed regardless of the budget.
+/// The limits on the number of waiting calls, their total size, and their waiting time. Beyond any
+/// of these limits, the oldest call is proposed regardless of the budget.
 const MAX_WAITING: usize = 1024;
 const MAX_WAITING_BYTES: usize = 32 << 20;
 const MAX_WAIT: Duration = Duration::from_secs(1);
@@ -74,16 +74,20 @@ impl BulkQueue {
         Self { clock, waiting, waiting_bytes: 0, last_chunk: None, last_small: None, budget }
     }
 
-    /// Takes the chunks out of these calls, and appends those that may be proposed now.
+    /// Moves the calls that must wait from `calls` into the queue, and appends the queued calls
+    /// that may be proposed now.
     pub(crate) fn hold_or_release(&mut self, calls: &mut Vec<Call>, node: &Node) {
         let may_be_chunk = |call: &Call| call.request.size() >= MIN_CHUNK_BYTES;
         if self.last_chunk.is_none() && !calls.iter().any(may_be_chunk) {
             return;
         }
+
         let now = self.clock.now();
         for call in std::mem::take(calls) {
             calls.extend(self.hold(call, now));
         }
+
+        // Release waiting calls in order, as far as the budget allows.
         self.budget.begin_proposal();
         let mut ahead = uncommitted_bytes(node);
         while self.may_release(node, ahead, now)
@@ -96,6 +100,8 @@ impl BulkQueue {
             }
             calls.push(call);
         }
+
+        // The latency needs probing only while an upload competes with small requests.
         if self.last_chunk.is_some() && self.has_small_traffic(now) {
             self.budget.schedule_probes(!self.waiting.is_empty(), now);
         }
@@ -111,11 +117,17 @@ impl BulkQueue {
             self.budget = Budget::default();
             return !self.waiting.is_empty();
         }
-        // The latency of an idle cluster can only be measured before an upload begins.
+        // Measure even without an upload, because that is the only time when the cluster's idle
+        // latency shows.
         let now = self.clock.now();
         let ahead = uncommitted_bytes(node);
         self.budget.observe(node.commit_index(), node.last_log().index, ahead, now);
-        self.last_chunk.take_if(|last| self.waiting.is_empty() && now.since(*last) >= MEMORY);
+
+        // The upload is over when nothing waits and no chunk has arrived for a while.
+        if self.waiting.is_empty() && self.last_chunk.is_some_and(|last| now.since(last) >= MEMORY)
+        {
+            self.last_chunk = None;
+        }
         if self.last_chunk.is_none() {
             self.budget.note_idle();
             return false;
@@ -137,8 +149,12 @@ impl BulkQueue {
             Traffic::Incidental => {}
         }
         let is_chunk = traffic == Traffic::Bulk;
-        let must_wait = |id: &_| is_chunk || self.waiting.iter().any(|it| it.blocks(*id));
-        let Some(id) = id.filter(must_wait) else { return Some(call) };
+        // A call without a session never waits.
+        let Some(id) = id else { return Some(call) };
+        let must_wait = is_chunk || self.waiting.iter().any(|it| it.blocks(id));
+        if !must_wait {
+            return Some(call);
+        }
         self.waiting_bytes += call.request.size();
         self.waiting.push_back(Waiting { call, is_chunk, id, since: now });
         None
@@ -166,7 +182,8 @@ impl BulkQueue {
     }
 }
 
-/// Returns a write that changes nothing, and whose answer nobody waits for. No session has the id 0.
+/// Returns a write that changes nothing, with which the budget measures the commit latency. It
+/// closes the session 0, which never exists, and nobody waits for its answer.
 fn probe() -> Call {
     Call { request: Request::Write(close_session(0)), reply: oneshot::channel().0.into() }
 }

@@ -18,18 +18,20 @@ use crate::files::client::locks::ClientLocksExt;
 pub struct LockRequest<'a> {
     /// The name of the file.
     pub name: &'a str,
-    /// The content of the file, by which others know the holder.
+    /// The content of the file, which tells others who holds the lock.
     pub value: &'a [u8],
     /// How long the file outlives the last renewal.
     pub ttl: Duration,
-    /// Whether it takes the place of a file with this name.
+    /// Whether to replace an existing file with this name.
     pub replace: bool,
 }
 
 impl Client {
-    /// Takes a lock if it is free: creates a file with this content, which the cluster deletes
-    /// unless it is [renewed](Self::renew) within each `ttl`. Count that time from before this
-    /// call. [`lock`](Self::lock) also waits, renews, and tells when the lock is lost.
+    /// Takes a lock if it is free. The lock is a file with the content `value`, which the cluster
+    /// deletes unless it is [renewed](Self::renew) within each `ttl`. To be safe, count the TTL
+    /// from just before this call.
+    ///
+    /// [`lock`](Self::lock) also waits for the lock, renews it, and reports when it is lost.
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail. It is refused with
@@ -53,17 +55,18 @@ impl Client {
         self.change_after_idling(Command::Release { token }, &[]).await.map(drop)
     }
 
-    /// Makes one request for a lock, and repeats it until its outcome is known. A new request would
-    /// find the lock taken by this very client, and wait for it to expire.
+    /// Sends one request for a lock, and retries it under the same idempotency key until its
+    /// outcome is known. A fresh request could find the lock held by this same client, and wait for
+    /// it to expire.
     async fn try_acquire(
         &self,
         request: LockRequest<'_>,
         wait: &Timeout,
     ) -> Result<(LockInfo, Tenure), ClientError> {
         // An idempotency key makes all attempts count as one request.
-        let (one, other) = self.new_uuid().as_u64_pair();
-        let client = (one ^ other) | IdempotencyKey::ONE_SHOT;
-        let keyed = self.with_key(IdempotencyKey { client, serial: 1, fingerprint: other });
+        let (high, low) = self.new_uuid().as_u64_pair();
+        let client = (high ^ low) | IdempotencyKey::ONE_SHOT;
+        let keyed = self.with_key(IdempotencyKey { client, serial: 1, fingerprint: low });
         let began = Instant::now();
         let mut may_be_held = false;
 
@@ -86,8 +89,8 @@ impl Client {
             tenure.confirm(Instant::now());
         }
 
-        // The answer may be older than the lock's time to live, so renew the lock first if that is
-        // due.
+        // The retries may have taken longer than the TTL. If a renewal is due, renew the lock
+        // before returning it.
         while !tenure.is_fresh() {
             let sent = Instant::now();
             match self.renew(lock.token).await {
@@ -116,7 +119,8 @@ impl Client {
         }
     }
 
-    /// Makes a change, in a new session if need be: neither waiting nor renewing keeps one open.
+    /// Makes a change, and retries it once in a new session if the old one has expired. Neither
+    /// waiting for a lock nor renewing it keeps a session open.
     async fn change_after_idling(
         &self,
         command: Command,
@@ -162,8 +166,10 @@ pub impl Client {
                 Err(error) => error,
             };
 
+            if wait.has_expired() {
+                return Err(error);
+            }
             let pause = match error {
-                _ if wait.has_expired() => return Err(error),
                 // Another client was faster: join the queue.
                 ClientError::Refused(Refusal::NameExists { .. }) => Duration::from_millis(1),
                 ClientError::NotDone(_) => MAX_RETRY_DELAY,

@@ -15,6 +15,8 @@ use super::{Client, ClientError, ClientResponse};
 use crate::client::NotDone;
 
 impl Client {
+    /// Looks up the saved answer to an earlier change with `query`. Returns `None` if there is
+    /// none, or if the lookup fails.
     pub(super) async fn recall_by(
         &self,
         query: Query,
@@ -23,25 +25,28 @@ impl Client {
         match self.call(read, None).await.into_response() {
             Ok(ClientResponse { answer: Answer::Unanswered, .. })
             | Err(ClientError::NotDone(_) | ClientError::Unknown)
-            // The leader is of a release that does not know the query.
+            // The leader runs a release that predates the query.
             | Err(ClientError::Refused(Refusal::Malformed { .. })) => None,
             first => Some(first),
         }
     }
 
-    /// Returns the answer that this client's key has in place of a failure that says nothing about
-    /// it, although the cluster can be asked.
+    /// Returns the saved answer for this client's idempotency key if there is one, and otherwise
+    /// `error`.
+    ///
+    /// The lookup is made only after a full disk or a refusal that is not final. Those errors say
+    /// nothing about earlier attempts, and the cluster can still answer queries.
     pub(super) async fn recall_or(
         &self,
         error: ClientError,
     ) -> Result<ClientResponse, ClientError> {
-        let says_nothing = match &error {
+        let is_inconclusive = match &error {
             ClientError::NotDone(reason) => is_disk_full(reason),
             ClientError::Refused(refusal) => !refusal.is_final(),
             _ => false,
         };
-        let first = if says_nothing { self.recall().await } else { None };
-        first.unwrap_or(Err(error))
+        let original = if is_inconclusive { self.recall().await } else { None };
+        original.unwrap_or(Err(error))
     }
 
     /// Returns the outcome of a change whose content could not be uploaded.
@@ -55,7 +60,8 @@ impl Client {
         }
     }
 
-    /// Returns the error for a change that was not sent, because a step before it has failed.
+    /// Converts the error of a preparatory step into the error of the change itself. The change was
+    /// never sent, so its outcome is not unknown.
     pub(super) fn never_sent(&self, error: ClientError) -> ClientError {
         match error {
             ClientError::Unknown => ClientError::NotDone(NotDone::Timeout(self.timeout())),
@@ -67,11 +73,12 @@ impl Client {
 /// The methods of [`Client`] that are for the other crates, and not for programs.
 #[ext(ClientAnswersExt)]
 pub impl Client {
-    /// Refuses the change that has this client's key, so that no attempt at it is applied later. If
-    /// the key has an answer already, that stands, and is returned.
+    /// Logs a refusal under this client's idempotency key, so that no later attempt at the change
+    /// is applied. If the key already has an answer, that answer is returned instead.
     ///
     /// # Errors
-    /// The refusal that stands. If none could be logged, an error that says to try again.
+    /// Returns the refusal that is now saved for the key, or a retryable error if none could be
+    /// logged.
     async fn decline(&self, refusal: Refusal) -> Result<ClientResponse, ClientError> {
         if self.key.is_none() {
             return Err(refusal.into());
@@ -82,8 +89,8 @@ pub impl Client {
         }
     }
 
-    /// Returns the answer that this client's key has; `None` if it has none, or if the cluster does
-    /// not say.
+    /// Returns the saved answer for this client's idempotency key. Returns `None` if there is none,
+    /// or if the cluster does not respond.
     async fn recall(&self) -> Option<Result<ClientResponse, ClientError>> {
         self.recall_by(Query::RecallKey(self.key?)).await
     }

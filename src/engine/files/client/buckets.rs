@@ -41,7 +41,7 @@ impl Client {
         selection.limit = 1;
         match self.browse(selection).await?.files.first() {
             Some(first) => Ok(Folder::new(prefix, first)),
-            // Its settings may keep it.
+            // A bucket without files still exists if it has settings.
             None => match self.bucket_details(bucket).await {
                 Err(error) if is_unknown_query(&error) => {
                     Err(Refusal::NoSuchBucket { bucket: bucket.to_owned() }.into())
@@ -51,7 +51,7 @@ impl Client {
         }
     }
 
-    /// Returns all top folders.
+    /// Returns all buckets, which are the top-level folders.
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
@@ -67,6 +67,9 @@ impl Client {
             }
             selection.after = page.next;
         }
+
+        // Add the empty buckets that exist only because they have settings, keeping the list
+        // sorted.
         for prefix in self.configured_buckets().await?.into_iter().map(|bucket| bucket.name + "/") {
             if let Err(place) = all.binary_search_by(|folder| folder.prefix.cmp(&prefix)) {
                 all.insert(place, Folder::empty(prefix));
@@ -121,7 +124,8 @@ impl Client {
     }
 }
 
-/// Whether the leader is of a release from before the settings of buckets. Then no bucket has any.
+/// Whether the leader refused a query because it predates bucket settings. No bucket has settings
+/// then.
 fn is_unknown_query(error: &ClientError) -> bool {
     matches!(error, ClientError::Refused(Refusal::Malformed { .. }))
 }
@@ -129,11 +133,13 @@ fn is_unknown_query(error: &ClientError) -> bool {
 /// The methods of [`Client`] that are for the other crates, and not for programs.
 #[ext(ClientBucketsExt)]
 pub impl Client {
-    /// Returns the refusal for a content of this length, if it does not fit into the quota of its
-    /// bucket even in place of the file that has the name.
+    /// Returns a refusal if writing `length` bytes to the file `name` would exceed the quota of its
+    /// bucket, even after the space of the old file is freed. Returns `None` if a query fails.
     async fn excess_over_quota(&self, name: &str, length: u64) -> Option<Refusal> {
         let bucket = self.bucket_details(name.split_once('/')?.0).await.ok()?;
-        bucket.check_growth(length).err()?;
+        if bucket.check_growth(length).is_ok() {
+            return None;
+        }
         let freed = match self.stat(name).await {
             Err(ClientError::Refused(Refusal::NoSuchFile { .. })) => 0,
             found => found.ok()?.size,

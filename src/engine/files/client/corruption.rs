@@ -1,11 +1,12 @@
-//! Keeps corruption from spreading to new writes, and lists the files that it has hit.
+//! Keeps corruption from spreading to new writes, and lists the corrupted files.
 //!
 //! A command must have the same result on every server, so the store cannot refuse one because of
 //! its own disk. The client therefore has a server verify the old bytes on which a command builds,
 //! before it sends that command.
 //!
-//! An append does not build on the pieces of a file, so its bytes stay readable whatever became of
-//! those. It is joined only to the tail, which each server verifies when it applies the append.
+//! An append does not depend on the stored pieces of a file, so its new bytes stay readable even if
+//! those are corrupted. It is merged only with the file's *tail*, the last bytes that are not yet a
+//! piece. Each server verifies the tail when it applies the append.
 
 use std::ops::Range;
 
@@ -23,23 +24,27 @@ use super::session::ClientSessionExt;
 use super::{Client, ClientError, ClientResponse, answer};
 
 impl Client {
-    /// Whether a command may build on corrupted bytes. An append gives up a corrupted tail for good,
-    /// so it must wait for the repair if an archive may have that tail.
+    /// Whether a command must be checked for corruption before it is sent.
+    ///
+    /// An append discards a corrupted tail permanently. So if an archive may have that tail, the
+    /// append must wait for the repair.
     pub(super) fn must_verify(&self, command: &Command) -> bool {
         let transport = &self.shared.requester.transport;
         transport.has_corruption()
-            || reuses_bytes(command) && transport.verifies_reused_bytes()
-            || transport.has_archive() && appends(command)
+            || (reuses_bytes(command) && transport.verifies_reused_bytes())
+            || (transport.has_archive() && appends(command))
     }
 
-    /// Sends a command, unless it builds on corrupted bytes. Then it sends a stand-in, which is
-    /// refused unless an earlier attempt with the same key has been answered.
+    /// Sends a command, unless it depends on corrupted bytes. In that case, a stand-in command is
+    /// sent that only logs the refusal. If an earlier attempt with the same key has an answer, the
+    /// stand-in returns that.
     pub(super) async fn verify_and_request(
         &self,
         command: Command,
         data: &[u8],
     ) -> Result<ClientResponse, ClientError> {
-        // The tail of a file that the server in this process does not have yet is recent.
+        // For a plain append, a stale read is enough: if this server does not have the file's tail
+        // yet, the tail was written recently.
         let is_local = !reuses_bytes(&command) && !self.shared.requester.transport.has_corruption();
         let consistency = if is_local { Consistency::Stale } else { Consistency::Linearizable };
 
@@ -57,6 +62,7 @@ impl Client {
         }
 
         for Dependency { file, range, is_copied } in dependencies(command) {
+            // Bytes that are copied are read in full. For the others, only known corruption counts.
             let limit = if is_copied { u64::MAX } else { 0 };
             let verified = self.verify_until(file, range, limit, deadline).await;
             if let Some(refusal) = corruption_in(verified)? {
@@ -66,6 +72,7 @@ impl Client {
         Ok(None)
     }
 
+    /// Has a server verify these parts of a multipart upload, in several queries, until `deadline`.
     async fn verify_parts(
         &self,
         upload: &Multipart,
@@ -101,6 +108,7 @@ impl Client {
                 limit: stop - start,
             };
             let response = match self.query(query).await {
+                // The server runs a release that predates the query.
                 Err(ClientError::Refused(Refusal::Malformed { .. })) => return Ok(()),
                 response => response?,
             };
@@ -118,8 +126,8 @@ fn has_time(deadline: Option<Instant>) -> bool {
     deadline.is_none_or(|deadline| Instant::now() < deadline)
 }
 
-/// Returns the refusal with which a verification has reported corruption. Any other refusal is for
-/// the command to get.
+/// Extracts the refusal with which a verification reported corruption. Any other refusal is ignored
+/// here, because the command itself will get it.
 fn corruption_in(verified: Result<(), ClientError>) -> Result<Option<Refusal>, ClientError> {
     match verified {
         Err(ClientError::Refused(
@@ -133,13 +141,14 @@ fn corruption_in(verified: Result<(), ClientError>) -> Result<Option<Refusal>, C
 /// The methods of [`Client`] that are for the other crates, and not for programs.
 #[ext(ClientCorruptionExt)]
 pub impl Client {
-    /// Returns the same client for a caller that would give up: it verifies old bytes only until
-    /// its timeout. In the rest, it notices only the corruption that the server knows of.
+    /// Returns a client that verifies stored bytes only until its timeout, for a caller that would
+    /// not wait longer. In the remaining bytes, it notices only corruption that the server already
+    /// knows of.
     fn with_short_verification(self) -> Client {
         Client { verification_limit: Some(self.timeout()), ..self }
     }
 
-    /// Gives all servers the tail of a file back.
+    /// Writes an intact copy of a file's tail to the log, so that all servers get it back.
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
@@ -157,8 +166,8 @@ pub impl Client {
         self.verify_until(file, range, limit, None).await
     }
 
-    /// Refuses a range of which the server in this process knows some bytes to be corrupted. A
-    /// download that fails only at those bytes can no longer send the reason.
+    /// Fails if the server in this process knows that bytes in the range are corrupted. Call this
+    /// before a download begins, because a response that fails midway cannot report the reason.
     ///
     /// # Errors
     /// [`Refusal::Corrupted`].
@@ -168,7 +177,7 @@ pub impl Client {
         }
         match Box::pin(self.verify(&file.to_string(), range, 0)).await {
             Err(error @ ClientError::Refused(Refusal::Corrupted { .. })) => Err(error),
-            // The file may be deleted, and still readable.
+            // Ignore other errors: the content of a deleted file may still be readable.
             _ => Ok(()),
         }
     }
@@ -193,7 +202,10 @@ pub impl Client {
         let is_wanted = |name: &str| last.is_none_or(|last| name <= last);
         let mut found = Vec::new();
         let mut next = Some(first.to_owned());
-        while let Some(from) = next.filter(|from| is_wanted(from) && found.len() < limit) {
+        while let Some(from) = next
+            && is_wanted(&from)
+            && found.len() < limit
+        {
             let response = local.query_anywhere(&Query::Corrupted { from }).await?;
             let page: Result<_, ClientError> =
                 answer!(response, Answer::Corrupted { files, next } => (files, next));

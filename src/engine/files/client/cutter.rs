@@ -3,6 +3,9 @@
 //!
 //! A byte is copied once between its [`Source`] and the log: pieces are gathered after a reserved
 //! prefix, and the header of the command is later written into that prefix.
+//!
+//! An *ordinary* chunk has up to `CHUNK_BYTES`. A *large* one has `LARGE_CHUNK_BYTES`, and is used
+//! only for a large content from a fast source on a fast link.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -29,32 +32,35 @@ impl Source for Bytes {
     }
 }
 
-/// The spare room before gathered bytes, in which the header of any command for a chunk fits.
+/// The size of the reserved prefix before gathered bytes. The header of any chunk command fits into
+/// it.
 const HEADER_ROOM: usize = 128;
 /// Only a content of at least this size gets large chunks. A smaller one is stored sooner if its
 /// first chunks are replicated while the others arrive.
 const LARGE_CONTENT: u64 = 4 << 20;
-/// How long a source may take to fill a large chunk. The cluster gives up an upload that sends no
-/// chunk for long, so a slow source keeps to small ones.
+/// How long a source may take to fill a large chunk. The cluster abandons an upload that sends no
+/// chunk for a long time, so a slow source gets ordinary chunks.
 const FILL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Reads a source chunk by chunk.
 pub(super) struct Cutter<'a, S> {
     source: &'a mut S,
-    /// The size that was announced. The source may not keep to it.
+    /// The announced size of the content. The source may provide more or less.
     pub(super) size: Option<u64>,
-    /// Whether it waits for a full chunk even if that is not a large one.
+    /// Whether ordinary chunks are filled completely, too. Otherwise only large chunks are, and
+    /// other pieces are passed on as they arrive.
     always_gathers: bool,
     /// The size of all chunks so far.
     offset: u64,
-    /// What the source has provided beyond them.
+    /// The bytes that were read from the source but are not in a chunk yet.
     rest: Bytes,
     has_ended: bool,
     /// Whether the last chunk took so long to arrive that the next one must not be large.
     is_slow: bool,
     /// Limits the memory of the chunks.
     memory: Option<Rc<ChunkMemory>>,
-    /// The memory of the next chunk, and then of the one that was returned last.
+    /// The memory reserved for the next chunk. After `next`, it belongs to the returned chunk until
+    /// `take_lease` is called.
     lease: Option<Lease>,
 }
 
@@ -126,16 +132,19 @@ impl<'a, S: Source> Cutter<'a, S> {
         may_be_large && !self.is_slow && self.size.unwrap_or(self.offset) >= LARGE_CONTENT
     }
 
-    /// Returns the length of the next chunk, if the source provides as much in time.
+    /// Returns the intended length of the next chunk. A slow or short source may fill less.
     fn next_length(&self, is_large: bool) -> usize {
         let full = if is_large { LARGE_CHUNK_BYTES } else { CHUNK_BYTES } as u64;
-        // Chunks end at multiples of their size, so that equal contents share those of equal size.
+        // Chunks end at multiples of their size, so that equal contents get equal chunks, which can
+        // be deduplicated.
         let length = full - self.offset % full;
         self.left().map_or(length, |left| left.min(length)) as usize
     }
 
-    /// Returns the next chunk, which is empty at the end. Unless its memory is
-    /// [reserved](Self::try_reserve), no earlier chunk may hold any.
+    /// Returns the next chunk, which is empty at the end of the source.
+    ///
+    /// The caller must either have [reserved](Self::try_reserve) memory for the chunk, or have
+    /// released the memory of all earlier chunks.
     pub(super) async fn next(&mut self, may_be_large: bool) -> io::Result<Chunk> {
         let mut is_large = self.is_large(may_be_large);
         if !self.try_reserve(may_be_large) {
@@ -145,7 +154,8 @@ impl<'a, S: Source> Cutter<'a, S> {
         }
 
         let length = self.next_length(is_large);
-        let chunk = if !self.has_more().await? || !(is_large || self.always_gathers) {
+        let gathers = is_large || self.always_gathers;
+        let chunk = if !self.has_more().await? || !gathers {
             Chunk::Plain(mem::take(&mut self.rest))
         } else if self.rest.len() >= length {
             Chunk::Plain(self.rest.split_to(length))
@@ -164,10 +174,13 @@ impl<'a, S: Source> Cutter<'a, S> {
 
         let began = Instant::now();
         while buffer.len() < end && self.has_more().await? {
-            buffer.extend_from_slice(&self.rest.split_to(self.rest.len().min(end - buffer.len())));
+            let count = self.rest.len().min(end - buffer.len());
+            buffer.extend_from_slice(&self.rest.split_to(count));
 
-            // A slow source makes do with an ordinary chunk, and frees the memory of the large one.
-            if end > HEADER_ROOM + CHUNK_BYTES && began.elapsed() >= FILL_TIMEOUT {
+            // If the source is too slow for a large chunk, fall back to an ordinary one, and free
+            // the extra memory.
+            let is_large = end > HEADER_ROOM + CHUNK_BYTES;
+            if is_large && began.elapsed() >= FILL_TIMEOUT {
                 if buffer.len() >= HEADER_ROOM + CHUNK_BYTES {
                     break;
                 }
@@ -181,7 +194,8 @@ impl<'a, S: Source> Cutter<'a, S> {
         }
         self.is_slow = began.elapsed() >= FILL_TIMEOUT;
 
-        // A buffer that is partly unused must not become an entry, which would keep all of it.
+        // A partly filled buffer must not become a log entry, which would keep the whole allocation
+        // alive. As a plain chunk, it is copied later.
         let is_full = buffer.len() == end;
         let chunk = Chunk::Gathered(buffer);
         Ok(if is_full { chunk } else { Chunk::Plain(chunk.into_bytes()) })

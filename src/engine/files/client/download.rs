@@ -18,23 +18,24 @@ use uuid::Uuid;
 use super::Client;
 use crate::runtime::system::has_local_set;
 
-/// At most this many downloads of a client are *direct*: their pages are the stored chunks
-/// themselves, which take up to 768 KiB more than was reserved. The others get copies of small
-/// pages.
+/// The maximum number of *direct* downloads per client. A direct download's pages are the stored
+/// chunks themselves, which can take up to 768 KiB more memory than was reserved. All other
+/// downloads get copies of small pages.
 const MAX_DIRECT: usize = 128;
-/// While there are no more than this, each may hold two chunks, so that the next is ready in time.
-const FEW: usize = 8;
+/// While there are at most this many direct downloads, each prefetches the next chunk before it has
+/// handed out the current one.
+const MAX_PREFETCHING: usize = 8;
 
 /// Where a content is read.
 #[derive(Clone)]
 pub struct ContentSource {
-    /// A client that asks only the server in this process. That keeps a content which is being
-    /// read, even if the file is replaced or deleted.
+    /// A client that asks only the server in this process. That server keeps a content while it is
+    /// being read, even if the file is replaced or deleted.
     pub local: Client,
     /// A client for the pages that this server lacks because it is behind.
     pub cluster: Client,
-    /// Identifies the content. It only grows, so all pages within the size of a version belong to
-    /// that version.
+    /// Identifies the content. A content only grows, so all pages within the size of a version
+    /// belong to that version.
     pub uuid: Uuid,
 }
 
@@ -45,10 +46,12 @@ pub struct Download {
     loaded: Bytes,
     /// What has not been fetched.
     remaining: Range<u64>,
+    /// The task that fetches the next page.
     pending: Option<JoinHandle<io::Result<Bytes>>>,
-    /// Counts this download among the direct ones, if it is one.
+    /// Set if this download is direct. The reference count, less the client's own reference, is the
+    /// number of direct downloads.
     direct: Option<Rc<()>>,
-    /// Whether the store is told if the download is dropped before its end.
+    /// Whether to release the content at the server if the download is dropped before its end.
     releases: bool,
 }
 
@@ -66,8 +69,8 @@ impl Download {
         download
     }
 
-    /// Declares that the reader cannot come back for the rest of a deleted file, so that its space
-    /// is freed when the download is dropped.
+    /// Declares that the reader will not resume the download. The space of a deleted file is then
+    /// freed as soon as the download is dropped.
     #[must_use]
     pub fn without_resumption(mut self) -> Self {
         self.releases = true;
@@ -85,8 +88,10 @@ impl Download {
             self.remaining.start += self.loaded.len() as u64;
         }
         let bytes = self.loaded.split_to(self.loaded.len().min(CHUNK_BYTES));
-        let are_few = self.direct.as_ref().is_some_and(|all| Rc::strong_count(all) - 1 <= FEW);
-        if self.pending.is_none() && (are_few || self.loaded.is_empty()) {
+
+        let may_prefetch =
+            self.direct.as_ref().is_some_and(|all| Rc::strong_count(all) - 1 <= MAX_PREFETCHING);
+        if self.pending.is_none() && (may_prefetch || self.loaded.is_empty()) {
             self.fetch_next(false);
         }
         Poll::Ready(Some(Ok(bytes)))
@@ -103,7 +108,7 @@ impl Download {
         Ok(())
     }
 
-    /// Tells the server of this process that nobody will read a content on from this offset.
+    /// Tells the server in this process that nobody will continue reading a content from `offset`.
     pub fn release(local: Client, uuid: Uuid, offset: u64) {
         if has_local_set() {
             let request =
@@ -112,6 +117,8 @@ impl Download {
         }
     }
 
+    /// Starts a task that fetches the next page. `is_first` says that no bytes of the download have
+    /// been read yet.
     fn fetch_next(&mut self, is_first: bool) {
         if self.remaining.is_empty() {
             return;
@@ -131,6 +138,8 @@ impl Download {
 impl Drop for Download {
     fn drop(&mut self) {
         if self.releases && !self.remaining.is_empty() && has_local_set() {
+            // Wait for the pending page first, because the release must name the offset that the
+            // server has reached.
             let source = Rc::clone(&self.source);
             let pending = self.pending.take();
             let Range { mut start, end } = self.remaining;
@@ -157,6 +166,7 @@ impl ContentSource {
         let outcome = local.call(Request::Read(query.encode(), local.consistency), None).await;
         let mut page = outcome.answered.map(|it| it.answer).unwrap_or_default();
         if page.is_empty() {
+            // The local server failed or is behind, so ask the cluster.
             let short = query.offset..query.end.min(query.offset + CHUNK_BYTES as u64);
             page = cluster.read_page(*uuid, short).await.map_err(io::Error::other)?;
         } else if !is_direct {

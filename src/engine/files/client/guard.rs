@@ -12,8 +12,8 @@ use super::{Client, ClientError, LockRequest, Loss, Renewal, Tenure};
 use crate::client::Attempts;
 use crate::files::client::acquire::ClientAcquireExt;
 
-/// A lock that is held, an election that is won, or a presence that is announced. A task renews
-/// it in the background. If it is dropped, the task releases it.
+/// The guard of a held lock, which may also stand for a won election or an announced presence. A
+/// background task renews the lock, and releases it when the guard is dropped.
 ///
 /// A process can be paused between any check and the next instruction. So only a change that is
 /// [fenced](Client::if_lock) with the [token](Self::token) is certain to be made under the lock.
@@ -23,19 +23,21 @@ pub struct Lock {
     name: String,
     token: LockToken,
     client: Client,
+    /// The latest tenure, and the reason once the lock is lost. The background task updates both.
     standing: watch::Receiver<(Tenure, Option<Loss>)>,
-    /// Ends the task, which releases the lock if nothing was sent.
+    /// Ends the background task. If this sender is dropped without sending, the task also releases
+    /// the lock.
     stop: oneshot::Sender<()>,
 }
 
 impl Client {
-    /// Takes a lock, and keeps it. `value` is the content of its file, by which others know the
-    /// [holder](Self::holder): so this is an election, too. If the holder dies, the lock passes on
-    /// after `ttl`.
+    /// Takes a lock, and keeps renewing it. `value` is the content of the lock's file, which tells
+    /// others who the [holder](Self::holder) is, so a lock also serves as a leader election. If the
+    /// holder dies, the lock becomes free after `ttl`.
     ///
-    /// It waits for the lock, and for a cluster that cannot be reached, as long as `wait` says:
-    /// [`Duration::MAX`] is for ever. A last attempt follows that time. A release wakes one
-    /// waiter. If the future is dropped, the lock may have been taken, and expires.
+    /// The call waits up to `wait` for the lock, even while the cluster cannot be reached, and then
+    /// makes one last attempt. [`Duration::MAX`] waits for ever. A release wakes one waiter. If the
+    /// future is dropped, the lock may have been taken, and then expires by itself.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -64,9 +66,9 @@ impl Client {
         self.guard(LockRequest { name, value: value.as_ref(), ttl, replace: false }, wait).await
     }
 
-    /// Keeps a file in existence while this process lives, and for `ttl` after that. It replaces a
-    /// file of this name, such as that of the process before a restart. [`holders`](Self::holders)
-    /// lists a group.
+    /// Announces that this process is alive: keeps a file in existence while the process lives, and
+    /// for `ttl` after that. An existing file of this name is replaced, such as the one from before
+    /// a restart. [`holders`](Self::holders) lists a group of such files.
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
@@ -80,11 +82,12 @@ impl Client {
         self.guard(request, Duration::ZERO).await
     }
 
+    /// Acquires a lock, and starts the task that renews it.
     async fn guard(&self, request: LockRequest<'_>, wait: Duration) -> Result<Lock, ClientError> {
         let (lock, tenure) = self.acquire(request, wait).await?;
         let token = lock.token;
 
-        let (tell, standing) = watch::channel((tenure, None));
+        let (publish, standing) = watch::channel((tenure, None));
         let (stop, stopped) = oneshot::channel();
         // The conditions under which the lock was taken do not apply to its release.
         let client = Self { attempts: self.attempts, ..Self::from_shared(self.shared.clone()) };
@@ -93,9 +96,9 @@ impl Client {
         // dropped without sending a stop signal, the task also releases the lock.
         let spawned = self.spawn(move |keeper| async move {
             let keeping = async {
-                let confirmed = |tenure| tell.send_modify(|it| it.0 = tenure);
+                let confirmed = |tenure| publish.send_modify(|(current, _)| *current = tenure);
                 let loss = keeper.keep(token, tenure, confirmed).await;
-                tell.send_modify(|it| it.1 = Some(loss));
+                publish.send_modify(|(_, lost)| *lost = Some(loss));
                 std::future::pending().await
             };
             let stopped = tokio::select! {
@@ -124,9 +127,11 @@ impl Client {
 pub impl Client {
     /// Renews a lock until it is lost; see [`Tenure::keep`].
     async fn keep(&self, token: LockToken, tenure: Tenure, confirmed: impl FnMut(Tenure)) -> Loss {
-        // A leader that hangs must leave time to ask its successor.
-        let half = (tenure.deadline() - tenure.renew_at()) / 2;
-        let attempts = Attempts { per_server: self.attempts.per_server.min(half), ..self.attempts };
+        // Wait for one server only half of the time that a renewal has. If the leader hangs, there
+        // is then time left to ask its successor.
+        let half_of_margin = (tenure.deadline() - tenure.renew_at()) / 2;
+        let attempts =
+            Attempts { per_server: self.attempts.per_server.min(half_of_margin), ..self.attempts };
         let client = Self { attempts, ..self.clone() };
         let renew = || async {
             match client.renew(token).await {
@@ -140,41 +145,43 @@ pub impl Client {
 }
 
 impl Lock {
-    /// Returns the name of its file.
+    /// Returns the name of the lock's file.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Returns its fencing token. That of the next holder is greater.
+    /// Returns the lock's fencing token. The next holder gets a greater token.
     pub fn token(&self) -> LockToken {
         self.token
     }
 
-    /// Returns when it is lost unless a renewal is confirmed: nine tenths of its time to live after
-    /// the last confirmed one was sent. The rest is for servers whose clocks run faster.
+    /// Returns the time at which the lock counts as lost, unless another renewal is confirmed. That
+    /// is nine tenths of the TTL after the last confirmed renewal was sent. The remaining tenth
+    /// allows for servers whose clocks run faster.
     pub fn deadline(&self) -> Instant {
         self.standing.borrow().0.deadline()
     }
 
-    /// Whether it is not known to be lost. Once this is false, it stays so.
+    /// Whether the lock is still held, as far as this client knows. Once this is false, it stays
+    /// false.
     pub fn is_held(&self) -> bool {
         self.standing.borrow().1.is_none() && Instant::now() < self.deadline()
     }
 
-    /// Waits until it is lost. That is before it can expire; if somebody deletes its file, it is at
-    /// the next renewal, within 5 s.
+    /// Waits until the lock is lost. This completes before the lock can expire at the servers. If
+    /// somebody deletes the lock's file, it completes at the next renewal, within 5 s.
     pub async fn lost(&self) -> Loss {
         let mut standing = self.standing.clone();
         let lost = standing.wait_for(|(_, loss)| loss.is_some()).await;
-        // Without its task, nobody renews it.
+        // If the background task has ended, nothing renews the lock any more.
         lost.ok().and_then(|it| it.1).unwrap_or(Loss::Unconfirmed)
     }
 
-    /// Releases it, and waits until the cluster has done so.
+    /// Releases the lock, and waits until the cluster has applied the release.
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail. It is refused with
-    /// [`Refusal::LockLost`] if it is gone already. It is not renewed any more in either case.
+    /// [`Refusal::LockLost`] if the lock is gone already. Renewals stop even if the release fails.
     pub async fn release(self) -> Result<(), ClientError> {
         let client = self.client.clone();
         let token = self.token;
@@ -182,9 +189,9 @@ impl Lock {
         client.release(token).await
     }
 
-    /// Stops renewing it without releasing it, as the death of its holder does.
+    /// Stops renewing the lock without releasing it, as if its holder had died.
     pub fn abandon(self) {
-        // The task has ended if the runtime has.
+        // Sending fails only if the runtime has shut down, and the task with it.
         let _ = self.stop.send(());
     }
 }

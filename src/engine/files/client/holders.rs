@@ -39,8 +39,9 @@ impl Client {
         }
     }
 
-    /// Waits until a lock has a holder whose token is not `known`, also while the cluster cannot be
-    /// reached. It asks ten times a second, so it may miss a holder that stays for less.
+    /// Waits until a lock has a holder whose token differs from `known`, even while the cluster
+    /// cannot be reached. This polls ten times a second, so it may miss a holder that keeps the
+    /// lock only briefly.
     ///
     /// # Errors
     /// If the query is refused.
@@ -58,8 +59,8 @@ impl Client {
         }
     }
 
-    /// Returns the holders of all locks whose names continue this prefix, such as `workers/`, by
-    /// name. Each takes a query of its own, so some may be slightly older than others.
+    /// Returns the holders of all locks whose names continue this prefix, such as `workers/`,
+    /// sorted by name. Each holder takes a separate query, so the result is not an atomic snapshot.
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.

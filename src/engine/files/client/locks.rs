@@ -1,5 +1,6 @@
-//! These methods of the file store's client make single requests about locks: they renew one, wait
-//! for a turn, or fence a change with a token. `acquire.rs` and `guard.rs` combine them.
+//! These methods of the file store's client make single requests about locks: they renew a lock,
+//! wait in a lock's queue, or fence a change with a token. `acquire.rs` and `guard.rs` combine
+//! them.
 
 use std::time::Duration;
 
@@ -9,17 +10,19 @@ use jangada_net::{Consistency, Request};
 
 use super::{Client, ClientError, ClientResponse};
 
-/// How long a server may hold back its answer to a waiter: less than the client waits for one.
+/// How long a server may delay its answer to a waiter (a long poll). It is less than the time for
+/// which the client waits for one server.
 const TURN_WAIT: Duration = Duration::from_secs(1);
 
 impl Client {
-    /// Returns the same client, which makes a change only if this lock is still held then.
+    /// Returns a client whose changes are applied only if this lock is still held at that time.
     /// Otherwise the change is refused with [`LockLost`](jangada_files::Refusal::LockLost).
     pub fn if_lock(&self, token: LockToken) -> Client {
         Client { fence: Some(token), ..self.clone() }
     }
 
-    /// Renews a lock. It then lives for its time to live from when this was called, at least.
+    /// Renews a lock. The lock then lives for at least its TTL, counted from the start of this
+    /// call.
     ///
     /// # Errors
     /// Refused if the lock is lost; else as [`ClientError`] says.
@@ -31,17 +34,21 @@ impl Client {
 /// The methods of [`Client`] that are for the other crates, and not for programs.
 #[ext(ClientLocksExt)]
 pub impl Client {
-    /// Waits, without a time limit, until no file has this name and nobody has waited for it
-    /// longer. Another client may still be first to acquire it: then call this again with the same
-    /// `place`, which is `None` the first time.
+    /// Waits, without a time limit, until the name is free and this client is first in the queue of
+    /// waiters.
+    ///
+    /// `place` is the client's position in that queue, and is `None` on the first call. Another
+    /// client may still acquire the lock first. In that case, call this again with the same
+    /// `place`.
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
     async fn wait_for_turn(&self, name: &str, place: &mut Option<u64>) -> Result<(), ClientError> {
         loop {
-            // The first answer need not be confirmed by a majority. Later ones are, so that nobody
-            // waits for ever at a server that is cut off.
-            let consistency = place.map_or(Consistency::Stale, |_| Consistency::default());
+            // The first query may be stale. Later ones are confirmed by a majority, so that a
+            // client does not wait for ever at a server that is cut off.
+            let consistency =
+                if place.is_none() { Consistency::Stale } else { Consistency::default() };
             let wait = TURN_WAIT.min(self.timeout() / 2);
             let query = Query::Turn { name: name.to_owned(), place: *place, wait };
             let outcome = self.call(Request::Read(query.encode(), consistency), None).await;

@@ -1,8 +1,9 @@
-//! Counts the memory that the chunks of one upload hold, from the allocation of each until the
-//! cluster has confirmed it.
+//! Accounts for the memory that the chunks of one upload hold, from the allocation of a chunk until
+//! the cluster has confirmed it.
 //!
-//! An upload can always hold one ordinary chunk, for which its server has reserved memory before it
-//! began. More chunks, and large ones, make it faster, but it gets them only if memory is spare.
+//! An upload can always hold one ordinary chunk, for which the server reserved memory before the
+//! upload began. Additional or large chunks make the upload faster, but it gets them only if memory
+//! is spare.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -13,30 +14,32 @@ use jangada_files::CHUNK_BYTES;
 pub struct ChunkMemory {
     /// The bytes of all its leases.
     held: Cell<usize>,
+    /// The callback that resizes the upload's reservation of spare memory.
     resize_spare: RefCell<Box<dyn FnMut(usize) -> bool>>,
 }
 
 crate::impl_debug!(ChunkMemory);
 
-/// Counts a chunk until it is dropped.
+/// The memory of one chunk. It is given back when the lease is dropped.
 pub(super) struct Lease {
     memory: Rc<ChunkMemory>,
     bytes: usize,
 }
 
 impl ChunkMemory {
-    /// `resize_spare` is told how many bytes the upload wants beyond one ordinary chunk, and returns
-    /// whether it may have them. It must not refuse fewer bytes than it has granted last.
+    /// `resize_spare` is called with the number of bytes that the upload wants beyond one ordinary
+    /// chunk, and returns whether they are granted. It must never refuse to shrink the last grant.
     pub fn new(resize_spare: impl FnMut(usize) -> bool + 'static) -> Self {
         Self { held: Cell::new(0), resize_spare: RefCell::new(Box::new(resize_spare)) }
     }
 
-    /// Counts another chunk, if there is memory for it.
+    /// Reserves memory for another chunk, if enough is spare.
     pub(super) fn try_lease(self: &Rc<Self>, bytes: usize) -> Option<Lease> {
         let is_granted = self.try_hold(self.held.get() + bytes);
         is_granted.then(|| Lease { memory: Rc::clone(self), bytes })
     }
 
+    /// Changes the total that the upload holds to `bytes`. Returns whether that was granted.
     fn try_hold(&self, bytes: usize) -> bool {
         let is_granted = self.resize_spare.borrow_mut()(bytes.saturating_sub(CHUNK_BYTES));
         if is_granted {

@@ -55,7 +55,7 @@ use tasks::Twin;
 pub use tenure::{Loss, Renewal, Tenure};
 use upload::Abandoned;
 
-/// Returns what a response holds, which must be the answer that its command or query has.
+/// Extracts a value from a response whose answer matches the pattern. Any other answer is an error.
 macro_rules! answer {
     ($response:expr, $expected:pat => $value:expr) => {
         match $response.answer {
@@ -68,21 +68,21 @@ use answer;
 
 /// A client with its own session. Clones share the session, and stay on its thread.
 ///
-/// It is the same from a [`Sandbox`](crate::Sandbox), a [`Connection`](crate::Connection) or a
-/// [`ReplicaHandle`](crate::ReplicaHandle), so code that takes a client can be tested against a
-/// cluster that fails on command.
+/// A client behaves the same whether it comes from a [`Sandbox`](crate::Sandbox), a
+/// [`Connection`](crate::Connection) or a [`ReplicaHandle`](crate::ReplicaHandle). So code that
+/// takes a client can be tested against a cluster with injected faults.
 ///
-/// Each request goes to one server after the other until one answers, for 5 s unless
-/// [`set_timeout`](Self::set_timeout) says otherwise; an upload takes as long as the cluster goes
-/// on confirming its chunks. A change is made once all the same. If its future is dropped, it may
-/// have been made, or may still be.
+/// Each request goes to one server after another until one answers, for up to 5 s or as long as
+/// [`set_timeout`](Self::set_timeout) says. An upload continues as long as the cluster keeps
+/// confirming its chunks. Despite these retries, a change is applied only once. If its future is
+/// dropped, the change may have been applied, or may still be.
 ///
-/// It works in any tokio runtime with timers. Outside an actix system, a thread that all clients of
-/// the process share renews its locks, and discards the uploads that it has given up.
+/// A client works in any tokio runtime with timers. Outside an actix system, one background thread
+/// per process renews locks and discards abandoned uploads.
 ///
-/// Keep a client, and clone it: each new one opens a session, and the cluster forgets all but the
-/// 4,096 that were used last. A change in a forgotten session is refused once, with
-/// [`SessionExpired`](jangada_files::Refusal::SessionExpired), and can be sent again.
+/// Clone a client rather than creating new ones. Each new client opens a session, and the cluster
+/// keeps only the 4,096 most recently used sessions. A change in an expired session is refused
+/// once, with [`SessionExpired`](jangada_files::Refusal::SessionExpired), and can be sent again.
 #[derive(Clone)]
 pub struct Client {
     shared: Rc<Shared>,
@@ -91,22 +91,23 @@ pub struct Client {
     consistency: Consistency,
     /// The revision that a file must have for a change to be made.
     condition: Option<(String, u64)>,
-    /// What else must hold for a change to be made.
+    /// Further preconditions of a change.
     conditions: Vec<Condition>,
     /// The bucket that must exist for a change to be made, or a query to be answered.
     bucket: Option<Rc<str>>,
-    /// The rights that access keys must have in buckets, for changes and for queries.
+    /// The required grants for changes and queries, each as an access key, a bucket and a right.
     grants: Vec<(Rc<str>, Rc<str>, Access)>,
     /// The lock that must be held for a change to be made.
     fence: Option<LockToken>,
-    /// What identifies its change, whoever repeats it.
+    /// The idempotency key of its change.
     key: Option<IdempotencyKey>,
     /// The envelope that names the author of its changes.
     author: Option<Rc<[u8]>>,
-    /// The text of the scope to which the store restricts its requests.
+    /// The scope (a set of name prefixes, encoded as text) to which the store restricts its
+    /// requests.
     scope: Option<Rc<str>>,
-    /// For chunks of an upload: why the last one got no answer, if so. An earlier attempt may have
-    /// succeeded.
+    /// For the chunks of an upload: receives the reason if the last chunk got no answer. An earlier
+    /// attempt at that chunk may still have succeeded.
     chunk_lost: Option<Rc<Cell<Option<NotDone>>>>,
     /// Limits the memory for the chunks of its upload.
     chunk_memory: Option<Rc<ChunkMemory>>,
@@ -118,13 +119,14 @@ pub struct Client {
 struct Shared {
     requester: Requester,
     session: Arc<Session>,
-    /// The client on the background thread that runs this one's tasks, if its own thread cannot.
+    /// A copy of this client on the background thread, which runs its tasks if its own thread
+    /// cannot.
     twin: OnceCell<Twin>,
     /// Each direct [`Download`](download::Download) has a clone of this.
     direct_downloads: Rc<()>,
 }
 
-/// What a client shares with its twin, too.
+/// The state of a session, which a client also shares with its twin on the background thread.
 #[derive(Default)]
 struct Session {
     /// Its id, once it is open (Raft thesis, section 6.3).
@@ -136,7 +138,8 @@ struct Session {
 /// The answer to a command or a query, and the index that it belongs to.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClientResponse {
-    /// The index of the entry; for a query, an index that the answer includes at least.
+    /// The log index of the command. For a query, the answer reflects at least all entries up to
+    /// this index.
     pub index: Index,
     /// The answer.
     pub answer: Answer,
@@ -243,10 +246,11 @@ impl Client {
         Client { condition: Some((file.to_owned(), revision)), ..self.clone() }
     }
 
-    /// Returns the same client, for one change with this key. Whoever repeats the change with the
-    /// same key, through any client and server, gets the same answer, and it is made once. A
-    /// [final](jangada_files::Refusal::is_final) refusal is such an answer, too.
-    /// [`ClientError::NotDone`] is none: it says nothing about other attempts with the key.
+    /// Returns a client for one change with this idempotency key. The change is applied only once,
+    /// and whoever repeats it with the same key gets the same answer, through any client and
+    /// server. A [final](jangada_files::Refusal::is_final) refusal counts as such an answer.
+    /// [`ClientError::NotDone`] does not, because it says nothing about other attempts with the
+    /// key.
     pub fn with_key(&self, key: IdempotencyKey) -> Client {
         Client { key: Some(key), ..self.clone() }
     }
@@ -335,8 +339,8 @@ impl Client {
         self.change(command, &[]).await
     }
 
-    /// Asks about the files. The answer includes every change that was answered before, to anybody,
-    /// unless [`with`](Self::with) says otherwise.
+    /// Sends a query. By default, it is linearizable: the answer reflects every change that was
+    /// acknowledged earlier, to any client. [`with`](Self::with) selects another consistency.
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
@@ -365,20 +369,21 @@ impl Client {
         self.with(consistency).query(query).await
     }
 
-    /// Asks about the files without this client's conditions on a bucket and on access keys.
+    /// Sends a query without this client's conditions on a bucket and on access keys.
     async fn query_anywhere(&self, query: &Query) -> Result<ClientResponse, ClientError> {
         self.call(Request::Read(query.encode(), self.consistency), None).await.into_response()
     }
 
+    /// Sends an encoded request, restricted to this client's scope. `permit` is given for a chunk.
     fn call<'a>(
         &'a self,
         request: Request,
         permit: Option<Permit<'a>>,
     ) -> impl Future<Output = Outcome> {
-        // A chunk of an upload, which has a permit, names no file and is too large to copy.
-        let request = match (self.scope.as_deref().filter(|_| permit.is_none()), request) {
-            (Some(scope), request) => confine(Scope::new(scope), request),
-            (None, request) => request,
+        // A chunk is not wrapped in the scope: it names no file, and is too large to copy.
+        let request = match self.scope.as_deref() {
+            Some(scope) if permit.is_none() => confine(Scope::new(scope), request),
+            _ => request,
         };
         self.shared.requester.call(request, self.attempts, permit)
     }
@@ -399,8 +404,9 @@ pub impl Client {
         Client { attempts, ..self.clone() }
     }
 
-    /// Returns the same client, which retries refusals only for this long. It still goes on to a
-    /// leader that is named, waits for its answer, and retries a write that may have been applied.
+    /// Returns a client that retries refusals only for `retry_timeout`. Regardless of that limit,
+    /// it follows a redirect to the leader, waits for the leader's answer, and retries a write that
+    /// may have been applied.
     fn with_retry_timeout(self, retry_timeout: Duration) -> Client {
         Client { attempts: Attempts { retry_timeout, ..self.attempts }, ..self }
     }
@@ -411,7 +417,7 @@ pub impl Client {
         Client { author: Some(author.envelope()), ..self }
     }
 
-    /// Returns the same client, which reaches only the scope with this text from [`Scope::join`].
+    /// Returns a client that is restricted to a scope, given as the text from [`Scope::join`].
     /// The cluster must be at feature level 5.
     fn within(self, scope: &str) -> Client {
         Client { scope: Some(scope.into()), ..self }

@@ -13,7 +13,7 @@ use super::{Client, ClientError, ClientExt, Staged, answer};
 use crate::files::client::staged::ClientStagedExt;
 
 impl Client {
-    /// Begins an upload in parts, of a file with this name and these attributes.
+    /// Begins a multipart upload of a file with this name and these attributes.
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
@@ -28,7 +28,8 @@ impl Client {
         answer!(begun, Answer::Begun(upload) => upload)
     }
 
-    /// Makes a part of [uploaded](Self::upload_part) content, in place of the one with its number.
+    /// Stores [uploaded](Self::upload_part) content as a part, replacing any part with the same
+    /// number.
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
@@ -44,7 +45,7 @@ impl Client {
         answer!(self.commit(content, put).await?, Answer::Part(part) => part)
     }
 
-    /// Makes a part of a file, or of a range of it, without moving its bytes.
+    /// Creates a part from the file `from`, or from a range of it, without transferring its bytes.
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
@@ -60,7 +61,8 @@ impl Client {
         answer!(self.change(copy, &[]).await?, Answer::Part(part) => part)
     }
 
-    /// Joins parts to the file. Doing that again succeeds again.
+    /// Completes an upload by joining its parts into the file. Repeating the same completion
+    /// succeeds, too.
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.

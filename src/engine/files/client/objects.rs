@@ -14,29 +14,30 @@ use super::{Client, ClientError, ClientExt, ClientResponse, Staged, answer};
 use crate::files::client::staged::ClientStagedExt;
 
 impl Client {
-    /// Returns the same client, which makes a change only if the file with this name passes a test
-    /// then, in addition to earlier ones.
+    /// Returns a client whose changes are applied only if the file `name` passes `test` at that
+    /// time. The test is added to any earlier ones.
     pub fn when(&self, name: &str, test: Test) -> Client {
         let mut client = self.clone();
         client.conditions.push(Condition::on(name, test));
         client
     }
 
-    /// Returns the same client, whose changes and queries are refused unless this
-    /// [bucket](Condition::Bucket) exists then. Names still begin with that of the bucket.
+    /// Returns a client whose changes and queries are refused unless this
+    /// [bucket](Condition::Bucket) exists at that time. File names must still begin with the
+    /// bucket's name.
     pub fn in_bucket(&self, bucket: &str) -> Client {
         Client { bucket: Some(bucket.into()), ..self.clone() }
     }
 
-    /// Returns the same client, whose changes and queries are refused unless this access key [has
-    /// this right](Condition::Granted) then. A query can depend on two.
+    /// Returns a client whose changes and queries are refused unless this access key [has this
+    /// right](Condition::Granted) at that time. A query can have at most two such conditions.
     pub fn granted(&self, key: &str, bucket: &str, access: Access) -> Client {
         let mut client = self.clone();
         client.grants.push((key.into(), bucket.into(), access));
         client
     }
 
-    /// Makes a file of [uploaded](Self::upload) content, in place of one that has the name.
+    /// Stores [uploaded](Self::upload) content as a file, replacing any file with this name.
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
@@ -82,8 +83,8 @@ impl Client {
         self.commit_append(format!("/{name}"), content).await
     }
 
-    /// Copies a file without moving its bytes, in place of one that has the name. Without
-    /// attributes, the copy has those of the original.
+    /// Copies a file without transferring its bytes, replacing any file named `to`. If `attributes`
+    /// is `None`, the copy gets those of the original.
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
@@ -101,7 +102,7 @@ impl Client {
         answer!(self.change(copy, &[]).await?, Answer::Written(written) => written)
     }
 
-    /// Renames a file, in place of one that has the new name.
+    /// Renames a file, replacing any file that has the new name.
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
@@ -110,7 +111,7 @@ impl Client {
         self.change(rename, &[]).await.map(drop)
     }
 
-    /// Renames a file, in place of one that has the new name.
+    /// Renames a file, replacing any file that has the new name.
     ///
     /// The `rename` of the HTTP clients refuses a name that is taken. Prefer
     /// [`rename_over`](Self::rename_over), which means the same in all clients.
@@ -144,7 +145,7 @@ impl Client {
     }
 
     /// Deletes up to [`MAX_DELETIONS`](jangada_files::MAX_DELETIONS) files in one step, and returns
-    /// what has become of each.
+    /// the outcome for each.
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
@@ -152,8 +153,8 @@ impl Client {
         answer!(self.change(Command::DeleteEach { files }, &[]).await?, Answer::Removals(all) => all)
     }
 
-    /// Returns all that is known about a file, and up to `limit` bytes of a span of it, in one
-    /// query. [`read_page`](Self::read_page) returns the others.
+    /// Returns the metadata of a file and up to `limit` bytes of a span of it, in one query. Use
+    /// [`read_page`](Self::read_page) for the remaining bytes.
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
@@ -178,8 +179,8 @@ impl Client {
         Ok(self.get(name, Span::From(0), 0).await?.file)
     }
 
-    /// Returns up to [`MAX_READ`](jangada_files::MAX_READ) bytes with which a range of a file
-    /// begins. A reader can go on even if the file is deleted, and its bucket.
+    /// Returns the first bytes of a range of a file, at most [`MAX_READ`](jangada_files::MAX_READ).
+    /// A reader can continue even after the file or its bucket has been deleted.
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
@@ -198,7 +199,7 @@ impl Client {
         answer!(self.query(Query::Browse(selection)).await?, Answer::Listing(listing) => listing)
     }
 
-    /// Replaces the tags of a file. Its time and its ETag stay.
+    /// Replaces the tags of a file, without changing its modification time or its ETag.
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.

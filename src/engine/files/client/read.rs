@@ -13,8 +13,8 @@ use uuid::Uuid;
 use super::{Client, ClientError, ClientResponse};
 
 impl Client {
-    /// Reads a whole file as of when its size was requested, and passes it on chunk by chunk. The
-    /// content of a uuid only grows, so all chunks are of one state.
+    /// Reads a whole file, and passes it to `sink` chunk by chunk. The content of a UUID only
+    /// grows, so all chunks belong to the version that the file had when the read began.
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail. An error of `sink` becomes
@@ -97,9 +97,12 @@ impl Client {
         Ok(stat)
     }
 
-    /// Reads page by page, up to the end of the version that `page` requests. Because the content
-    /// of a uuid only grows, only the first page needs the history, which may forget the version
-    /// meanwhile.
+    /// Reads `range` page by page, up to the end of one version of a file. `page` builds the query
+    /// for that version from an offset and a limit.
+    ///
+    /// Only the first page normally uses that query, because the history may forget the version
+    /// during the read. Later pages are plain reads by UUID, which is correct because the content
+    /// of a UUID only grows.
     async fn read_pages(
         &self,
         uuid: Uuid,
@@ -136,8 +139,8 @@ impl Client {
         }
     }
 
-    /// Returns every file, by name. If there are more than [`MAX_PAGE`](jangada_files::MAX_PAGE),
-    /// some may be slightly older than others.
+    /// Returns every file, sorted by name. More than [`MAX_PAGE`](jangada_files::MAX_PAGE) files
+    /// take several queries, so the list is then not an atomic snapshot.
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
@@ -149,7 +152,8 @@ impl Client {
 /// The methods of [`Client`] that are for the other crates, and not for programs.
 #[ext(ClientReadExt)]
 pub impl Client {
-    /// Returns every file, by name, and an index that every page includes.
+    /// Returns every file, sorted by name, and the log index of the first page. All pages reflect
+    /// at least that index.
     async fn list_with_index(&self) -> Result<(Index, Vec<jangada_files::FileInfo>), ClientError> {
         let mut all: Vec<jangada_files::FileInfo> = Vec::new();
         let mut seen = None;

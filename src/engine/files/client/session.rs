@@ -22,10 +22,11 @@ use crate::files::bulk::MAX_OVERTAKING;
 /// The serial numbers of a client's requests. None is used twice, not even in different sessions.
 #[derive(Default)]
 pub(super) struct Serials {
+    /// The last number that was assigned.
     last: u64,
-    /// Those that wait for an answer, ascending.
+    /// The numbers of the requests that await an answer, in ascending order.
     open: VecDeque<u64>,
-    /// That of the latest chunk of an upload.
+    /// The number of the latest chunk of an upload.
     last_chunk: u64,
 }
 
@@ -33,7 +34,7 @@ pub(super) struct Serials {
 struct Serial<'a> {
     serials: &'a Mutex<Serials>,
     number: u64,
-    /// No answer is awaited below this number.
+    /// All requests below this number are finished, so the store may forget their answers.
     acknowledged: u64,
 }
 
@@ -52,8 +53,8 @@ impl Data<'_> {
     }
 }
 
-/// A session is nearly full with this many requests since the first unanswered one: it keeps 256
-/// answers.
+/// A session counts as nearly full at this many requests since its oldest unanswered one. The store
+/// keeps 256 answers per session.
 const MAX_OPEN_REQUESTS: u64 = 192;
 /// No session has this id, because a session's id is the index of the entry that opened it.
 const NO_SESSION: u64 = 0;
@@ -80,13 +81,17 @@ impl Client {
 
         let is_chunk = permit.is_some();
         let serial = Serial::begin(&self.shared.session.serials, is_chunk);
-        let author = self.author.as_deref().filter(|_| !is_chunk);
+        let author = if is_chunk { None } else { self.author.as_deref() };
         let payload = serial.encode(session, command, key, author, data);
 
-        // Send the request. A few samples are enough to measure the link's round-trip time.
-        let sent = (!is_chunk && serial.number.is_power_of_two()).then(Instant::now);
+        // Send the request. A few samples are enough to measure the link's round-trip time, so only
+        // serial numbers that are powers of two are timed.
+        let is_sample = !is_chunk && serial.number.is_power_of_two();
+        let sent = is_sample.then(Instant::now);
         let outcome = self.call(payload, permit).await;
-        if let Some(sent) = sent.filter(|_| outcome.answered.is_ok()) {
+        if let Some(sent) = sent
+            && outcome.answered.is_ok()
+        {
             self.shared.requester.window().note_round_trip(sent.elapsed());
         }
         if let Some(lost) = &self.chunk_lost {
@@ -98,11 +103,15 @@ impl Client {
         let is_full = outcome.answered.as_ref().is_err_and(is_disk_full);
         // The rare cases are boxed, because they would enlarge the future of every change.
         let result = match outcome.into_response() {
+            // A full disk refused the retries, but an unanswered attempt may have been applied.
+            // Look up its answer with a query.
             Err(ClientError::Unknown) if is_full && !is_chunk => {
                 let recall = Query::RecallSerial { session, serial: serial.number };
                 let mut answer = Box::pin(self.recall_by(recall)).await;
                 // This attempt waits for space, but an earlier one with the key may have an answer.
-                if let (None, Some(key)) = (&answer, key) {
+                if answer.is_none()
+                    && let Some(key) = key
+                {
                     answer = Box::pin(self.recall_by(Query::RecallKey(key))).await;
                 }
                 answer.unwrap_or(Err(ClientError::Unknown))
@@ -138,6 +147,8 @@ impl Client {
         if maybe_applied && (expired || full) { Err(ClientError::Unknown) } else { result }
     }
 
+    /// Returns the ID of the session, and opens a session first if there is none. The caller holds
+    /// the lock on the ID.
     async fn open_session(
         &self,
         mut session: MutexGuard<'_, Option<u64>>,
@@ -146,8 +157,9 @@ impl Client {
             return Ok(id);
         }
         let sent = Instant::now();
-        // Opening a session twice is harmless, because an unused one expires. So the command that
-        // needed it has not happened, even if it is unknown whether the session is open.
+        // Opening a session twice is harmless, because an unused one expires. So any failure here
+        // is `NotDone`: the command that needs the session has not been sent, even if the session
+        // may be open.
         let outcome = self.call(Request::Write(jangada_files::open_session()), None).await;
         let done = decode(&outcome.answered.map_err(ClientError::NotDone)?)?;
         let Answer::SessionOpened { session: id } = done.answer else {
@@ -159,7 +171,8 @@ impl Client {
     }
 
     /// Checks that the cluster accepts writes, with a command that changes nothing. A full disk
-    /// accepts it, as it accepts deletions, until what is left of its reserve is needed for those.
+    /// accepts this command, as it accepts deletions, until the rest of its reserved space is
+    /// needed for deletions.
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
@@ -174,8 +187,8 @@ impl Client {
 /// The methods of [`Client`] that are for the other crates, and not for programs.
 #[ext(ClientSessionExt)]
 pub impl Client {
-    /// Sends a command as it is, without this client's conditions and key. An answer comes from the
-    /// log, or from an earlier attempt of this very call.
+    /// Sends a command unchanged, without this client's conditions and idempotency key. The answer
+    /// comes from applying the command, possibly in an earlier attempt of this same call.
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.
@@ -196,8 +209,9 @@ pub impl Client {
         if let Ok(session) = self.shared.session.id.try_lock() {
             return self.open_session(session).await;
         }
-        // Another request is opening the session. If that fails, this one has to, all within its
-        // timeout. However impatient it is, it waits as long as for a server.
+        // Another request is opening the session. If that fails, this request opens it, and one
+        // timeout covers both. Even with a short retry timeout, wait at least as long as for one
+        // server.
         let timeout = self.timeout().min(self.attempts.retry_timeout.max(ATTEMPT_TIMEOUT));
         let opening = async { self.open_session(self.shared.session.id.lock().await).await };
         let opened = tokio::time::timeout(timeout, opening).await;
@@ -212,14 +226,19 @@ pub impl Client {
         self.call(Request::Write(jangada_files::close_session(session)), None).await.into_response()
     }
 
-    /// Whether the session may soon have no space for another answer, because many requests are
-    /// under way, or one for long. Every clone counts, because it may be about to send one.
+    /// Whether the session may soon have no space for another answer, because many requests are in
+    /// flight, or one has been for a long time. Every clone of the client counts as a request,
+    /// because it may be about to send one.
     fn is_session_nearly_full(&self) -> bool {
         let Serials { last, open, last_chunk } = &*lock(&self.shared.session.serials);
+        if Rc::strong_count(&self.shared) as u64 >= MAX_OPEN_REQUESTS {
+            return true;
+        }
+        let Some(oldest) = open.front() else { return false };
+
         // Beyond `MAX_OVERTAKING`, the leader would make a request wait for the session's chunks.
-        let limit = |first| if last_chunk >= first { MAX_OVERTAKING } else { MAX_OPEN_REQUESTS };
-        Rc::strong_count(&self.shared) as u64 >= MAX_OPEN_REQUESTS
-            || open.front().is_some_and(|first| last - first >= limit(first))
+        let limit = if last_chunk >= oldest { MAX_OVERTAKING } else { MAX_OPEN_REQUESTS };
+        last - oldest >= limit
     }
 }
 

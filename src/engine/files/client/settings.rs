@@ -16,13 +16,14 @@ impl Client {
     pub async fn capacity(&self) -> Result<Usage, ClientError> {
         let usage = async || answer!(self.query(Query::Usage).await?, Answer::Usage(it) => it);
         match usage().await {
-            // A new cluster gets its level, and with it its limits, when the first session opens.
+            // A new cluster gets its feature level, and with it its limits, when the first session
+            // opens. So if the store is empty, open a session and ask again.
             Ok(Usage { files: 0, .. }) if self.session().await.is_ok() => usage().await,
             known => known,
         }
     }
 
-    /// Changes the [limits](jangada_files::Capacity) that are given.
+    /// Changes the [limits](jangada_files::Capacity) of the store. `None` keeps a limit unchanged.
     ///
     /// # Errors
     /// [`ClientError`] lists the ways in which this can fail.

@@ -15,8 +15,9 @@ use super::cutter::Cutter;
 use super::memory::ChunkMemory;
 use super::{Client, ClientError, ClientResponse, Source};
 
-/// Content that was [uploaded](Client::upload), and that nobody sees yet. It can be used once, by a
-/// clone of the client that has uploaded it. If it is dropped, the cluster drops it a while later.
+/// Content that was [uploaded](Client::upload), but is not visible yet. It can be used once, by the
+/// client that uploaded it or by a clone. If this value is dropped, the content is discarded a
+/// while later.
 #[must_use = "it is of no use until it is put or appended"]
 pub struct Staged {
     client: Client,
@@ -25,10 +26,10 @@ pub struct Staged {
     pub(super) at: u64,
     /// The whole content if it fits into one command, and otherwise nothing.
     data: Bytes,
-    /// The uuid of the upload, for as long as this value must see to it that it is discarded.
+    /// The UUID of the upload, as long as this value is responsible for discarding it.
     pub(super) upload: Option<Uuid>,
-    /// The earlier answer to the change with the client's key, if the upload has failed and there
-    /// is one.
+    /// Set if the upload failed, but an earlier attempt with the client's idempotency key has an
+    /// answer. Committing then returns that answer.
     pub(super) first_answer: Option<Box<ClientResponse>>,
 }
 
@@ -61,7 +62,7 @@ impl Staged {
         self.size
     }
 
-    /// Has the cluster drop it now.
+    /// Discards the content in the cluster now.
     pub async fn discard(mut self) {
         if let Some(upload) = self.upload {
             self.client.discard(upload).await;
@@ -79,11 +80,12 @@ impl Drop for Staged {
 }
 
 impl Client {
-    /// Sends all that a source provides, in pieces of any size, for [`put`](Self::put). Up to
-    /// [`CHUNK_BYTES`] are only read, and sent with the change.
+    /// Uploads everything that a source provides, for [`put`](Self::put). The source may yield
+    /// pieces of any size. Content of up to [`CHUNK_BYTES`] is only read here, and is sent later
+    /// with the change.
     ///
     /// # Errors
-    /// If a size is given, and the source has another; else as [`ClientError`] says.
+    /// Fails if `size` is given and the source has a different size; else as [`ClientError`] says.
     pub async fn upload(
         &self,
         size: Option<u64>,
@@ -127,8 +129,9 @@ impl Client {
         self.upload_chunks(size, source, chunks).await
     }
 
-    /// Cuts a source into full chunks, and sends them if there are several. Only then is `commands`
-    /// called, which says how to stage each chunk.
+    /// Cuts a source into full chunks, and sends them if there are several. Only in that case is
+    /// `commands` called. It returns a function that builds the command for a chunk from the
+    /// upload's UUID and the chunk's offset.
     async fn upload_chunks<F: Fn(Uuid, u64) -> Command>(
         &self,
         size: Option<u64>,
@@ -166,8 +169,9 @@ pub impl Client {
         self.upload_chunks(size, source, async || Ok(chunk)).await
     }
 
-    /// Makes the change that uses content. `command` is given its size, and its upload if it is
-    /// one. If the change is not made, the upload is discarded.
+    /// Makes the change that uses staged content. `command` receives the size of the content, and
+    /// the UUID of its upload unless the content is sent inline. If the change is not made, the
+    /// upload is discarded.
     async fn commit(
         &self,
         mut content: Staged,
@@ -191,8 +195,10 @@ pub impl Client {
         done
     }
 
-    /// Returns the uuid of the file that an upload is to be appended to. If the change is `keyed`,
-    /// the file may be gone: it may have existed when the change was first made.
+    /// Returns the UUID of the file that an upload is to be appended to.
+    ///
+    /// If the change has an idempotency key (`keyed`), a missing file is not an error: it may have
+    /// existed when an earlier attempt made the change.
     async fn append_target(&self, file: &str, keyed: bool) -> Result<Option<Uuid>, ClientError> {
         match self.query(Query::Stat { file: file.to_owned() }).await {
             Ok(ClientResponse { answer: Answer::Stat(info), .. }) => Ok(Some(info.uuid)),

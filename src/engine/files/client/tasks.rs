@@ -2,9 +2,9 @@
 //! discarding uploads.
 //!
 //! In an actor system, the work runs as a task on the client's thread. Other runtimes may not
-//! support tasks that are not `Send`, so a copy of the client does the work on the [`Background`]
-//! thread. The copy shares the session, because only the session that started an upload can discard
-//! it.
+//! support tasks that are not `Send`, so a copy of the client, its *twin*, does the work on the
+//! [`Background`] thread. The twin shares the session, because only the session that started an
+//! upload can discard it.
 
 use std::io;
 use std::rc::Rc;
@@ -20,15 +20,18 @@ use crate::runtime::background::Background;
 use crate::runtime::current_thread::{has_actor_system, has_own_clock};
 use crate::runtime::system::has_local_set;
 
-/// Takes work to a twin: one job for each lock or upload. The twin ends when this is dropped, and
-/// its work is done.
+/// The channel that sends jobs to a client's twin, one for each lock or upload. The twin ends once
+/// this sender is dropped and its jobs are done.
 pub(super) type Twin = UnboundedSender<Box<dyn FnOnce(&Rc<Shared>) + Send>>;
 
 impl Client {
-    /// Whether its tasks belong on this thread, and can run there.
+    /// Whether the client's tasks should run on this thread, and can.
     pub(super) fn spawns_locally(&self) -> bool {
-        let is_bound = || self.shared.requester.transport.portable().is_none() || has_own_clock();
-        (has_actor_system() || is_bound()) && has_local_set()
+        // A client cannot move to another thread if its transport cannot, or if it runs in virtual
+        // time.
+        let is_bound_to_thread =
+            || self.shared.requester.transport.portable().is_none() || has_own_clock();
+        (has_actor_system() || is_bound_to_thread()) && has_local_set()
     }
 
     /// Starts a task, and gives it a client with this session, but without conditions.
@@ -45,7 +48,8 @@ impl Client {
             shared.requester.timeout.set(timeout);
             actix_rt::spawn(task(Self { attempts, ..Self::from_shared(Rc::clone(shared)) }));
         };
-        // The page has no threads, and need not carry the code for them.
+        // A browser has no threads. The `cfg!` keeps the code for them out of the WebAssembly
+        // build.
         if cfg!(target_family = "wasm") || self.spawns_locally() {
             start(&self.shared);
             return Ok(());
@@ -56,6 +60,7 @@ impl Client {
 }
 
 impl Shared {
+    /// Returns the channel to the twin, and starts the twin on first use.
     fn twin(&self) -> io::Result<&Twin> {
         if let Some(twin) = self.twin.get() {
             return Ok(twin);

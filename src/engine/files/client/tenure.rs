@@ -20,8 +20,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Tenure {
     ttl: Duration,
-    /// When the last confirmed request was first sent. No server began to count earlier, whereas
-    /// the answer may have been on its way for any length of time.
+    /// When the last confirmed request was first sent. The TTL is counted from then, because no
+    /// server can have started counting earlier, whereas the answer may have been delayed for any
+    /// time.
     sent: Instant,
 }
 
@@ -50,12 +51,12 @@ pub enum Loss {
 }
 
 impl Tenure {
-    /// Begins with a request for the lock, whose first attempt was `sent` then.
+    /// Starts a tenure. `sent` is when the first attempt to acquire the lock was sent.
     pub fn new(ttl: Duration, sent: Instant) -> Self {
         Self { ttl, sent }
     }
 
-    /// Counts from a renewal that the cluster has confirmed.
+    /// Extends the tenure after a confirmed renewal, which was sent at `sent`.
     pub fn confirm(&mut self, sent: Instant) {
         self.sent = self.sent.max(sent);
     }
@@ -65,8 +66,8 @@ impl Tenure {
         self.sent + (self.ttl / 3).min(MAX_INTERVAL)
     }
 
-    /// Returns when the holder must have stopped. That is a tenth of the time to live before the
-    /// lock can expire, because the clock of a server may run faster than this one.
+    /// Returns when the holder must have stopped using the lock. That is a tenth of the TTL before
+    /// the lock can expire, because the clock of a server may run faster than this one.
     pub fn deadline(&self) -> Instant {
         self.expiry() - self.ttl / 10
     }
@@ -76,8 +77,8 @@ impl Tenure {
         self.sent + self.ttl
     }
 
-    /// Whether no renewal is due. A lock that is not fresh when it is granted must be renewed
-    /// before anybody uses it: its time may be over.
+    /// Whether no renewal is due yet. A lock that is not fresh when it is granted must be renewed
+    /// before it is used, because its TTL may have run out.
     pub fn is_fresh(&self) -> bool {
         Instant::now() < self.renew_at()
     }
@@ -86,8 +87,8 @@ impl Tenure {
     /// final: an answer after the deadline does not count, because the holder has been told to
     /// stop.
     ///
-    /// A slow renewal does not hold back the next one. Behind an upload on a slow link, each may
-    /// take more than half of the time to live. At most six renewals are in flight.
+    /// A slow renewal does not delay the next one, because behind an upload on a slow link, each
+    /// may take more than half of the TTL. At most six renewals are in flight.
     pub async fn keep<F: Future<Output = Renewal>>(
         mut self,
         mut renew: impl FnMut() -> F,
@@ -133,14 +134,17 @@ impl Tenure {
     }
 }
 
-/// Waits until one of these renewals ends, and removes it. Returns when it was sent, and its outcome.
+/// Waits until one of these renewals completes, and removes it. Returns when it was sent, and its
+/// outcome.
 async fn first_ended<F: Future>(
     under_way: &mut Vec<(Instant, Pin<Box<F>>)>,
 ) -> (Instant, F::Output) {
     poll_fn(|context| {
         for place in 0..under_way.len() {
-            if let Poll::Ready(outcome) = under_way[place].1.as_mut().poll(context) {
-                return Poll::Ready((under_way.remove(place).0, outcome));
+            let (_, renewal) = &mut under_way[place];
+            if let Poll::Ready(outcome) = renewal.as_mut().poll(context) {
+                let (sent, _) = under_way.remove(place);
+                return Poll::Ready((sent, outcome));
             }
         }
         Poll::Pending

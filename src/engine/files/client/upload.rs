@@ -28,17 +28,18 @@ pub(super) struct Abandoned {
     has_task: bool,
 }
 
-/// How long to wait before an upload is discarded again. By then, nothing that was requested before
-/// the first attempt can still happen.
+/// How long an abandoned upload waits before it is discarded, and between attempts. By then, no
+/// request from before it was abandoned can still be applied.
 const DISCARD_INTERVAL: Duration = Duration::from_secs(60);
-/// Most uploads that are remembered to be discarded: the cluster holds no more.
+/// The maximum number of abandoned uploads that are remembered. The cluster holds no more uploads
+/// than that.
 const MAX_ABANDONED: usize = 1024;
-/// Most chunks of one upload in flight at a time.
+/// The maximum number of chunks of one upload in flight at a time.
 const MAX_CHUNKS: usize = 16;
 
 impl Client {
-    /// Returns whether the link is fast enough for large chunks, and the disks can spare the end
-    /// of a segment that such a chunk may leave unused. The content has `left` more bytes.
+    /// Whether to use large chunks for a content with `left` more bytes. The link must be fast, and
+    /// no disk may be short of space, because a large chunk can leave the end of a segment unused.
     pub(super) fn suits_large_chunks(&self, left: Option<u64>) -> bool {
         let requester = &self.shared.requester;
         requester.window().is_fast() && !requester.transport.is_short_of_space(left.unwrap_or(0))
@@ -61,11 +62,13 @@ impl Client {
         // Whether any chunk may have reached the cluster.
         let mut reached = false;
         let mut under_way = VecDeque::with_capacity(MAX_CHUNKS);
+        // Receives the reason if a chunk gets no answer.
         let lost = Rc::<Cell<_>>::default();
 
         // If the thread cannot spawn local tasks, this future runs the tasks of the chunks itself.
         let own_tasks = (!self.spawns_locally()).then(LocalSet::new);
         let staging = async {
+            // `offset` counts the bytes that were sent, and `staged` those that were confirmed.
             let mut offset = 0;
             let mut staged = 0;
             let mut ended = false;
@@ -99,8 +102,8 @@ impl Client {
                 // Either wait for the oldest chunk in flight, or send another. A chunk is cut only
                 // when it can be sent, so that its size matches the current window.
                 let (length, window) = self.shared.requester.window().sizes(at_hand.len());
-                let is_full =
-                    under_way.len() == MAX_CHUNKS || (offset - staged) as usize + length > window;
+                let in_flight = (offset - staged) as usize;
+                let is_full = under_way.len() == MAX_CHUNKS || in_flight + length > window;
                 if (ended || is_full || lacks_memory)
                     && let Some(oldest) = under_way.pop_front()
                 {
@@ -145,7 +148,7 @@ impl Client {
             error => error,
         });
 
-        // A failed upload would take space on every server.
+        // Discard a failed upload, which would otherwise take space on every server.
         match &outcome {
             Err(ClientError::NotDone(_)) if reached => self.discard_in_background(upload),
             Err(_) if reached => self.discard(upload).await,
@@ -164,7 +167,8 @@ impl Client {
         Ok(content)
     }
 
-    /// Sends one chunk, and returns its length. Its memory is counted until then.
+    /// Sends one chunk, and returns its length. The lease keeps the chunk's memory reserved until
+    /// the chunk is answered.
     async fn stage(
         self,
         command: Command,
@@ -183,22 +187,22 @@ impl Client {
         }
     }
 
-    /// Discards an upload while the caller goes on. After one command failed for lack of an answer,
-    /// waiting for another would double the time until the caller learns of it.
+    /// Discards an upload without making the caller wait. If a command has just timed out, waiting
+    /// for another would double the time until the caller learns of the failure.
     pub(super) fn discard_in_background(&self, upload: Uuid) {
         if self.spawn(move |client| async move { client.discard(upload).await }).is_err() {
             self.shared.abandon(upload);
         }
     }
 
-    /// Discards an upload after a while, because it takes space on every server.
+    /// Schedules an upload to be discarded after `DISCARD_INTERVAL`.
     pub(super) fn discard_later(&self, upload: Uuid) {
         self.shared.abandon(upload);
         self.ensure_discard_task();
     }
 
-    /// Makes sure that a task discards the abandoned uploads; one is enough for a client. When the
-    /// client is gone, its session soon expires, with all its uploads.
+    /// Starts the task that discards abandoned uploads, unless it is running or there are none. The
+    /// task ends with the client, whose session then soon expires together with its uploads.
     pub(super) fn ensure_discard_task(&self) {
         let mut abandoned = lock(&self.shared.session.abandoned);
         if !abandoned.uploads.is_empty() && !abandoned.has_task {
@@ -221,6 +225,7 @@ async fn discard_abandoned(shared: Weak<Shared>) {
         let Some(first @ (since, upload)) = first else { return };
         let waited = clock.now().since(since);
         if waited < DISCARD_INTERVAL {
+            // Do not keep the client alive while sleeping.
             drop(client);
             clock.sleep(DISCARD_INTERVAL - waited).await;
             continue;
@@ -244,8 +249,8 @@ impl Shared {
     }
 }
 
-/// Runs these tasks while it waits for `main`. That stays outside their set, where the code of a
-/// [`Source`] could not use `block_in_place`.
+/// Awaits `main`, and drives `tasks` meanwhile. `main` is not run inside the `LocalSet`, because
+/// the code of a [`Source`] could not use `block_in_place` there.
 async fn run_with_tasks<T>(tasks: Option<&LocalSet>, main: impl Future<Output = T>) -> T {
     let Some(tasks) = tasks else { return main.await };
     tokio::select! {
@@ -260,7 +265,7 @@ async fn joined(chunk: JoinHandle<Result<u64, ClientError>>) -> Result<u64, Clie
     chunk.await.unwrap_or(Err(ClientError::Unknown))
 }
 
-/// Whether a change was not made, or perhaps not, and has to be requested again.
+/// Whether a change may not have been applied, and must be requested again.
 fn is_unresolved(outcome: &Result<ClientResponse, ClientError>) -> bool {
     matches!(
         outcome,

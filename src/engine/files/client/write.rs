@@ -1,5 +1,5 @@
-//! These methods of the file store's client load or append content of known size in one call, which
-//! takes both steps of `staged.rs`. Every upload reads from a [`Source`], which is defined here.
+//! These methods of the file store's client create a file or append to one in a single call, from a
+//! [`Source`] of known size. Each combines the two steps of `staged.rs`: upload and commit.
 
 use std::io;
 
@@ -90,8 +90,9 @@ impl Client {
         self.commit(content, append).await
     }
 
-    /// Uploads a content of known size, as a new one or to be appended `onto` a file. Unlike
-    /// [`upload`](Self::upload), it gathers the pieces of the source only for large chunks.
+    /// Uploads content of known size, for a new file or to be appended `onto` a file. Unlike
+    /// [`upload`](Self::upload), it passes on the pieces of the source as they come, and joins them
+    /// only for large chunks.
     async fn upload_sized(
         &self,
         onto: Option<&str>,

@@ -1,6 +1,10 @@
 //! Finds out which files are corrupted on a disk that has lost chunks, and recovers the rest. This
 //! works on the disk of a server that is not running; a running one gets lost chunks from its peers
 //! (`server/repair/`).
+//!
+//! The store is rebuilt in memory: the snapshot is restored without the lost chunks, and the log is
+//! replayed on top of it. A write is reported as *uncertain* if the lost data may have changed its
+//! effect.
 
 use std::collections::BTreeSet;
 
@@ -16,8 +20,8 @@ use jangada_storage::{ChunkReader, ChunkWrite, Snapshot, Storage, StorageError};
 
 use crate::seam::machine::{StateMachine, restorable_snapshot};
 
-/// Reads the chunks of a disk, and counts the lost ones as stored: a content that has one is then
-/// restored with its name.
+/// A chunk reader that pretends that the lost chunks are stored. A file with a lost chunk is then
+/// restored under its name, instead of failing the restore.
 struct WithLost {
     stored: Box<dyn ChunkReader>,
     lost: BTreeSet<ChunkId>,
@@ -33,8 +37,8 @@ impl ChunkReader for WithLost {
     }
 }
 
-/// Returns what is missing or corrupted after the last entry of a storage that has `lost` these
-/// chunks and entries.
+/// Returns what is missing or corrupted in the store once the whole log is applied. `lost` lists
+/// the chunks and entries that the disk has lost.
 ///
 /// # Errors
 /// If the outcome of the entries after the snapshot cannot be known without a lost chunk.
@@ -42,12 +46,14 @@ pub fn find_corruption(
     storage: &dyn Storage,
     lost: &DiskLosses,
 ) -> Result<Corruption, StorageError> {
-    Ok(replay(storage, lost)?.2)
+    let (_, _, corruption) = replay(storage, lost)?;
+    Ok(corruption)
 }
 
 /// Finds the corruption as [`find_corruption`] does, and replaces the snapshot and the log by a
 /// snapshot from which a server can start. Corrupted files and parts stay in it, for an operator to
-/// delete. Sessions that have staged corrupted contents are closed, which no operator could do.
+/// delete. Sessions with corrupted staged content are closed here, because an operator cannot close
+/// them.
 ///
 /// # Errors
 /// Fails for the same reasons as [`find_corruption`], or if the snapshot cannot be written.
@@ -59,12 +65,16 @@ pub fn recover_files(
     for session in &corruption.sessions {
         store.apply_without_reply(meta.last_included.index.0, &close_session(*session));
     }
+
+    // Write the chunks of the new snapshot. `chunks` collects its top-level chunks.
     let mut snapshot = restorable_snapshot(&store, storage.list_length())
         .expect("invariant: the file store has snapshots");
     let mut chunks = Vec::new();
     while let Some((id, bytes)) = snapshot.next_chunk() {
         if let Some(bytes) = bytes {
             if is_list(&id) {
+                // A list takes the place of the chunks that it refers to, which came just before
+                // it.
                 chunks.truncate(chunks.len() - listed(&bytes).len());
             }
             let size = bytes.len() as u64;
@@ -114,8 +124,10 @@ fn replay(
                 // Fail if the command is refused only for lack of a lost chunk. It may have
                 // succeeded originally, and would be silently left out.
                 let refusal = Answer::decode(&store.apply(index, command)).err();
-                let of_uploads = skipped.filter(|_| lacks_uploads);
-                if let Some(chunk) = refusal.as_ref().and_then(|it| cause(it, of_uploads)) {
+                let lost_upload_chunk = if lacks_uploads { skipped } else { None };
+                if let Some(refusal) = &refusal
+                    && let Some(chunk) = lost_chunk_behind(refusal, lost_upload_chunk)
+                {
                     return Err(storage.chunk_error(chunk));
                 }
 
@@ -123,7 +135,9 @@ fn replay(
                 let follows_gap = lost_entries.first.is_some_and(|first| first.0 < index);
                 if follows_gap || depends_on_lost_chunk(&corruption, command, is_refused) {
                     note_uncertain(&mut corruption, &store, index);
-                    corruption.uncertain_refusals.extend(is_refused.then_some(description));
+                    if is_refused {
+                        corruption.uncertain_refusals.push(description);
+                    }
                 }
             }
             Payload::Configuration(members) => {
@@ -144,12 +158,14 @@ fn replay(
 /// key, the retry of a write is applied again. With a lost file, a copy or a whole batch is refused.
 fn depends_on_lost_chunk(corruption: &Corruption, command: &Bytes, is_refused: bool) -> bool {
     let has_key = || request_of(command).is_some_and(|it| it.key.is_some());
+    // After one uncertain write, the state itself is uncertain, and so is every later write.
     corruption.uncertain_writes > 0
-        || corruption.may_lack_keys && has_key()
-        || corruption.missing_files > 0 && is_refused
+        || (corruption.may_lack_keys && has_key())
+        || (corruption.missing_files > 0 && is_refused)
 }
 
-/// Records that the entry which the store has just applied may have had another effect at its time.
+/// Records that the entry which the store has just applied may have had a different effect
+/// originally.
 fn note_uncertain(corruption: &mut Corruption, store: &FileStore, index: u64) {
     corruption.uncertain_writes += 1;
     for change in store.changes_since(index - 1) {
@@ -160,15 +176,15 @@ fn note_uncertain(corruption: &mut Corruption, store: &FileStore, index: u64) {
     }
 }
 
-/// Returns the lost chunk because of which a command may be refused. `of_uploads` is one whose loss
-/// has left out uploads or parts.
-fn cause(refusal: &Refusal, of_uploads: Option<ChunkId>) -> Option<ChunkId> {
+/// Returns the lost chunk that may have caused a refusal. `lost_upload_chunk` is a chunk whose loss
+/// has removed uploads or parts, if there is one.
+fn lost_chunk_behind(refusal: &Refusal, lost_upload_chunk: Option<ChunkId>) -> Option<ChunkId> {
     match refusal {
-        Refusal::InBatch { reason, .. } => cause(reason, of_uploads),
+        Refusal::InBatch { reason, .. } => lost_chunk_behind(reason, lost_upload_chunk),
         Refusal::NoSuchUpload { .. }
         | Refusal::UploadIncomplete { .. }
         | Refusal::NoSuchMultipart { .. }
-        | Refusal::NoSuchPart { .. } => of_uploads,
+        | Refusal::NoSuchPart { .. } => lost_upload_chunk,
         _ => None,
     }
 }
@@ -195,7 +211,7 @@ fn restore(
     let mut walk = ChunkWalk::new(snapshot.chunks.clone());
     while let Some(id) = walk.next_leaf(storage) {
         let hash = ContentHash(id.0);
-        // The walk returns a list only if it cannot enter it.
+        // The walk returns a list only if it cannot read that list.
         if !is_list(&id) && restore.skip(hash).map_err(invalid)? {
             continue;
         }
