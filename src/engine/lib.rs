@@ -81,8 +81,8 @@ pub use jangada_net::{CallError, Consistency, Response};
 
 pub use runtime::background::block_on;
 
-/// Implements `Debug` for handles, so that programs can derive it for what holds them. The name is
-/// all that it shows.
+/// Implements `Debug` for handle types, so that programs can derive `Debug` for structs that
+/// contain them. The output is only the type's name.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! impl_debug {

@@ -1,7 +1,10 @@
-//! Schedules the leader's scan for data that the expiry rules of buckets delete. A scan starts
-//! every hour, and whenever the settings or the leader change. It proceeds in small steps.
+//! Schedules the leader's *sweep*: a scan for the files and unfinished uploads that have expired
+//! under the lifecycle rules of their buckets. A sweep starts every hour, and whenever the rules or
+//! the leader change. It proceeds in small steps, each of which may propose one log entry.
 //!
-//! A leader proposes only the deletions that its [`ClockHistory`] does not postpone.
+//! A wall clock that jumps forward makes data look older than it is. The server's [`ClockHistory`]
+//! therefore remembers the clocks from before each jump. If data has expired by the current clock
+//! but not by one of those former clocks, the leader *postpones* its deletion.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -21,16 +24,17 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 const HOUR: i64 = 60 * 60;
 const DAY: u64 = 24 * 60 * 60;
 
-/// The sweeps of one server.
+/// The progress of one server's sweeps.
 #[derive(Default)]
 pub(super) struct Sweeper {
-    /// The term, the checksum of the settings and the hour with which the last sweep began.
-    occasion: Option<(Term, Option<u64>, i64)>,
-    /// What is left of that sweep.
+    /// The term, the checksum of the rules and the hour when the last sweep began. A change of any
+    /// of them triggers the next sweep.
+    last_trigger: Option<(Term, Option<u64>, i64)>,
+    /// The remainder of the current sweep; `None` between sweeps.
     rest: Option<Sweep>,
-    /// What that sweep has postponed so far.
+    /// The deletions that the current sweep has postponed so far.
     postponed: Postponed,
-    /// When to take the next step, by the sandbox's clock.
+    /// When to take the next step, by the runtime's monotonic clock.
     pub(super) next_step: Time,
 }
 
@@ -52,10 +56,12 @@ impl Sweeper {
         let date = date?;
 
         // Start a sweep when the term, the rules or the hour have changed.
-        let occasion = (term, store.rules_checksum(), date.seconds().div_euclid(HOUR));
+        let hour = date.seconds().div_euclid(HOUR);
+        let trigger = (term, store.rules_checksum(), hour);
         // A running sweep is never restarted, or frequent changes would keep it from reaching the
         // last buckets.
-        if self.rest.is_none() && self.occasion.replace(occasion) != Some(occasion) {
+        if self.rest.is_none() && self.last_trigger != Some(trigger) {
+            self.last_trigger = Some(trigger);
             self.rest = Some(Sweep::Uploads(None));
         }
         let sweep = self.rest.take()?;
@@ -72,7 +78,9 @@ impl Sweeper {
             reason.is_none()
         };
         let (due, rest) = store.sweep(sweep, date, &mut confirms);
-        if let Some(history) = history.filter(|_| rest.is_none()) {
+        if rest.is_none()
+            && let Some(history) = history
+        {
             report(history, std::mem::take(&mut self.postponed));
         }
 
@@ -85,13 +93,17 @@ impl Sweeper {
     }
 }
 
-/// Returns why a file or an upload must stay, unless one of its lifetimes has ended by all clocks.
+/// Returns why the deletion of a file or an upload is postponed, or `None` if it may be deleted.
+///
+/// The item has one lifetime for each rule that deletes it. It may be deleted as soon as one
+/// lifetime has ended by all clocks, so the shortest wait decides.
 fn reason_to_wait(
     history: &ClockHistory,
     lifetimes: &[Range<Timestamp>],
     date: Timestamp,
 ) -> Option<Postponed> {
     let reasons = lifetimes.iter().map(|lifetime| history.postpones(lifetime, date));
+    // `None` sorts before any wait.
     reasons.min_by_key(|reason| reason.map(|it| it.wait_seconds))?
 }
 
@@ -109,8 +121,11 @@ fn report(history: &ClockHistory, postponed: Postponed) {
     }
 }
 
-/// Returns the date as of which abandoned uploads may expire. The entry that expires them has only
-/// a date, so that must come before the end of each upload that is postponed.
+/// Returns the date for the log entry that expires abandoned multipart uploads.
+///
+/// That entry carries only a date, and removes every upload that is abandoned by then. If the
+/// expiry of an upload is postponed, the date is therefore moved back to just before that upload's
+/// lifetime ends.
 pub(super) fn date_for_uploads(
     store: &FileStore,
     history: &ClockHistory,

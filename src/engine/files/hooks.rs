@@ -1,4 +1,8 @@
-//! Chooses the hooks of the [seam](crate::seam) for a state machine.
+//! Chooses the hooks through which the actors call code that is specific to one state machine.
+//!
+//! The hooks are defined in the [seam](crate::seam). `Admission` decides which commands enter the
+//! log, and `Upkeep` proposes background work. The file store has both, a typed machine of
+//! `jangada-machine` only rewrites its commands, and any other state machine gets the defaults.
 
 use std::sync::Arc;
 
@@ -37,7 +41,7 @@ pub(crate) fn choose_seam(
     Seam { admission, upkeep, is_foreign: Evidence::speaks_against }
 }
 
-/// The admission of a machine that asks for nothing.
+/// The default admission, for a state machine that has no hooks of its own.
 struct Plain;
 
 impl Admission for Plain {}

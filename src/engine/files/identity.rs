@@ -1,8 +1,11 @@
 //! Decides which state machine a server runs, and whether a disk or a log belongs to it.
 //!
-//! Each state machine has a name, which is recorded on its disk. Release 0.1.0 (2026-12-25)
-//! recorded no names, so its disks are classified by their data. The file store is recognised by
-//! its snapshots and commands. Other state machines cannot be told apart from each other.
+//! Each state machine has a name, which is recorded on its disk. Two names are *reserved*: one for
+//! the file store, and one that all unnamed state machines share.
+//!
+//! Release 0.1.0 (2026-12-25) recorded no names, so its disks are classified by their data. The
+//! file store is recognised by its snapshots and commands. Other state machines cannot be told
+//! apart from each other. The table shows how each kind of state machine treats such a disk.
 //!
 //! | a disk without a name has | the file store | an unnamed state machine | a named state machine |
 //! |---|---|---|---|
@@ -29,32 +32,36 @@ use crate::runtime::start_error::StartError;
 use crate::seam::machine::{StateMachine, restorable_snapshot};
 
 /// How many bytes of a log are read at a time.
-const PIECE: u64 = 4 << 20;
+const READ_BYTES: u64 = 4 << 20;
 
-/// What a snapshot and a log say about their machine.
+/// What the contents of a snapshot and a log reveal about the state machine that wrote them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Evidence {
     /// There is no snapshot and no command.
     Empty,
-    /// They are of [`MachineName::FILES`] or [`MachineName::UNNAMED`].
+    /// The data belongs to [`MachineName::FILES`] or to [`MachineName::UNNAMED`].
     Of(MachineName),
     /// The few commands could be those of any machine.
     Unclear,
 }
 
-/// Counts commands. One alone says little: a file store logs whatever a client sends, and the short
-/// commands of another machine may be valid ones of the file store by chance.
+/// Counts the logged commands that are valid, and invalid, as commands of the file store.
+///
+/// A single command proves little. A file store logs whatever a client sends, and a short command
+/// of another machine may happen to be a valid command of the file store.
 #[derive(Default)]
 struct Tally {
     /// The indexes of the entries that would open a session of the file store.
     sessions: BTreeSet<u64>,
-    /// Whether there is a request in one of these sessions, which is no chance.
+    /// Whether a request refers to one of these sessions. That is no coincidence, so it proves that
+    /// the log is a file store's.
     has_request: bool,
     valid: u64,
     invalid: u64,
 }
 
 impl Tally {
+    /// Counts `entries`, which follow the log index `after`.
     fn add(&mut self, after: Index, entries: &Entries) {
         for (index, entry) in (after.next().0..).zip(entries.iter()) {
             let Payload::Command(command) = &entry.payload else { continue };
@@ -64,7 +71,11 @@ impl Tally {
                 Sample::Request { session } => self.has_request |= self.sessions.contains(&session),
                 Sample::Other | Sample::Invalid => {}
             }
-            *if sample == Sample::Invalid { &mut self.invalid } else { &mut self.valid } += 1;
+            if sample == Sample::Invalid {
+                self.invalid += 1;
+            } else {
+                self.valid += 1;
+            }
         }
     }
 }
@@ -76,14 +87,17 @@ impl Evidence {
         let mut read = Index(0);
         if let Some(snapshot) = storage.snapshot() {
             read = snapshot.meta.last_included.index;
-            let first = ChunkWalk::new(snapshot.chunks).next_leaf(storage);
-            match first.map(|id| storage.chunk(&id).filter(|_| !is_list(&id))) {
+            let first_id = ChunkWalk::new(snapshot.chunks).next_leaf(storage);
+            let first_chunk = first_id.map(|id| storage.chunk(&id).filter(|_| !is_list(&id)));
+            match first_chunk {
+                // A snapshot that covers no entry reveals nothing.
                 _ if read == Index(0) => {}
                 Some(Some(chunk)) if begins_snapshot(&chunk) => {
                     return Self::Of(MachineName::FILES);
                 }
                 // The chunk is corrupted, and the server will fetch it from a peer.
                 Some(None) => {}
+                // The snapshot has no chunks, or does not begin like a file store's.
                 _ => return Self::Of(MachineName::UNNAMED),
             }
         }
@@ -93,7 +107,7 @@ impl Evidence {
         let mut tally = Tally::default();
         let last = new.map_or(Index(u64::MAX), |(after, _)| after);
         while !tally.has_request && read < last {
-            let entries = storage.read(read, last, PIECE);
+            let entries = storage.read(read, last, READ_BYTES);
             if entries.is_empty() {
                 break;
             }
@@ -112,14 +126,15 @@ impl Evidence {
         }
     }
 
-    /// Whether these entries would show that a log is not that of `machine`, which is one of the
-    /// reserved names. The log is read only if one of them gives cause.
+    /// Whether the log, with these entries appended, would belong to a state machine other than
+    /// `machine`, which is one of the reserved names. The log is read only if one of the entries
+    /// looks suspicious.
     pub(crate) fn speaks_against(
         machine: MachineName,
         storage: &dyn Storage,
         (after, entries): (Index, &Entries),
     ) -> bool {
-        let gives_cause = |payload: &Payload| match payload {
+        let is_suspicious = |payload: &Payload| match payload {
             Payload::Command(command) => match sample_of(command) {
                 Sample::Invalid => machine == MachineName::FILES,
                 Sample::Request { .. } => machine != MachineName::FILES,
@@ -127,20 +142,23 @@ impl Evidence {
             },
             Payload::NoOp | Payload::Configuration(_) => false,
         };
-        entries.iter().any(|entry| gives_cause(&entry.payload))
+        entries.iter().any(|entry| is_suspicious(&entry.payload))
             && matches!(Self::of(storage, Some((after, entries))), Self::Of(it) if it != machine)
     }
 }
 
-/// Returns the name of an empty machine. One that gives none may be a file store in a wrapper;
-/// `None` if that cannot be told.
+/// Returns the name of a state machine that is still empty.
+///
+/// A machine that reports no name may be a wrapper around a file store, so it is classified by its
+/// snapshot or its digest. Returns `None` if these are inconclusive.
 pub(crate) fn name_of(machine: &dyn StateMachine) -> Result<Option<MachineName>, StartError> {
     if let Some(name) = machine.name() {
         let invalid = |why| StartError::MachineName { name: name.to_owned(), why };
         return name.parse().map(Some).map_err(invalid);
     }
     let Some(mut snapshot) = restorable_snapshot(machine, None) else {
-        // That is the hash of no bytes, and so says nothing if it is equal.
+        // The digest of an empty file store is the hash of no bytes, which any empty machine may
+        // return. So only a different digest is conclusive.
         let differs = machine.digest() != FileStore::default().digest().0;
         return Ok(differs.then_some(MachineName::UNNAMED));
     };
@@ -151,8 +169,8 @@ pub(crate) fn name_of(machine: &dyn StateMachine) -> Result<Option<MachineName>,
     }))
 }
 
-/// Checks that a disk belongs to the state machine that `runs`, and records that name on the disk
-/// if it has none.
+/// Checks that a disk belongs to `runs`, the state machine that this server runs. If the disk has
+/// no name yet, records that name on it.
 ///
 /// # Errors
 /// If the disk belongs to another state machine, or if a named state machine cannot rule that out.
@@ -202,8 +220,8 @@ pub fn claim_disk(storage: &dyn Storage, runs: MachineName) -> Result<(), Machin
     }
 }
 
-/// Makes sure that a disk is no named machine's, for a machine that may or may not be the file
-/// store. Unlike [`claim_disk`], it records no name.
+/// Checks that a disk does not belong to a named state machine. This is the check for a machine
+/// that `name_of` cannot classify. Unlike [`claim_disk`], it records no name.
 pub(crate) fn check_disk_is_unnamed(storage: &dyn Storage) -> Result<(), MachineMismatch> {
     let Some(label) = storage.label() else { return Ok(()) };
     if let Some(found) = label.machine().filter(|found| !found.is_reserved()) {

@@ -1,5 +1,7 @@
 //! Connects the file store of `jangada-files` to the actors, which know nothing about it.
 //!
+//! The actors reach a state machine only through the traits of the module `seam`.
+//!
 //! | module | job |
 //! |---|---|
 //! | `store` | implements [`StateMachine`](crate::StateMachine) for the file store |

@@ -105,7 +105,7 @@ impl StateMachine for FileStore {
     }
 }
 
-/// Where a file store reads its contents: the chunks of the server's storage.
+/// Adapts the server's storage to the trait through which the file store reads chunks.
 struct Chunks(Box<dyn ChunkReader>);
 
 impl ChunkStore for Chunks {

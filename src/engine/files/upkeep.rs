@@ -3,6 +3,9 @@
 //!
 //! Nothing here changes the store directly. A leader proposes each expiry as a command, so that all
 //! servers apply it at the same index. While there is nothing to wait for, no timer is set.
+//!
+//! A wall clock that jumps forward could expire files and uploads early. A server may therefore
+//! keep a *clock history* (`runtime/clock_history.rs`), which postpones such expiries.
 
 use std::time::Duration;
 
@@ -41,15 +44,17 @@ pub(crate) struct FileUpkeep {
     recorder: Recorder,
     countdown: Countdown,
     waiters: Waiters,
-    /// The term of the last entry that was applied. Once that is a leader's own term, it knows all
-    /// renewals that its predecessors have confirmed.
+    /// The term of the last applied entry. Once this equals a leader's own term, the leader has
+    /// applied all renewals that earlier leaders confirmed.
     applied_term: Term,
-    /// The waiters know of the changes up to this entry.
+    /// The last entry whose changes have been passed on to the waiters.
     seen: Index,
-    /// When a leader next looks for abandoned multipart uploads, by the sandbox's clock.
+    /// When a leader next looks for abandoned multipart uploads, by the runtime's monotonic clock.
     next_sweep: Time,
+    /// The scan for data that has expired under the lifecycle rules of buckets.
     sweeper: Sweeper,
-    /// The term and the checksum of the rules when the server was last told of their buckets.
+    /// The term and the checksum of the lifecycle rules when the buckets with rules were last
+    /// published to the server.
     published_rules: (Term, Option<u64>),
 }
 
@@ -107,7 +112,8 @@ impl Upkeep for FileUpkeep {
         }
     }
 
-    /// Takes over the locks of the new state. Waiters find out about them when they ask again.
+    /// Restarts the countdown from the locks of the restored state. Waiters are not woken: they see
+    /// the new state when they ask again.
     fn note_restored(&mut self, machine: &dyn StateMachine) {
         if let Some(store) = machine.file_store() {
             self.countdown.restore(store.locks(), self.server.local_time());
@@ -207,7 +213,8 @@ impl FileUpkeep {
         }
     }
 
-    /// Shows the history of clocks the last date in the log with which the server has started.
+    /// Adds the last date in the log with which the server started to the clock history, unless the
+    /// history already covers that part of the log.
     fn recall_logged_clock(&self, machine: &dyn StateMachine, index: Index) {
         if let Some((history, store)) = self.shared.clock_history().zip(machine.file_store())
             && history.covered() < index
@@ -225,20 +232,22 @@ impl FileUpkeep {
         (self.shared.clock_history().is_none() || term == self.applied_term).then_some(term)
     }
 
-    /// Returns when to look again, if the server has yet to learn which clocks its peers have seen.
+    /// Returns when to retry, if the server is still waiting for the clock histories of its peers.
     fn waits_for_clocks(&self) -> Option<Time> {
         let awaits_peers = self.shared.clock_history()?.awaits_peers();
         awaits_peers.then(|| self.server.clock.now() + CLOCKS_RETRY_INTERVAL)
     }
 
-    /// Withdraws the report of a search that this server no longer makes.
+    /// Resets the published count of postponed expiries, for a search that this server no longer
+    /// runs.
     fn clear_postponed(&self, search: Search) {
         if let Some(history) = self.shared.clock_history() {
             history.set_postponed(search, Postponed::default());
         }
     }
 
-    /// Tells the waiters of the names that the entries after `seen` have taken or freed.
+    /// Tells the waiters which names the entries after `seen` have taken or freed, and ends the
+    /// waits that have timed out.
     fn wake_waiters(&mut self, store: &FileStore, seen: Index) {
         let now = self.server.clock.now();
         let is_free = |name: &str| store.is_free(name);
@@ -250,7 +259,7 @@ impl FileUpkeep {
                 names.push(from.as_str());
             }
         }
-        // Each change of a name would wake another waiter.
+        // Report each name only once, because every report would wake another waiter.
         names.sort_unstable();
         names.dedup();
         for name in names {
@@ -259,8 +268,8 @@ impl FileUpkeep {
         self.waiters.expire(moment);
     }
 
-    /// Proposes the expiries and reports of ages that are due, if this server leads. Returns when
-    /// there may be more, by the sandbox's clock.
+    /// If this server is the leader, proposes the lock expiries and the reports of lock ages that
+    /// are due. Returns when to check again, by the runtime's monotonic clock.
     fn expire_locks(&mut self, store: &FileStore) -> Option<Time> {
         let term = self.applied_term;
         if self.countdown.is_empty() || self.shared.role() != Some((RoleKind::Leader, term)) {
@@ -269,16 +278,19 @@ impl FileUpkeep {
         let ages = store.reported_ages();
         let mut proposals = Vec::new();
         let next = self.countdown.collect_due(term, ages, self.server.local_time(), &mut proposals);
-        // They queue behind the renewals that have arrived. One that is refused is made again.
+        // These proposals queue behind the renewals that have already arrived. If one is refused,
+        // the countdown repeats it later.
         for payload in proposals {
             self.server.propose(payload);
         }
         Some(self.server.local.when(next))
     }
 
-    /// Proposes to expire abandoned multipart uploads, if this server leads. The entry has only the
-    /// time, so a part that gets into the log before it keeps its upload. Returns when to look
-    /// again.
+    /// If this server is the leader, proposes to expire abandoned multipart uploads. Returns when
+    /// to check again.
+    ///
+    /// The entry carries only a date, not a list of uploads. So an upload survives if one of its
+    /// parts enters the log before that entry.
     fn expire_multiparts(&mut self, store: &FileStore) -> Option<Time> {
         if !store.has_multiparts() || self.searching_term().is_none() {
             self.clear_postponed(Search::AbandonedUploads);
@@ -290,7 +302,7 @@ impl FileUpkeep {
         let now = self.server.clock.now();
         if now >= self.next_sweep {
             self.next_sweep = now + SWEEP_INTERVAL;
-            // The servers of earlier levels may not tell their dates.
+            // Below this feature level, peers may not report their dates, so use the local clock.
             let mut date = if store.level() < FeatureLevel::BUCKET_SETTINGS {
                 Some(self.server.local.date(now))
             } else {
@@ -306,16 +318,24 @@ impl FileUpkeep {
         Some(self.next_sweep)
     }
 
-    /// Proposes to delete what the rules of buckets select, if this server leads. Returns when to go on.
+    /// If this server is the leader, proposes to delete data that has expired under the lifecycle
+    /// rules of buckets. Returns when to continue.
     fn expire_by_rules(&mut self, store: &FileStore) -> Option<Time> {
-        let rules = (self.applied_term, store.rules_checksum());
-        if std::mem::replace(&mut self.published_rules, rules) != rules {
+        // Tell the server which buckets have rules, whenever the term or the rules change.
+        let checksum = store.rules_checksum();
+        let rules = (self.applied_term, checksum);
+        if self.published_rules != rules {
+            self.published_rules = rules;
             self.shared.set_expiring(self.applied_term, store.buckets_with_rules());
         }
-        if rules.1.is_none() {
+
+        // Only a leader sweeps, and only if some bucket has rules.
+        if checksum.is_none() {
             self.sweeper = Sweeper::default();
+            self.clear_postponed(Search::LifecycleRules);
+            return None;
         }
-        let Some(term) = self.searching_term().filter(|_| rules.1.is_some()) else {
+        let Some(term) = self.searching_term() else {
             self.clear_postponed(Search::LifecycleRules);
             return None;
         };

@@ -25,8 +25,8 @@ pub(crate) struct Call {
 /// answer. A command whose future is dropped may be applied all the same.
 ///
 /// The caller decides which server to ask, and how long to retry. A
-/// [`StateMachineClient`](crate::StateMachineClient) does that, but stays on its thread. Without
-/// it, that takes a loop:
+/// [`StateMachineClient`](crate::StateMachineClient) makes these decisions itself, but cannot leave
+/// its thread. With a `Proposer`, the caller needs a retry loop:
 ///
 /// ```
 /// use std::time::Duration;
@@ -88,7 +88,7 @@ impl Proposer {
     }
 }
 
-/// Takes the answer to a call that was made in this process.
+/// The sending end of the channel for the response to a call that was made in this process.
 pub(crate) type ReplySender = oneshot::Sender<Result<Response, CallError>>;
 
 /// Where the answer to a call goes. If it is dropped without an answer, the outcome is unknown.

@@ -43,9 +43,10 @@ impl CallQueue {
 
     /// Drops the waiting calls, and rejects later ones: the server has ended.
     pub(crate) fn close(&self) {
-        let left = Queue { closed: true, ..Queue::default() };
-        let waited = std::mem::replace(&mut *lock(&self.queue), left);
-        drop(waited);
+        let closed = Queue { closed: true, ..Queue::default() };
+        let old_queue = std::mem::replace(&mut *lock(&self.queue), closed);
+        // The waiting calls are dropped only after the lock is released.
+        drop(old_queue);
     }
 
     /// Accepts calls again, for a test that looks at them.
@@ -54,25 +55,32 @@ impl CallQueue {
         lock(&self.queue).closed = false;
     }
 
-    /// Queues calls, and notifies the server. If it is busy or has ended, callers are told so.
+    /// Queues calls, and notifies the server. Calls are refused if the queue is full or the server
+    /// has ended.
     pub(crate) fn push(&self, calls: impl IntoIterator<Item = Call>) {
         let mut queue = lock(&self.queue);
         let mut calls = calls.into_iter();
         if queue.closed {
             drop(queue);
-            return {
-                for call in calls {
-                    answer(call.reply, Err(CallError::Unreachable));
-                }
-            };
+            for call in calls {
+                answer(call.reply, Err(CallError::Unreachable));
+            }
+            return;
         }
+
+        // Queue as many calls as fit. One notification is enough until the server takes calls.
         while queue.calls.len() < MAX_CALLS && queue.bytes < MAX_BYTES {
             let Some(call) = calls.next() else { break };
             queue.bytes += call.request.size();
             queue.calls.push_back(call);
         }
-        let notify = !queue.calls.is_empty() && !std::mem::replace(&mut queue.notified, true);
+        let notify = !queue.calls.is_empty() && !queue.notified;
+        if notify {
+            queue.notified = true;
+        }
         drop(queue);
+
+        // The remaining calls did not fit.
         for call in calls {
             call.refuse(Refusal::Busy);
         }
@@ -81,8 +89,8 @@ impl CallQueue {
         }
     }
 
-    /// Takes up to `limit` calls. Returns `true` if calls remain, so the server must call this
-    /// again.
+    /// Moves up to `limit` calls to `into`, which must be empty. Returns `true` if calls remain, so
+    /// the server must call this again.
     pub(crate) fn take(&self, limit: usize, into: &mut Vec<Call>) -> bool {
         let mut queue = lock(&self.queue);
         let count = limit.min(queue.calls.len());

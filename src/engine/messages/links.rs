@@ -18,14 +18,14 @@ pub(crate) trait Links {
     /// Sends a message about a server's state or disk, which may be lost.
     fn audit(&self, from: ServerId, to: ServerId, audit: Audit);
 
-    /// Whether data is moving from one server to another, or was at most `within` ago, so that
-    /// messages wait behind it.
+    /// Whether the link from one server to another is transferring data, or was at most `within`
+    /// ago. Messages may be delayed behind that data.
     fn is_busy(&self, from: ServerId, to: ServerId, within: Duration) -> bool;
 
     /// Broadcasts a server's free disk space. The message may be lost.
     fn report_free_space(&self, _from: ServerId, _free_space: FreeSpace) {}
 
-    /// Counts a large command that was refused before the disks are full.
+    /// Counts a large command that was refused because the disks are nearly full.
     fn count_lack_of_space(&self) {}
 
     /// Returns the free space that a server last reported. This also works for the local server.

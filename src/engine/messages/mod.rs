@@ -44,8 +44,8 @@ use tokio::sync::oneshot;
 use call::Reply;
 use order::OrderError;
 
-/// A Raft message from another server. `M` is `RequestVote`, `AppendEntries` or the reply to one;
-/// the rarer ones come as a `Message`.
+/// A Raft message from another server. `M` is `RequestVote`, `AppendEntries` or one of their
+/// replies. For the rarer kinds, `M` is the Raft core's enum `Message`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Rpc<M> {
@@ -55,8 +55,9 @@ pub(crate) struct Rpc<M> {
     pub(crate) attachment: Attachment,
 }
 
-/// A leader's order to campaign, to be handled after everything else that has arrived. It may have
-/// waited while the server was suspended, and a later message may show that the leader has resumed.
+/// A leader's `TimeoutNow`, which a server resends to itself in order to handle it after everything
+/// else in its mailbox. The `TimeoutNow` may be stale: it may have waited while the server was
+/// suspended, and a later message may show that the leader has resumed.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct TakeOver {
@@ -86,7 +87,8 @@ pub(crate) enum AdminRequest {
     Change(ChangeRequest),
     /// Hand over to this server, or to the best one. Answered when the handover has begun.
     HandOver(Option<ServerId>),
-    /// Hand over before this server ends. Answered when it no longer leads, or could not hand over.
+    /// Hand over before this server shuts down. Answered when the server is no longer the leader,
+    /// or the handover has failed.
     StepDown,
 }
 
@@ -101,10 +103,10 @@ pub(crate) struct TakeSnapshot;
 pub(crate) enum SnapshotRequest {
     /// Begin a snapshot of the current state, at this time.
     Take(Time),
-    /// Return the next chunks of it.
+    /// Return the next chunks of the snapshot that is being taken.
     Next,
-    /// The snapshot is durable. What it contains need not stay in memory, and neither does what was
-    /// removed up to `outdated`.
+    /// The snapshot is durable. The state machine may evict the snapshot's contents from memory,
+    /// and forget the data that entries up to `outdated` have removed.
     Saved {
         /// The last entry of the previous snapshot, if there is one.
         outdated: Option<Index>,
@@ -122,7 +124,8 @@ pub(crate) enum SnapshotRequest {
     Retry(ChunkId),
     /// The server has found no copy of this chunk. Go on without it, until a `Retry` names it.
     GoWithout(ChunkId),
-    /// Go on with the state that was `Suspended`, instead of restoring it.
+    /// Continue with the state that was reported as [`SnapshotReply::Suspended`], instead of
+    /// restoring a snapshot.
     Resume,
 }
 
@@ -130,7 +133,7 @@ pub(crate) enum SnapshotRequest {
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) enum SnapshotReply {
-    /// It has begun a snapshot.
+    /// The state machine has begun a snapshot.
     Began {
         /// The last entry that the snapshot covers; `None` if the state machine has no snapshots.
         index: Option<Index>,
@@ -141,18 +144,19 @@ pub(crate) enum SnapshotReply {
     ChunksInUse(BTreeSet<ChunkId>),
     /// The next chunks, if any are ready.
     Chunks {
-        /// The bytes of one are missing if it was stored before. A list with bytes takes
-        /// the place of the chunks before it that are in it.
+        /// The ID and the bytes of each chunk. The bytes are `None` if the chunk is already stored.
+        /// A list (a chunk that refers to other chunks) that comes with bytes replaces the
+        /// preceding chunks to which it refers.
         chunks: Vec<(ChunkId, Option<Bytes>)>,
-        /// Whether there are no more.
+        /// Whether these are the last chunks of the snapshot.
         is_complete: bool,
     },
-    /// It needs this chunk to restore the snapshot that ends with this entry; `None` after the
-    /// last.
+    /// The state machine needs this chunk to restore the snapshot that ends with this entry. The
+    /// chunk is `None` after the last one.
     WantsChunk(Index, Option<ChunkId>),
-    /// It has restored the snapshot that ends with this entry.
+    /// The state machine has restored the snapshot that ends with this entry.
     Restored(Index),
-    /// It cannot complete the snapshot, but keeps running.
+    /// The state machine cannot complete the snapshot, but keeps running.
     Refused,
     /// The chunks are not a valid snapshot, for this reason.
     Invalid(String),
@@ -161,15 +165,17 @@ pub(crate) enum SnapshotReply {
     Lost(ChunkId),
     /// Like `Lost`, but the state remains usable if the chunk cannot be repaired.
     Suspended(ChunkId),
-    /// It goes on with the suspended state. It has dropped the entries that it had not applied.
+    /// The state machine continues with the suspended state, and has dropped the entries that it
+    /// had not applied.
     Resumed,
     /// A query has failed to read this chunk, and waits. The state is intact.
     Unreadable(ChunkId),
-    /// It has given up the snapshot, because it could not read this chunk. The state is intact.
+    /// The state machine has abandoned the snapshot, because it could not read this chunk. The
+    /// state is intact.
     Abandoned(ChunkId),
     /// The disk has lost the chunk with these bytes, but the state machine had them elsewhere.
     Found(Bytes),
-    /// A machine that keeps its state on disk has failed for this reason, whatever it was doing.
+    /// An on-disk state machine has failed for this reason. This reply can arrive at any time.
     Failed(String),
 }
 
@@ -207,7 +213,8 @@ pub(crate) enum ByHand {
     ExpireTimer,
 }
 
-/// Asks whether a leader's lease may rely on the server not standing for election.
+/// Asks whether the server backs a leader's lease: the lease may rely on this server not starting
+/// an election yet.
 #[derive(Message)]
 #[rtype(result = "bool")]
 pub(crate) struct BacksLease;
@@ -237,14 +244,15 @@ pub(crate) struct Observe;
 pub struct Observation {
     /// Its view of the cluster.
     pub raft: Status,
-    /// `last_applied`.
+    /// The index of the last entry that its state machine has applied (`last_applied`).
     pub applied: Index,
     /// Whether it is getting a snapshot that is newer than its state, from the leader or its own
     /// disk.
     pub catching_up: bool,
 }
 
-/// Has a machine on its own thread check its state, and makes the actor look at its gate again.
+/// Makes a state machine that runs on its own thread check its state, and makes the actor re-check
+/// its `Gate`, which can stop it from applying entries.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct CheckState;
@@ -257,13 +265,13 @@ pub(crate) struct Summarize;
 /// What an archive needs to know of a state.
 #[derive(Clone, Copy, Debug)]
 pub struct StateSummary {
-    /// The last entry that it includes.
+    /// The last entry that the state includes.
     pub index: Index,
-    /// The number of its items.
+    /// The number of items in the state.
     pub items: u64,
-    /// Their size.
+    /// The total size of those items.
     pub bytes: u64,
-    /// A checksum of all that a restore brings back.
+    /// A checksum of everything that a restore would bring back.
     pub checksum: u64,
 }
 
@@ -278,11 +286,12 @@ pub(crate) struct WouldRemove(pub(crate) Bytes);
 pub(crate) struct Apply {
     pub(crate) first: Index,
     pub(crate) entries: Entries,
-    /// Replies to those who wait for an entry, with its index, ascending.
+    /// The clients that wait for the results of these entries, each with its entry's index, in
+    /// ascending order.
     pub(crate) replies: Vec<(Index, Reply)>,
-    /// Whether the server waits for these entries to be applied.
-    /// [`SharedStatus`](crate::seam::shared_status::SharedStatus) shows the progress anyway, and a
-    /// message that nobody needs costs the server a turn.
+    /// Whether the server wants an [`Applied`] message after these entries.
+    /// [`SharedStatus`](crate::seam::shared_status::SharedStatus) shows the progress anyway, so an
+    /// unneeded message would only wake the server for nothing.
     pub(crate) report: bool,
 }
 
@@ -305,7 +314,8 @@ pub(crate) struct Query {
 #[rtype(result = "Inspection")]
 pub(crate) struct Inspect;
 
-/// Asks a state machine a query at once, even if it is paused. The answer has `last_applied`.
+/// Runs a query at once, even if the state machine is paused. The result includes the index of the
+/// last applied entry.
 #[derive(Message)]
 #[rtype(result = "(Index, Bytes)")]
 pub(crate) struct Peek(pub(crate) Bytes);

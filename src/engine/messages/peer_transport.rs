@@ -26,14 +26,14 @@ pub trait PeerTransport: Send + Sync {
     /// If the call was not sent, so that no outcome will come.
     fn call(&self, to: ServerId, number: u64, request: Request) -> Result<(), CallError>;
 
-    /// Whether something large from a server is still arriving, or was at most `within` ago. A
-    /// transport that can tell keeps slow links from causing elections.
+    /// Whether a large message from a server is still arriving, or was at most `within` ago. A
+    /// transport that implements this keeps slow links from causing elections.
     fn is_receiving(&self, _from: ServerId, _within: Duration) -> bool {
         false
     }
 
-    /// Whether something large is still on its way to a server, or was at most `within` ago. It
-    /// must be known that the data arrives: that it was sent is not enough.
+    /// Whether a large message is still being transferred to a server, or was at most `within` ago.
+    /// Return `true` only if the data is known to be arriving, not merely because it was sent.
     fn is_sending(&self, _to: ServerId, _within: Duration) -> bool {
         false
     }
@@ -48,11 +48,12 @@ pub trait PeerTransport: Send + Sync {
         None
     }
 
-    /// Tells all servers what this one's clock shows, counted from the Unix epoch. Without this and
+    /// Broadcasts this server's wall-clock time since the Unix epoch. Without this method and
     /// [`date_of`](Self::date_of), a leader expires files by its own clock alone.
     fn tell_date(&self, _date: Duration) {}
 
-    /// Returns the date that a server has last told, this one included, and how long ago it did.
+    /// Returns the date that a server last reported, and the report's age. This also works for the
+    /// local server.
     fn date_of(&self, _server: ServerId) -> Option<(Duration, Duration)> {
         None
     }
@@ -63,14 +64,15 @@ pub trait PeerTransport: Send + Sync {
         true
     }
 
-    /// Returns what keeps the servers of other state machines away, if there is such a thing.
+    /// Returns the check that rejects peers which run another state machine, if the transport has
+    /// one.
     #[cfg(feature = "tcp")]
     #[doc(hidden)]
     fn machines(&self) -> Option<&Machines> {
         None
     }
 
-    /// Returns what keeps the servers of other bootstraps away, if there is such a thing.
+    /// Returns the check that rejects peers with another bootstrap ID, if the transport has one.
     #[cfg(feature = "tcp")]
     #[doc(hidden)]
     fn founding(&self) -> Option<&Bootstrap> {

@@ -19,7 +19,7 @@ pub(crate) struct PendingCalls {
     next: AtomicU64,
 }
 
-/// Most calls that may wait.
+/// The maximum number of pending calls. Further calls are refused as busy.
 const MAX_PENDING_CALLS: usize = 1 << 17;
 
 impl PendingCalls {
@@ -28,6 +28,7 @@ impl PendingCalls {
         Self { calls: Mutex::default(), next: AtomicU64::new(first) }
     }
 
+    /// Sends a call to another server, and keeps its reply channel until the response arrives.
     pub(crate) fn send(&self, transport: &dyn PeerTransport, to: ServerId, call: Call) {
         let Call { request, reply } = call;
         let number = self.next.fetch_add(1, Ordering::Relaxed);
@@ -44,8 +45,8 @@ impl PendingCalls {
         }
     }
 
-    /// Passes on the outcome of a call. If nobody waits for this number, it belongs to an earlier
-    /// incarnation, and is ignored.
+    /// Passes the outcome of a call to its caller. A number for which nobody waits belongs to a
+    /// call from before this server restarted, and is ignored.
     pub(crate) fn complete(&self, number: u64, result: Result<Response, CallError>) {
         let waiting = lock(&self.calls).remove(&number);
         if let Some(reply) = waiting {

@@ -6,10 +6,11 @@ use bytes::Bytes;
 /// The prefix of a probe, which is a query of kind 6 in the wire format of typed state machines.
 /// The length of the query follows as a little-endian `u64`, and then its first bytes.
 const HEAD: [u8; 3] = [0x7f, 1, 6];
-/// The most bytes of a query that a probe repeats. Confusing two queries costs only a retry.
+/// How many bytes of a query a probe repeats, at most, to identify it. If two queries are confused,
+/// that costs only a retry.
 const MAX_PREFIX_BYTES: usize = 1024;
 
-/// Asks for the progress of a query.
+/// Asks for the progress of a query, which is identified by its length and its first bytes.
 pub(crate) struct Probe<'a> {
     length: u64,
     prefix: &'a [u8],
@@ -22,6 +23,7 @@ pub(crate) enum Progress {
     Absent,
     /// The query will start soon.
     Queued,
+    /// The state machine is executing the query.
     Running,
 }
 

@@ -1,5 +1,5 @@
-//! The network and the supervisor reach both jangada's servers and third-party ones through
-//! [`AnyServer`].
+//! [`AnyServer`] gives the network and the supervisor one interface to both kinds of server:
+//! jangada's own, and those that students write for `jangada exercise`.
 
 use actix::{Addr, Handler, MailboxError};
 use jangada_net::Attachment;
@@ -13,7 +13,9 @@ use crate::server::{RunningServer, Server, deliver_rpc};
 /// A running server.
 #[derive(Clone)]
 pub(crate) enum AnyServer {
+    /// A jangada server.
     Own(RunningServer),
+    /// The actor that drives a student's Raft implementation.
     Student(Addr<StudentServer>, SharedStatus),
 }
 
@@ -23,11 +25,12 @@ impl AnyServer {
         shared
     }
 
+    /// Returns the server if it is one of jangada's own.
     pub(crate) fn own(self) -> Option<RunningServer> {
         if let Self::Own(server) = self { Some(server) } else { None }
     }
 
-    /// Sends a message that both kinds handle.
+    /// Sends a message that both kinds of server handle, without waiting.
     pub(crate) fn tell<M: actix::Message<Result = ()> + Send + 'static>(&self, message: M)
     where
         Server: Handler<M>,
@@ -39,7 +42,7 @@ impl AnyServer {
         }
     }
 
-    /// Sends such a message, and waits for the answer.
+    /// Sends a message that both kinds of server handle, and waits for the response.
     pub(crate) async fn ask<M>(&self, message: M) -> Result<M::Result, MailboxError>
     where
         M: actix::Message<Result: Send> + Send + 'static,
@@ -52,6 +55,7 @@ impl AnyServer {
         }
     }
 
+    /// Puts a Raft message into the server's mailbox.
     #[inline]
     pub(super) fn deliver(&self, from: ServerId, message: Message, attachment: Attachment) {
         match self {

@@ -91,7 +91,8 @@ impl Network {
         Ok(())
     }
 
-    /// Ends the rates of these links and the orders about their messages.
+    /// Removes the bandwidth limits of these links, cancels the orders about their messages, and
+    /// releases the messages that are held.
     fn end_interventions(&self, links: LinkSet) -> Result<(), OrderError> {
         self.set_rate(&links, None);
         let all = MessageChoice::Every(MessageFilter::any(links));
@@ -99,8 +100,9 @@ impl Network {
     }
 }
 
+/// Returns the probability, or an error if it is not between 0 and 1.
 fn valid(probability: f64) -> Result<f64, OrderError> {
-    (0.0..=1.0).contains(&probability).then_some(probability).ok_or(OrderError::Probability)
+    if (0.0..=1.0).contains(&probability) { Ok(probability) } else { Err(OrderError::Probability) }
 }
 
 /// Returns the side of a partition that each of these servers is on. Fails with a server that is

@@ -3,6 +3,17 @@
 //! Each directed link has a rule, which may cut, delay, drop, duplicate or reorder its messages. In
 //! a sandbox, the supervisor sets the rules, and messages end in the mailbox of their receiver. A
 //! server in its own process sends through the same rules, and then through its transport.
+//!
+//! A message between servers passes these stages:
+//!
+//! 1. If its link has a bandwidth limit, it waits in that link's *pipe* (`rates`).
+//! 2. The link's rule decides whether the message is lost or duplicated, and when it arrives.
+//! 3. A *trap*, which is an order such as `drop next RequestVote`, may catch it
+//!    (`single_messages`).
+//! 4. It stays *in flight* until its arrival time.
+//! 5. It is delivered, or held for as long as its receiver is paused.
+//!
+//! While no fault is injected, a *fast path* delivers messages at once.
 
 mod any_server;
 mod link_orders;
@@ -55,23 +66,24 @@ struct Inner {
     /// The latest configuration that any server knows to be committed, and its index. Without one,
     /// every server counts as a voter.
     members: Option<(Index, Arc<Configuration>)>,
-    /// The rules of links that do not simply pass messages on.
+    /// The rule of each link that has a fault, by sender and receiver.
     rules: BTreeMap<(ServerId, ServerId), LinkRule>,
-    /// The latency that every link has, besides that of its rule.
+    /// The base latency of every link, to which a link's rule may add.
     latency: Duration,
-    /// The links that have a rate, with the messages that wait on them.
+    /// The links that have a bandwidth limit, with their send queues.
     pipes: BTreeMap<(ServerId, ServerId), Pipe<PeerMessage>>,
-    /// The orders that wait for messages.
+    /// The orders that wait for a matching message to be sent.
     traps: Vec<Trap>,
-    /// The messages that orders hold.
+    /// The messages that a `hold` order has caught, by sequence number.
     withheld: BTreeMap<u64, Caught>,
     /// When the latest message on each link arrives. Later ones do not overtake it.
     arrivals: BTreeMap<(ServerId, ServerId), Time>,
     /// Messages and calls in flight with their receivers, by time of arrival, then in the order of
     /// sending.
     in_flight: BTreeMap<(Time, u64), (ServerId, Envelope)>,
+    /// The latest sequence number used as a key of `in_flight` or `withheld`.
     last_sequence: u64,
-    /// When the task wakes that delivers the next of them.
+    /// When the delivery task will wake, if one is scheduled.
     armed: Option<Time>,
     /// Servers that have failed, and why, until the supervisor asks.
     failed: BTreeMap<ServerId, StorageError>,
@@ -91,21 +103,21 @@ struct Inner {
 #[derive(Default)]
 struct Endpoint {
     running: Option<AnyServer>,
-    /// How often the server has ended.
+    /// How many times the server has crashed or stopped.
     incarnation: u64,
     /// Latency added to every message that the server handles.
     latency: Duration,
     /// Messages that arrived while the server was paused. Beyond [`MAX_HELD`], they are lost.
     held: VecDeque<Envelope>,
-    /// The cluster that it belongs to.
+    /// The cluster that the server belongs to.
     cluster: Uuid,
-    /// What it has last told of its disk since it started.
+    /// The free disk space that the server last reported since it started.
     free_space: Option<FreeSpace>,
-    /// The date that it has last told, and when.
+    /// The wall-clock time that the server last reported, and when it did so.
     date: Option<(Duration, Time)>,
 }
 
-/// Something on its way to a server.
+/// A peer's message or a client's call on its way to a server.
 enum Envelope {
     Peer(ServerId, PeerMessage),
     Call(Call),
@@ -132,9 +144,9 @@ impl PeerMessage {
     }
 }
 
-/// Most messages held for a paused server, as in a full socket buffer.
+/// The maximum number of messages held for a paused server. This models a full socket buffer.
 const MAX_HELD: usize = 4096;
-/// Most messages and calls in flight at a time.
+/// The maximum number of messages and calls in flight at a time.
 const MAX_IN_FLIGHT: usize = 1 << 18;
 
 impl Network {
@@ -168,10 +180,12 @@ impl Network {
         })))
     }
 
-    /// Uses this transport for every server but `home` from now on.
+    /// From now on, reaches all servers through this transport, except `home`, which runs in this
+    /// process.
     pub(crate) fn set_transport(&self, home: ServerId, transport: Arc<dyn PeerTransport>) {
         let inner = &mut *self.0.borrow_mut();
-        // Otherwise a server that is elected before its next broadcast would go by its own clock.
+        // Broadcast the date that `home` has already reported. Otherwise, if it were elected before
+        // its next broadcast, it would rely on its own clock alone.
         if let Some((date, _)) = inner.endpoints.get(&home).and_then(|endpoint| endpoint.date) {
             transport.tell_date(date);
         }
@@ -252,7 +266,7 @@ impl Network {
         self.0.borrow().endpoints.get(&id)?.running.clone()
     }
 
-    /// Returns how often the server has ended.
+    /// Returns how many times the server has crashed or stopped.
     pub(crate) fn incarnation(&self, id: ServerId) -> u64 {
         self.0.borrow().endpoints.get(&id).map_or(0, |endpoint| endpoint.incarnation)
     }
@@ -262,8 +276,8 @@ impl Network {
         self.0.borrow().endpoints.keys().copied().collect()
     }
 
-    /// Fails if none of these servers may lead. A server that was removed may not know it yet, and
-    /// start an election.
+    /// Fails if none of these servers may become the leader. A removed server is not rejected: it
+    /// may not know of its removal yet, and so may still start an election.
     pub(crate) fn check_eligible(&self, servers: &[ServerId]) -> Result<(), OrderError> {
         let inner = self.0.borrow();
         let Some((_, members)) = &inner.members else { return Ok(()) };
@@ -272,8 +286,9 @@ impl Network {
             _ if members.learners().contains(id) => Some(HandoverRefusal::NotVoter(*id)),
             _ => None,
         };
-        let all: Option<Vec<_>> = servers.iter().map(barred).collect();
-        match all.and_then(|all| all.into_iter().next()) {
+        // This is `None` if any of the servers is eligible.
+        let refusals: Option<Vec<_>> = servers.iter().map(barred).collect();
+        match refusals.and_then(|refusals| refusals.into_iter().next()) {
             Some(why) => Err(OrderError::Election(why)),
             None => Ok(()),
         }
@@ -386,15 +401,19 @@ impl Network {
                     Network(inner).deliver_due(due);
                 }
             };
-            // A client may be used outside the `LocalSet` of its sandbox, which stands still then.
+            // Spawning fails if a client is used outside the `LocalSet` of its sandbox. The sandbox
+            // does not run in that case anyway.
             if try_quietly(|| actix_rt::spawn(deliver)).is_some() {
                 inner.armed = Some(due);
             }
         }
     }
 
+    /// Delivers everything that is due. `armed` is the time for which the calling task was
+    /// scheduled.
     fn deliver_due(&self, armed: Time) {
         let inner = &mut *self.0.borrow_mut();
+        // Another task has superseded this one.
         if inner.armed != Some(armed) {
             return;
         }
@@ -491,19 +510,27 @@ impl Links for Network {
     #[cfg(feature = "tcp")]
     fn nameless_peers(&self) -> Option<(jangada_raft::MachineName, Vec<ServerId>)> {
         let inner = self.0.borrow();
-        let machines = inner.transport.as_ref()?.1.machines()?;
-        let nameless = Some(machines.nameless()).filter(|all| !all.is_empty())?;
+        let (_, transport) = inner.transport.as_ref()?;
+        let machines = transport.machines()?;
+        let nameless = machines.nameless();
+        if nameless.is_empty() {
+            return None;
+        }
         Some((machines.own()?, nameless))
     }
 
     #[cfg(feature = "tcp")]
     fn founding(&self) -> Option<Uuid> {
-        self.0.borrow().transport.as_ref()?.1.founding()?.id()
+        let inner = self.0.borrow();
+        let (_, transport) = inner.transport.as_ref()?;
+        transport.founding()?.id()
     }
 
     #[cfg(feature = "tcp")]
     fn set_foreign(&self, peer: ServerId, is_other: bool) {
-        if let Some(machines) = self.0.borrow().transport.as_ref().and_then(|it| it.1.machines()) {
+        if let Some((_, transport)) = &self.0.borrow().transport
+            && let Some(machines) = transport.machines()
+        {
             machines.suspect(peer, is_other);
         }
     }
@@ -558,7 +585,7 @@ impl ClientTransport for Network {
 
     fn voters_up(&self) -> Option<(usize, usize)> {
         if self.leader().is_some() {
-            // With a leader, fewer voters may be enough: it may have changed the members.
+            // With a leader, fewer voters may be enough, because it may have changed the members.
             return None;
         }
         let inner = self.0.borrow();
@@ -573,8 +600,8 @@ impl ClientTransport for Network {
 }
 
 impl Inner {
-    /// Adds a server of another process, in the cluster of this one: its connection has verified
-    /// that.
+    /// Adds a server of another process. It is assigned to the local server's cluster, because its
+    /// connection has already verified the cluster.
     fn add_remote(&mut self, to: ServerId) {
         if let Some((home, _)) = &self.transport
             && !self.endpoints.contains_key(&to)
@@ -597,7 +624,7 @@ impl Inner {
         }
     }
 
-    /// Sends something to another server, which gets it only if it is in the same cluster.
+    /// Sends a message to another server, which receives it only if both are in the same cluster.
     fn send(&mut self, from: ServerId, to: ServerId, message: PeerMessage) {
         if self.fast_path {
             self.deliver(to, Envelope::Peer(from, message));
@@ -687,23 +714,27 @@ impl Inner {
         let rules = &self.rules;
         let endpoints = &self.endpoints;
         let common = self.latency;
+        // The latest arrival time of something that is sent now. A client's call has no sender, and
+        // uses no link.
         let latest = |from: Option<ServerId>, to: ServerId| {
             let latency = endpoints.get(&to).map_or(Duration::ZERO, |endpoint| endpoint.latency);
             let rule = from.and_then(|from| rules.get(&(from, to)));
-            let common = from.map_or(Duration::ZERO, |_| common);
+            let common = if from.is_some() { common } else { Duration::ZERO };
             now + rule.map_or(Duration::ZERO, LinkRule::max_delay) + latency + common
         };
+
         for ((from, to), arrival) in &mut self.arrivals {
             *arrival = (*arrival).min(latest(Some(*from), *to));
         }
-        let soon = |((due, sequence), (to, envelope)): ((Time, u64), (ServerId, Envelope))| {
-            let from = match &envelope {
-                Envelope::Peer(from, _) => Some(*from),
-                Envelope::Call(_) => None,
+        let reschedule =
+            |((due, sequence), (to, envelope)): ((Time, u64), (ServerId, Envelope))| {
+                let from = match &envelope {
+                    Envelope::Peer(from, _) => Some(*from),
+                    Envelope::Call(_) => None,
+                };
+                ((due.min(latest(from, to)), sequence), (to, envelope))
             };
-            ((due.min(latest(from, to)), sequence), (to, envelope))
-        };
-        self.in_flight = std::mem::take(&mut self.in_flight).into_iter().map(soon).collect();
+        self.in_flight = std::mem::take(&mut self.in_flight).into_iter().map(reschedule).collect();
     }
 
     /// Delivers a message or a call to a server, or holds it while the server is paused.
@@ -745,6 +776,7 @@ impl Inner {
             (Envelope::Peer(from, PeerMessage::Raft { message, attachment, number, .. }), _) => {
                 self.deliver_message(from, to, message, attachment, number);
             }
+            // A student's server receives only Raft messages.
             (_, AnyServer::Student(..)) => {}
         }
     }
@@ -770,7 +802,8 @@ impl Inner {
         running.deliver(from, message, attachment);
     }
 
-    /// Drops something because a buffer is full. A client is told that the server is busy.
+    /// Drops a message or a call because a buffer is full. A client is told that the server is
+    /// busy.
     fn reject(&self, to: ServerId, envelope: Envelope, why: &str) {
         match envelope {
             Envelope::Call(call) => call.refuse(Refusal::Busy),
@@ -789,7 +822,7 @@ impl Inner {
         }
     }
 
-    /// Checks again whether anything delays messages.
+    /// Enables the fast path if nothing can delay or drop a message, and disables it otherwise.
     fn update_fast_path(&mut self) {
         let free = |endpoint: &Endpoint| {
             let paused =

@@ -1,6 +1,8 @@
-//! Models a link of limited bandwidth, as TCP presents it to a server: bytes take time, and a
-//! message waits behind those before it on its connection. The connection for the protocol and that
-//! for bulk data get half of the rate each while both have something to send.
+//! Models a sandbox's link of limited bandwidth, as TCP presents it to a server: sending bytes
+//! takes time, and a message waits behind the earlier ones on its connection.
+//!
+//! As between real processes, a link has two connections: one for consensus messages, and one for
+//! bulk data. While both have something to send, each gets half of the bandwidth.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -10,36 +12,40 @@ use jangada_raft::Time;
 
 use crate::messages::order::Rate;
 
-/// The most messages that wait on one connection, as between processes.
+/// The maximum number of queued messages on one connection, as between real processes.
 const MAX_WAITING: usize = 4096;
-/// What TCP sends in one packet. Of more than this, the receiver sees a part before the rest.
+/// What TCP sends in one packet. Anything larger reaches the receiver gradually.
 const SEGMENT_BYTES: u64 = 1460;
-/// Progress is counted in billionths of a bit, so that a rate sends a whole number each nanosecond.
-const PER_BYTE: u128 = 8_000_000_000;
+/// Progress is counted in nanobits (billionths of a bit), so that any rate in bits per second sends
+/// a whole number of them in each nanosecond.
+const NANOBITS_PER_BYTE: u128 = 8_000_000_000;
 
 /// The sender's end of one directed link.
 pub(super) struct Pipe<T> {
     rate: Rate,
+    /// The connection for consensus messages, then the one for bulk data.
     connections: [Connection<T>; 2],
-    /// The time up to which it has sent.
+    /// The time up to which sending has been simulated.
     at: Time,
-    /// When more than a segment was last waiting.
+    /// The last time at which a connection had more than one segment queued.
     busy_at: Option<Time>,
 }
 
+/// The send queue of one connection.
 struct Connection<T> {
-    /// The messages with their bytes. The first is being sent.
+    /// The queued messages, each with its size in bytes. The first one is being sent.
     waiting: VecDeque<(u64, T)>,
+    /// The total size of the queued messages.
     bytes: u64,
-    /// How much of the first is sent.
+    /// How many nanobits of the first message have been sent.
     sent: u128,
 }
 
 impl<T> Connection<T> {
-    /// Returns how much of the first message is not sent yet.
+    /// Returns how many nanobits of the first message remain to be sent.
     fn left(&self) -> Option<u128> {
         let (bytes, _) = self.waiting.front()?;
-        Some((u128::from(*bytes) * PER_BYTE).saturating_sub(self.sent))
+        Some((u128::from(*bytes) * NANOBITS_PER_BYTE).saturating_sub(self.sent))
     }
 
     fn remove(&mut self, place: usize) -> Option<T> {
@@ -66,8 +72,8 @@ impl<T> Pipe<T> {
         self.rate = rate;
     }
 
-    /// Queues a message, at the time of the latest [`advance`](Self::advance). Returns the oldest
-    /// messages if there is no room for them any more; the one that is being sent always stays.
+    /// Queues a message, at the time of the latest [`advance`](Self::advance). If the queue
+    /// overflows, drops and returns its oldest messages, but never the one that is being sent.
     pub(super) fn push(&mut self, lane: Lane, bytes: u64, message: T) -> Vec<T> {
         let connection = &mut self.connections[usize::from(lane == Lane::Bulk)];
         connection.waiting.push_back((bytes, message));
@@ -84,17 +90,19 @@ impl<T> Pipe<T> {
     /// Returns when the next message will be sent completely, if nothing is added before.
     pub(super) fn next_due(&self) -> Option<Time> {
         let left = self.connections.iter().filter_map(Connection::left).min()?;
-        let nanoseconds = (left * self.busy()).div_ceil(self.rate.bits_per_second.get().into());
+        let nanoseconds =
+            (left * self.active_connections()).div_ceil(self.rate.bits_per_second.get().into());
         Some(self.at + Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or(u64::MAX)))
     }
 
-    /// Sends until `now`. Returns the messages that were sent completely, in that order.
+    /// Simulates sending until `now`. Returns the messages that were sent completely, in the order
+    /// of their completion.
     pub(super) fn advance(&mut self, now: Time) -> Vec<T> {
         let mut done = Vec::new();
         while let Some(due) = self.next_due() {
             let until = due.min(now);
             let rate = u128::from(self.rate.bits_per_second.get());
-            let share = until.since(self.at).as_nanos() * rate / self.busy();
+            let share = until.since(self.at).as_nanos() * rate / self.active_connections();
             self.at = until;
             if self.has_backlog() {
                 self.busy_at = Some(until);
@@ -113,7 +121,7 @@ impl<T> Pipe<T> {
         done
     }
 
-    /// Whether data is arriving bit by bit, or was at most `within` ago.
+    /// Whether a transfer of more than one segment is in progress, or was at most `within` ago.
     pub(super) fn is_busy(&self, now: Time, within: Duration) -> bool {
         self.has_backlog() || self.busy_at.is_some_and(|at| now.since(at) <= within)
     }
@@ -140,8 +148,8 @@ impl<T> Pipe<T> {
         std::iter::from_fn(|| self.take(|_| true)).collect()
     }
 
-    /// Returns how many connections share the rate.
-    fn busy(&self) -> u128 {
+    /// Returns how many connections have something to send, and so share the bandwidth.
+    fn active_connections(&self) -> u128 {
         self.connections.iter().filter(|it| !it.waiting.is_empty()).count() as u128
     }
 }

@@ -13,7 +13,8 @@ use super::{Envelope, Inner, Network, PeerMessage};
 use crate::messages::order::{Intervention, LinkSet, Rate};
 
 impl Network {
-    /// Limits the rate of links, or ends the limit; then what waits is sent at once.
+    /// Limits the bandwidth of links. `None` removes the limit, and sends the queued messages at
+    /// once.
     pub(crate) fn set_rate(&self, links: &LinkSet, rate: Option<Rate>) {
         let servers = self.servers();
         let inner = &mut *self.0.borrow_mut();
@@ -34,7 +35,8 @@ impl Network {
         self.arm(inner);
     }
 
-    /// Returns orders that would set the rates that links have.
+    /// Returns the orders that would reproduce the current bandwidth limits. Consecutive links with
+    /// the same sender and rate share one order.
     pub(super) fn rates(&self) -> Vec<Intervention> {
         let mut rates: Vec<(ServerId, Rate, Vec<ServerId>)> = Vec::new();
         for (&(from, to), pipe) in &self.0.borrow().pipes {
@@ -54,12 +56,13 @@ impl Network {
 }
 
 impl Inner {
-    /// Sends something as fast as its link allows.
+    /// Queues a message in its link's pipe, or sends it at once if the link has no bandwidth limit.
     pub(super) fn send_at_rate(&mut self, from: ServerId, to: ServerId, message: PeerMessage) {
-        // To a server that is down there is no connection on which anything could wait.
         let is_up = self.endpoints.get(&to).is_some_and(|endpoint| endpoint.running.is_some());
-        let Some(pipe) = self.pipes.get_mut(&(from, to)).filter(|_| is_up) else {
-            return self.send_over_link(from, to, message);
+        let pipe = match self.pipes.get_mut(&(from, to)) {
+            // A server that is down has no connection on which a message could be queued.
+            Some(pipe) if is_up => pipe,
+            _ => return self.send_over_link(from, to, message),
         };
         let sent = pipe.advance(self.clock.now());
         let load = |packet: Packet| (packet.lane(), packet.size());
@@ -71,16 +74,17 @@ impl Inner {
             PeerMessage::Gone => (Lane::Consensus, 0),
         };
         let dropped = pipe.push(lane, bytes as u64, message);
-        for sent in sent {
-            self.send_over_link(from, to, sent);
+        for message in sent {
+            self.send_over_link(from, to, message);
         }
         for message in dropped {
             self.trace_loss(to, &Envelope::Peer(from, message), "the link's queue is full");
         }
     }
 
-    /// Whether both ends of a link see data move, or did at most `within` ago. As between
-    /// processes, that takes packets in both directions, and counts for some round trips longer.
+    /// Whether both ends of a link can see a transfer in progress, or could at most `within` ago.
+    /// As between real processes, this requires that packets get through in both directions, and
+    /// the link counts as busy for four more round trips.
     pub(super) fn is_busy(&self, from: ServerId, to: ServerId, within: Duration) -> bool {
         let Some(pipe) = self.pipes.get(&(from, to)) else { return false };
         let mut round_trip = Duration::ZERO;
@@ -95,19 +99,19 @@ impl Inner {
         pipe.is_busy(self.clock.now(), within + 4 * round_trip)
     }
 
-    /// Passes on what has been sent by now.
+    /// Passes the messages that have left their pipes by now on to their links.
     pub(super) fn advance_pipes(&mut self) {
         let now = self.clock.now();
         let sent: Vec<_> =
             self.pipes.iter_mut().map(|(link, pipe)| (*link, pipe.advance(now))).collect();
-        for ((from, to), sent) in sent {
-            for sent in sent {
-                self.send_over_link(from, to, sent);
+        for ((from, to), messages) in sent {
+            for message in messages {
+                self.send_over_link(from, to, message);
             }
         }
     }
 
-    /// Drops what waits on the connections of a server that has ended.
+    /// Drops the messages queued in the pipes from and to a server that has ended.
     pub(super) fn close_pipes(&mut self, id: ServerId) {
         self.advance_pipes();
         let own = self.pipes.iter_mut().filter(|((from, to), _)| id == *from || id == *to);

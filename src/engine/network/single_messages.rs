@@ -1,5 +1,8 @@
-//! Lets a scenario drop, hold, release, deliver or duplicate single messages. An order applies to
-//! messages in flight, or stays active to catch messages that are yet to be sent.
+//! Lets a sandbox's scenario drop, hold, release, deliver or duplicate single messages.
+//!
+//! An order such as `drop next RequestVote` first looks for matching messages in flight. To catch
+//! messages that have not been sent yet, it leaves a *trap* in the network. The trap of a `next`
+//! order fires once, and that of an `every` order stays until it is released.
 
 use std::fmt;
 use std::time::Duration;
@@ -13,9 +16,9 @@ use crate::messages::order::{
     Intervention, MessageAction, MessageChoice, MessageFilter, OrderError, kind_of,
 };
 
-/// The most messages that are held by order; further ones are lost.
+/// The maximum number of messages that `hold` orders keep; further ones are lost.
 const MAX_WITHHELD: usize = 4096;
-/// The most orders that wait for messages.
+/// The maximum number of traps.
 const MAX_TRAPS: usize = 256;
 /// How long after a message its copy arrives.
 const COPY_LAG: Duration = Duration::from_millis(1);
@@ -24,7 +27,8 @@ const COPY_LAG: Duration = Duration::from_millis(1);
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 #[non_exhaustive]
 pub struct InFlight {
-    /// Its number, as in the trace. A copy that a link has made at random has the same.
+    /// Its number, as in the trace. A random duplicate made by a link has the same number as the
+    /// original.
     pub number: u64,
     /// The sender.
     pub from: ServerId,
@@ -54,16 +58,17 @@ impl fmt::Display for InFlight {
     }
 }
 
-/// An order that waits for messages.
+/// An order that waits for matching messages to be sent.
 #[derive(PartialEq)]
 pub(super) struct Trap {
     action: MessageAction,
     filter: MessageFilter,
-    /// Whether it ends with the first one.
+    /// Whether the trap is removed after its first match.
     once: bool,
 }
 
-/// A message that is out of the network's queues, and when it would have arrived.
+/// A message that has been taken out of the network's queues, with the time when it would have
+/// arrived.
 #[derive(Clone)]
 pub(super) struct Caught {
     pub(super) from: ServerId,
@@ -75,8 +80,11 @@ pub(super) struct Caught {
 /// Where a message in flight is.
 #[derive(Clone, Copy)]
 enum Place {
+    /// In the send queue of a link with a bandwidth limit.
     Pipe,
+    /// In `Inner::in_flight`, under this key.
     Link((Time, u64)),
+    /// In `Inner::withheld`, under this key.
     Withheld(u64),
 }
 
@@ -86,7 +94,8 @@ impl Network {
         self.0.borrow().find_all().into_iter().map(|(message, _)| message).collect()
     }
 
-    /// Returns orders that would set the latency and the rates, and those that wait for messages.
+    /// Returns the orders that would reproduce the current base latency, bandwidth limits and
+    /// traps.
     pub(crate) fn interventions(&self) -> Vec<Intervention> {
         let inner = self.0.borrow();
         let latency = (!inner.latency.is_zero()).then_some(Intervention::Latency(inner.latency));
@@ -155,6 +164,7 @@ impl Network {
 }
 
 impl Inner {
+    /// Returns every Raft message in flight, oldest first, with the place where it is queued.
     fn find_all(&self) -> Vec<(InFlight, Place)> {
         let queued = self.pipes.iter().flat_map(|(&(from, to), pipe)| {
             pipe.waiting().map(move |message| (from, to, message, Place::Pipe))
@@ -177,18 +187,20 @@ impl Inner {
         all
     }
 
-    /// Adds an order that waits. Of those for every message, the latest one counts.
+    /// Adds a trap. A permanent trap replaces an identical one, and takes precedence over older
+    /// permanent traps.
     fn set_trap(&mut self, trap: Trap) -> Result<(), OrderError> {
         self.traps.retain(|known| trap.once || *known != trap);
         if self.traps.len() == MAX_TRAPS {
             return Err(OrderError::TooManyWaiting(MAX_TRAPS));
         }
-        // Those for one message come first, in the order in which they were given.
+        // One-shot traps come first, oldest first. The permanent traps follow, newest first.
         let place = self.traps.partition_point(|known| known.once);
         self.traps.insert(place, trap);
         Ok(())
     }
 
+    /// Applies an action to one message in flight.
     fn act_on(&mut self, message: &InFlight, place: Place, action: MessageAction) {
         let InFlight { from, to, held, .. } = *message;
         if action == MessageAction::Release && !held {
@@ -231,20 +243,24 @@ impl Inner {
         self.dispose(caught, action);
     }
 
-    /// Sends a message on its way, unless an order waits for it.
+    /// Applies the traps that match a new message, or else sends it on its way.
     pub(super) fn pass_traps(&mut self, caught: Caught) {
         use MessageAction::{Duplicate, Hold, Release};
-        let copy =
-            self.trigger_trap(&caught, |trap| trap.action == Duplicate).map(|_| self.copy(&caught));
+        // A message can be duplicated in addition to one other action.
+        let is_duplicated = self.trigger_trap(&caught, |trap| trap.action == Duplicate).is_some();
+        let copy = if is_duplicated { Some(self.copy(&caught)) } else { None };
         let action = self.trigger_trap(&caught, |trap| trap.action != Duplicate);
         self.dispose(caught, action.unwrap_or(Release));
+
+        // Only a permanent `hold` also catches the copy.
         if let Some(copy) = copy {
             let action = self.trigger_trap(&copy, |trap| !trap.once && trap.action == Hold);
             self.dispose(copy, action.unwrap_or(Release));
         }
     }
 
-    /// Returns what the first of these orders that waits for this message does to it.
+    /// Fires the first trap that satisfies `among` and matches this message, and returns its
+    /// action.
     fn trigger_trap(&mut self, caught: &Caught, among: fn(&Trap) -> bool) -> Option<MessageAction> {
         let PeerMessage::Raft { message, .. } = &caught.message else { return None };
         let waits = |it: &Trap| among(it) && it.filter.matches(caught.from, caught.to, message);
@@ -256,6 +272,7 @@ impl Inner {
         Some(action)
     }
 
+    /// Returns a duplicate that arrives slightly later, and traces it under a new number.
     fn copy(&mut self, caught: &Caught) -> Caught {
         let mut copy = Caught { due: caught.due + COPY_LAG, ..caught.clone() };
         if let PeerMessage::Raft { message, number, .. } = &mut copy.message {
@@ -271,6 +288,7 @@ impl Inner {
         copy
     }
 
+    /// Holds, drops, releases or delivers a message that has been taken out of the queues.
     fn dispose(&mut self, caught: Caught, action: MessageAction) {
         if action == MessageAction::Hold && self.withheld.len() < MAX_WITHHELD {
             self.last_sequence += 1;
@@ -282,7 +300,8 @@ impl Inner {
         match action {
             MessageAction::Drop => self.trace_loss(to, &envelope, "dropped by order"),
             MessageAction::Hold => self.trace_loss(to, &envelope, "too many messages are held"),
-            // It may have been held since before a salvage.
+            // A salvage may have moved one of the servers to a new cluster while the message was
+            // held.
             _ if self.cluster(from) != self.cluster(to) => {
                 self.trace_loss(to, &envelope, "is of another cluster");
             }

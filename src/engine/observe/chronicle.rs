@@ -2,6 +2,9 @@
 //!
 //! A status shows only the present. Scenarios and lessons also ask about the past, such as whether
 //! an entry was overwritten or a vote was split, and the [`Chronicle`] answers them.
+//!
+//! The chronicle is built from *facts*: the reports, such as "wrote these entries", that servers
+//! send to the sandbox's invariant monitor.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
@@ -11,37 +14,43 @@ use jangada_invariants::internal::Fact;
 use jangada_raft::internal::majority;
 use jangada_raft::{Index, Position, RoleKind, ServerId, Term};
 
-/// The most elections that are kept, and the most stretches of overwritten entries.
+/// The maximum number of elections, and of ranges of overwritten entries, that are kept.
 const MAX_KEPT: usize = 4096;
-/// A repeated command is recognised within this many others.
+/// A repeated command is recognised if the original is among this many latest commands.
 const MAX_ANSWERS: usize = 64;
 
-/// The past of a cluster, from the facts that its monitor is told.
+/// The history of a cluster's log entries and elections.
 #[derive(Default)]
 pub struct Chronicle {
+    /// The current log of each server.
     logs: BTreeMap<ServerId, Terms>,
-    /// The entry at each index that a server first took for committed.
+    /// For each index, the first entry that any server considered committed.
     committed: Terms,
+    /// The ranges of entries that some server has overwritten, each with the entries' term.
     overwritten: VecDeque<(Term, RangeInclusive<Index>)>,
     elections: BTreeMap<Term, Election>,
     running: BTreeSet<ServerId>,
-    /// The last entry that a server has applied, and checksums of the answers to the latest
-    /// commands.
+    /// The highest index that any server has applied.
     applied: Index,
+    /// The checksums of the responses to the latest executed commands, newest first.
     answers: VecDeque<u64>,
+    /// Whether a repeated command has been answered without being executed again.
     has_repeated: bool,
 }
 
+/// The election of one term.
 #[derive(Default)]
 struct Election {
     candidates: u32,
     won: bool,
     /// For whom each server has voted.
     votes: BTreeMap<ServerId, ServerId>,
+    /// Whether the votes were at some point so divided that no candidate could win.
     is_tied: bool,
 }
 
-/// The terms of a log from index 1 on: the last entry of each.
+/// The terms of a log's entries from index 1 on, stored as the position of the last entry of each
+/// term. For example, the terms 1, 1, 1, 3, 3 are stored as (term 1, index 3), (term 3, index 5).
 #[derive(Clone, Default)]
 struct Terms(Vec<Position>);
 
@@ -55,7 +64,7 @@ impl Terms {
         (index > Index(0)).then_some(end.term)
     }
 
-    /// Adds entries of one term, up to this one.
+    /// Appends entries of `end`'s term, up to `end`'s index.
     fn extend_to(&mut self, end: Position) {
         if end.index > self.last() {
             self.0.pop_if(|last| last.term == end.term);
@@ -69,7 +78,7 @@ impl Terms {
         }
     }
 
-    /// Adds what `other` has beyond the end of these, up to `last`.
+    /// Appends the entries of `other` that lie beyond the end of this log, up to `last`.
     fn copy(&mut self, other: &Self, last: Index) {
         let known = other.0.partition_point(|end| end.index <= self.last());
         for end in &other.0[known..] {
@@ -85,24 +94,25 @@ impl Terms {
 }
 
 impl Chronicle {
-    /// Whether a server has taken this entry for committed.
+    /// Whether any server has considered this entry committed.
     pub fn is_committed(&self, entry: Position) -> bool {
         self.committed.term_at(entry.index) == Some(entry.term)
     }
 
-    /// Whether a server has had this entry, and has given it up for its leader's log.
+    /// Whether any server had this entry, and replaced it with its leader's entries.
     pub fn was_overwritten(&self, entry: Position) -> bool {
         self.overwritten.iter().any(|(term, all)| *term == entry.term && all.contains(&entry.index))
     }
 
-    /// Returns a term in which several servers stood, and that another followed without a leader.
+    /// Returns the latest term that had several candidates and no winner. The newest election does
+    /// not count, because it may still be running.
     pub fn split_term(&self) -> Option<Term> {
         let mut ended = self.elections.iter().rev().skip(1);
         ended.find(|(_, it)| it.candidates > 1 && !it.won).map(|(term, _)| *term)
     }
 
-    /// Whether the votes of a term were so divided that those of the other running servers could
-    /// give no candidate a majority of all servers.
+    /// Whether a term had a tied vote: no candidate could have reached a majority of all servers,
+    /// even with the votes of all running servers that had not voted yet.
     pub fn has_tied_vote(&self) -> bool {
         self.elections.values().any(|it| it.is_tied && !it.won)
     }
@@ -112,6 +122,7 @@ impl Chronicle {
         self.has_repeated
     }
 
+    /// Updates the history with a fact that a server has reported.
     pub(crate) fn observe(&mut self, fact: &Fact<'_>) {
         match *fact {
             Fact::Started { server, disk } => {
@@ -165,12 +176,16 @@ impl Chronicle {
     fn count_vote(&mut self, term: Term, voter: ServerId, candidate: ServerId) {
         let Election { votes, is_tied, .. } = self.elections.entry(term).or_default();
         votes.insert(voter, candidate);
-        let open = self.running.iter().filter(|id| !votes.contains_key(id)).count();
-        let of = |candidate| votes.values().filter(|it| *it == candidate).count();
-        let most = votes.values().map(of).max().unwrap_or(0);
-        *is_tied |= most < votes.len() && most + open < majority(self.logs.len());
+
+        let undecided = self.running.iter().filter(|id| !votes.contains_key(id)).count();
+        let votes_for = |candidate| votes.values().filter(|it| *it == candidate).count();
+        let most_votes = votes.values().map(votes_for).max().unwrap_or(0);
+        let is_divided = most_votes < votes.len();
+        *is_tied |= is_divided && most_votes + undecided < majority(self.logs.len());
     }
 
+    /// Remembers the checksum of an executed command's response. A command that was not executed
+    /// counts as a repeat if it got one of the remembered responses.
     fn note_answer(&mut self, answer: u64, was_executed: bool) {
         if was_executed {
             self.answers.push_front(answer);
@@ -180,7 +195,7 @@ impl Chronicle {
         }
     }
 
-    /// Returns the terms of the entries that a snapshot stands for.
+    /// Returns the terms of the entries that a snapshot covers.
     fn snapshot(&self, last_included: Position) -> Terms {
         let mut terms = self.committed.up_to(last_included.index);
         terms.extend_to(last_included);
@@ -189,17 +204,19 @@ impl Chronicle {
 
     /// Replaces a server's log, and notes the entries that it no longer has.
     fn replace(&mut self, server: ServerId, log: Terms) {
-        let mut before = Index(0);
+        let mut previous_end = Index(0);
         for end in self.logs.get(&server).map_or(&[][..], |old| &old.0) {
-            // Entries of one term begin at the same index in every log.
-            let kept = log.0.iter().find(|it| it.term == end.term).map_or(before, |it| it.index);
-            if kept < end.index {
+            // The entries of one term begin at the same index in every log. So the new log keeps
+            // them up to its own last entry of that term, or keeps none if it lacks the term.
+            let new_end = log.0.iter().find(|it| it.term == end.term);
+            let last_kept = new_end.map_or(previous_end, |it| it.index);
+            if last_kept < end.index {
                 if self.overwritten.len() == MAX_KEPT {
                     self.overwritten.pop_front();
                 }
-                self.overwritten.push_back((end.term, kept.next()..=end.index));
+                self.overwritten.push_back((end.term, last_kept.next()..=end.index));
             }
-            before = end.index;
+            previous_end = end.index;
         }
         self.logs.insert(server, log);
     }

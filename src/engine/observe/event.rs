@@ -30,7 +30,7 @@ pub enum EventKind {
     /// The supervisor was given an order. An [`OrderRefused`](Self::OrderRefused) follows if it did
     /// not carry it out.
     OrderIssued(Order),
-    /// The supervisor did not carry out the order before this.
+    /// The supervisor did not carry out the preceding order.
     OrderRefused(OrderError),
     /// A server has started from what its disk holds.
     Started(ServerId),
@@ -48,11 +48,11 @@ pub enum EventKind {
         /// What is wrong.
         error: StorageError,
     },
-    /// A server that starts has cut off what a crash had torn.
+    /// A starting server has truncated a torn write that a crash left at the end of its log.
     Torn {
         /// The server.
         server: ServerId,
-        /// What it cut off.
+        /// The data that was truncated.
         tail: TornTail,
     },
     /// A server has changed its role, its term or its leader.
@@ -106,7 +106,7 @@ pub enum EventKind {
         server: ServerId,
         /// The last entry that it covers.
         last_included: Position,
-        /// Chunks that had to be sent, and chunks in all.
+        /// The number of chunks that had to be sent, and the total number of chunks.
         chunks: (u64, u64),
     },
     /// A server got a chunk of its snapshot from another one, because its disk had lost it.
@@ -119,8 +119,8 @@ pub enum EventKind {
         /// in the archive.
         from: ServerId,
     },
-    /// A server has replaced its snapshot by that of another one, because its disk had lost a chunk
-    /// that nobody else had.
+    /// A server has replaced its snapshot with another server's, because its disk had lost a chunk
+    /// that no other server had.
     Replaced {
         /// The server.
         server: ServerId,
@@ -140,7 +140,7 @@ pub enum EventKind {
         /// The server.
         server: ServerId,
     },
-    /// A leader has found that another server's disk went back to an older copy.
+    /// A leader has found that another server's disk was rolled back to an older copy.
     RolledBack {
         /// The leader.
         server: ServerId,
@@ -165,8 +165,8 @@ pub enum EventKind {
         /// The first entry after which the states differ.
         index: Index,
     },
-    /// The leader has applied a committed command. The next leader reports it again if it had not
-    /// applied it before it was elected.
+    /// The leader has applied a committed command. The next leader reports the same command again
+    /// if it applies the command only after its election.
     Applied {
         /// The leader.
         server: ServerId,
@@ -183,7 +183,7 @@ impl EventKind {
     /// The server whose data this event shows to be lost or wrong.
     pub(crate) fn server_with_loss(&self) -> Option<ServerId> {
         match self {
-            // With this error, it only gives up waiting for its disk.
+            // `Backlog` only means that the server gave up waiting for a slow disk.
             Self::Failed { server, error } => {
                 (!matches!(error, StorageError::Backlog { .. })).then_some(*server)
             }

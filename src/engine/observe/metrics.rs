@@ -6,7 +6,8 @@ use std::time::Duration;
 use jangada_files::Capacity;
 use jangada_raft::Refusal;
 
-/// Receives the measurements of one server. Called in the middle of its turns, so it must be quick.
+/// Receives the measurements of one server. The methods are called from the actors' message
+/// handlers, so they must be quick.
 pub trait MetricsSink {
     /// The state machine has applied this many entries, in this time.
     fn record_applied(&self, entries: usize, took: Duration);

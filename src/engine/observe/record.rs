@@ -1,6 +1,10 @@
-//! The [`Recorder`] is where all actors report what they do. It keeps the latest events, calls
-//! those who watch them, writes the trace of the run, and passes every fact to the monitor that
-//! checks Raft's invariants.
+//! The [`Recorder`] is where all actors report what they do. There are three kinds of report:
+//!
+//! - An *event* is something notable, such as an election. The recorder keeps the latest events,
+//!   and passes each to the callbacks that watch them.
+//! - The *trace* is the text record of a run, with a line for every event and message.
+//! - A *fact* is a detailed step of a server, such as a write to its log. The recorder passes facts
+//!   to the *monitor*, which checks Raft's invariants in a sandbox.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -33,6 +37,7 @@ type CommandWatcher = Box<dyn FnMut(Index, &Bytes, &[u8], &FileStore)>;
 type EntryWatcher = Box<dyn FnMut(Index, &Entries)>;
 type FactWatcher = Box<dyn FnMut(Time, &Fact<'_>)>;
 
+/// The mutable state that all clones of a recorder share.
 struct Record {
     clock: Clock,
     events: VecDeque<Event>,
@@ -42,27 +47,29 @@ struct Record {
     fact_watcher: Option<FactWatcher>,
     command_watcher: Option<CommandWatcher>,
     entry_watcher: Option<EntryWatcher>,
-    /// Whether applied commands are recorded, and votes.
+    /// Whether applied commands and votes are recorded.
     commands: bool,
-    /// The latest votes and refusals.
+    /// The latest responses to vote requests, both granted and refused.
     votes: VecDeque<TraceEvent>,
     /// The first violation of each property, oldest first.
     violations: Vec<(Time, Violation)>,
+    /// Whether to drop violations that may be mere consequences of an earlier violation.
     ignores_consequences: bool,
     chronicle: Chronicle,
     /// The latest lines of debug output of student servers.
     output: VecDeque<(Time, ServerId, String)>,
 }
 
-/// Held by an actor. If a panic ends the actor, this records it; nobody else would notice.
+/// A guard that an actor holds. If the actor panics, the guard records a violation, because nobody
+/// else would notice the panic.
 pub(crate) struct PanicGuard {
     server: ServerId,
     recorder: Recorder,
 }
 
-/// Most events that are kept, and most votes; beyond it, older ones are dropped.
+/// The maximum number of events, and of votes, that are kept. Older ones are dropped.
 const MAX_EVENTS: usize = 10_000;
-/// Most lines of debug output that are kept, and most characters of each.
+/// The maximum number of lines of debug output that are kept, and of characters in each line.
 const MAX_OUTPUT_LINES: usize = 200;
 const MAX_OUTPUT_WIDTH: usize = 500;
 
@@ -72,7 +79,7 @@ impl Recorder {
         Self { metrics, ..self }
     }
 
-    /// From now on, drops the violations that may only follow from an earlier one.
+    /// From now on, drops violations that may be mere consequences of an earlier violation.
     pub(crate) fn ignore_consequences(&self) {
         self.record.borrow_mut().ignores_consequences = true;
     }
@@ -117,8 +124,8 @@ impl Recorder {
         }
     }
 
-    /// Records the answer to a candidate, if applied commands are recorded. Granted pre-votes are
-    /// left out: without a quorum there is no end of them, and they explain nothing.
+    /// Records the response to a vote request, if votes are recorded. Granted pre-votes are left
+    /// out: without a quorum they repeat endlessly, and they explain nothing.
     pub(crate) fn record_vote(&self, from: ServerId, to: ServerId, reply: &RequestVoteReply) {
         let record = &mut *self.record.borrow_mut();
         if !record.commands || (reply.pre_vote && reply.vote.is_ok()) {
@@ -127,7 +134,7 @@ impl Recorder {
         if record.votes.len() == MAX_EVENTS {
             record.votes.pop_front();
         }
-        // A message has a number in a trace. No other line refers to this one.
+        // A trace numbers its messages, but no other line refers to this one, so 0 will do.
         let sent = TraceKind::Sent { from, to, number: 0, message: Message::from(*reply) };
         record.votes.push_back(TraceEvent::new(record.clock.now(), sent));
     }
@@ -149,7 +156,8 @@ impl Recorder {
         self.monitor.is_some()
     }
 
-    /// Reports the rate of a server's clock to the monitor, which allows for it in times to live.
+    /// Reports the rate of a server's clock to the monitor, which allows for it when it checks the
+    /// TTLs of locks.
     pub(crate) fn report_clock_rate(&self, server: ServerId, rate: f64) {
         self.report_lock(&LockFact::ClockRate { server, rate });
     }
@@ -159,7 +167,7 @@ impl Recorder {
         self.report_lock(&LockFact::ClockJump { by });
     }
 
-    /// Reports to the monitor how much a server uses of something that is limited.
+    /// Reports to the monitor how much of a bounded resource a server uses.
     pub(crate) fn report_usage(
         &self,
         server: ServerId,
@@ -183,12 +191,13 @@ impl Recorder {
             && let Err(violation) = monitor.borrow_mut().observe(fact)
         {
             let record = &mut *self.record.borrow_mut();
-            // The monitor drops a fact that it rejects. A student must not be blamed for what
-            // follows from that, but two leaders of a term are real.
-            let is_sequel = record.ignores_consequences
+            // The monitor drops a fact that it rejects, which can cause further violations. A
+            // student must not be blamed for those. Two leaders in one term, however, are always a
+            // real violation.
+            let may_be_consequence = record.ignores_consequences
                 && violation.property != Property::ElectionSafety
                 && record.violations.iter().any(|(_, it)| it.property != Property::Figure2);
-            if !is_sequel {
+            if !may_be_consequence {
                 record.add_violation(violation);
             }
         }
@@ -248,8 +257,8 @@ pub impl Recorder {
         }
     }
 
-    /// Calls `watcher` with everything that the monitor is told from now on, in place of an earlier
-    /// one.
+    /// Calls `watcher` with every fact that is reported to the monitor from now on. Replaces any
+    /// earlier watcher of facts.
     ///
     /// # Panics
     /// If the watcher itself uses the recorder or the sandbox. See [`watch`](Recorder::watch).
@@ -257,8 +266,8 @@ pub impl Recorder {
         self.record.borrow_mut().fact_watcher = Some(Box::new(watcher));
     }
 
-    /// Calls `watcher` with every command that a monitored server applies from now on, its answer,
-    /// and the store after it, in place of an earlier one.
+    /// Calls `watcher` with every command that a monitored server applies from now on, along with
+    /// the response and the resulting store. Replaces any earlier watcher of commands.
     ///
     /// # Panics
     /// If the watcher itself uses the recorder or the sandbox. See [`watch`](Recorder::watch).
@@ -266,8 +275,9 @@ pub impl Recorder {
         self.record.borrow_mut().command_watcher = Some(Box::new(watcher));
     }
 
-    /// Calls `watcher` with the committed entries that any server hands to its state machine from
-    /// now on, and the index of the first, in place of an earlier one.
+    /// Calls `watcher` with every batch of committed entries that a server passes to its state
+    /// machine from now on, along with the index of the first entry. Replaces any earlier watcher
+    /// of entries.
     ///
     /// # Panics
     /// If the watcher itself uses the recorder or the sandbox. See [`watch`](Recorder::watch).
@@ -282,8 +292,11 @@ pub impl Recorder {
 
     /// Records that an event happens now.
     fn record(&self, kind: EventKind) {
-        let lost = kind.server_with_loss().filter(|_| self.has_monitor());
-        let lost = lost.map(|server| (server, kind.to_string()));
+        // If the event shows that a server has lost data, the monitor must learn of that too.
+        let lost = match kind.server_with_loss() {
+            Some(server) if self.has_monitor() => Some((server, kind.to_string())),
+            _ => None,
+        };
         self.record.borrow_mut().add(kind);
         if let Some((server, how)) = lost {
             self.report(&Fact::Lost { server, how: &how });
@@ -333,7 +346,8 @@ pub impl Recorder {
         self.record.borrow().violations.clone()
     }
 
-    /// Looks at what has become of entries and elections; `None` without a monitor.
+    /// Calls `look` with the history of entries and elections. Returns `None` if there is no
+    /// monitor.
     fn chronicle<T>(&self, look: impl FnOnce(&Chronicle) -> T) -> Option<T> {
         self.has_monitor().then(|| look(&self.record.borrow().chronicle))
     }
@@ -349,12 +363,11 @@ impl Record {
             watcher(&event);
         }
         if self.events.len() == MAX_EVENTS {
-            // Without a quorum, servers ask for pre-votes for as long as that lasts, and a busy
-            // server takes snapshots all day. Each of these events replaces the previous one like
-            // it. For any other event, a command is dropped, because clients send those all day,
-            // too. Otherwise they would evict the events that show how an outage began, and who
-            // leads.
-            let same = match event.kind {
+            // Evict a routine event, so that the events which show how an outage began, and who
+            // leads, are kept. Pre-votes repeat for as long as there is no quorum, and a busy
+            // server takes snapshots all day, so each of these events evicts the previous one like
+            // it. Otherwise evict the oldest applied command, or else the oldest event.
+            let similar = match event.kind {
                 EventKind::Became { role: RoleKind::PreCandidate, .. } => {
                     self.events.iter().rposition(|it| it.kind == event.kind)
                 }
@@ -363,9 +376,9 @@ impl Record {
                 ),
                 _ => None,
             };
-            let command = |it: &Event| matches!(it.kind, EventKind::Applied { .. });
-            let dropped = same.or_else(|| self.events.iter().position(command));
-            self.events.remove(dropped.unwrap_or(0));
+            let is_command = |it: &Event| matches!(it.kind, EventKind::Applied { .. });
+            let evicted = similar.or_else(|| self.events.iter().position(is_command));
+            self.events.remove(evicted.unwrap_or(0));
         }
         self.events.push_back(event);
     }

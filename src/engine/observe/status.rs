@@ -51,7 +51,7 @@ pub struct ServerStatus {
     pub applied_index: Index,
     /// Latency added to every message that it handles.
     pub latency: Duration,
-    /// Why it failed or, while it is down, why it cannot start from its disk; if either is so.
+    /// The storage error that made it fail or, while it is down, that prevents it from starting.
     pub failure: Option<StorageError>,
     /// The speed of its disk.
     pub disk: DiskSpeed,
@@ -63,7 +63,7 @@ pub struct ServerStatus {
     pub apply: Option<Duration>,
     /// How wrong its clock is; `None` if it is accurate.
     pub clock: Option<ClockSkew>,
-    /// The links from it that do not simply pass messages on, with their rules.
+    /// Its outgoing links that have an injected fault, by receiver, with their rules.
     pub links: Vec<(ServerId, LinkRule)>,
     /// The time until its timer fires, for an election or a leader's heartbeat; `None` while an
     /// order holds it.
@@ -131,11 +131,13 @@ impl ClusterStatus {
         server.raft.as_ref().map(|raft| &raft.configuration)
     }
 
-    /// Returns a server's membership in the current [`configuration`](Self::configuration); if no
-    /// server is running that knows it, every server counts as a voter.
+    /// Returns a server's membership in the current [`configuration`](Self::configuration). If no
+    /// running server knows a configuration, every server counts as a voter.
     pub fn membership(&self, id: ServerId) -> Membership {
         let Some(known) = self.configuration() else { return Membership::Voter };
-        match (known.is_voter(id), known.future_voters().contains(&id)) {
+        let votes_now = known.is_voter(id);
+        let will_vote = known.future_voters().contains(&id);
+        match (votes_now, will_vote) {
             (true, true) => Membership::Voter,
             (true, false) => Membership::Leaving,
             (false, true) => Membership::Joining,
@@ -228,8 +230,8 @@ pub impl ServerStatus {
         }
     }
 
-    /// Returns why nothing can be read from its log, if that is so: then `term`, `voted_for` and
-    /// `last_log` are unknown, and not what their values say.
+    /// Returns the error that makes the server's log unreadable, if there is one. In that case
+    /// `term`, `voted_for` and `last_log` are unknown, and their values are meaningless.
     fn lost_log(&self) -> Option<&StorageError> {
         let unread = self.last_log.index == Index(0);
         self.failure.as_ref().filter(|failure| unread && failure.must_join_again())

@@ -48,8 +48,9 @@ impl Traffic {
     pub const ROLES: [RoleKind; 4] =
         [RoleKind::Follower, RoleKind::PreCandidate, RoleKind::Candidate, RoleKind::Leader];
 
-    /// Returns how many messages of each kind (the second index, as in [`KINDS`](Self::KINDS)) were
-    /// delivered to servers of each role (the first, as in [`ROLES`](Self::ROLES)).
+    /// Returns how many messages were delivered, as `received[role][kind]`. The receiver's role is
+    /// an index into [`ROLES`](Self::ROLES), and the message's kind an index into
+    /// [`KINDS`](Self::KINDS).
     pub fn received(&self) -> &[[u64; Traffic::KINDS.len()]; Traffic::ROLES.len()] {
         &self.received
     }
@@ -60,6 +61,7 @@ impl Traffic {
         self.digest.finish()
     }
 
+    /// Counts a delivered message, and adds it to the digest. `role` is the receiver's role.
     pub(crate) fn deliver(
         &mut self,
         at: Time,
@@ -80,14 +82,14 @@ impl Traffic {
 /// The methods of [`Traffic`] that are for the other crates, and not for programs.
 #[ext(TrafficExt)]
 pub impl Traffic {
-    /// Returns how many commands were refused for lack of room.
+    /// Returns how many commands were refused for lack of disk space.
     fn without_space(&self) -> u64 {
         self.without_space
     }
 }
 
-/// Passes the fields of a message to the digest in one piece. The result is the same, in half the
-/// time.
+/// A buffer that passes all fields of a message to the digest in one write. That gives the same
+/// digest as one write per field, in half the time.
 struct Fields<'a> {
     bytes: [u8; 128],
     length: usize,
@@ -122,16 +124,20 @@ impl Hasher for Fields<'_> {
 /// Returns the index of a message's kind in [`Traffic::KINDS`].
 fn kind(message: &Message) -> usize {
     match message {
-        Message::RequestVote(request) => usize::from(!request.pre_vote),
-        Message::RequestVoteReply(reply) => 2 + usize::from(!reply.pre_vote),
-        Message::AppendEntries(append) => 4 + usize::from(append.last > append.prev_log.index),
+        Message::RequestVote(request) if request.pre_vote => 0,
+        Message::RequestVote(_) => 1,
+        Message::RequestVoteReply(reply) if reply.pre_vote => 2,
+        Message::RequestVoteReply(_) => 3,
+        Message::AppendEntries(append) if append.last <= append.prev_log.index => 4,
+        Message::AppendEntries(_) => 5,
         Message::AppendEntriesReply(reply) => match reply.outcome {
             AppendOutcome::Matched(_) => 6,
             AppendOutcome::Rejected { .. } => 7,
         },
         Message::ReadIndex(_) => 8,
         Message::ReadIndexReply(_) => 9,
-        Message::InstallSnapshot(install) => 10 + usize::from(install.part.is_some()),
+        Message::InstallSnapshot(install) if install.part.is_none() => 10,
+        Message::InstallSnapshot(_) => 11,
         Message::InstallSnapshotReply(_) => 12,
         Message::TimeoutNow(_) => 13,
         Message::Rejoin(_) => 14,

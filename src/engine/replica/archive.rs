@@ -1,5 +1,6 @@
-//! Lets an archive on another thread read the snapshots of a server, and return the chunks that
-//! the server has lost.
+//! Connects a server to its archiver, which runs on another thread. The archiver reads the server's
+//! snapshots in order to upload them, and fetches chunks that the server has lost back from the
+//! archive.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -28,7 +29,7 @@ const MAX_SEARCHES: usize = 65_536;
 /// The methods of [`ReplicaHandle`] that are for the other crates, and not for programs.
 #[ext(ReplicaHandleArchiveExt)]
 pub impl ReplicaHandle {
-    /// Sums up the state of a file server, unless that is being restored.
+    /// Returns a summary of a file server's state, or `None` while that state is being restored.
     async fn summary(&self) -> Option<StateSummary> {
         self.0.state_machine.send(Summarize).await.ok()?
     }
@@ -38,8 +39,8 @@ pub impl ReplicaHandle {
         self.0.has_corruption.load(Ordering::Relaxed)
     }
 
-    /// Runs a query on the state as it is, even if that is being replaced. The query starts no
-    /// repair.
+    /// Runs a query on the current state, even if a snapshot is about to replace that state. The
+    /// query does not start a repair.
     async fn peek(&self, query: Bytes) -> Option<Bytes> {
         let (_, answer) = self.0.state_machine.send(Peek(query)).await.ok()?;
         Some(answer)
@@ -80,9 +81,11 @@ pub impl ReplicaHandle {
         }
     }
 
-    /// Makes the server ask for the chunks that its peers cannot repair. Call it before the server
-    /// has had a turn, because its first restore may need a chunk. Each request must get a
-    /// [response](Self::return_chunk).
+    /// Makes the server ask the archive for chunks that its peers cannot repair, and returns the
+    /// channel of those requests. Each request must get a [response](Self::return_chunk).
+    ///
+    /// Call this before the server handles its first message, because its first restore may already
+    /// need a chunk.
     fn requests_for_chunks(&self) -> mpsc::Receiver<ChunkId> {
         let (requests, receiver) = mpsc::channel(MAX_SEARCHES);
         self.0.server.do_send(UseArchive(requests));

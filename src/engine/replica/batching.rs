@@ -26,17 +26,18 @@ use crate::runtime::current_thread::has_actor_system;
 use crate::runtime::system::has_local_set;
 use crate::runtime::watch;
 
+/// The transport that the clients of one thread use to reach the servers.
 pub(super) struct BatchingTransport {
     handle: ReplicaHandle,
     leader: watch::Receiver<Option<ServerId>>,
-    /// Calls that were made in this turn, each with its destination.
+    /// The calls made in this turn of the thread's event loop, each with its destination.
     queued: Rc<RefCell<Vec<(ServerId, Call)>>>,
-    /// Takes answers back to this thread: no more than there are calls that a server holds. It is
-    /// closed if there is no actor system, or no longer.
+    /// Carries responses back to this thread. The number of calls that a server accepts bounds its
+    /// length. It is closed if the thread has no actor system, or that system has ended.
     replies: UnboundedSender<(ReplySender, Result<Response, CallError>)>,
 }
 
-/// Most answers that are handed out before other tasks get their turn.
+/// The maximum number of responses that are handed out before other tasks get their turn.
 const MAX_ANSWERS_PER_TURN: usize = 1024;
 
 impl BatchingTransport {
@@ -62,6 +63,8 @@ impl BatchingTransport {
     fn enqueue(&self, to: ServerId, call: Call) {
         let mut queued = self.queued.borrow_mut();
         queued.push((to, call));
+
+        // The first call of a batch spawns the task that will send the whole batch.
         if queued.len() == 1 {
             let handle = self.handle.clone();
             let queued = self.queued.clone();

@@ -97,7 +97,7 @@ impl Replica {
     fn meant(&self, servers: &Servers) -> Result<Vec<ServerId>, DisturbError> {
         let ClusterView { leader, members } = self.handle.cluster_view();
         match servers {
-            // It may not know all of them.
+            // Accept any ID, because this server may not know all servers.
             Servers::Only(ids) => Ok(ids.clone()),
             word => word.resolve(members, leader, |_| true).map_err(|_| DisturbError::NoLeader),
         }

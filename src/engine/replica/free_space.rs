@@ -9,19 +9,21 @@ use jangada_raft::ServerId;
 use super::ReplicaHandle;
 use crate::server::too_full;
 
-/// A content leaves this part of the free space, and two chunks. Each segment of the log may end with an
-/// unused chunk's worth, which is 1/64 of it, and chunks have headers and are named in snapshots.
+/// The storage overhead of an upload is estimated as the free space divided by this number, plus
+/// two chunks. Each log segment may end with one chunk's worth of unused space, which is 1/64 of
+/// the segment. Chunks also have headers, and snapshots list them.
 const OVERHEAD_PART: u64 = 32;
 
-/// A disk with less free space for contents counts as full.
+/// A disk counts as full if the largest upload that fits is smaller than this.
 const MIN_FREE_SPACE: u64 = 1 << 20;
 
-/// A large chunk may leave a sixteenth of a segment unused. So a content gets such chunks only while
-/// its rest would fit in small ones, with this much to spare.
+/// A large chunk may leave a sixteenth of a segment unused. So an upload uses large chunks only
+/// while its remaining bytes would fit as small chunks, with this much to spare.
 const SPARE_FOR_LARGE_CHUNKS: u64 = 128 << 20;
 
 impl ReplicaHandle {
-    /// Returns whether a member has too little free space to take the `rest` of a content in large chunks.
+    /// Whether any member has too little free space to store the remaining `rest` bytes of an
+    /// upload in large chunks.
     pub(super) fn is_short_of_space(&self, rest: u64) -> bool {
         let members = self.cluster_view().members.into_iter();
         let mut free_spaces = members.filter_map(|server| self.transport()?.free_space_of(server));
@@ -32,17 +34,21 @@ impl ReplicaHandle {
 /// The methods of [`ReplicaHandle`] that are for the other crates, and not for programs.
 #[ext(ReplicaHandleFreeSpaceExt)]
 pub impl ReplicaHandle {
-    /// Names the disks that are too full, if no majority has space for a content of this size. What
-    /// they are about to free counts as free space if `hopeful`. Contacts no other server.
+    /// If no majority has space for an upload of this size, returns a message that names the disks
+    /// which are too full. If `hopeful`, the space that servers are about to free counts as free.
+    /// No other server is contacted.
     async fn lack_of_space(&self, bytes: u64, hopeful: bool) -> Option<String> {
         let transport = self.transport()?;
         let free_space_of =
             |server| Some(largest_content(transport.free_space_of(server)?, hopeful));
+
+        // Usually every disk has enough space, and the server actor need not be asked.
         let is_short =
             |server: &ServerId| free_space_of(*server).is_some_and(|free_space| free_space < bytes);
         if !is_short(&self.id()) && !self.cluster_view().members.iter().any(is_short) {
             return None;
         }
+
         let members = self.observe().await?.raft.configuration;
         let is_up = |server| server == self.id() || transport.reaches(server);
         let describe = |server: ServerId| {
@@ -60,7 +66,8 @@ pub impl ReplicaHandle {
         free_space.is_some_and(|free_space| largest_content(free_space, true) < MIN_FREE_SPACE)
     }
 
-    /// Returns how large a content fits on the disk of each member that has told of its free space.
+    /// Returns the size of the largest upload that fits, for each member that has reported its free
+    /// space.
     fn free_bytes(&self) -> Vec<(ServerId, u64)> {
         let free = |&server| {
             Some((server, largest_content(self.transport()?.free_space_of(server)?, false)))
@@ -73,13 +80,18 @@ fn takes_large_chunks(free_space: FreeSpace, rest: u64) -> bool {
     largest_content(free_space, false).saturating_sub(rest) >= SPARE_FOR_LARGE_CHUNKS
 }
 
-/// Returns the size of the largest content of which every chunk finds space. It is rounded down to
-/// the tenth of a unit that a message shows.
-fn largest_content(free_space: FreeSpace, hopeful: bool) -> u64 {
-    let bytes = free_space.bytes.saturating_add(if hopeful { free_space.freeing } else { 0 });
+/// Returns the size of the largest upload that fits on a disk. If `counts_freeing`, the space that
+/// the server is about to free counts as free.
+fn largest_content(free_space: FreeSpace, counts_freeing: bool) -> u64 {
+    let freeing = if counts_freeing { free_space.freeing } else { 0 };
+    let bytes = free_space.bytes.saturating_add(freeing);
     let bytes = (bytes - bytes / OVERHEAD_PART).saturating_sub(2 * CHUNK_BYTES as u64);
+
+    // Round down to a tenth of the unit (KiB, MiB, ...), which is the precision of messages.
     let unit = 1024_u64.pow(bytes.max(1).ilog(1024));
-    bytes / unit * unit + (bytes % unit * 10 / unit * unit).div_ceil(10)
+    let whole_units = bytes / unit;
+    let tenths = bytes % unit * 10 / unit;
+    whole_units * unit + (tenths * unit).div_ceil(10)
 }
 
 #[cfg(test)]

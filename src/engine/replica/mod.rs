@@ -66,32 +66,32 @@ use on_thread::ReplicaHandleBesideExt;
 
 /// What a [`Replica`] is started with.
 pub struct ReplicaOptions {
-    /// Its number.
+    /// The server's ID.
     pub id: ServerId,
-    /// The cluster that it belongs to.
+    /// The cluster that the server belongs to.
     pub cluster: Uuid,
-    /// The seed of its random numbers. Every incarnation needs another one.
+    /// The seed of the server's random numbers. Use a different seed for every start.
     pub seed: u64,
-    /// The options of its Raft core.
+    /// The options of the Raft core.
     pub raft: jangada_raft::Options,
-    /// When it takes snapshots by itself.
+    /// When the server takes snapshots automatically.
     pub snapshots: SnapshotPolicy,
-    /// In which time it reads all contents on its disk once, to find corruption and get from others
-    /// what it has lost. Without it, corruption shows when something is read.
+    /// The time in which the server reads all contents on its disk once, to find corruption and
+    /// repair it from its peers. With `None`, corruption is noticed only when the data is read.
     pub scrub_period: Option<Duration>,
-    /// Its disk.
+    /// The server's disk.
     pub storage: Box<dyn Storage>,
     /// Builds an empty state machine.
     pub machine: StateMachineFactory,
-    /// Receives its measurements.
+    /// Receives the server's measurements.
     pub metrics: Option<Rc<dyn MetricsSink>>,
-    /// Records the inputs of its core.
+    /// Records the inputs of the Raft core.
     pub black_box: Option<BlackBox>,
 }
 
 impl ReplicaOptions {
-    /// Returns the options of a file server with this disk, with the defaults of a sandbox. Every
-    /// incarnation needs another seed.
+    /// Returns the options of a file server with this disk, with the defaults of a sandbox. Use a
+    /// different seed for every start.
     pub fn new(identity: Identity, seed: u64, storage: Box<dyn Storage>) -> Self {
         Self {
             id: identity.server,
@@ -133,12 +133,14 @@ pub struct Replica {
 #[derive(Clone)]
 pub struct ReplicaHandle(Arc<Shared>);
 
+/// The state that all handles of one server share.
 struct Shared {
     id: ServerId,
     seed: u64,
     machine: Option<MachineName>,
     server: Addr<Server>,
     state_machine: Addr<StateMachineActor>,
+    /// The state machine's thread, if it has its own.
     machine_thread: Arc<OnceLock<ThreadId>>,
     gate: Option<Arc<dyn Gate>>,
     call_queue: Arc<CallQueue>,
@@ -147,13 +149,14 @@ struct Shared {
     /// Whether the server asks an archive for the chunks that it has lost.
     has_archive: AtomicBool,
     wall_clock: WallClock,
-    /// The transport, which the server owns. It holds a handle to deliver to, and a cycle of strong
-    /// references would never be freed.
+    /// The transport, which the server owns. The reference is weak because the transport holds a
+    /// handle for its deliveries, and a cycle of strong references would never be freed.
     transport: OnceLock<Weak<dyn PeerTransport>>,
-    /// The two parts of its [`ClusterView`]. Clients wait for changes of the first.
+    /// `leader` and `members` make up the [`ClusterView`]. Clients wait for changes of the leader.
     leader: watch::Sender<Option<ServerId>>,
     members: Mutex<Vec<ServerId>>,
     pending_calls: PendingCalls,
+    /// The number of clients created so far. Each gets its own stream of random numbers.
     clients: AtomicU64,
     /// All uploads of the process share this window, as they share its links and the log.
     upload_window: UploadWindow,
@@ -176,22 +179,23 @@ impl Replica {
     /// or a `LocalSet`.
     ///
     /// # Errors
-    /// Anywhere else, if the timings are inconsistent, or if the disk is a data directory of
-    /// another state machine. One without data gets the [name](super::StateMachine::name) of this
-    /// one.
+    /// If it is called anywhere else, if the timings are inconsistent, or if the disk is the data
+    /// directory of another state machine. A disk without data is accepted, and gets the
+    /// [name](super::StateMachine::name) of this state machine.
     #[expect(clippy::disallowed_types, reason = "only for a server in a process of its own")]
     pub fn start(options: ReplicaOptions) -> Result<Self, StartError> {
         let now = || std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
         Self::start_with_clock(options, Arc::new(now))
     }
 
-    /// Connects it to the other servers, once. Whatever it sends them before is lost. From now
-    /// on, [`Peers`](jangada_net::Peers) refuse the servers and clients of other state machines.
+    /// Connects the server to its peers. Call this once; messages sent before then are lost. From
+    /// now on, [`Peers`](jangada_net::Peers) refuses the servers and clients of other state
+    /// machines.
     pub fn connect(&self, transport: Arc<dyn PeerTransport>) {
         if let Some((machines, own)) = transport.machines().zip(self.handle.machine()) {
             machines.set_own(own);
         }
-        // If it is connected twice, only the network uses the new transport.
+        // On a second call, the handle keeps the first transport, and only the network changes.
         let _ = self.handle.0.transport.set(Arc::downgrade(&transport));
         self.network.set_transport(self.handle.0.id, transport);
     }
@@ -222,9 +226,10 @@ impl Replica {
         self.clock
     }
 
-    /// Hands over if it leads, within `timeout` at most. The server keeps running.
+    /// If the server is the leader, hands leadership over, and waits at most `timeout` for that.
+    /// The server keeps running.
     pub async fn step_down(&self, timeout: Duration) {
-        // Whether it could hand over or not, it is about to end.
+        // A failed handover is ignored, because the server is about to end anyway.
         let _ = tokio::time::timeout(timeout, self.handle.ask(AdminRequest::StepDown)).await;
     }
 
@@ -236,7 +241,7 @@ impl Replica {
     /// takes longer, the state machine's thread closes it later.
     pub async fn end(&self, timeout: Duration) {
         let began = tokio::time::Instant::now();
-        let in_order = async {
+        let graceful = async {
             // The server may lead again even if it has stepped down before, because other leaders
             // transfer leadership to the highest priority.
             self.step_down(timeout / 2).await;
@@ -247,7 +252,7 @@ impl Replica {
             }
         };
         // Entries that are not synced when the timeout expires were never acknowledged.
-        let _ = tokio::time::timeout(timeout, in_order).await;
+        let _ = tokio::time::timeout(timeout, graceful).await;
 
         // Stop both actors, and wait until they are gone.
         let id = self.handle.0.id;
@@ -345,8 +350,8 @@ pub impl Replica {
             transport: OnceLock::new(),
             leader: watch::Sender::new(None),
             members: Mutex::default(),
-            // Call numbers depend on the seed, so that a late answer to an earlier incarnation
-            // matches no new call.
+            // Call numbers depend on the seed, so that a late response to a call from before a
+            // restart matches no new call.
             pending_calls: PendingCalls::new(seed >> 1),
             clients: AtomicU64::new(0),
             upload_window: UploadWindow::default(),
@@ -355,26 +360,27 @@ pub impl Replica {
         Ok(Self { handle, network, recorder, clock, running, timing, leases })
     }
 
-    /// Makes a file server follow the feature level that is `recorded` on its disk. Call it once,
-    /// before the server has had a turn.
+    /// Makes a file server follow the feature level that is `recorded` on its disk. Call this once,
+    /// before the server handles its first message.
     fn follow_level(&self, recorded: impl Fn() -> FeatureLevel + 'static) {
         self.running.shared.feature_level().follow(Box::new(recorded));
     }
 
-    /// Makes a file server add to this history, and expire only what its clocks agree on. Call it
-    /// once, before the server has had a turn.
+    /// Makes a file server record its clocks in this history, and expire only data that has expired
+    /// by all clocks in it. Call this once, before the server handles its first message.
     fn keep_clock_history(&self, history: ClockHistory) {
         self.running.shared.set_clock_history(history);
     }
 
-    /// Says that each snapshot of its machine costs as much as the whole state. It then takes them
-    /// at other times than its peers, and if it `may_wait`, less often the larger the state is.
+    /// Declares that the cost of each snapshot grows with the whole state. The server then staggers
+    /// its snapshots with those of its peers. If `may_wait`, it also takes them less often as the
+    /// state grows.
     fn pace_snapshots(&self, may_wait: bool) {
         self.running.shared.set_snapshots_may_wait(may_wait);
     }
 
-    /// Sets the directory of the state machine, and what starts its thread. Without a `spawner`,
-    /// the machine runs on the thread of the server.
+    /// Sets the directory of the state machine, and the function that starts its thread. Without a
+    /// `spawner`, the machine runs on the server's thread.
     fn host_machine(&self, directory: &Path, spawner: Option<Spawner>) {
         self.running.shared.set_machine_home(match spawner {
             Some(it) => MachineHome::Directory(directory.into(), self.handle.machine_thread(), it),
@@ -394,8 +400,8 @@ impl ReplicaHandle {
         self.0.id
     }
 
-    /// Returns the name of its state machine; `None` if that gives none, and nothing shows whether
-    /// it is the file store.
+    /// Returns the name of the server's state machine; `None` if the machine reports no name, and
+    /// it cannot be determined whether it is the file store.
     pub fn machine(&self) -> Option<MachineName> {
         self.0.machine
     }
@@ -508,6 +514,7 @@ impl ReplicaHandle {
     fn track_cluster(&self, recorder: &Recorder) {
         let handle = self.clone();
         let weak = Arc::downgrade(&self.0);
+        // Fetch the initial members, unless an event has set them first.
         actix_rt::spawn(async move {
             if let Some(seen) = handle.observe().await {
                 let members = &mut *lock(&handle.0.members);
@@ -532,20 +539,22 @@ impl ReplicaHandle {
 /// The methods of [`ReplicaHandle`] that are for the other crates, and not for programs.
 #[ext(ReplicaHandleExt)]
 pub impl ReplicaHandle {
-    /// Returns a client for the named state machine, which sends nothing if the server runs another
-    /// machine than this.
+    /// Returns a client for the named state machine. The client sends nothing if the server runs a
+    /// different machine.
     fn client_for(&self, machine: &str) -> StateMachineClient {
-        // No server has an invalid name.
+        // No server can have an invalid name, so such a name is treated as unnamed.
         let machine = machine.parse().unwrap_or(MachineName::UNNAMED);
         StateMachineClient::new(self.requester().only_for(machine))
     }
 
-    /// Has a machine on its own thread check its state, and go on if its gate has moved.
+    /// Makes a state machine that runs on its own thread check its state, and continue if its
+    /// `Gate` now allows more.
     fn request_state_check(&self) {
         self.0.state_machine.do_send(CheckState);
     }
 
-    /// Returns why its machine should get no traffic, even if it serves.
+    /// Returns why the server should get no traffic: its `Gate` is closed, or is open but has a
+    /// warning.
     fn unready_because(&self) -> Option<String> {
         self.closed_because().or_else(|| self.0.gate.as_ref()?.warning())
     }
@@ -555,7 +564,7 @@ pub impl ReplicaHandle {
         self.0.gate.as_ref()?.snapshot_error()
     }
 
-    /// Returns why the gate of its machine is closed, if it is.
+    /// Returns why the state machine's `Gate` keeps the server from serving, if it does.
     fn closed_because(&self) -> Option<String> {
         self.0.gate.as_ref().filter(|gate| !gate.is_open()).map(|gate| gate.reason())
     }

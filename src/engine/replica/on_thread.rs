@@ -32,7 +32,8 @@ pub impl ReplicaHandle {
         self.0.server.do_send(Run(Box::new(function)));
     }
 
-    /// Returns the thread of the state machine, which is set if that has one of its own.
+    /// Returns the cell that holds the ID of the state machine's thread. It is set only if the
+    /// machine has its own thread.
     fn machine_thread(&self) -> Arc<OnceLock<ThreadId>> {
         self.0.machine_thread.clone()
     }

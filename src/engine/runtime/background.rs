@@ -19,7 +19,7 @@ use tokio::task::coop::unconstrained;
 use super::current_thread::is_in_runtime;
 use super::system::{ClockKind, run};
 
-/// An actor system on a thread of its own. A process has one, from when it first needs it.
+/// An actor system on its own thread. A process has at most one, which is started on first use.
 #[derive(Clone, Debug)]
 pub struct Background {
     runtime: Handle,
@@ -29,8 +29,8 @@ pub struct Background {
 /// Wakes a thread that waits for a future.
 struct Unpark(Thread);
 
-/// How often a future is polled that blocks a runtime. If it yields, tokio leaves it to that
-/// runtime to wake it, which cannot.
+/// How often to poll a future while blocking the thread of a runtime. If the future yields, tokio
+/// leaves the wake-up to that runtime, which is blocked and so cannot deliver it.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 impl Background {
@@ -46,16 +46,17 @@ impl Background {
     }
 
     fn start() -> io::Result<Self> {
-        let (tell, told) = mpsc::channel();
+        let (sender, receiver) = mpsc::channel();
         thread::Builder::new().name("jangada-background".to_owned()).spawn(move || {
             let ended = run(ClockKind::Real, async {
                 let this = Self { runtime: Handle::current(), arbiter: Arbiter::current() };
-                drop(tell.send(Ok(this)));
+                drop(sender.send(Ok(this)));
                 std::future::pending().await
             });
-            drop(tell.send(ended));
+            // `run` returns only if the runtime could not be started.
+            drop(sender.send(ended));
         })?;
-        told.recv().map_err(io::Error::other)?
+        receiver.recv().map_err(io::Error::other)?
     }
 
     /// Calls a function on the background thread, where it can spawn tasks that are not `Send`.
@@ -63,8 +64,8 @@ impl Background {
         self.arbiter.spawn_fn(function);
     }
 
-    /// Runs a future on the calling thread, whether a runtime is running that or not. Its timers,
-    /// its sockets and the tasks that it spawns are those of the background.
+    /// Runs a future to completion on the calling thread, which may or may not be inside a runtime.
+    /// The future's timers, sockets and spawned tasks belong to the background runtime.
     pub fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
         let blocks_runtime = is_in_runtime();
         let _entered = self.runtime.enter();
@@ -72,15 +73,16 @@ impl Background {
     }
 }
 
-/// Blocks the calling thread until a future is done that needs no particular executor, as those of
-/// typed clients and of nodes.
+/// Blocks the calling thread until a future completes. The future must not need a particular
+/// executor; those of typed clients and of nodes do not.
 pub fn block_on<T>(future: impl Future<Output = T>) -> T {
     wait_for(future, is_in_runtime())
 }
 
 fn wait_for<T>(future: impl Future<Output = T>, blocks_runtime: bool) -> T {
     let waker = Waker::from(Arc::new(Unpark(thread::current())));
-    // The budget of the caller's task would never be refilled.
+    // Opt out of tokio's cooperative budget, which would never be refilled while the caller's task
+    // is blocked.
     let mut future = pin!(unconstrained(future));
     loop {
         match future.as_mut().poll(&mut Context::from_waker(&waker)) {

@@ -3,6 +3,8 @@
 //! A [`Clock`] is the true time of a run, real or virtual, and drives timers, disks and links. Each
 //! server also has a [`LocalClock`], which is all that its Raft core sees, and which fault
 //! injection can make drift or jump.
+//!
+//! This file calls the true time "the sandbox's clock", although a real server process has one too.
 
 use std::cell::Cell;
 use std::fmt;
@@ -26,7 +28,8 @@ pub struct Clock {
 #[derive(Clone)]
 pub(crate) struct LocalClock {
     setting: Rc<Cell<ClockSetting>>,
-    /// Tells the date in a server process. In a sandbox, the date follows the setting.
+    /// The source of the date in a real server process. In a sandbox, the date is derived from
+    /// `setting`.
     wall_clock: Option<WallClock>,
 }
 
@@ -42,8 +45,9 @@ struct ClockSetting {
     since: Time,
     /// What it showed then.
     shown: Time,
-    /// Microseconds that it counts in a second. An integer, so that a time converted there and back
-    /// is never too early: a timer would fire for nothing, again and again.
+    /// The microseconds that the clock counts in a true second. It is an integer so that converting
+    /// a time there and back never gives an earlier time. Otherwise a timer would fire too early,
+    /// again and again.
     rate: u64,
 }
 
@@ -60,7 +64,7 @@ pub struct ClockSkew {
 
 /// The rate of an accurate clock, in millionths.
 const NOMINAL_RATE: u64 = 1_000_000;
-/// What the servers' clocks show when a sandbox starts: late enough for any jump back.
+/// What the servers' clocks show when a sandbox starts. It is large enough for any jump back.
 const INITIAL_TIME: Duration = Duration::from_secs(1_000_000_000);
 
 impl Clock {
@@ -108,8 +112,8 @@ impl LocalClock {
         Self { wall_clock: Some(wall_clock), ..Self::new() }
     }
 
-    /// Returns the date and the time at `now` of the sandbox's clock. In a sandbox, that is what
-    /// the clock shows, counted from the Unix epoch.
+    /// Returns the server's date at the time `now` of the sandbox's clock. Without a wall clock,
+    /// the time that this clock shows is taken as the time since the Unix epoch.
     pub(crate) fn date(&self, now: Time) -> Timestamp {
         let since_epoch = match &self.wall_clock {
             Some(wall_clock) => wall_clock(),
@@ -124,10 +128,11 @@ impl LocalClock {
         shown + scaled(moment.since(since), rate, NOMINAL_RATE, 0)
     }
 
-    /// Returns when the clock will have reached `moment`, by the sandbox's clock, if it is not set
-    /// before.
+    /// Returns the time of the sandbox's clock at which this clock will show `moment`, unless it is
+    /// adjusted before then.
     pub(crate) fn when(&self, moment: Time) -> Time {
         let ClockSetting { since, shown, rate, .. } = self.setting.get();
+        // Adding `rate - 1` rounds up, so that the result is never too early.
         since + scaled(moment.since(shown), NOMINAL_RATE, rate, rate - 1)
     }
 
@@ -153,21 +158,22 @@ impl LocalClock {
     pub(crate) fn skew(&self, now: Time) -> Option<ClockSkew> {
         let rate = self.setting.get().rate;
         let shown = self.at(now);
-        let right = now + INITIAL_TIME;
-        (rate != NOMINAL_RATE || shown != right).then(|| ClockSkew {
+        let accurate = now + INITIAL_TIME;
+        (rate != NOMINAL_RATE || shown != accurate).then(|| ClockSkew {
             rate: rate as f64 / NOMINAL_RATE as f64,
-            ahead: shown.since(right),
-            behind: right.since(shown),
+            ahead: shown.since(accurate),
+            behind: accurate.since(shown),
         })
     }
 }
 
-/// Returns `(duration * times + more) / by`, in nanoseconds.
-fn scaled(duration: Duration, times: u64, by: u64, more: u64) -> Duration {
-    if times == by {
+/// Returns `(duration * numerator + rounding) / denominator`, computed in nanoseconds.
+fn scaled(duration: Duration, numerator: u64, denominator: u64, rounding: u64) -> Duration {
+    if numerator == denominator {
         return duration;
     }
-    let nanoseconds = (duration.as_nanos() * u128::from(times) + u128::from(more)) / u128::from(by);
+    let product = duration.as_nanos() * u128::from(numerator);
+    let nanoseconds = (product + u128::from(rounding)) / u128::from(denominator);
     Duration::from_nanos(u64::try_from(nanoseconds).unwrap_or(u64::MAX))
 }
 
@@ -175,10 +181,12 @@ impl fmt::Display for ClockSkew {
     /// Writes it as in `2.5 s ahead, rate 1.2`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { rate, ahead, behind } = self;
-        match (ahead.is_zero(), behind.is_zero()) {
-            (false, _) => write!(f, "{} s ahead", seconds_to_millisecond(*ahead))?,
-            (_, false) => write!(f, "{} s behind", seconds_to_millisecond(*behind))?,
-            (true, true) => f.write_str("right so far")?,
+        if !ahead.is_zero() {
+            write!(f, "{} s ahead", seconds_to_millisecond(*ahead))?;
+        } else if !behind.is_zero() {
+            write!(f, "{} s behind", seconds_to_millisecond(*behind))?;
+        } else {
+            f.write_str("right so far")?;
         }
         if *rate == 1.0 { Ok(()) } else { write!(f, ", rate {rate}") }
     }
@@ -189,8 +197,8 @@ fn seconds_to_millisecond(duration: Duration) -> f64 {
     (duration.as_secs_f64() * 1e3).round() / 1e3
 }
 
-/// What a leader knows of the date from the clocks of all voters. If all have told theirs, both
-/// bounds are about the median.
+/// A lower and an upper bound on the date, which a leader derives from the clocks of the voters. If
+/// all voters have reported their dates, both bounds are about the median.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AgreedDate {
     /// The latest date that the clocks of a majority have reached.
@@ -200,17 +208,20 @@ pub(crate) struct AgreedDate {
 }
 
 impl AgreedDate {
-    /// By how many seconds a leader's clock may be behind, and still give files their time.
+    /// How many seconds a leader's clock may lag behind the majority, and still be used for
+    /// timestamps.
     const TOLERANCE: i64 = 60;
 
-    /// Returns the time for a change: that of the leader's `own` clock, unless it is far behind.
-    /// If the clocks that are known leave that open, a change that `may_expire` gets the later time.
+    /// Returns the timestamp for a change: the leader's `own` date, unless that lags far behind the
+    /// majority's. A change that `may_expire` is compared with the upper bound, so that in doubt it
+    /// gets the later timestamp and does not expire early.
     pub(crate) fn for_change(self, own: Timestamp, may_expire: bool) -> Timestamp {
         let others = if may_expire { self.not_passed } else { self.reached };
         if own.seconds() + Self::TOLERANCE < others.seconds() { others } else { own }
     }
 
-    /// Returns the date up to which things may expire. It makes up for the tolerance.
+    /// Returns the date up to which data may expire. It is set back to allow for timestamps that
+    /// lag by the tolerance.
     pub(crate) fn for_expiry(self) -> Timestamp {
         Timestamp::from_seconds(self.reached.seconds() - 2 * Self::TOLERANCE)
     }

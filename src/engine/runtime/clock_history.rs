@@ -1,15 +1,24 @@
 //! Keeps a wrong wall clock from making data look older than it is.
 //!
-//! A server cannot tell whether its clock has jumped, has been corrected, or has kept time while the
-//! server was off. So it believes none of these. It counts its own *running time*, and whenever the
-//! date changes by more than that, it keeps the former clock running beside the new one. Something
-//! that lives for N days expires only when the clocks of the last N days of running time agree.
+//! When the date changes unexpectedly, a server cannot tell whether its clock has jumped, has been
+//! corrected, or has simply kept time while the server was off. So it trusts neither the old date
+//! nor the new one.
 //!
-//! That is safe because the clock which dated a file is either among those, or was last seen N days
-//! of running time ago. It delays expiry by N days at most, because older clocks no longer count.
+//! The server counts its own *running time*. Here, a *clock* is an offset between that running time
+//! and the date. Whenever the date changes by more than the running time explains, the server adds
+//! a new clock, and keeps the former one running beside it. Data with a lifetime of N days expires
+//! only when all clocks seen in the last N days of running time agree that it has expired.
 //!
-//! The history is not replicated, and only narrows what a leader proposes. A server that is new or
-//! was down has missed some clocks, so it [adopts](ClockHistory::adopt) those of its peers.
+//! For example, a file with a lifetime of 7 days is 1 day old when the date jumps forward by a
+//! year. By the new clock the file has expired, but by the former clock it has not. So its expiry
+//! is *postponed* for 6 more days.
+//!
+//! This is safe because the clock that dated a file is either among the recent clocks, or was last
+//! seen N days of running time ago. Expiry is delayed by N days at most, because older clocks no
+//! longer count.
+//!
+//! The history is not replicated, and only restricts what a leader proposes. A server that is new
+//! or was down has missed some clocks, so it [adopts](ClockHistory::adopt) those of its peers.
 
 use std::fmt::Write;
 use std::ops::Range;
@@ -22,13 +31,14 @@ use jangada_raft::{Index, Time};
 use super::clock::Timestamp;
 
 const DAY: i64 = 24 * 60 * 60;
-/// Two readings that differ by no more than this many seconds are of the same clock.
+/// Two readings belong to the same clock if their offsets differ by at most this many seconds.
 const TOLERANCE: i64 = 30;
-/// A peer that has run for this many seconds longer did not start together with this server.
+/// A peer whose running time is longer by more than this many seconds started before this server.
 const MIN_SENIORITY: i64 = 5;
-/// The most running time between two ticks. The monotonic clock of a virtual machine can jump, too.
+/// The most running time that one tick can add. Even the monotonic clock can jump in a virtual
+/// machine.
 const LONGEST_TICK: Duration = Duration::from_secs(10);
-/// Beyond this many clocks, the two that are closest become one, which can only delay expiry.
+/// Beyond this many clocks, the two closest ones are merged. Merging can only delay expiry.
 const MAX_CLOCKS: usize = 256;
 /// The first line of the encoded history. The last line is a hash of those before it.
 const FORMAT: &str = "format 1";
@@ -57,7 +67,7 @@ pub(crate) enum Search {
 
 #[derive(Debug, Default)]
 struct History {
-    /// For how long the server has run, in all its starts together.
+    /// The server's total running time, across all its restarts.
     running: Duration,
     /// The running time at which this process started, in seconds.
     started: i64,
@@ -68,9 +78,9 @@ struct History {
     last_tick: Option<Time>,
     /// The clocks, ordered by their offsets.
     clocks: Vec<SeenClock>,
-    /// The history knows the clocks that have dated the log up to this entry.
+    /// The history includes the clocks of all timestamps in the log up to this entry.
     covered: Index,
-    /// Counts the clocks that this process has added.
+    /// The number of clocks that this process has added.
     revision: u64,
     /// What each [`Search`] has last postponed.
     postponed: [Postponed; 2],
@@ -82,10 +92,11 @@ struct SeenClock {
     offset: i64,
     /// The highest offset among the clocks that were merged into this one.
     highest_offset: i64,
-    /// Its place in the order in which the clocks were first seen. The running time cannot tell that,
-    /// because a crash sets it back to when it was last saved.
+    /// The clock's place in the order in which the clocks were first seen; the oldest has the
+    /// lowest rank. The running time cannot give this order, because a crash resets it to its last
+    /// saved value.
     rank: i64,
-    /// The running time of its last reading.
+    /// The running time at which the clock was last seen.
     last_seen: i64,
 }
 
@@ -112,7 +123,7 @@ impl ClockHistory {
         Some(Self(Arc::new(Mutex::new(history))))
     }
 
-    /// Returns the text from which the next start continues.
+    /// Encodes the history as text, to be saved for the next start or sent to a peer.
     pub fn encode(&self) -> String {
         let history = lock(&self.0);
         let mut body = format!("{FORMAT}\nrunning {}\nindex {}", history.now(), history.covered.0);
@@ -122,7 +133,7 @@ impl ClockHistory {
         format!("{body}\n{}\n", blake3::hash(body.as_bytes()).to_hex())
     }
 
-    /// Returns a number that grows with each new clock, after which the history must be saved.
+    /// Returns a number that grows with each new clock. When it changes, the history must be saved.
     pub fn revision(&self) -> u64 {
         lock(&self.0).revision
     }
@@ -138,17 +149,20 @@ impl ClockHistory {
     pub fn adopt(&self, peer: &Self) {
         let peer = lock(&peer.0);
         let mut history = lock(&self.0);
+        // How far this server's running time is ahead of the peer's.
         let lead = history.now() - peer.now();
 
-        // Whatever a new server has seen first, a peer that ran before it knows the older clocks.
+        // If this server is new and the peer started earlier, the peer's clocks are the older ones.
+        // So rank this server's own clocks after them.
         if !history.is_continued && lead < -MIN_SENIORITY {
             history.is_continued = true;
-            let following = peer.clocks.iter().map(|clock| clock.rank + 1).max().unwrap_or(0);
+            let next_rank = peer.clocks.iter().map(|clock| clock.rank + 1).max().unwrap_or(0);
             for clock in &mut history.clocks {
-                clock.rank = following + clock.rank.max(0);
+                clock.rank = next_rank + clock.rank.max(0);
             }
         }
 
+        // Convert the peer's clocks to this server's running time.
         for clock in &peer.clocks {
             history.adopt(SeenClock {
                 offset: clock.offset - lead,
@@ -177,7 +191,7 @@ impl ClockHistory {
         }
     }
 
-    /// Records a date that the cluster goes by now.
+    /// Records the date that the cluster currently uses.
     pub(crate) fn observe(&self, date: Timestamp) {
         let mut history = lock(&self.0);
         let now = history.now();
@@ -192,6 +206,7 @@ impl ClockHistory {
         let is_first = !history.is_continued;
         let clock = history.observe(started, date);
         if is_first {
+            // The log is older than any clock that this new history has seen.
             clock.rank = -1;
         }
     }
@@ -279,6 +294,7 @@ impl History {
         self.insert(clock)
     }
 
+    /// Adds a peer's clock, or updates a known clock whose range of offsets already includes it.
     fn adopt(&mut self, new: SeenClock) {
         let covers = |known: &&mut SeenClock| {
             known.offset - TOLERANCE <= new.offset
@@ -302,6 +318,7 @@ impl History {
         &mut self.clocks[place]
     }
 
+    /// Merges the two neighbouring clocks that together span the narrowest range of offsets.
     fn merge_closest(&mut self) {
         let width = |&upper: &usize| {
             let merged = self.clocks[upper - 1].merge(self.clocks[upper]);
@@ -321,7 +338,7 @@ impl SeenClock {
         Some(Self { offset: next()?, highest_offset: next()?, rank: next()?, last_seen: next()? })
     }
 
-    /// Returns a clock that postpones whatever one of the two does.
+    /// Returns a clock that postpones every expiry that either of the two would postpone.
     fn merge(self, other: Self) -> Self {
         Self {
             offset: self.offset.min(other.offset),

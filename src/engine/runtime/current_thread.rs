@@ -18,7 +18,8 @@ pub(crate) fn has_actor_system() -> bool {
     Arbiter::try_current().is_some_and(|arbiter| arbiter.alive())
 }
 
-/// Whether the clock of this thread's runtime is another than that of all other threads.
+/// Whether this thread's tokio clock differs from the system's monotonic clock, as it does in
+/// virtual time.
 #[expect(clippy::disallowed_types, clippy::disallowed_methods, reason = "it is only compared")]
 pub(crate) fn has_own_clock() -> bool {
     let before = std::time::Instant::now();
@@ -26,21 +27,22 @@ pub(crate) fn has_own_clock() -> bool {
     !(before..=std::time::Instant::now()).contains(&now)
 }
 
-/// Whether a runtime is running the caller. Having a handle is not enough: so has a thread of
-/// `spawn_blocking`, which may start a runtime.
+/// Whether the caller is being run by a tokio runtime. A runtime handle alone does not prove that:
+/// a `spawn_blocking` thread also has one, and yet may start a runtime.
 pub fn is_in_runtime() -> bool {
     Handle::try_current().is_ok_and(|runtime| {
-        // The attempt fails only for a task that has opted out of its budget. A guard that is
-        // dropped during a panic must not make it: the panic hook cannot be set then.
-        let attempt = || try_quietly(|| runtime.block_on(async {}));
-        has_budget() || thread::panicking() || attempt().is_none()
+        // A task normally has a budget. To detect a task that has opted out of its budget, try
+        // `block_on`, which panics inside a runtime. Skip that attempt during a panic (in a guard's
+        // `drop`), because the panic hook cannot be set then.
+        let try_block_on = || try_quietly(|| runtime.block_on(async {}));
+        has_budget() || thread::panicking() || try_block_on().is_none()
     })
 }
 
 /// Checks that a runtime can be started on this thread.
 ///
 /// # Errors
-/// If one is running the caller.
+/// If the caller is already inside a runtime.
 pub fn check_outside_runtime() -> io::Result<()> {
     const ADVICE: &str = "this call starts its own async runtime, so it cannot run inside another \
         one, such as that of `#[tokio::main]`; call it in `spawn_blocking`, or on a separate \
@@ -48,13 +50,18 @@ pub fn check_outside_runtime() -> io::Result<()> {
     if is_in_runtime() { Err(io::Error::other(ADVICE)) } else { Ok(()) }
 }
 
-/// Calls a function of tokio that panics where it cannot work, and returns `None` then, without a
-/// message. A program whose panics abort still ends, with tokio's message.
+/// Calls a tokio function that panics in the wrong context. If it panics, returns `None` and prints
+/// nothing. A program built with `panic = "abort"` still aborts, with tokio's message.
 pub(crate) fn try_quietly<T>(attempt: impl FnOnce() -> T) -> Option<T> {
-    catch_panics(true, attempt).0
+    let is_quiet = true;
+    let (result, _panic) = catch_panics(is_quiet, attempt);
+    result
 }
 
-/// Whether tokio limits the work of the caller, as it does for every future that it polls.
+/// Whether the caller has a cooperative scheduling budget, as does every future that tokio polls.
+///
+/// Tokio has no direct query for this. But a budget has at most `u8::MAX` units, so this function
+/// tries to use them all up, and then gives them back.
 fn has_budget() -> bool {
     let mut context = Context::from_waker(Waker::noop());
     let mut borrowed = Vec::new();
@@ -65,7 +72,7 @@ fn has_budget() -> bool {
         borrowed.push(unit);
     }
     let is_used_up = !has_budget_remaining();
-    // Each restores the budget as it found it.
+    // Each guard restores the budget to its earlier value, so drop them in reverse order.
     for guard in borrowed.into_iter().rev() {
         drop(guard);
     }

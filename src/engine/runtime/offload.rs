@@ -14,22 +14,23 @@ use tokio::sync::oneshot;
 pub type RunBlocking = Arc<dyn Fn(Box<dyn FnOnce() + Send>) -> Job + Send + Sync>;
 type Job = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// The size of a batch that is handed to another thread, and the most pieces in it.
+/// A batch is full when it has this many bytes, or this many pieces.
 const BATCH_BYTES: usize = 256 << 10;
 const BATCH_PIECES: usize = 256;
 /// A batch of at most this size is hashed in place, which costs less than waking a thread.
 const INLINE_BYTES: usize = 64 << 10;
 
-/// A hasher of type `H` that is fed in batches. It holds two of them at most: one is hashed while
-/// the next arrives.
+/// A hasher of type `H` that is fed in batches. It holds at most two batches: one is hashed on
+/// another thread while the next one is collected.
 pub struct OffloadedHasher<H> {
-    /// `None` while a job has it.
+    /// `None` while a job on another thread owns the hasher.
     hasher: Option<H>,
     update: fn(&mut H, &[u8]),
     /// Without this, all batches are hashed in place.
     threads: Option<RunBlocking>,
     batch: Vec<Bytes>,
     batch_bytes: usize,
+    /// The running job, which gives the hasher back when it completes.
     job: Option<Pin<Box<dyn Future<Output = Option<H>> + Send>>>,
 }
 
@@ -84,9 +85,13 @@ impl<H: Send + 'static> OffloadedHasher<H> {
             }
             Some(hasher)
         };
-        let Some(threads) = self.threads.as_ref().filter(|_| is_large) else {
-            self.hasher = hash();
-            return Ok(());
+
+        let threads = match &self.threads {
+            Some(threads) if is_large => threads,
+            _ => {
+                self.hasher = hash();
+                return Ok(());
+            }
         };
         let (done, result) = oneshot::channel();
         let job = threads(Box::new(move || drop(done.send(hash()))));
@@ -94,11 +99,12 @@ impl<H: Send + 'static> OffloadedHasher<H> {
             job.await;
             result.await.ok()?
         }));
-        // The job starts when it is first polled.
+        // The job starts only when it is first polled, so poll it once without waiting.
         poll_fn(|context| Poll::Ready(self.poll_job(context).is_ready())).await;
         Ok(())
     }
 
+    /// Waits for the running job, if there is one, and returns the hasher.
     async fn join(&mut self) -> io::Result<&mut H> {
         poll_fn(|context| self.poll_job(context)).await;
         self.hasher.as_mut().ok_or_else(|| io::Error::other("the server is shutting down"))

@@ -15,7 +15,7 @@ thread_local! {
     static CATCHER: RefCell<Option<Catcher>> = const { RefCell::new(None) };
 }
 
-/// A panic, as [`catch_panics`] has seen it.
+/// A panic that [`catch_panics`] has observed.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Panic {
     /// Where the code has panicked, as `FILE:LINE:COLUMN`.
@@ -24,13 +24,14 @@ pub struct Panic {
     pub message: String,
 }
 
+/// The state of the innermost [`catch_panics`] call on a thread.
 struct Catcher {
     is_quiet: bool,
     first: Option<Panic>,
 }
 
-/// Has the message of each panic kept for [`last_panic_message`]. The previous panic hook still
-/// runs, unless [`catch_panics`] keeps it quiet.
+/// Installs a panic hook that saves each message for [`last_panic_message`]. The previous hook
+/// still runs, unless [`catch_panics`] silences it.
 pub(crate) fn install_panic_hook() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
@@ -54,8 +55,9 @@ pub(crate) fn install_panic_hook() {
     });
 }
 
-/// Calls `run`. Returns its result, unless it has panicked itself, and the first panic on this
-/// thread meanwhile, whoever has caught it. If `is_quiet`, none is printed.
+/// Calls `run`, and returns two things: its result, or `None` if it panicked; and the first panic
+/// on this thread during the call, even if other code caught that panic. If `is_quiet`, panics are
+/// not printed.
 pub fn catch_panics<T>(is_quiet: bool, run: impl FnOnce() -> T) -> (Option<T>, Option<Panic>) {
     install_panic_hook();
     let outer = CATCHER.replace(Some(Catcher { is_quiet, first: None }));
@@ -68,7 +70,7 @@ pub fn panic_text(payload: &(dyn Any + Send)) -> String {
     panic_message(payload).unwrap_or("a panic without a message").to_owned()
 }
 
-/// Returns the message of the last panic on this thread, if messages are kept.
+/// Returns the message of the last panic on this thread. It is empty unless the hook is installed.
 pub(crate) fn last_panic_message() -> String {
     LAST.with_borrow(String::clone)
 }

@@ -16,6 +16,7 @@ pub(crate) enum RngStream {
 
 /// Returns the random numbers of one seed for one purpose.
 pub(crate) fn seeded_rng(seed: u64, stream: &RngStream) -> ChaCha8Rng {
+    // The high bits distinguish the purposes, and the low bits the instances.
     let number = match stream {
         RngStream::Network => 1 << 62,
         RngStream::Client(number) => 1 << 63 | number,

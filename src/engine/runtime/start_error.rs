@@ -13,8 +13,8 @@ pub enum StartError {
     /// A sandbox cannot have this many servers.
     #[error("a sandbox can have 1 to {most} servers, not {0}", most = MAX_MEMBERS)]
     Servers(u64),
-    /// The calling thread cannot run actors. Tokio tells that only by a panic, so a program that is
-    /// built with `panic = "abort"` ends instead.
+    /// The calling thread cannot run actors. Tokio reveals that only by panicking, so a program
+    /// built with `panic = "abort"` aborts instead of getting this error.
     #[error(
         "servers are actors, which an ordinary tokio task cannot run: start them inside \
          `LocalSet::run_until`, or inside `actors::run` on a thread of its own"

@@ -13,17 +13,17 @@ use super::virtual_time::{Main, VirtualTime, block_on_with_bug, erase};
 pub enum ClockKind {
     /// Real time.
     Real,
-    /// Virtual time, which jumps to the next timer as soon as nothing is left to do. It holds for
-    /// your own tasks, and the tokio timers in them, too. Nothing may come from outside: from no
-    /// other thread, and no socket.
+    /// Virtual time, which jumps to the next timer as soon as no task can run. It also applies to
+    /// your own tasks and their tokio timers. Tasks must not wait for anything external, such as
+    /// another thread or a socket.
     Virtual,
 }
 
 /// Runs `main` to completion on this thread, in an actor system of its own.
 ///
 /// # Errors
-/// If the runtime cannot be created, as within another, such as that of `#[tokio::main]`. Call it
-/// in `spawn_blocking` there, or on a thread of its own.
+/// If the runtime cannot be created, for example inside another runtime such as that of
+/// `#[tokio::main]`. In that case, call this function in `spawn_blocking` or on a separate thread.
 pub fn run<T>(kind: ClockKind, main: impl Future<Output = T>) -> io::Result<T> {
     let mut output = None;
     run_erased(kind, erase(main, &mut output))?;
@@ -39,17 +39,19 @@ fn run_erased(kind: ClockKind, main: Main<'_>) -> io::Result<()> {
     let system = actix_rt::System::with_tokio_rt(|| Arc::clone(&runtime));
     block_on_with_bug(&system, &Cell::new(None), main);
     drop(system);
-    // Dropping the runtime would wait for name lookups: half a minute if no name server answers.
+    // Dropping the runtime would wait for pending DNS lookups, which take half a minute if no name
+    // server answers.
     if let Some(runtime) = Arc::into_inner(runtime) {
         runtime.shutdown_background();
     }
     Ok(())
 }
 
-/// Whether tasks that are not `Send` can be spawned here. Only an attempt tells, so ask only where
-/// the answer is expected to be yes.
+/// Whether tasks that are not `Send` can be spawned here. The only test is to try, which panics
+/// internally on failure, so call this only where the answer is expected to be yes.
 pub fn has_local_set() -> bool {
-    // Even an empty task could change the order of the others, and so a trace.
+    // Do not try in virtual time: even an empty task could reorder the others, and so change the
+    // trace.
     VirtualTime::is_driven() || try_quietly(|| actix_rt::spawn(async {})).is_some()
 }
 

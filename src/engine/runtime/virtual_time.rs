@@ -23,7 +23,8 @@ use crate::runtime::current_thread::check_outside_runtime;
 pub struct VirtualTime {
     system: SystemRunner,
     idle: Arc<Mutex<IdleState>>,
-    /// The bug that this run has switched on: runs on one thread take turns, as for `why`.
+    /// The deliberate bug (see `jangada-museum`) that this run has switched on. It is stored with
+    /// the run because several runs can take turns on one thread, as they do for the command `why`.
     bug: Cell<Option<Bug>>,
 }
 
@@ -41,26 +42,29 @@ pub(super) fn erase<'a, T>(
     Box::pin(async { *output = Some(main.await) })
 }
 
-/// Runs `main` with the bug that is `kept`, and keeps the one that is on afterwards.
+/// Runs `main` with the deliberate bug in `kept` switched on. Afterwards, `kept` holds whichever
+/// bug the run left on, and the thread's previous bug is restored.
 pub(super) fn block_on_with_bug(system: &SystemRunner, kept: &Cell<Option<Bug>>, main: Main<'_>) {
-    /// Switches back, even after a panic.
-    struct Turn<'a>(&'a Cell<Option<Bug>>);
+    /// Swaps the bugs back when it is dropped, even after a panic.
+    struct SwapBack<'a>(&'a Cell<Option<Bug>>);
 
-    impl Drop for Turn<'_> {
+    impl Drop for SwapBack<'_> {
         fn drop(&mut self) {
             self.0.set(replace_bug_of_run(self.0.get()));
         }
     }
 
     kept.set(replace_bug_of_run(kept.get()));
-    let _turn = Turn(kept);
+    let _swap_back = SwapBack(kept);
     system.block_on(main);
 }
 
-/// Who waits for the runtime to be idle, and how often it was while somebody waited.
+/// Lets one task wait until the runtime is idle.
 #[derive(Default)]
 struct IdleState {
+    /// The task that is waiting.
     waiting: Option<Waker>,
+    /// How many times the runtime has become idle while a task was waiting.
     reached: u64,
 }
 
@@ -85,7 +89,7 @@ impl VirtualTime {
     /// Starts a system at time zero.
     ///
     /// # Errors
-    /// If the runtime cannot be created, as within another.
+    /// If the runtime cannot be created, for example inside another runtime.
     pub fn start() -> io::Result<Self> {
         check_outside_runtime()?;
         let idle = Arc::<Mutex<IdleState>>::default();

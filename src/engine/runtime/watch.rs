@@ -48,7 +48,7 @@ impl<T> Sender<T> {
         self.value.receiver_count()
     }
 
-    /// Returns the value, which cannot be changed meanwhile.
+    /// Borrows the value. Changes are blocked until the borrow ends.
     pub fn borrow(&self) -> Ref<'_, T> {
         self.value.borrow()
     }

@@ -52,7 +52,10 @@ pub struct Sandbox {
     /// After how many entries servers take a snapshot, and how many entries stay in their logs.
     snapshots: (u64, u64),
     announces_exits: bool,
+    /// State shared with the supervisor, such as the servers' clocks and the interventions in
+    /// force.
     staging: Rc<RefCell<Staging>>,
+    /// The number of clients created so far. Each gets its own stream of random numbers.
     clients: Cell<u64>,
 }
 
@@ -197,8 +200,8 @@ impl Sandbox {
         Requester::new(Rc::new(self.network.clone()), self.clock, rng)
     }
 
-    /// Returns a way to send opaque commands to one server, if it is running. It works until that
-    /// server ends, and without the latency of a slow server.
+    /// Returns a proposer that sends opaque commands to one server, if that server is running. The
+    /// proposer works until the server ends, and bypasses any latency that was added to the server.
     pub fn proposer(&self, server: ServerId) -> Option<Proposer> {
         let call_queue = self.network.running(server)?.own()?.call_queue;
         Some(Proposer::new(move |call| call_queue.push([call])))
@@ -254,8 +257,8 @@ impl Sandbox {
         self.disks
     }
 
-    /// Returns after how many entries servers take a snapshot by themselves, and how many entries
-    /// before its end stay in their logs.
+    /// Returns the number of entries after which servers take a snapshot, and the number of entries
+    /// that they keep in their logs although a snapshot covers them.
     pub fn snapshots(&self) -> (u64, u64) {
         self.snapshots
     }
@@ -270,13 +273,14 @@ impl Sandbox {
 /// The methods of [`Sandbox`] that are for the other crates, and not for programs.
 #[ext(SandboxExt)]
 pub impl Sandbox {
-    /// Has an [order](Sandbox::order) carried out, and returns the servers that were meant.
+    /// Carries out an [order](Sandbox::order), and returns the servers to which `leader` and
+    /// `followers` in it were resolved.
     async fn carry_out(&self, order: Order) -> Result<Meant, OrderError> {
         self.supervisor.send(ExecuteOrder(order)).await.unwrap_or(Err(OrderError::Ended))
     }
 
-    /// Carries out an intervention. Returns the servers that were meant, and the messages in flight
-    /// that it applied to.
+    /// Carries out an intervention. Returns the servers to which `leader` and `followers` were
+    /// resolved, and the messages in flight that it applied to.
     async fn intervene(&self, order: Intervention) -> Result<(Meant, Vec<InFlight>), OrderError> {
         self.supervisor.send(Intervene(order)).await.unwrap_or(Err(OrderError::Ended))
     }
@@ -284,7 +288,7 @@ pub impl Sandbox {
     /// Sends a new command to the leader of student servers, and retries it until it is done.
     ///
     /// # Errors
-    /// What is still missing when the time is over.
+    /// If the command is not done after `within`. The text says what is still missing.
     async fn await_student_progress(&self, within: Duration) -> Result<(), String> {
         const RETRY_INTERVAL: Duration = Duration::from_millis(150);
         self.staging.borrow_mut().requests += 1;
@@ -305,7 +309,7 @@ pub impl Sandbox {
         self.staging.borrow().interventions().chain(self.network.interventions()).collect()
     }
 
-    /// Lets each server that starts from now on have the state machine that `choose` makes for it.
+    /// From now on, each server that starts gets the state machine that `choose` creates for it.
     fn choose_machines(&self, choose: impl Fn(ServerId) -> Box<dyn StateMachine> + 'static) {
         self.staging.borrow_mut().machines = Some(Rc::new(choose));
     }
@@ -316,8 +320,8 @@ pub impl Sandbox {
         Some(std::time::Duration::from_nanos(date.nanos().unsigned_abs()))
     }
 
-    /// Asks the state machine of a server, past the protocol and the network. Returns its
-    /// `last_applied` and its answer, or `None` if the server is down.
+    /// Queries a server's state machine directly, bypassing Raft and the network. Returns its last
+    /// applied index and its response, or `None` if the server is down.
     async fn peek(&self, server: ServerId, query: Bytes) -> Option<(Index, Bytes)> {
         self.network.running(server)?.own()?.machine.send(Peek(query)).await.ok()
     }
@@ -328,7 +332,7 @@ pub impl Sandbox {
         Box::new(move || supervisor.upgrade().is_none())
     }
 
-    /// Whether it was started with servers that are notified when the process of another one ends.
+    /// Whether the sandbox was started with the option `announces_exits`.
     fn announces_exits(&self) -> bool {
         self.announces_exits
     }

@@ -1,5 +1,4 @@
-//! This module defines the options with which a sandbox is started, and the errors with which a
-//! sandbox or a replica refuses to start.
+//! Defines the options with which a sandbox is started.
 
 use std::io::Write;
 use std::rc::Rc;
@@ -22,9 +21,8 @@ pub struct SandboxOptions {
     pub disks: DiskKind,
     /// When servers take snapshots by themselves.
     pub snapshots: SnapshotPolicy,
-    /// Whether servers are notified when the process of another one ends, as in a cluster of
-    /// processes, where their connections to it are closed. Then nobody waits for an election
-    /// timeout.
+    /// Whether servers are notified when another server ends, as real processes are by their closed
+    /// connections. If the leader ends, the others then do not wait for an election timeout.
     pub announces_exits: bool,
     /// Whether an event is recorded for every applied command.
     pub record_commands: bool,

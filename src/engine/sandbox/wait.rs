@@ -30,7 +30,10 @@ impl Sandbox {
         let agreement = async || {
             let states = self.states().await.ok()?;
             let (_, index, digest) = *states.first()?;
-            states.iter().all(|state| (state.1, state.2) == (index, digest)).then_some(index)
+            let all_agree = states.iter().all(|&(_, other_index, other_digest)| {
+                other_index == index && other_digest == digest
+            });
+            all_agree.then_some(index)
         };
         self.poll(timeout, agreement).await
     }

@@ -1,4 +1,5 @@
-//! The hooks that the `Server` calls before commands enter its log. The file store implements them.
+//! [`Admission`] is the set of hooks that the `Server` calls before commands enter its log. Through
+//! them, a state machine such as the file store can delay commands, or add a timestamp to them.
 
 use std::time::Duration;
 
@@ -9,11 +10,12 @@ use crate::messages::call::Call;
 use crate::messages::links::Links;
 use crate::runtime::clock::Timestamp;
 
-/// Makes the decisions of a server that depend on what a command means. By default, every command
-/// is proposed at once and as it is.
+/// Makes those decisions for a server that depend on the meaning of a command. By default, every
+/// command is proposed at once and unchanged.
 pub(crate) trait Admission {
-    /// Looks at the calls that the server is about to handle. It may hold some back, and put them
-    /// into a later batch. If it returns a delay, the server begins another batch after that.
+    /// Inspects the calls that the server is about to handle. The hook may hold some calls back,
+    /// and add them to a later batch. If it returns a delay, the server begins another batch after
+    /// that delay.
     fn begin_batch(
         &mut self,
         _calls: &mut Vec<Call>,
@@ -23,8 +25,8 @@ pub(crate) trait Admission {
         None
     }
 
-    /// Looks at the node at the end of a turn. Returns whether the server is to begin another batch,
-    /// for calls that were held back.
+    /// Inspects the Raft core after the server has handled a message. Returns whether the server
+    /// should begin another batch, for calls that were held back.
     fn end_turn(&mut self, _node: &Node) -> bool {
         false
     }
@@ -34,19 +36,20 @@ pub(crate) trait Admission {
         command
     }
 
-    /// Whether the servers are to tell each other their dates, and agree on one.
+    /// Whether the servers must exchange their wall-clock times, in order to agree on a date.
     fn needs_dates(&self) -> bool {
         false
     }
 
-    /// Returns what claim a command that [makes room](crate::StateMachine::makes_room) has to the
-    /// second half of a full disk's reserve.
+    /// Returns when a command that [frees space](crate::StateMachine::makes_room) may use the
+    /// second half of the reserve. The *reserve* is disk space that is set aside so that deletions
+    /// still work when the disk is full.
     fn reserve_claim(&self, _command: &Bytes) -> ReserveClaim {
         ReserveClaim::Always
     }
 
-    /// Returns how many entries at the end of these are routine: such entries keep coming and free
-    /// no space, so a server with a full disk takes no snapshots for them.
+    /// Returns how many of the last `entries` are *routine*. Routine entries arrive continually and
+    /// free no space, so a server with a full disk takes no snapshots because of them.
     fn routine_tail(&self, _entries: &Entries) -> usize {
         0
     }
@@ -57,10 +60,12 @@ pub(crate) trait Admission {
 pub(crate) enum ReserveClaim {
     Always,
     Never,
-    /// Only if [`Upkeep::would_remove`](super::Upkeep::would_remove) says that it frees something.
+    /// Only if [`Upkeep::would_remove`](super::Upkeep::would_remove) says that the command frees
+    /// something.
     IfItRemoves,
-    /// It opens a session, which a client needs in order to delete. Sessions get a small share.
+    /// The command opens a session, which a client needs in order to delete. Sessions get a small
+    /// share.
     Session,
-    /// It only checks that the cluster accepts writes. Probes get a small share, too.
+    /// The command only checks that the cluster accepts writes. Such probes get a small share, too.
     Probe,
 }

@@ -1,6 +1,7 @@
-//! Through these two traits, a server consults a typed state machine without waiting for it, since
-//! the state machine may be busy on another thread. [`MachineControls`] prepares its commands, and
-//! a [`Gate`] keeps the server from serving until the state is verified.
+//! A *typed* state machine is a custom one that is built with `jangada-machine`. It may be busy on
+//! another thread, so a server consults it through these two traits, which never wait for it.
+//! [`MachineControls`] prepares its commands, and a [`Gate`] keeps the server from serving until
+//! its state is verified.
 
 use std::fmt;
 
@@ -9,7 +10,8 @@ use jangada_raft::{Index, ServerId};
 
 use crate::runtime::clock::Timestamp;
 
-/// Prepares the entries of a machine, and says what it waits for. No method blocks.
+/// Prepares the commands of a state machine, and tells the server how to schedule its work. No
+/// method blocks.
 pub trait MachineControls: Send + Sync {
     /// Turns a client's command into what a leader proposes. `date` reads the leader's clock.
     fn rewrite(&self, command: Bytes, date: &mut dyn FnMut() -> Timestamp) -> Bytes;
@@ -17,10 +19,11 @@ pub trait MachineControls: Send + Sync {
     /// Returns a command that a leader is to propose at a certain time, if there is one.
     fn alarm(&self) -> Option<(Timestamp, Bytes)>;
 
-    /// Whether the machine applies nothing for a good reason, such as that it encodes a snapshot.
+    /// Whether the machine has deliberately paused applying entries, for example to encode a
+    /// snapshot.
     fn is_pausing(&self) -> bool;
 
-    /// Whether a query is to run on a thread of its own.
+    /// Whether a query is long-running, and so should run on its own thread.
     fn is_long(&self, query: &[u8]) -> bool;
 }
 
@@ -33,7 +36,7 @@ pub trait Gate: Send + Sync {
     /// Whether the server may serve.
     fn is_open(&self) -> bool;
 
-    /// Returns why it is closed, for an operator.
+    /// Returns why the gate is closed, as a message for an operator.
     fn reason(&self) -> String;
 
     /// Returns why the server should get no traffic although the gate is open, if there is a reason.
@@ -42,24 +45,26 @@ pub trait Gate: Send + Sync {
     /// Returns why the machine's last snapshot has failed, if it has. The server keeps serving.
     fn snapshot_error(&self) -> Option<String>;
 
-    /// Returns the last command that may be applied while it is closed. As long as that is none, no
-    /// snapshot is restored, either.
+    /// Returns the index of the last command that may be applied while the gate is closed. As long
+    /// as no command may be applied, no snapshot is restored either.
     fn applies_up_to(&self) -> Index;
 
-    /// Whether stale reads are answered although it is closed.
+    /// Whether stale reads are answered although the gate is closed.
     fn admits_stale_reads(&self) -> bool;
 
-    /// Answers a query that is not for the machine, while it is closed.
+    /// While the gate is closed, answers a query that is not meant for the state machine itself.
     fn answer(&self, query: &Bytes) -> Option<Bytes>;
 
-    /// Whether the server is wrong if its state differs from that of this leader, whatever the
-    /// majority has. This is asked while the gate is open.
+    /// Whether this leader's state is authoritative: if the server's state differs from it, the
+    /// server is wrong, whatever state the majority has. This is called while the gate is open.
     fn yields_to(&self, leader: ServerId) -> bool;
 
-    /// Returns the last entry whose reply may be sent. This is asked while the gate is open, too.
+    /// Returns the last entry whose response may be sent. This is also called while the gate is
+    /// open.
     fn confirmed(&self) -> Index;
 
-    /// Takes the hash that the state of another server has had after an entry, while it is closed.
+    /// While the gate is closed, receives the hash of another server's state after the entry at
+    /// `index`.
     fn on_hash(&self, from: ServerId, index: Index, hash: u64);
 }
 

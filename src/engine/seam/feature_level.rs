@@ -14,16 +14,17 @@ use jangada_files::{FeatureLevel, open_session};
 /// What a file server knows about the feature level of its cluster.
 #[derive(Default)]
 pub(crate) struct KnownLevel {
-    /// Reads the level on the disk, which rises before any entry that needs it arrives.
+    /// Reads the level that is recorded on the disk. That level is raised before any entry that
+    /// needs it arrives. Unset in a sandbox.
     recorded: OnceCell<Box<dyn Fn() -> FeatureLevel>>,
-    /// The level of the state.
+    /// The level of the replicated state, as of the last applied entry.
     applied: Cell<FeatureLevel>,
 }
 
 crate::impl_debug!(KnownLevel);
 
 impl KnownLevel {
-    /// Goes by the level that `recorded` reads from now on.
+    /// From now on, uses the level that `recorded` returns.
     pub(crate) fn follow(&self, recorded: Box<dyn Fn() -> FeatureLevel>) {
         assert!(self.recorded.set(recorded).is_ok(), "invariant: a server has one disk");
     }
@@ -37,14 +38,17 @@ impl KnownLevel {
         self.recorded.get().map_or(self.applied.get(), |recorded| recorded())
     }
 
-    /// Keeps a client's command from exceeding the recorded level, and has a new session raise the
-    /// state to that level. So a new cluster has its level before the first command that needs it,
-    /// without an entry that would shift the indexes of all others.
+    /// Rewrites a client's command to fit the recorded level.
+    ///
+    /// A command that would raise the level any higher raises it only to the recorded level. A
+    /// command that opens a session also raises the state to the recorded level. That way, a new
+    /// cluster reaches its level before the first command that needs it, without an extra entry
+    /// that would shift the indexes of all others.
     pub(crate) fn impose_on(&self, command: Bytes) -> Bytes {
         static OPEN_SESSION: LazyLock<Bytes> = LazyLock::new(open_session);
         let Some(level) = self.recorded.get().map(|recorded| recorded()) else { return command };
         if self.is_exceeded_by(&command) {
-            // The answer tells the client that the level is what it was.
+            // The response tells the client that the level has not changed.
             raise_level(level)
         } else if level > FeatureLevel::FIRST && command == *OPEN_SESSION {
             open_session_at(level)
@@ -53,8 +57,9 @@ impl KnownLevel {
         }
     }
 
-    /// Whether a command would raise the level without the consent of an operator. If it is in the
-    /// log, an older leader has taken it from a client, and it changes nothing on older servers.
+    /// Whether a command would raise the level beyond the recorded one, that is, without an
+    /// operator's consent. Such a command is in the log only if a leader of an older release
+    /// accepted it from a client, and it has no effect on servers of that release.
     pub(crate) fn is_exceeded_by(&self, command: &Bytes) -> bool {
         let Some(recorded) = self.recorded.get() else { return false };
         raised_level(command).is_some_and(|level| level > recorded())

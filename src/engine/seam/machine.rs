@@ -58,22 +58,23 @@ use super::disk::MachineOpener;
 /// sessions.
 ///
 /// **It shares a thread with its server.** Commands are applied for up to 20 ms at a time, during
-/// which no heartbeat is sent, so a command should take microseconds, and so should a query. While
-/// those of a batch do, the time is checked only after every 32nd, and after each that reads a
-/// chunk. A command that takes longer can be [prepared](Self::prepare).
+/// which no heartbeat is sent, so a command should take microseconds, and so should a query. As
+/// long as the commands of a batch are that fast, the clock is read only after every 32nd command,
+/// and after each one that reads a chunk. A command that takes longer can be
+/// [prepared](Self::prepare).
 ///
-/// **A panic ends the server.** If a command causes it, that is every server, and each again when
-/// it has started. A query is repeated by its client, at one server after the other. A sandbox
-/// reports a panic as a [`violation`](crate::Sandbox::violation), a server in its own process as an
-/// [`EventKind::Violated`](crate::EventKind::Violated).
+/// **A panic ends the server.** A command that panics ends every server, and does so again after
+/// each restart. A query that panics ends one server after another, as its client retries it. A
+/// sandbox reports a panic as a [`violation`](crate::Sandbox::violation), and a server in its own
+/// process as an [`EventKind::Violated`](crate::EventKind::Violated).
 ///
-/// **If the servers' states differ**, a test in a sandbox finds it by their answers, and by the
-/// digests that [`wait_for_agreement`](crate::Sandbox::wait_for_agreement) compares. In a cluster
-/// of processes, only a [`state_hash`](Self::state_hash) shows it.
+/// **If the servers' states differ**, a test in a sandbox detects that from their answers, and from
+/// the digests that [`wait_for_agreement`](crate::Sandbox::wait_for_agreement) compares. In a
+/// cluster of processes, only a [`state_hash`](Self::state_hash) reveals it.
 pub trait StateMachine: 'static {
-    /// Returns its [name](jangada_raft::MachineName), by which data directories, servers and
-    /// clients of other machines are refused. Without one, it is kept apart from the file store and
-    /// from named machines, but not from other unnamed ones.
+    /// Returns the machine's [name](jangada_raft::MachineName), which is used to refuse the data
+    /// directories, servers and clients of other machines. A machine without a name is kept apart
+    /// from the file store and from named machines, but not from other unnamed ones.
     fn name(&self) -> Option<&str> {
         None
     }
@@ -100,8 +101,8 @@ pub trait StateMachine: 'static {
     /// large](jangada_raft::Refusal::TooLarge).
     fn query(&self, query: &Bytes) -> Bytes;
 
-    /// Returns a digest of the state, which is equal exactly if the state is. Sandboxes compare
-    /// their servers by it.
+    /// Returns a digest of the state, which must be equal if and only if the states are equal.
+    /// Sandboxes use it to compare their servers.
     fn digest(&self) -> [u8; 32];
 
     /// Returns the session and the serial number of the request that the last `apply` carried out;
@@ -117,8 +118,8 @@ pub trait StateMachine: 'static {
         None
     }
 
-    /// Returns how many files the state has, and their bytes, for the metrics. When the bytes have
-    /// become much fewer, the server takes snapshots to free their space.
+    /// Returns the number of files in the state and their total size in bytes, for the metrics.
+    /// When the size has dropped a lot, the server takes snapshots to free the disk space.
     fn size(&self) -> (u64, u64) {
         (0, 0)
     }
@@ -139,7 +140,8 @@ pub trait StateMachine: 'static {
         |_| false
     }
 
-    /// Returns what its server consults beside it. A server asks once, before any restore.
+    /// Returns the controls through which the server consults this machine without waiting for it.
+    /// A server calls this once, before any restore.
     #[doc(hidden)]
     fn controls(&self) -> Option<Arc<dyn MachineControls>> {
         None
@@ -154,8 +156,8 @@ pub trait StateMachine: 'static {
         None
     }
 
-    /// Like [`snapshot`](Self::snapshot), for a storage that knows lists of chunks. They should
-    /// have this many IDs on average.
+    /// Like [`snapshot`](Self::snapshot), for a storage that supports lists (chunks that refer to
+    /// other chunks). A list should have `length` IDs on average.
     #[doc(hidden)]
     fn snapshot_with_lists(&self, _length: usize) -> Option<Box<dyn StateSnapshot>> {
         self.snapshot()
@@ -175,24 +177,26 @@ pub trait StateMachine: 'static {
         false
     }
 
-    /// Starts to restore a state from a snapshot. This state does not change.
+    /// Begins to restore a new state from a snapshot. The current state does not change.
     fn restore(&self) -> Option<Box<dyn StateRestorer>> {
         None
     }
 
-    /// Sets where to read the chunks of durable snapshots: of the latest one that was taken or
-    /// restored, and of the one before. Called once: a state machine that this one
-    /// [restores](Self::restore) must use the same reader. If a chunk cannot be read, this state
-    /// machine is discarded, and another one is restored once the server has the chunk again.
+    /// Sets the reader for the chunks of durable snapshots: the latest one that was taken or
+    /// restored, and the one before it.
+    ///
+    /// This is called only once, so a state machine that this one [restores](Self::restore) must
+    /// inherit the reader. If a chunk cannot be read, this state machine is discarded, and another
+    /// one is restored once the server has the chunk again.
     fn set_chunk_reader(&mut self, _chunks: Box<dyn ChunkReader>) {}
 
-    /// Tells that no snapshot contains what was removed up to `index` any more, so that a history
-    /// can forget it, too.
+    /// Notifies the machine that no snapshot contains the data removed up to `index` any more. A
+    /// machine that keeps a history can then forget that data, too.
     fn prune_removed(&mut self, _index: Index) {}
 
     /// Returns the chunks that must be kept until the next call, even if no snapshot contains them:
-    /// those of deleted data that is still being read. It is called for each snapshot, and every
-    /// ten seconds while there are any.
+    /// those of deleted data that is still being read. This is called for each snapshot, and every
+    /// ten seconds while it returns any chunks.
     fn chunks_in_use(&mut self, _now: Time) -> BTreeSet<ChunkId> {
         BTreeSet::new()
     }
@@ -214,8 +218,8 @@ pub trait StateMachine: 'static {
 /// Builds an empty state machine for a server that is starting.
 pub type StateMachineFactory = Rc<dyn Fn() -> Box<dyn StateMachine>>;
 
-/// An immutable state, as a sequence of chunks. [`Bytes`] implement it, for a state that is small
-/// enough to be serialized at once.
+/// An immutable state, as a sequence of chunks. [`Bytes`] implements this trait, for a state that
+/// is small enough to be serialized at once.
 pub trait StateSnapshot {
     /// Does part of the work that would make the next chunk slow, and returns whether there is
     /// more. It is called before each chunk, repeatedly, with time for other work in between.
@@ -240,7 +244,10 @@ pub trait StateSnapshot {
 impl StateSnapshot for Bytes {
     fn next_chunk(&mut self) -> Option<(ChunkId, Option<Bytes>)> {
         let length = self.len().min(MAX_CHUNK_BYTES);
-        let chunk = (length > 0).then(|| self.split_to(length))?;
+        if length == 0 {
+            return None;
+        }
+        let chunk = self.split_to(length);
         Some((ChunkId(blake3::hash(&chunk).into()), Some(chunk)))
     }
 }
@@ -252,7 +259,7 @@ pub trait StateRestorer {
     /// otherwise the chunk is passed to [`feed`](Self::feed). By default, no chunk is skipped.
     ///
     /// # Errors
-    /// Why it cannot be the next chunk.
+    /// If it cannot be the next chunk, with the reason.
     fn skip(&mut self, _id: ChunkId) -> Result<bool, String> {
         Ok(false)
     }
@@ -270,12 +277,15 @@ pub trait StateRestorer {
     fn finish(self: Box<Self>, index: Index) -> Result<Box<dyn StateMachine>, String>;
 }
 
-/// Takes a snapshot of a state machine, if it can be restored from one. Otherwise no server could
-/// start again once its log is compacted.
+/// Takes a snapshot of a state machine, but only if the machine can also restore one. Without that
+/// check, no server could restart once its log was compacted.
 pub(crate) fn restorable_snapshot(
     machine: &dyn StateMachine,
     list_length: Option<usize>,
 ) -> Option<Box<dyn StateSnapshot>> {
     machine.restore()?;
-    list_length.map_or_else(|| machine.snapshot(), |length| machine.snapshot_with_lists(length))
+    match list_length {
+        Some(length) => machine.snapshot_with_lists(length),
+        None => machine.snapshot(),
+    }
 }

@@ -31,7 +31,7 @@ use owner::Owner;
 use shared_status::SharedStatus;
 pub(crate) use upkeep::{Treatment, Upkeep};
 
-/// What the two actors of one server do for its kind of state machine.
+/// The hooks that a server and its state machine actor use for one kind of state machine.
 pub(crate) struct Seam {
     pub(crate) admission: Box<dyn Admission>,
     /// `None` for a machine that needs no upkeep, so that applying an entry costs it no call.
@@ -42,6 +42,6 @@ pub(crate) struct Seam {
 /// Chooses the seam for the empty machine with which a server starts.
 pub(crate) type ChooseSeam = fn(&dyn StateMachine, &Owner, &SharedStatus, &Recorder) -> Seam;
 
-/// Tells whether new entries, which follow an index, would make a log that of another machine than
-/// the named one. Only the commands of the file store can be recognised.
+/// Returns whether appending the entries after the given index would show that the log belongs to a
+/// state machine other than the named one. Only the commands of the file store can be recognised.
 pub(crate) type IsForeign = fn(MachineName, &dyn Storage, (Index, &Entries)) -> bool;

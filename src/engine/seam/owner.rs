@@ -1,4 +1,5 @@
-//! An [`Owner`] is how a state machine actor and its upkeep reach their server.
+//! An [`Owner`] is the handle through which a state machine actor, and the `Upkeep` hooks that run
+//! in it, reach the server that owns them.
 
 use std::sync::Arc;
 
@@ -23,7 +24,9 @@ pub(crate) struct Owner {
     pub(crate) snapshots: Recipient<SnapshotReply>,
     pub(crate) end: Recipient<End>,
     pub(crate) calls: Arc<CallQueue>,
+    /// The true time of the run, real or virtual.
     pub(crate) clock: Clock,
+    /// The server's own clock, which fault injection can make drift or jump.
     pub(crate) local: LocalClock,
 }
 

@@ -1,5 +1,7 @@
-//! Part of a server's status can be read without sending it a message: its role, how far it has
-//! applied the log, and whether it is paused or has ended.
+//! Holds the part of a server's status that can be read without sending it a message, such as its
+//! role, how far it has applied the log, and whether it is paused or has ended. The state machine
+//! actor also leaves data here for the server: the hashes of recent states, and how much data has
+//! been deleted.
 //!
 //! The server, its state machine actor and the supervisor all run on one thread, so plain cells
 //! suffice.
@@ -36,47 +38,54 @@ struct StatusCells {
     feature_level: KnownLevel,
     agreed_date: Cell<Option<AgreedDate>>,
     clock_history: OnceCell<ClockHistory>,
-    /// The last entry of the log with which the server has started, until that is applied.
+    /// The last entry of the log with which the server started; `None` once that entry is applied.
     unapplied_start: Cell<Option<Position>>,
-    /// The term of the last applied entry, and the buckets in which things expire by their dates.
+    /// The term of the last applied entry, and the buckets that have lifecycle rules.
     expiring: RefCell<(Term, BTreeSet<String>)>,
     machine_home: OnceCell<MachineHome>,
     gate: OnceCell<Arc<dyn Gate>>,
-    /// Set if the state machine pauses for a snapshot: whether snapshots may then be rarer.
+    /// `Some` if the state machine pauses for each snapshot. The value says whether snapshots may
+    /// become rarer as the state grows.
     snapshots_may_wait: Cell<Option<bool>>,
-    /// The states of which the last two snapshots were begun.
+    /// Summaries of the states at which the last two snapshots began, oldest first.
     snapshot_summaries: Cell<[Option<StateSummary>; 2]>,
 }
 
-/// How much was removed from the state.
+/// Tracks deleted data, so that the server knows when a snapshot would free disk space.
+///
+/// Deleted bytes add up until there are enough to be worth reclaiming. The last applied entry is
+/// then recorded as a *removal*.
 #[derive(Clone, Copy, Debug, Default)]
 struct Removals {
-    /// The size of the state.
+    /// The size of the state at the last update.
     state_bytes: u64,
-    /// How many bytes the state has freed by its own count, if it keeps one.
+    /// The state machine's own count of freed bytes at the last update, if it keeps one.
     freed: u64,
-    /// How many bytes were removed after the entry at `last`.
+    /// How many bytes were deleted since the last removal.
     bytes: u64,
+    /// The entry of the last removal.
     last: Index,
-    /// How many were removed up to that entry, since the server started.
+    /// How many bytes were deleted from the server's start up to the last removal.
     total: u64,
 }
 
 /// The hashes of the state after each of the latest entries, [`MAX_STATE_HASHES`] at most.
 #[derive(Debug, Default)]
 struct StateHashes {
-    /// The entry of the latest hash. Those before it belong to the entries before, without gaps.
+    /// The entry of the latest hash. The earlier hashes belong to the preceding entries, without
+    /// gaps.
     last: Index,
     hashes: VecDeque<u64>,
 }
 
-/// How many hashes a server keeps. The one that is compared is a heartbeat old, and the vote takes
-/// two more round trips, in which a busy cluster applies thousands of entries.
+/// How many hashes a server keeps. A hash is one heartbeat old when it is compared, and settling a
+/// mismatch by majority takes two more round trips. A busy cluster applies thousands of entries in
+/// that time.
 const MAX_STATE_HASHES: usize = 1 << 16;
-/// How many of them it sends to the leader if they differ.
+/// How many hashes a server sends to the leader after a mismatch.
 const MAX_SENT_HASHES: usize = MAX_STATE_HASHES / 8;
-/// How many bytes must be removed from the state before it is worth freeing their disk space: as
-/// many as the files there have.
+/// How many bytes must be deleted from the state before it is worth freeing their disk space. This
+/// is about the size of one file in the data directory.
 pub(crate) const MIN_REMOVED_BYTES: u64 = 16 << 20;
 
 impl SharedStatus {
@@ -109,19 +118,21 @@ impl SharedStatus {
         self.0.machine_home.get_or_init(|| home);
     }
 
-    /// The gate of the state machine, if it has one, and that is not open yet.
+    /// Returns the state machine's gate, if it has one that is still closed. A closed gate keeps
+    /// the server from serving.
     #[inline]
     pub(crate) fn closed_gate(&self) -> Option<&dyn Gate> {
         self.0.gate.get().map(|gate| &**gate).filter(|gate| !gate.is_open())
     }
 
-    /// Whether the server has a gate, open or closed: it is a node, whose program may change.
+    /// Whether the server has a gate, open or closed. Only a node has one: a server that is
+    /// embedded in a user's program, which may change between starts.
     pub(crate) fn has_gate(&self) -> bool {
         self.0.gate.get().is_some()
     }
 
-    /// Whether this server is wrong if its state differs from that of this leader, whatever others
-    /// have.
+    /// Whether this leader's state is authoritative: if this server's state differs from it, this
+    /// server is wrong, whatever state the others have.
     pub(crate) fn yields_to(&self, leader: ServerId) -> bool {
         self.0.gate.get().is_some_and(|gate| gate.yields_to(leader))
     }
@@ -143,7 +154,7 @@ impl SharedStatus {
         self.0.snapshots_may_wait.set(Some(may_wait));
     }
 
-    /// Returns the feature level of a file server, which the two halves of its seam share.
+    /// Returns the feature level of a file server, which its `Admission` and its `Upkeep` share.
     pub(crate) fn feature_level(&self) -> &KnownLevel {
         &self.0.feature_level
     }
@@ -157,8 +168,8 @@ impl SharedStatus {
         self.0.agreed_date.set(date);
     }
 
-    /// Returns the clocks that a server process has seen. A server of a sandbox keeps no history,
-    /// because there a jump of all clocks is the way to let days pass.
+    /// Returns the history of the wall clocks that a server process has seen. A sandbox's server
+    /// keeps no history, because scenarios make all clocks jump in order to let days pass.
     pub(crate) fn clock_history(&self) -> Option<&ClockHistory> {
         self.0.clock_history.get()
     }
@@ -167,7 +178,8 @@ impl SharedStatus {
         self.0.clock_history.get_or_init(|| history);
     }
 
-    /// Returns the last entry of the log with which the server has started, until that is applied.
+    /// Returns the last entry of the log with which the server started; `None` once that entry is
+    /// applied.
     pub(crate) fn unapplied_start(&self) -> Option<Position> {
         self.0.unapplied_start.get()
     }
@@ -176,11 +188,13 @@ impl SharedStatus {
         self.0.unapplied_start.set(last);
     }
 
-    /// Whether a change may expire by its date, given a test of whether it `concerns` some buckets.
-    /// A new leader may not have applied all rules yet.
+    /// Whether the data that a change writes may be subject to lifecycle rules. `concerns` tests
+    /// whether the change affects any of the given buckets.
     pub(crate) fn may_expire(&self, concerns: impl Fn(&BTreeSet<String>) -> bool) -> bool {
-        let (known_in, buckets) = &*self.0.expiring.borrow();
-        self.role().is_none_or(|(_, term)| term != *known_in) || concerns(buckets)
+        let (applied_term, buckets) = &*self.0.expiring.borrow();
+        // A new leader may not have applied all rules yet, so it must assume that one applies.
+        let may_miss_rules = self.role().is_none_or(|(_, term)| term != *applied_term);
+        may_miss_rules || concerns(buckets)
     }
 
     pub(crate) fn set_expiring(&self, term: Term, buckets: BTreeSet<String>) {
@@ -230,9 +244,9 @@ impl SharedStatus {
         self.0.applied.set(index);
     }
 
-    /// Records the size of the state after the last entry that was applied, and how many bytes it
-    /// has `freed` so far, if it counts them. The size alone does not show a file that replaces
-    /// another.
+    /// Records the size of the state after the last applied entry, and how many bytes the state
+    /// machine has `freed` so far, if it counts them. The size alone would not reveal that a file
+    /// was overwritten.
     pub(crate) fn record_state_size(&self, bytes: u64, freed: Option<u64>) {
         let mut removals = self.0.removals.get();
         let counted = freed.map_or(0, |freed| freed.wrapping_sub(removals.freed));
@@ -244,8 +258,8 @@ impl SharedStatus {
         self.conclude_removal(MIN_REMOVED_BYTES);
     }
 
-    /// Counts the last applied entry as a [removal](Self::last_removal), if at least this many
-    /// bytes were removed since the one before.
+    /// Records the last applied entry as a [removal](Self::last_removal), if at least this many
+    /// bytes were deleted since the previous removal.
     pub(crate) fn conclude_removal(&self, bytes: u64) {
         if self.0.removals.get().bytes >= bytes {
             self.record_removal(self.applied());
@@ -257,12 +271,13 @@ impl SharedStatus {
         self.0.removals.get().total
     }
 
-    /// Records that the state was restored, and counts its freed bytes from zero again.
+    /// Resets the count of freed bytes after a restore, because the restored state machine counts
+    /// from zero.
     pub(crate) fn restart_freed_bytes(&self) {
         self.0.removals.update(|removals| Removals { freed: 0, ..removals });
     }
 
-    /// Records that much may have been removed up to this entry.
+    /// Records a removal: a lot of data may have been deleted up to this entry.
     pub(crate) fn record_removal(&self, last: Index) {
         self.0.removals.update(|removals| {
             let total = removals.total.saturating_add(removals.bytes);
@@ -270,8 +285,8 @@ impl SharedStatus {
         });
     }
 
-    /// Returns the last entry with which much was removed from the state. Snapshots that cover it
-    /// take less disk space than those before.
+    /// Returns the last *removal*: an entry up to which enough data was deleted to be worth
+    /// reclaiming. Snapshots that cover it take less disk space than earlier ones.
     pub(crate) fn last_removal(&self) -> Index {
         self.0.removals.get().last
     }
@@ -291,8 +306,9 @@ impl SharedStatus {
     /// Returns the hash of the state after that entry, if it is still kept.
     pub(crate) fn state_hash_at(&self, index: Index) -> Option<u64> {
         let StateHashes { last, hashes } = &*self.0.states.borrow();
-        let back = last.0.checked_sub(index.0)? as usize;
-        hashes.get(hashes.len().checked_sub(back + 1)?).copied()
+        let entries_back = last.0.checked_sub(index.0)? as usize;
+        let position = hashes.len().checked_sub(entries_back + 1)?;
+        hashes.get(position).copied()
     }
 
     /// Returns the latest hash, and its entry.
@@ -301,8 +317,8 @@ impl SharedStatus {
         states.hashes.back().map(|hash| (states.last, *hash))
     }
 
-    /// Returns the hashes that end with that entry, [`MAX_SENT_HASHES`] at most, and the entry of
-    /// the first.
+    /// Returns the hashes of up to [`MAX_SENT_HASHES`] entries that end at `index`, along with the
+    /// index of the first.
     pub(crate) fn state_hashes_up_to(&self, index: Index) -> (Index, Arc<[u64]>) {
         let entries = (0..=index.0).rev().take(MAX_SENT_HASHES);
         let mut hashes: Vec<_> = entries.map_while(|at| self.state_hash_at(Index(at))).collect();

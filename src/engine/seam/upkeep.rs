@@ -1,5 +1,5 @@
-//! The hooks that the `StateMachineActor` calls before and after it applies entries. The file store
-//! implements them.
+//! [`Upkeep`] is the set of hooks that the `StateMachineActor` calls before and after it applies
+//! entries. The file store implements them for its background work, such as expiring locks.
 
 use bytes::Bytes;
 use jangada_raft::{ChunkId, Entry, Index, Time};
@@ -8,15 +8,16 @@ use super::machine::StateMachine;
 use crate::messages::call::Reply;
 use crate::messages::{Query, StateSummary};
 
-/// Does the work for a machine in memory that cannot be part of its replicated state, because it
-/// depends on one server's clock, disk or clients.
+/// Does the work for an in-memory state machine that cannot be part of its replicated state,
+/// because the work depends on one server's clock, disk or clients.
 ///
 /// The machine is passed to each call, because restoring a snapshot replaces it.
 pub(crate) trait Upkeep {
     /// Decides what is done with a committed command.
     fn treatment_of(&self, command: &Bytes) -> Treatment;
 
-    /// Observes the entry that was just applied. The answer may be empty unless there is a monitor.
+    /// Observes the entry that was just applied. `answer` is complete if an invariant monitor is
+    /// running, and may be empty otherwise.
     fn note_applied(
         &mut self,
         machine: &dyn StateMachine,
@@ -32,10 +33,11 @@ pub(crate) trait Upkeep {
     /// Returns how many bytes the machine has freed since it was built, if it counts them.
     fn publish_state(&self, machine: &dyn StateMachine) -> Option<u64>;
 
-    /// Sums up the state for an archive.
+    /// Returns a summary of the state for the archive.
     fn summary(&self, machine: &dyn StateMachine) -> Option<StateSummary>;
 
-    /// Keeps a query in order to answer it later, or returns the reply that gets `answer` now.
+    /// Either holds a query in order to answer it later and returns `None`, or returns the query's
+    /// reply channel, to which the caller then sends `answer`.
     fn hold_query(
         &mut self,
         machine: &dyn StateMachine,
@@ -43,17 +45,18 @@ pub(crate) trait Upkeep {
         answer: &Bytes,
     ) -> Option<Reply>;
 
-    /// Proposes the commands and answers the held queries whose time has come. Returns when to call
-    /// it again at the latest.
+    /// Proposes the commands that are due, and answers the held queries that are due. Returns the
+    /// latest time at which it must be called again.
     fn run_due(&mut self, machine: &dyn StateMachine) -> Option<Time>;
 
     /// Whether a command would remove anything from the state as it is now.
     fn would_remove(&self, machine: &dyn StateMachine, command: &Bytes) -> bool;
 
-    /// Tells the machine to go on without a chunk. Only a machine with an upkeep can do that.
+    /// Tells the machine to continue without a lost chunk. Only a machine that has an `Upkeep` can
+    /// do that.
     fn note_lost_chunk(&self, machine: &dyn StateMachine, chunk: ChunkId);
 
-    /// Tells the machine to read a chunk again when it needs it.
+    /// Tells the machine that a chunk may be readable again.
     fn note_repaired_chunk(&self, machine: &dyn StateMachine, chunk: ChunkId);
 
     /// Returns the bytes of a chunk that cannot be read, if the machine has them elsewhere.
@@ -63,10 +66,10 @@ pub(crate) trait Upkeep {
 /// What the actor does with a committed command.
 pub(crate) enum Treatment {
     Apply,
-    /// It applies the command, but records no event: there are too many of its kind.
+    /// Apply the command, but record no event, because commands of its kind are too frequent.
     ApplyQuietly,
-    /// It applies this command in its place. Only a bug of the museum asks for that.
+    /// Apply this command instead. Only a deliberate bug of `jangada-museum` asks for that.
     ApplyInstead(Bytes),
-    /// It passes the entry as if that had no command.
+    /// Skip the entry, as if it contained no command.
     Skip,
 }

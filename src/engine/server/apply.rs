@@ -59,9 +59,9 @@ impl Server {
         let mut unapplied = self.unapplied_bytes();
         while self.applying < end && unapplied < APPLY_WINDOW_BYTES {
             // If all entries fit in one batch, the storage need not add up their sizes.
-            let fit = self.node.bytes_between(self.applying, end) < APPLY_BYTES;
-            let most = if fit { u64::MAX } else { APPLY_BYTES };
-            let entries = self.storage.read(self.applying, end, most);
+            let fits_one_batch = self.node.bytes_between(self.applying, end) < APPLY_BYTES;
+            let max_bytes = if fits_one_batch { u64::MAX } else { APPLY_BYTES };
+            let entries = self.storage.read(self.applying, end, max_bytes);
             if entries.is_empty() {
                 // The disk read failed, and the server is about to stop.
                 return;

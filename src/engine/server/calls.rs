@@ -80,13 +80,21 @@ impl Server {
                 }
             };
 
+            let is_confirmed_removal = place < removals;
             if let Some(refusal) = self.refusal_of(&command, sizes, load) {
                 self.refuse(reply, refusal);
-            } else if load.accepts_only_cleanup && place >= removals && self.must_remove(&command) {
+            } else if load.accepts_only_cleanup
+                && !is_confirmed_removal
+                && self.must_remove(&command)
+            {
+                // The disks are full, so first ask the state machine whether the write frees
+                // anything.
                 self.propose_if_it_removes(command, reply, ctx);
             } else if nameless.as_ref().is_some_and(|it| self.is_foreign_command(&command, it)) {
+                // The command is for another state machine (see `nameless_peers.rs`).
                 answer(reply, Err(CallError::Unreachable));
             } else {
+                // The clock is read at most once per batch, and only if a command needs the date.
                 let mut now = || *date.get_or_insert_with(|| self.local.date(self.clock.now()));
                 let command = self.admission.rewrite(command, &mut now);
                 sizes.push(u32::try_from(command.len()).unwrap_or(u32::MAX));
@@ -114,7 +122,8 @@ impl Server {
         let accepts_only_cleanup = self.accepts_only_cleanup();
         let last = self.node.last_log().index;
         let lags = self.node.bytes_between(self.durable.last, last) > MAX_UNSYNCED;
-        // A closed gate refuses writes only on the leader. Other servers redirect the client.
+        // A closed gate (the state is not verified yet) refuses writes only on the leader. Other
+        // servers redirect the client.
         let is_closed = self.shared.closed_gate().is_some() && self.node.role() == RoleKind::Leader;
         WriteLoad { is_busy: lags || is_closed, accepts_only_cleanup }
     }

@@ -4,8 +4,8 @@
 //! A clock that is ahead would expire files early. So would one that is behind, by making new files
 //! look old. Therefore the servers exchange their wall-clock times (*dates*), and the leader
 //! derives an [`AgreedDate`] that no minority of wrong clocks can move in the dangerous direction.
-//! Where a majority has only one clock, the [history of clocks](crate::runtime::clock_history)
-//! protects the data.
+//! If a single server forms the majority, the [history of clocks](crate::runtime::clock_history)
+//! protects the data instead.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -26,6 +26,8 @@ impl Server {
     pub(super) fn poll_dates(&mut self, now: Time) {
         let leads = self.node.role() == RoleKind::Leader;
         let is_due = now >= self.next_date;
+        // Between broadcasts, act only if the role has changed: a leader needs an agreed date, and
+        // no other server may keep one.
         if !is_due && leads == self.shared.agreed_date().is_some() {
             return;
         }
@@ -56,7 +58,7 @@ impl Server {
         }
 
         // Only a leader publishes the agreed date.
-        let agreed = agreed.filter(|_| leads);
+        let agreed = if leads { agreed } else { None };
         self.shared.set_agreed_date(agreed);
         if is_on(Bug::ExpiresByOwnClock) {
             let by_own = |agreed| AgreedDate { reached: self.local.date(now), ..agreed };
@@ -64,7 +66,8 @@ impl Server {
         }
     }
 
-    /// Counts the running time, and records the date that the cluster goes by, if it is known.
+    /// Advances the running time of the clock history, and records the cluster's date in it, if
+    /// that is known.
     fn record_date(&self, now: Time, date: Option<Timestamp>) {
         let Some(history) = self.shared.clock_history() else { return };
         history.tick(now);
@@ -83,14 +86,16 @@ fn agree(
     members: &Configuration,
     date_of: impl Fn(ServerId) -> Option<(Duration, Duration)>,
 ) -> Option<AgreedDate> {
-    // Only this server's clock measures a report's age, so the age must not make files expire
-    // sooner.
+    // The lower bound decides expiry, so it ignores the age of each report. Only this server's
+    // clock measures that age, and it must not make files expire sooner.
     let reached = members.reached_by_quorum(|server| date_of(server).map(|(date, _)| date))?;
-    let by_now = |server| date_of(server).map(|(date, age)| Reverse(date + age));
-    let Reverse(not_passed) = members.reached_by_quorum(by_now)?;
-    let [reached, not_passed] =
-        [reached, not_passed].map(|date| Timestamp::from_seconds(date.as_secs().cast_signed()));
-    Some(AgreedDate { reached, not_passed })
+
+    // The upper bound includes the age. `Reverse` turns "reached" into "not passed".
+    let date_now = |server| date_of(server).map(|(date, age)| Reverse(date + age));
+    let Reverse(not_passed) = members.reached_by_quorum(date_now)?;
+
+    let timestamp = |date: Duration| Timestamp::from_seconds(date.as_secs().cast_signed());
+    Some(AgreedDate { reached: timestamp(reached), not_passed: timestamp(not_passed) })
 }
 
 #[cfg(test)]

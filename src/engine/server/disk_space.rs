@@ -50,11 +50,12 @@ pub(super) struct DiskSpace {
     reported_at: Option<Time>,
     /// The last entry for which the log may use the reserve.
     reserve_until: Index,
-    /// The first entry that could use the reserve since all disks had space.
+    /// The first entry that was allowed to use the reserve, since the last time that all disks had
+    /// space.
     reserve_from: Option<Index>,
     /// The entries after this one are all [routine](crate::seam::Admission::routine_tail).
     routine_after: Option<Index>,
-    /// Snapshots must not contain what was deleted up to this entry.
+    /// Retained snapshots must not contain data that was deleted up to this entry.
     cleared: Index,
     /// When the disk was last full, or its reserve partly used.
     full_at: Option<Time>,
@@ -112,7 +113,8 @@ impl DiskSpace {
         self.full_peers.contains_key(&peer)
     }
 
-    /// Returns the entry that all snapshots have to cover.
+    /// Returns the entry that all retained snapshots must cover, so that the space of deleted data
+    /// is freed.
     pub(super) fn cleared(&self) -> Index {
         self.cleared
     }
@@ -124,22 +126,23 @@ impl DiskSpace {
 }
 
 impl Server {
-    /// Whether this server leads and accepts only commands that free space. If no other disk is
-    /// full, it transfers leadership when its writes have waited for too long
+    /// Whether this server is the leader and accepts only commands that free space. If only its own
+    /// disk is full, the leader hands over once its writes have waited too long
     /// (`raft/node/handover.rs`).
     pub(super) fn accepts_only_cleanup(&self) -> bool {
         self.node.role() == RoleKind::Leader && (self.storage.is_full() || !self.quorum_has_space())
     }
 
+    /// Whether a quorum of the voters is available and has free disk space.
     fn quorum_has_space(&self) -> bool {
-        let own = self.storage.reserve() != Reserve::Spent;
-        if own && self.disk_space.full_peers.is_empty() {
+        let has_reserve_left = self.storage.reserve() != Reserve::Spent;
+        if has_reserve_left && self.disk_space.full_peers.is_empty() {
             return true;
         }
         let now = self.clock.now();
         self.node.configuration().reached_by_quorum(|server| {
             if server == self.id {
-                own && !self.storage.is_full()
+                has_reserve_left && !self.storage.is_full()
             } else {
                 // A server that is down stores nothing, whatever its free space. A recovering server
                 // does not count until a majority of the others has stored an entry.
@@ -162,7 +165,7 @@ impl Server {
     }
 
     /// Whether this command may use the reserve only if it really removes data. New sessions and
-    /// probes are exempt until they have used up their share.
+    /// probes are exempt until they have used up their share, towards which each call counts.
     pub(super) fn must_remove(&mut self, command: &Bytes) -> bool {
         if self.has_half_of_reserve() {
             return false;
@@ -240,7 +243,9 @@ impl Server {
         let deleted = routine_after.map_or(*reserve_until, |after| after.min(*reserve_until));
         *cleared = (*cleared).max(deleted).max(self.shared.last_removal());
         if has_space {
-            full_at.take_if(|full_at| now.since(*full_at) >= CLEARING_TIME);
+            if full_at.is_some_and(|full_at| now.since(full_at) >= CLEARING_TIME) {
+                *full_at = None;
+            }
             return;
         }
         *full_at = Some(now);
@@ -254,12 +259,13 @@ impl Server {
         }
 
         // Report the lack of space periodically, because the leader lets reports expire.
-        let leader = self.node.leader().filter(|leader| *leader != self.id);
-        if let Some(leader) = leader
-            && self
-                .disk_space
-                .reported_at
-                .is_none_or(|reported_at| now.since(reported_at) >= REPORT_INTERVAL)
+        let is_report_due = self
+            .disk_space
+            .reported_at
+            .is_none_or(|reported_at| now.since(reported_at) >= REPORT_INTERVAL);
+        if let Some(leader) = self.node.leader()
+            && leader != self.id
+            && is_report_due
         {
             self.disk_space.reported_at = Some(now);
             self.network.audit(self.id, leader, Audit::DiskFull);

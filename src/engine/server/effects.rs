@@ -24,6 +24,7 @@ use crate::observe::event::EventKind;
 use crate::observe::record::RecorderExt;
 
 impl Server {
+    /// Performs one effect. `data` is the payload of the input that caused it.
     pub(super) fn perform(&mut self, effect: Effect, now: Time, data: &mut InputData<'_>) {
         match effect {
             Effect::SaveVote { term, voted_for } => self.save_vote(term, voted_for),
@@ -140,6 +141,8 @@ impl Server {
             let write = self.storage.append(first, entries);
             return self.record_write(write);
         }
+
+        // A sandbox's invariant monitor must be told what was written.
         let entry_digests: SmallVec<[EntryDigest; 4]> =
             entries.iter().map(EntryDigest::of).collect();
         let configurations: SmallVec<[_; 1]> = configurations(first, &entries).collect();

@@ -1,9 +1,9 @@
 //! Refuses large writes shortly before the disks are full, so that small writes keep working.
 //!
 //! Once the disks of a majority are full, all writes wait behind the entry that does not fit
-//! (`disk_space.rs`). To avoid that, each server broadcasts its free space,
-//! and the leader accepts a large command only if it fits on a majority. The same reports let any
-//! server refuse an upload in advance.
+//! (`disk_space.rs`). To avoid that, each server broadcasts its free space, and the leader accepts
+//! a large command only if it fits on a majority. The same reports let any server refuse an upload
+//! in advance.
 
 use std::time::Duration;
 
@@ -17,14 +17,16 @@ use super::Server;
 const LARGE_COMMAND: usize = 16 << 10;
 /// How often a server measures its free space, which other processes may also use up.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// `(divisor, minimum)`: a server measures early when its log has grown by the free space divided
-/// by `divisor`, and by at least `minimum` bytes.
-const GROWTH: (u64, u64) = (64, 256 << 10);
+/// A server measures early when its log has grown by the free space divided by `GROWTH_DIVISOR`,
+/// and by at least `MIN_GROWTH` bytes.
+const GROWTH_DIVISOR: u64 = 64;
+const MIN_GROWTH: u64 = 256 << 10;
 /// With less free space than this, the space of deleted data is reclaimed immediately.
 const LITTLE_SPACE: u64 = 256 << 20;
-/// `(divisor, minimum)`: reclaiming immediately is worthwhile if it gains the free space divided by
-/// `divisor`, and at least `minimum` bytes.
-const WORTH_FREEING: (u64, u64) = (16, 1 << 20);
+/// Reclaiming immediately is worthwhile if it gains the free space divided by `GAIN_DIVISOR`, and
+/// at least `MIN_GAIN` bytes.
+const GAIN_DIVISOR: u64 = 16;
+const MIN_GAIN: u64 = 1 << 20;
 /// A server that has neither appended much nor deleted much for this long may shrink its log.
 const QUIET_TIME: Duration = Duration::from_secs(1);
 /// A server tries to shrink its log again after this long: a follower may have needed the log.
@@ -52,7 +54,9 @@ pub(super) struct LocalFreeSpace {
     awaited: Option<AwaitedRemoval>,
 }
 
+/// A deletion whose data may still take disk space, because a snapshot contains it.
 struct AwaitedRemoval {
+    /// The entry up to which the data was deleted.
     index: Index,
     /// All bytes that were removed up to that entry.
     removed: u64,
@@ -61,12 +65,14 @@ struct AwaitedRemoval {
 }
 
 impl LocalFreeSpace {
-    /// Returns how far the log may grow beyond the latest snapshot. The next one may need as much
-    /// space again, and a server whose disk is full has to fetch what none of its snapshots has.
+    /// Returns how many bytes the log may grow beyond the latest snapshot. The limit is the free
+    /// space, because the next snapshot may need as much space again as those entries, and a server
+    /// whose disk is full has to fetch the data that none of its snapshots contains.
     pub(super) fn most_unsaved_bytes(&self) -> u64 {
         self.measured.map_or(u64::MAX, |free_space| free_space.max(MIN_UNSAVED_BYTES))
     }
 
+    /// Whether the disk has less than `LITTLE_SPACE` free.
     pub(super) fn is_little(&self) -> bool {
         self.measured.is_some_and(|free_space| free_space < LITTLE_SPACE)
     }
@@ -89,7 +95,7 @@ impl Server {
         self.free_space.measured = measured;
         self.free_space.due = now + INTERVAL;
         self.free_space.bytes_until_due =
-            measured.map_or(u64::MAX, |it| GROWTH.1.max(it / GROWTH.0));
+            measured.map_or(u64::MAX, |bytes| MIN_GROWTH.max(bytes / GROWTH_DIVISOR));
         let Some(bytes) = measured else { return };
         if bytes < LITTLE_SPACE {
             self.reclaim_space(bytes, now);
@@ -100,28 +106,33 @@ impl Server {
 
     /// Reclaims deleted data on a nearly full disk: first from the snapshots, then from the log.
     fn reclaim_space(&mut self, free_space: u64, now: Time) {
-        self.shared.conclude_removal(WORTH_FREEING.1.max(free_space / WORTH_FREEING.0));
+        self.shared.conclude_removal(MIN_GAIN.max(free_space / GAIN_DIVISOR));
         self.disk_space.clear_up_to(self.shared.last_removal());
+
+        // Shrink the log only after a quiet time without large appends or pending snapshots.
         let is_clearing = !self.snapshots.all_cover(self.disk_space.cleared());
-        if std::mem::take(&mut self.free_space.has_grown) || is_clearing {
+        let has_grown = std::mem::take(&mut self.free_space.has_grown);
+        if has_grown || is_clearing {
             self.free_space.shrink_at = now + QUIET_TIME;
         } else if now >= self.free_space.shrink_at && self.shrink_log() {
             self.free_space.shrink_at = now + SHRINK_INTERVAL;
         }
     }
 
-    /// Returns how many bytes were removed from the state, and may still take space.
+    /// Returns how many deleted bytes may still take disk space. A deletion counts as freed
+    /// `REMOVAL_TIME` after all retained snapshots cover it.
     fn freeing(&mut self, now: Time) -> u64 {
         let index = self.shared.last_removal();
         let removed = self.shared.removed_bytes();
         let LocalFreeSpace { freed, awaited, .. } = &mut self.free_space;
         if removed > *freed {
             let next = awaited.get_or_insert(AwaitedRemoval { index, removed, covered_at: None });
-            if self.snapshots.all_cover(next.index)
-                && now.since(*next.covered_at.get_or_insert(now)) >= REMOVAL_TIME
-            {
-                *freed = next.removed;
-                *awaited = None;
+            if self.snapshots.all_cover(next.index) {
+                let covered_at = *next.covered_at.get_or_insert(now);
+                if now.since(covered_at) >= REMOVAL_TIME {
+                    *freed = next.removed;
+                    *awaited = None;
+                }
             }
         }
         removed - *freed
@@ -130,7 +141,8 @@ impl Server {
     /// Whether this server is the leader and must refuse a large command of this size. `proposed`
     /// holds the sizes of the earlier commands in the same batch.
     pub(super) fn lacks_space_for(&self, bytes: usize, proposed: &[u32]) -> bool {
-        // The segments of a simulated disk are smaller than a large command.
+        // The segments of a simulated disk are smaller than `LARGE_COMMAND`, so an eighth of a
+        // segment counts as large, too. The reserve has the size of one segment.
         let segment = self.storage.reserve_bytes().map_or(u64::MAX, |(_, whole)| whole);
         let is_large = bytes >= LARGE_COMMAND || bytes as u64 >= segment / 8;
         if !is_large || self.node.role() != RoleKind::Leader {
@@ -141,8 +153,8 @@ impl Server {
         let is_up = |server| server == self.id || self.node.counts_on(server, now);
         // A lagging follower needs part of its reported free space for entries it lacks.
         let free_space_of = |server| {
-            let told = self.network.free_space_of(server)?.bytes;
-            Some(told.saturating_sub(self.node.unacknowledged_bytes(server, now)))
+            let reported = self.network.free_space_of(server)?.bytes;
+            Some(reported.saturating_sub(self.node.unacknowledged_bytes(server, now)))
         };
         !too_full(self.node.configuration(), is_up, free_space_of, needed).is_empty()
     }
@@ -158,9 +170,9 @@ pub(crate) fn too_full(
     bytes: u64,
 ) -> Vec<ServerId> {
     let is_too_full = |server| free_space_of(server).is_some_and(|free_space| free_space < bytes);
-    if members.reached_by_quorum(|server| is_up(server) && !is_too_full(server))
-        || !members.reached_by_quorum(&is_up)
-    {
+    let has_space = members.reached_by_quorum(|server| is_up(server) && !is_too_full(server));
+    // If no majority is up anyway, disk space is not what blocks the write.
+    if has_space || !members.reached_by_quorum(&is_up) {
         return Vec::new();
     }
     let mut servers = members.members();

@@ -54,7 +54,7 @@ pub(crate) struct Launch {
     /// An empty state machine.
     pub(crate) machine: Box<dyn StateMachine>,
     pub(crate) seam: ChooseSeam,
-    /// How long it takes to apply a batch; `None` while it is stalled.
+    /// How long the state machine takes to apply a batch; `None` if it is stalled.
     pub(crate) apply_delay: Option<Duration>,
     /// Records the inputs of the node.
     pub(crate) black_box: Option<BlackBox>,
@@ -189,6 +189,7 @@ fn first_ticket(rng: &mut ChaCha8Rng) -> Ticket {
     Ticket(rng.next_u64() >> 1)
 }
 
+/// Tells the invariant monitor, if there is one, what the server has found on its disk.
 fn report_started(
     recorder: &Recorder,
     server: ServerId,

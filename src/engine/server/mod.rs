@@ -223,6 +223,7 @@ impl Server {
         }
     }
 
+    /// Gives the node one input and performs the resulting effects, without polling the disk.
     fn step_once(&mut self, now: Time, input: Input<'_>, mut data: InputData<'_>) {
         let mut effects = std::mem::take(&mut self.scratch.effects);
         let at = self.local.at(now);
@@ -266,7 +267,7 @@ impl Server {
 
             // Report the newly durable writes, and release the messages that waited for a durable
             // vote.
-            let news = durable != self.durable;
+            let has_progressed = durable != self.durable;
             if durable.write > self.durable.write {
                 self.durable = durable;
                 self.report_durable(durable.write, now);
@@ -287,8 +288,11 @@ impl Server {
             self.poll_snapshots(now);
             self.poll_disk_space(now);
 
-            let more = news && (self.saved || self.snapshots.is_busy() || self.disk_is_busy());
-            if !self.needs_sync && !more {
+            // Repeat if there are new writes, or if the disk has progressed and may progress
+            // further.
+            let may_progress =
+                has_progressed && (self.saved || self.snapshots.is_busy() || self.disk_is_busy());
+            if !self.needs_sync && !may_progress {
                 return;
             }
         }

@@ -31,8 +31,9 @@ impl Server {
         is_other
     }
 
-    /// Whether a client's command shows that this server leads peers that run a different state
-    /// machine. That can happen only before the first command.
+    /// Whether a client's command shows that this server's nameless peers run a different state
+    /// machine. This can happen only before the log has its first command. Also records the result
+    /// for each of those peers.
     pub(super) fn is_foreign_command(
         &self,
         command: &Bytes,

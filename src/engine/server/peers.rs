@@ -19,6 +19,7 @@ impl Handler<Rpc<RequestVote>> for Server {
 
     fn handle(&mut self, rpc: Rpc<RequestVote>, ctx: &mut Context<Self>) {
         let message = rpc.message.into();
+        // Ignore a candidate while data from the current leader is still arriving: it is alive.
         if !self.node.disturbs_busy_leader(rpc.from, &message, self.busy_links()) {
             self.receive(rpc.from, message, &rpc.attachment, ctx);
         }
@@ -117,6 +118,7 @@ pub(crate) fn deliver_rpc(
 const MAX_OUTBOX: usize = 1024;
 
 impl Server {
+    /// Passes a peer's message to the Raft node.
     fn receive(
         &mut self,
         from: ServerId,

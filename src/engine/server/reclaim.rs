@@ -1,8 +1,9 @@
 //! Reclaims the disk space of deleted data, even when the cluster is idle.
 //!
 //! The disk keeps a chunk while one of the last two snapshots refers to it, or while a download or
-//! the archive reads it. A busy server soon takes two more snapshots anyway. On an idle server,
-//! this module triggers them shortly after a large deletion, and then not again until the next one.
+//! the archive reads it. Such a reader *pins* its chunks. A busy server soon takes two more
+//! snapshots anyway. On an idle server, this module triggers them shortly after a large deletion,
+//! and then not again until the next one.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
@@ -22,7 +23,8 @@ const DELAY: Duration = Duration::from_secs(10);
 pub(super) struct Reclaim {
     /// The time of the oldest deletion for which no snapshots have been requested yet.
     removed_since: Option<Time>,
-    /// When the state machine last said which chunks its downloads need, if they need any.
+    /// When the state machine last reported which chunks its downloads need; `None` if they need
+    /// none.
     pinned_at: Option<Time>,
     /// When the server started. Cleared once leftover chunks outside any snapshot are discarded.
     started_at: Option<Time>,
@@ -48,6 +50,8 @@ impl Server {
     /// Frees what has not been needed for a while.
     pub(super) fn poll_reclaim(&mut self, now: Time) {
         let is_due = |since: &mut Time| now.since(*since) >= DELAY;
+
+        // Request the snapshots that free a large deletion, after the delay.
         let removal = self.shared.last_removal();
         if removal > self.disk_space.cleared() && self.snapshots.are_automatic() {
             self.reclaim.removed_since.get_or_insert(now);
@@ -55,18 +59,23 @@ impl Server {
                 self.disk_space.clear_up_to(removal);
             }
         }
+
+        // Unpin the archive's snapshot when the archive has finished, or when space is short.
         if let Some(lent) = &self.reclaim.lent
             && (lent.strong_count() == 0 || self.free_space.is_little() || self.is_out_of_space())
         {
             self.reclaim.lent = None;
             self.update_pins();
         }
+
+        // Ask the state machine again which chunks its downloads still need.
         if let Some(pinned_at) = &mut self.reclaim.pinned_at
             && is_due(pinned_at)
         {
             *pinned_at = now;
             self.machine.do_send(SnapshotRequest::ChunksInUse(now));
         }
+
         // Chunks without a snapshot were kept at startup, in case they belong to a snapshot that
         // was being fetched. A leader would have offered that snapshot again by now.
         let is_settled = self.node.leader().is_some() && !self.snapshots.is_busy();
@@ -92,6 +101,7 @@ impl Server {
         self.update_pins();
     }
 
+    /// Tells the storage to keep the chunks that downloads or the archive are reading.
     fn update_pins(&mut self) {
         let lent = self.reclaim.lent.as_ref().and_then(Weak::upgrade).unwrap_or_default();
         self.storage.pin_chunks(self.reclaim.in_use.iter().chain(&*lent).copied().collect());
@@ -105,6 +115,7 @@ impl Server {
         }
     }
 
+    /// Whether the stored chunks are large enough for reclaiming to be worthwhile.
     fn stores_much(&self) -> bool {
         self.storage.chunk_bytes() >= MIN_REMOVED_BYTES
     }

@@ -28,7 +28,8 @@ pub(super) struct Scrub {
     due: Time,
     /// The position in the current pass over the chunks.
     cursor: u64,
-    /// The distinct chunks of a recent snapshot, if the storage cannot enumerate its own.
+    /// The distinct chunks of a recent snapshot. Used only if the storage cannot enumerate its
+    /// chunks.
     named: Vec<ChunkId>,
 }
 
@@ -45,6 +46,8 @@ impl Scrub {
         if storage.list_length().is_some() {
             return storage.next_chunk(&mut self.cursor);
         }
+
+        // At the end of a pass, start over with the chunks of the latest snapshot.
         if self.cursor >= self.named.len() as u64 {
             let done = self.named.len() as u64;
             self.named = BTreeSet::from_iter(snapshot.iter().copied()).into_iter().collect();
@@ -55,7 +58,7 @@ impl Scrub {
         storage.has_chunk(&id).then_some(id)
     }
 
-    /// Returns the time that each chunk may take.
+    /// Returns the time per chunk: the period divided by the number of chunks.
     fn interval(&self, storage: &dyn Storage) -> Duration {
         let count = storage.chunk_count().max(self.named.len()).max(1);
         self.period / u32::try_from(count).unwrap_or(u32::MAX)
@@ -65,7 +68,8 @@ impl Scrub {
 impl Server {
     /// Returns when the next chunk is to be scrubbed, if there is one.
     pub(super) fn next_scrub(&self) -> Option<Time> {
-        self.snapshots.latest_chunks().and(self.scrub.as_ref()).map(|scrub| scrub.due)
+        self.snapshots.latest_chunks()?;
+        self.scrub.as_ref().map(|scrub| scrub.due)
     }
 
     /// Checks the next chunks for corruption, if a step is due.
@@ -73,13 +77,18 @@ impl Server {
         if self.next_scrub().is_none_or(|due| now < due) {
             return;
         }
-        // A replacement makes the server ignore a loss, which would then wait for a whole period.
-        if let Some(scrub) = self.scrub.as_mut().filter(|_| self.snapshots.is_being_replaced()) {
+        // Pause during a snapshot replacement. The server would ignore any loss that is found now,
+        // and would not find it again for a whole period.
+        if self.snapshots.is_being_replaced()
+            && let Some(scrub) = &mut self.scrub
+        {
             scrub.due = now + RETRY_AFTER;
             return;
         }
 
-        let mut earned = Duration::ZERO;
+        // Each chunk that is read adds its share of the period to the pause before the next step.
+        // Keep reading until that pause reaches `MIN_INTERVAL`.
+        let mut pause = Duration::ZERO;
         let mut bytes = 0;
         for _ in 0..MAX_STEP {
             let Some((scrub, snapshot)) = self.scrub.as_mut().zip(self.snapshots.latest_chunks())
@@ -87,10 +96,12 @@ impl Server {
                 return;
             };
             let next = scrub.advance(snapshot, &*self.storage);
-            earned += scrub.interval(&*self.storage);
-            scrub.due = now + earned.max(MIN_INTERVAL);
-            bytes += next.map_or(0, |id| self.scrub_chunk(id, now));
-            if earned >= MIN_INTERVAL || bytes >= MAX_CHUNK_BYTES {
+            pause += scrub.interval(&*self.storage);
+            scrub.due = now + pause.max(MIN_INTERVAL);
+            if let Some(id) = next {
+                bytes += self.scrub_chunk(id, now);
+            }
+            if pause >= MIN_INTERVAL || bytes >= MAX_CHUNK_BYTES {
                 return;
             }
         }

@@ -1,9 +1,13 @@
 //! Decides when locks expire.
 //!
-//! Every server notes on its own clock when it has applied the last renewal of each lock. That
-//! happens after the holder sent the renewal, so the countdown never ends early, and the next
-//! leader can continue it. A server that restarts forgets these times. So the leader also logs how
-//! far it has counted, and a successor takes the longer of the two counts.
+//! A lock's *age* is the time since its last renewal, and the lock expires when its age reaches its
+//! TTL. Every server notes on its own clock when it applied the last renewal of each lock. A server
+//! applies a renewal only after the holder has sent it, so the countdown never ends early, and the
+//! next leader can continue it.
+//!
+//! A server that restarts forgets these times. The leader therefore regularly logs a *report* of
+//! the ages. For each lock, a later leader uses the greater of the reported age and the age that it
+//! has measured itself.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,40 +21,45 @@ use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
 use jangada_raft::{Term, Time};
 
-/// How long a new leader expires nothing, so that holders can find it.
+/// The grace period: how long a new leader expires no lock, so that holders can find the leader and
+/// renew.
 const GRACE: Duration = Duration::from_millis(500);
-/// How long after its time a lock gets no more grace: elections may follow each other for ever.
+/// The longest that grace periods can delay an expiry. Without a limit, repeated elections could
+/// keep a lock alive for ever.
 const MAX_GRACE: Duration = Duration::from_secs(1);
-/// How often the leader repeats an expiry that was not applied, and at most logs its counts.
+/// How often the leader repeats an expiry that was not applied. Also the shortest time between two
+/// reports.
 const INTERVAL: Duration = Duration::from_millis(500);
 /// A restart of all servers loses the time since the last report. So the leader reports this many
-/// times within the shortest time to live, and at least once in [`MAX_REPORT_INTERVAL`].
+/// times within the shortest TTL, and at least once in [`MAX_REPORT_INTERVAL`].
 const REPORTS_PER_TTL: u32 = 20;
 const MAX_REPORT_INTERVAL: Duration = Duration::from_secs(60);
-/// Locks whose ages differ by less are reported as one, with the lowest age.
+/// Locks whose ages differ by less than this are reported together, with the lowest of their ages.
 const AGE_STEP: Duration = Duration::from_millis(100);
 
 /// The time that each lock has left, on the server's own clock.
 #[derive(Default)]
 pub(crate) struct Countdown {
-    /// The count of each lock by the index of its token, at most [`jangada_files::MAX_LOCKS`].
+    /// The countdown of each lock, by the log index in its fencing token. There are at most
+    /// [`jangada_files::MAX_LOCKS`].
     counts: BTreeMap<u64, Count>,
     /// The index of each lock's token, ordered by when the lock is due.
     due: BTreeSet<(Time, u64)>,
-    /// When the store's last report was applied, until it is taken into the counts.
+    /// When this server applied the latest report; `None` once that report is merged into `counts`.
     reported_at: Option<Time>,
-    /// The term in which this server has last led, and when its grace ends.
+    /// The last term in which this server was the leader, and the end of that term's grace period.
     grace: Option<(Term, Time)>,
     next_report: Time,
-    /// The time between two reports. It doubles from [`INTERVAL`], so that leaders which never last
-    /// long still make progress.
+    /// The time between two reports. It starts at [`INTERVAL`] in each term and then doubles, so
+    /// that even short-lived leaders log their progress.
     report_interval: Duration,
 }
 
+/// The countdown of one lock.
 #[derive(Clone, Copy)]
 struct Count {
     lock: LockInfo,
-    /// A time by which its last renewal had been applied.
+    /// When the countdown began. The lock's last renewal was applied no later than this.
     since: Time,
     /// When to propose its expiry.
     due: Time,
@@ -73,8 +82,9 @@ impl Countdown {
             self.due.remove(&(before.due, index));
         }
         if let Some(lock) = lock {
+            // A lock that has not changed keeps its countdown.
             let unchanged = before.filter(|before| before.lock == lock);
-            self.count(lock, unchanged.map_or(now, |before| before.since));
+            self.schedule(lock, unchanged.map_or(now, |before| before.since));
         }
     }
 
@@ -89,7 +99,7 @@ impl Countdown {
         self.due.clear();
         for lock in locks {
             let unchanged = before.get(&lock.token.index()).filter(|before| before.lock == lock);
-            self.count(lock, unchanged.map_or(now, |before| before.since));
+            self.schedule(lock, unchanged.map_or(now, |before| before.since));
         }
         self.note_report(now);
     }
@@ -108,7 +118,7 @@ impl Countdown {
             _ => self.begin_grace(term, now),
         };
         if let Some(reported_at) = self.reported_at.take() {
-            self.adopt(ages, reported_at);
+            self.merge_report(ages, reported_at);
         }
 
         // Propose the expiry of each lock that is due. The lock stays scheduled, so that the
@@ -158,7 +168,8 @@ impl Countdown {
         now + GRACE
     }
 
-    fn count(&mut self, lock: LockInfo, since: Time) {
+    /// Counts a lock's TTL down from `since`, replacing any earlier countdown of that lock.
+    fn schedule(&mut self, lock: LockInfo, since: Time) {
         let index = lock.token.index();
         let due = since + lock.ttl;
         self.report_interval = self.report_interval.min(longest_interval(&lock));
@@ -168,21 +179,27 @@ impl Countdown {
         self.due.insert((due, index));
     }
 
-    /// Takes over the counts of a report where they are longer. An entry is at least as old as any
-    /// later one.
-    fn adopt(&mut self, ages: &[(u64, u64)], reported_at: Time) {
-        let longer = self.counts.values().filter_map(|count| {
-            let later = ages.partition_point(|&(index, _)| index < count.lock.renewed);
-            let age = Duration::from_millis(ages.get(later)?.1).min(MAX_TTL);
+    /// Advances the countdown of each lock that is older according to the report than according to
+    /// this server's own clock.
+    ///
+    /// A report has the ages of only some log entries. A renewal is at least as old as any later
+    /// entry, so each lock takes the age of the first reported entry at or after its renewal.
+    fn merge_report(&mut self, ages: &[(u64, u64)], reported_at: Time) {
+        let older_locks = self.counts.values().filter_map(|count| {
+            let position = ages.partition_point(|&(index, _)| index < count.lock.renewed);
+            let &(_, age_millis) = ages.get(position)?;
+            let age = Duration::from_millis(age_millis).min(MAX_TTL);
+            // This is `reported_at - age`, but no earlier than time zero.
             let since = Time::default() + reported_at.since(Time::default() + age);
             (since < count.since).then_some((count.lock, since))
         });
-        for (lock, since) in longer.collect::<Vec<_>>() {
-            self.count(lock, since);
+        for (lock, since) in older_locks.collect::<Vec<_>>() {
+            self.schedule(lock, since);
         }
     }
 
-    /// Returns the ages of the last renewals, for [`report_ages`].
+    /// Returns a report for [`report_ages`]: the log indexes of renewals, ascending, each with its
+    /// age in milliseconds.
     fn ages(&self, now: Time) -> Vec<(u64, u64)> {
         let mut all: Vec<_> = self
             .counts
@@ -190,6 +207,9 @@ impl Countdown {
             .map(|count| (count.lock.renewed, now.since(count.since)))
             .collect();
         all.sort_unstable_by_key(|&(index, _)| Reverse(index));
+
+        // Going from the newest renewal to the oldest, keep one per `step` of age. Double the step
+        // until the report is short enough.
         let mut step = AGE_STEP;
         loop {
             let mut ages = Vec::new();

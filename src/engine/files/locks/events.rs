@@ -1,6 +1,7 @@
-//! Tells the monitor of a sandbox what an entry has done to locks. Wherever possible, that is read
-//! from the command and its response, because the store's table of locks is what the monitor
-//! checks.
+//! Derives the events that tell a sandbox's invariant monitor what a log entry has done to locks.
+//!
+//! The monitor checks the file store's own record of its locks, so it should not rely on that
+//! record. Wherever possible, the events are therefore derived from the command and its response.
 
 use bytes::Bytes;
 use jangada_files::internal::command_of;
@@ -48,6 +49,7 @@ pub(crate) fn lock_events(
     events
 }
 
+/// Appends the events of a command that was executed, including those of its nested commands.
 fn add_events(command: &Command, answer: &Answer, events: &mut Vec<LockEvent>) {
     let removed = |file| LockEvent::Removed { file };
     if let Command::IfLock { token, .. } | Command::Release { token } = command {

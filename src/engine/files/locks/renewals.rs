@@ -1,8 +1,9 @@
 //! Batches the renewals of locks on the leader, so that many share one fsync.
 //!
-//! Thousands of holders renew at unrelated times. If each were proposed when it arrives, all disks
-//! would fsync continuously, for requests that have seconds to spare. So a renewal that follows
-//! another closely waits a moment for more, or for any other write.
+//! Thousands of holders renew at unrelated times. If each renewal were proposed on arrival, all
+//! disks would fsync continuously, for requests that have seconds to spare. So a renewal that
+//! closely follows another is held back until the batching interval ends, or until any other write
+//! arrives.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use crate::runtime::clock::Clock;
 
 /// The time between two proposals that consist of renewals alone.
 const INTERVAL: Duration = Duration::from_millis(50);
-/// Most renewals that wait.
+/// The maximum number of renewals that are held back.
 const MAX_WAITING: usize = 4096;
 
 /// The renewals that a leader has not proposed yet.
@@ -24,7 +25,7 @@ pub(crate) struct Renewals {
     waiting: Vec<Call>,
     /// When the waiting renewals are proposed at the latest.
     due: Time,
-    /// Whether a timer was set for that.
+    /// Whether the server has been asked to set a timer for `due`.
     has_timer: bool,
 }
 
@@ -33,9 +34,11 @@ impl Renewals {
         Self { clock, waiting: Vec::new(), due: Time::default(), has_timer: false }
     }
 
-    /// Takes the renewals out of these calls if they are to wait, or else adds those that have
-    /// waited. These come first, and so before an expiry that was decided meanwhile. Returns the
-    /// delay of a timer, if the server must set one in order to call this again.
+    /// Either moves the renewals out of `calls` to hold them back, or releases all held renewals
+    /// into `calls`. Released renewals go to the front, so they precede any expiry that was decided
+    /// while they waited.
+    ///
+    /// Returns a delay if the server must set a timer to call this method again.
     pub(crate) fn hold_or_release(
         &mut self,
         calls: &mut Vec<Call>,
@@ -46,6 +49,7 @@ impl Renewals {
         if waiting.is_empty() && !calls.iter().any(is_renewal) {
             return None;
         }
+
         let now = clock.now();
         let may_wait = now < *due
             && role == RoleKind::Leader
@@ -62,6 +66,10 @@ impl Renewals {
             return None;
         }
         waiting.extend(calls.extract_if(.., |call| is_renewal(call)));
-        (!std::mem::replace(has_timer, true)).then(|| due.since(now))
+        if *has_timer {
+            return None;
+        }
+        *has_timer = true;
+        Some(due.since(now))
     }
 }

@@ -1,8 +1,12 @@
-//! Queues the clients that wait for a lock, and wakes them in turn when its name is free.
+//! Queues the clients that wait for a lock, and wakes them one at a time when it becomes free.
 //!
-//! A waiter is a query whose response is held back. It holds nothing in the replicated state, so
-//! nothing has to be cleaned up when it or the server goes away. When a name is free, it is offered
-//! to the first waiter only, however long the queue is.
+//! A lock is a file, so a lock is free when no file has its name. A *waiter* is a client's query
+//! whose response the server holds back. It has no replicated state, so nothing has to be cleaned
+//! up when the client or the server goes away.
+//!
+//! When a name is free, the server makes an *offer* to the first waiter only, however long the
+//! queue is: it answers the query, so that this client tries to acquire the lock. If the name is
+//! still free after `OFFER_TIME`, the next waiter gets an offer.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -15,34 +19,40 @@ use jangada_raft::{Index, Time};
 
 use crate::messages::call::{Reply, answer};
 
-/// The longest time for which an answer is held back. The client then asks again, with its place;
-/// one that has vanished does not.
+/// The longest time for which a response is held back. A live client then asks again and keeps its
+/// place, whereas a client that has vanished drops out of the queue.
 const MAX_WAIT: Duration = Duration::from_secs(1);
-/// How long a client has to take a name before that is offered to the next.
+/// How long a client has to acquire a lock before it is offered to the next waiter.
 const OFFER_TIME: Duration = Duration::from_millis(100);
 
-/// The place that a client has named, and a number in the order of arrival.
+/// A waiter's position in its queue: the client's place, then the waiter's arrival number to break
+/// ties.
 type Place = (u64, u64);
-/// When something ends, and a number that makes it unique.
+/// When a wait or an offer ends, and the waiter's arrival number, which makes the key unique.
 type Deadline = (Time, u64);
 
+/// The clients that wait for locks on one server.
 #[derive(Default)]
 pub(crate) struct Waiters {
+    /// The queue of each lock, by the lock's name.
     queues: BTreeMap<Rc<str>, Queue>,
-    /// When each wait and each offer ends, at most [`MAX_WAITERS`]: the name, and the place of a
-    /// waiter.
+    /// When each wait and each offer ends; at most [`MAX_WAITERS`] entries. The value is the lock's
+    /// name, with the waiter's place for a wait and `None` for an offer.
     deadlines: BTreeMap<Deadline, (Rc<str>, Option<Place>)>,
+    /// The arrival number of the latest waiter.
     last_number: u64,
 }
 
+/// The clients that wait for one lock.
 #[derive(Default)]
 struct Queue {
     waiting: BTreeMap<Place, (Deadline, Reply)>,
-    /// Until when a client that was told to try has the name to itself.
+    /// The end of the current offer, if there is one. No other waiter is woken until then.
     offer: Option<Deadline>,
 }
 
-/// What the waiters need to know of their server.
+/// The server's current state, as far as waiters depend on it: the time, the last applied index,
+/// and which names are free.
 #[derive(Clone, Copy)]
 pub(crate) struct Moment<'a> {
     pub(crate) now: Time,
@@ -81,8 +91,8 @@ impl Waiters {
         self.offer(&name, moment);
     }
 
-    /// Ends the offer of a name that a file has taken or given up, and makes the next if it is
-    /// free.
+    /// Handles a change of the file with this name: ends the current offer, and makes the next
+    /// offer if the name is free.
     pub(crate) fn changed(&mut self, name: &str, moment: Moment<'_>) {
         if let Some(offer) = self.queues.get_mut(name).and_then(|queue| queue.offer.take()) {
             self.deadlines.remove(&offer);
@@ -90,7 +100,7 @@ impl Waiters {
         self.offer(name, moment);
     }
 
-    /// Ends the waits and the offers whose time is over.
+    /// Ends the waits and the offers that have timed out.
     pub(crate) fn expire(&mut self, moment: Moment<'_>) {
         while let Some(first) = self.deadlines.first_entry()
             && first.key().0 <= moment.now
@@ -98,9 +108,11 @@ impl Waiters {
             let (name, place) = first.remove();
             let Some(queue) = self.queues.get_mut(&name) else { continue };
             match place.and_then(|place| queue.waiting.remove_entry(&place)) {
+                // A wait has timed out. The client gets its place, with which it can ask again.
                 Some(((place, _), (_, reply))) => {
                     moment.answer(reply, &Ok(Answer::Turn { free: false, place }));
                 }
+                // An offer has timed out.
                 None => queue.offer = None,
             }
             self.offer(&name, moment);

@@ -1,5 +1,5 @@
-//! This module lists the reasons for which an order to a cluster is refused. Their texts are shown
-//! at the prompt, so most of them also say what to do instead.
+//! Lists the reasons for which an order (a console command such as `crash 2`) is refused. The
+//! console shows these texts, so most of them also say what to do instead.
 
 use jangada_raft::{ChangeRefusal, HandoverRefusal, ServerId, TimingError};
 use jangada_storage::StorageError;
@@ -104,7 +104,7 @@ pub enum OrderError {
     /// No message in flight has this number.
     #[error("message {0} is not in flight; `messages` lists those that are")]
     NoSuchMessage(u64),
-    /// This many orders wait for messages, which is the limit.
+    /// Too many orders are waiting for a matching message to be sent. The number is the limit.
     #[error("{0} orders wait for messages, which is the limit; `release every message` ends them")]
     TooManyWaiting(usize),
     /// The order is about the election timer of a leader.
@@ -117,7 +117,8 @@ pub enum OrderError {
         n = .0.0
     )]
     BacksLease(ServerId),
-    /// The order switches a bug on, and this build has none, or none in real time.
+    /// The order switches on a deliberate bug, but this build has no such bugs, or does not allow
+    /// them in real time.
     #[error(
         "a bug needs the laboratory and virtual time, as in `jangada --virtual`; or a program from `cargo \
          build --release --features museum`"
@@ -130,7 +131,7 @@ pub enum OrderError {
          client` needs a scenario of the stage `kv`"
     )]
     NotInExercise,
-    /// Only those servers can.
+    /// Only the servers of `jangada exercise` can carry out this order.
     #[error("`request` is for the servers of `jangada exercise`; these take `write NAME TEXT`")]
     OnlyInExercise,
 }

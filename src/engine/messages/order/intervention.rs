@@ -1,6 +1,9 @@
 //! Interventions are the orders that only a sandbox can carry out, such as holding an election
 //! timer or dropping one message. This module defines and prints them, and `jangada-script` parses
 //! them.
+//!
+//! Some interventions are for *students' servers*: the Raft implementations that students write for
+//! `jangada exercise`.
 
 use std::fmt::{self, Display, Formatter};
 use std::num::NonZeroU64;
@@ -12,16 +15,17 @@ use jangada_raft::{Index, Message, ServerId};
 use super::Servers;
 use super::text::Time;
 
-/// An order that needs the network, the timers or the code of all servers in one process. It is a
-/// line of the trace, but no [`Event`](crate::Event).
+/// An order that needs the network, the timers or the code of all servers in one process. It
+/// appears as a line in the trace, but produces no [`Event`](crate::Event).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Intervention {
-    /// Switches off what the paper does not have: pre-vote, check-quorum with its stickiness,
-    /// leases and fast failover.
+    /// Switches off the extensions that the Raft paper does not have: pre-vote, check-quorum with
+    /// leader stickiness, leases and fast failover.
     PaperRaft,
-    /// Switches a bug of the museum on for this run, or off.
+    /// Switches on one of the deliberate bugs of `jangada-museum` for this run; `None` switches it
+    /// off.
     Bug(Option<Bug>),
-    /// Sets the latency that every link has, besides that of its rule.
+    /// Sets the base latency of every link. A delay that is set for one link adds to it.
     Latency(Duration),
     /// Limits the entries in one `AppendEntries`.
     EntriesPerMessage(NonZeroU64),
@@ -87,11 +91,11 @@ pub enum ServiceAction {
 /// What is done to election timers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TimerAction {
-    /// They do not run out by themselves, not even after a restart.
+    /// The timers do not expire by themselves, not even after a restart.
     Hold,
-    /// They run again, with a new timeout.
+    /// The timers run again, with a new timeout.
     Run,
-    /// They run out now. Held ones stay held.
+    /// The timers expire now. A timer that is held stays held afterwards.
     Expire,
 }
 
@@ -106,7 +110,7 @@ pub struct LinkSet {
     pub both_ways: bool,
 }
 
-/// What a link carries.
+/// The bandwidth limit of a link, and the size of its send queues.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Rate {
     /// The bandwidth, which the link's two connections share.
@@ -135,9 +139,10 @@ pub enum MessageAction {
 pub enum MessageChoice {
     /// The message in flight with this number.
     Number(u64),
-    /// The oldest in flight, or else the next that is sent.
+    /// The oldest matching message in flight, or else the next matching message that is sent.
     Next(MessageFilter),
-    /// All in flight. Dropping, holding and duplicating go on until they are released.
+    /// All matching messages in flight. Dropping, holding and duplicating also apply to future
+    /// messages, until a `release` ends that.
     Every(MessageFilter),
 }
 
@@ -152,7 +157,9 @@ pub struct MessageFilter {
     pub links: LinkSet,
 }
 
-/// The kinds of messages: any, those of the trace, and `AppendEntries` without and with entries.
+/// The kinds of messages that a filter can select. `message` matches any message. `heartbeat` and
+/// `entries` match an `AppendEntries` without and with entries. The others are the names in the
+/// trace.
 pub const MESSAGE_KINDS: [&str; 16] = [
     "message",
     "RequestVote",
@@ -224,14 +231,17 @@ impl LinkSet {
 
     /// Whether this link is one of them. `leader` and `followers` must have been resolved.
     pub(crate) fn contains(&self, from: ServerId, to: ServerId) -> bool {
-        let has = |side: &Servers, id| !matches!(side, Servers::Only(ids) if !ids.contains(&id));
-        let leads = |from, to| has(&self.from, from) && has(&self.to, to);
-        from != to && (leads(from, to) || self.both_ways && leads(to, from))
+        let includes = |side: &Servers, id| match side {
+            Servers::Only(ids) => ids.contains(&id),
+            Servers::All | Servers::Leader | Servers::Followers => true,
+        };
+        let connects = |from, to| includes(&self.from, from) && includes(&self.to, to);
+        from != to && (connects(from, to) || (self.both_ways && connects(to, from)))
     }
 }
 
 impl Rate {
-    /// The queue of a connection between processes.
+    /// The default queue size in bytes, which is that of a real connection between processes.
     pub const QUEUE: u64 = 24 << 20;
     /// The units of rates in bits per second, and those of queues in bytes, from the largest.
     pub const UNITS: [(&str, u64); 4] =
@@ -265,7 +275,7 @@ impl MessageFilter {
         is_of_kind && self.entry.is_none_or(carries) && self.links.contains(from, to)
     }
 
-    /// Whether this matches all that `other` does, between these servers.
+    /// Whether this filter matches every message between `servers` that `other` matches.
     pub(crate) fn covers(&self, other: &Self, servers: &[ServerId]) -> bool {
         let is_of_kind = match (self.kind, other.kind) {
             ("message", _) | ("AppendEntries", "heartbeat" | "entries") => true,
@@ -359,7 +369,9 @@ impl Display for MessageChoice {
             Self::Every(filter) => ("every", filter),
         };
         write!(f, "{word} {kind}")?;
-        entry.map_or(Ok(()), |entry| write!(f, " with {entry}"))?;
+        if let Some(entry) = entry {
+            write!(f, " with {entry}")?;
+        }
         if *links == LinkSet::ALL { Ok(()) } else { write!(f, " {links}") }
     }
 }

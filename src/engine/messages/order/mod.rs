@@ -35,8 +35,8 @@ pub enum Servers {
 /// The methods of [`Servers`] that are for the other crates, and not for programs.
 #[ext(ServersExt)]
 pub impl Servers {
-    /// Returns the servers that are meant, each once: starting one twice would run two incarnations
-    /// at a time. `all` are those that exist.
+    /// Returns the IDs of the selected servers, out of `all` that exist. Each ID appears only once,
+    /// because starting a server twice would run two instances of it.
     fn resolve(
         &self,
         all: Vec<ServerId>,
@@ -56,16 +56,17 @@ pub impl Servers {
         }
     }
 
-    /// Returns what `get` has for each of the servers that are `meant`. Naming one that it has
-    /// nothing for is an error, but `all` means only the others.
+    /// Returns the result of `get` for each server in `meant`. If `get` returns `None` for a
+    /// server, that is an error, except that the selection `all` just skips such servers.
     fn select<T>(
         &self,
         meant: Vec<ServerId>,
         get: impl Fn(ServerId) -> Option<T>,
         error: fn(ServerId) -> OrderError,
     ) -> Result<Vec<T>, OrderError> {
-        let got = meant.into_iter().map(|id| get(id).ok_or_else(|| error(id)));
-        got.filter(|it| it.is_ok() || *self != Servers::All).collect()
+        let results = meant.into_iter().map(|id| get(id).ok_or_else(|| error(id)));
+        let skips_missing = *self == Servers::All;
+        results.filter(|result| result.is_ok() || !skips_missing).collect()
     }
 }
 
@@ -87,6 +88,7 @@ impl From<Vec<ServerId>> for Servers {
 pub struct Meant(pub(crate) Vec<(Servers, Vec<ServerId>)>);
 
 impl Meant {
+    /// Resolves those of the selections that are `leader` or `followers`.
     pub(crate) fn of(
         words: Vec<&mut Servers>,
         resolve: impl Fn(&Servers) -> Result<Vec<ServerId>, OrderError>,
@@ -104,7 +106,8 @@ impl Meant {
 /// The methods of [`Meant`] that are for the other crates, and not for programs.
 #[ext(MeantExt)]
 pub impl Meant {
-    /// Resolves the words now. One that cannot be resolved is left out: such an order is refused.
+    /// Resolves `leader` and `followers` in an order. A word that cannot be resolved is left out,
+    /// because such an order is refused anyway.
     fn by(order: &Order, resolve: impl Fn(&Servers) -> Result<Vec<ServerId>, OrderError>) -> Self {
         Self::of(order.clone().servers_mut(), resolve)
     }
@@ -192,8 +195,8 @@ pub enum Order {
         /// Receivers.
         to: Servers,
     },
-    /// Makes the servers start an election now, in which no voter refuses for the sake of the
-    /// current leader.
+    /// Makes the servers start an election now. Voters take part even if they have recently heard
+    /// from a leader.
     Timeout(Servers),
     /// Sets how long the servers' disks take for a sync; zero is immediate.
     DiskLatency {
@@ -204,9 +207,9 @@ pub enum Order {
     },
     /// Stalls the servers' disks: no sync completes until they are given another latency.
     DiskStall(Servers),
-    /// Injects a fault into the servers' disks. Of `all` and `followers`, disks that cannot have it
-    /// are skipped. The order is refused if no disk can have it, or if that of a named server
-    /// cannot.
+    /// Injects a fault into the servers' disks. With `all` and `followers`, disks that cannot
+    /// simulate the fault are skipped. The order is refused if no disk can simulate it, or if the
+    /// disk of an explicitly named server cannot.
     DiskFault {
         /// The servers.
         servers: Servers,
@@ -278,9 +281,9 @@ pub enum Order {
     /// or corrupted, or belong to another cluster. The servers rejoin the cluster, and recover from
     /// a quorum before they vote.
     Rejoin(Servers),
-    /// Makes a cluster of its own out of a server that is down, for when the majority is lost for
-    /// ever. The cluster has a new identity, and this server as its only member. What the server
-    /// does not have is lost; everything in its log counts as committed.
+    /// Creates a new cluster from one server that is down, for when the majority is lost
+    /// permanently. The cluster has a new identity, and this server as its only member. Everything
+    /// in the server's log counts as committed, and any data that the server lacks is lost.
     Salvage(ServerId),
 }
 

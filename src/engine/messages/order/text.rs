@@ -165,15 +165,15 @@ impl Display for Time {
     }
 }
 
-/// Writes a probability in percent, or as a plain number where percent would not parse to the same
-/// one.
+/// Formats a probability as a percentage, or as a plain number if the percentage would not parse
+/// back to exactly the same value.
 pub struct Percent(pub f64);
 
 impl Display for Percent {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let percent = (self.0 * 1e12).round() / 1e10;
-        // Parsed as `script/` does it, rounding once.
-        let same = format!("{percent}e-2").parse::<f64>() == Ok(self.0);
-        if same { write!(f, "{percent}%") } else { write!(f, "{}", self.0) }
+        // Parse it as `script/` does. The exponent avoids the second rounding of a division by 100.
+        let round_trips = format!("{percent}e-2").parse::<f64>() == Ok(self.0);
+        if round_trips { write!(f, "{percent}%") } else { write!(f, "{}", self.0) }
     }
 }

@@ -15,13 +15,17 @@ pub(super) trait Field: Sized {
     fn parse(text: &str) -> Option<Self>;
 }
 
-/// Returns what `line` has in place of each `{field}` of `form`. A field is a single word unless it
-/// ends the line. Users' text stands only there, so it never decides what kind a line is.
+/// Matches `line` against the template `form`, and returns the text of each `{field}`. For example,
+/// the template `{server} failed: {why}` splits `S1 failed: disk full` into `S1` and `disk full`.
+///
+/// A field is a single word unless it ends the line. Text from users appears only in that last
+/// field, so it cannot make a line match the wrong template.
 pub(super) fn split<'a, const N: usize>(form: &str, line: &'a str) -> Option<[&'a str; N]> {
-    let mut between = form.split(['{', '}']).step_by(2);
-    let mut rest = line.strip_prefix(between.next()?)?;
+    // Splitting at braces yields literal text and field names alternately. Keep the literal text.
+    let mut literals = form.split(['{', '}']).step_by(2);
+    let mut rest = line.strip_prefix(literals.next()?)?;
     let mut fields = [""; N];
-    for (field, after) in fields.iter_mut().zip(between) {
+    for (field, after) in fields.iter_mut().zip(literals) {
         (*field, rest) = match after {
             "" => (rest, ""),
             _ => rest.split_once(after).filter(|(word, _)| !word.contains(' '))?,
@@ -60,7 +64,7 @@ impl Field for Position {
 }
 
 impl Field for ChunkId {
-    /// A trace has only the first bytes; the others are zero.
+    /// A trace shows only the first four bytes of an ID; the other bytes are set to zero.
     fn parse(text: &str) -> Option<Self> {
         let mut id = [0; 32];
         id[..4].copy_from_slice(&u32::from_str_radix(text, 16).ok()?.to_be_bytes());
@@ -88,7 +92,7 @@ impl Field for RoleChangeReason {
     }
 }
 
-/// Returns every reason, with this server in those that name one.
+/// Returns every reason for a role change. The reasons that name a server get `server`.
 pub(super) fn role_change_reasons(server: ServerId) -> impl Iterator<Item = RoleChangeReason> {
     let reasons = [
         RoleChangeReason::ElectionTimeout,
@@ -107,8 +111,10 @@ pub(super) fn role_change_reasons(server: ServerId) -> impl Iterator<Item = Role
     reasons.into_iter().chain(HANDOVERS.map(RoleChangeReason::Stalled))
 }
 
-/// Returns the server that a reason names, or any if it names none. A reason is found by printing
-/// them all, so that its words stand in its `Display` alone.
+/// Returns the server that the text of a reason names, or a placeholder if it names none.
+///
+/// A reason is parsed by printing every possible reason with this server and comparing the texts.
+/// That way, the wording is defined only in the reason's `Display`.
 pub(super) fn named_server(text: &str) -> ServerId {
     text.split(' ').find_map(<ServerId as Field>::parse).unwrap_or(ServerId(0))
 }

@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 use super::field::{Field, split};
 use crate::EventKind;
 
-/// Defines [`TraceKind`], its `Display` and its parser from one text for each kind, so that they
-/// cannot disagree. The fields are listed in the order in which the text has them.
+/// Generates [`TraceKind`], its `Display` and its parser from one template for each kind, so that
+/// they cannot disagree. List the fields in the order in which the template has them.
 macro_rules! kinds {
     ($($(#[$doc:meta])* $kind:ident { $($field:ident: $type:ty),* } $text:literal)*) => {
         /// What a line of a trace says.

@@ -115,7 +115,7 @@ fn part(fields: &Fields<'_>) -> Option<SnapshotPart> {
     ChunkId::parse(fields.value("chunk")?).map(SnapshotPart::Chunk)
 }
 
-/// `key=value` words.
+/// The `key=value` words in the text of a message.
 struct Fields<'a>(&'a str);
 
 impl<'a> Fields<'a> {
@@ -128,6 +128,7 @@ impl<'a> Fields<'a> {
     }
 }
 
+/// Parses the reason for refusing a vote, by comparing the text with that of every possible reason.
 fn refusal(text: &str) -> Option<VoteRefusal> {
     let server = named_server(text);
     let refusals = [

@@ -1,8 +1,8 @@
 //! A trace is the text record of a run, with one line for every message, order and event. This
-//! module has those lines as values, and is the only one that parses them.
+//! module represents those lines as values, and is the only one that parses them.
 //!
-//! `kind` has the text of every kind of line, from which it is both printed and parsed; `field` and
-//! `message` parse the values in it.
+//! `kind` has a template for every kind of line, which is used both to print and to parse it.
+//! `field` and `message` parse the values within a line.
 
 mod field;
 mod kind;
@@ -47,7 +47,8 @@ pub struct TraceEvent {
     pub kind: TraceKind,
 }
 
-/// A text is no [`TraceEvent`]: it does not begin with a time, or has several lines.
+/// The error for a text that is not a [`TraceEvent`]: it does not begin with a time, or has several
+/// lines.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
     "{beginning:?} is not a line of a trace; `jangada run --trace FILE` writes one, with lines \
@@ -58,7 +59,8 @@ pub struct ParseTraceError {
 }
 
 impl TraceEvent {
-    /// Cuts the time as the line does, so that a run and its trace give the same answers.
+    /// Truncates the time to microseconds, as the printed line does, so that an event equals the
+    /// one parsed from its line.
     pub(crate) fn new(at: Time, kind: TraceKind) -> Self {
         Self { at: Time::from_nanos(at.as_nanos() / 1_000 * 1_000), kind }
     }
@@ -92,15 +94,17 @@ impl FromStr for TraceEvent {
     type Err = ParseTraceError;
 
     fn from_str(line: &str) -> Result<Self, Self::Err> {
-        let parsed =
-            line.split_once(' ').filter(|_| !line.contains('\n')).and_then(|(at, text)| {
-                Some(Self { at: Seconds::parse(at)?, kind: TraceKind::parse(text) })
-            });
-        parsed.ok_or_else(|| ParseTraceError { beginning: line.chars().take(60).collect() })
+        let invalid = || ParseTraceError { beginning: line.chars().take(60).collect() };
+        if line.contains('\n') {
+            return Err(invalid());
+        }
+        let (at, text) = line.split_once(' ').ok_or_else(invalid)?;
+        let at = Seconds::parse(at).ok_or_else(invalid)?;
+        Ok(Self { at, kind: TraceKind::parse(text) })
     }
 }
 
-/// Escapes what would end a line, or make it binary.
+/// A writer that escapes line breaks and NUL bytes, so that its output stays one line of text.
 struct OneLine<W>(W);
 
 impl<W: Write> Write for OneLine<W> {

@@ -1,6 +1,9 @@
-//! Provides the directory of an on-disk state machine, and runs its worker. A real server starts a
-//! thread for the worker. A sandbox or a simulated process runs each job at once, so that the run
-//! stays repeatable.
+//! Provides the *home* of an on-disk state machine: its directory, and the place where its worker
+//! runs. The *worker* (`worker.rs`) owns the machine, and executes the jobs that the state machine
+//! actor gives it.
+//!
+//! A real server starts a thread for the worker. A sandbox or a simulated process runs each job
+//! inline, on the actor's thread, so that the run stays repeatable.
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -18,20 +21,23 @@ use super::worker::{Job, Report, Worker};
 use super::{MachineOpener, Spawner};
 use crate::runtime::panic::last_panic_message;
 
-/// Where the machine of a server is.
+/// Where a server's state machine is stored, and where its worker runs.
 #[derive(Debug)]
 pub(crate) enum MachineHome {
-    /// In this directory. The worker's thread has a clone for as long as it uses it, and tells
-    /// which thread it is.
+    /// In this directory, with a worker thread that the spawner starts. The thread holds a clone of
+    /// the path for as long as it uses the directory, and stores its ID in the `OnceLock`.
     Directory(Arc<Path>, Arc<OnceLock<ThreadId>>, Spawner),
-    /// In a process without threads.
+    /// In a process without threads, where jobs run inline.
     Inline(Rc<SandboxHome>),
+    /// In a sandbox, where jobs run inline and the supervisor owns the home.
     Sandbox(Weak<SandboxHome>),
 }
 
-/// The machine of a server of a sandbox. The supervisor owns it, because the directory outlives the
-/// server, and a crash must close the machine at once: the next incarnation may open it before the
-/// actor has ended.
+/// The worker and the directory of a state machine whose jobs run inline.
+///
+/// In a sandbox, the supervisor owns this value, for two reasons. The directory outlives the
+/// server. And a crash must close the machine at once, because the restarted server may open it
+/// before the old actor has ended.
 #[derive(Default)]
 pub(crate) struct SandboxHome {
     worker: RefCell<Option<Worker>>,
@@ -39,10 +45,11 @@ pub(crate) struct SandboxHome {
     directory: RefCell<Option<Box<dyn AsRef<Path>>>>,
 }
 
-/// The way to a worker.
+/// The handle through which the actor gives jobs to its worker.
 pub(crate) enum Runner {
-    /// The actor sends the next job when the last is done, so this has one at most, and a
-    /// [`Job::MarkDiverged`]. The thread closes the machine when this is dropped.
+    /// The channel to the worker thread. The actor sends a job only when the previous one is done,
+    /// so the channel holds at most one job, plus a [`Job::MarkDiverged`]. Dropping it makes the
+    /// thread close the machine.
     Thread(mpsc::UnboundedSender<Job>),
     Inline(Weak<SandboxHome>),
 }
@@ -106,7 +113,7 @@ impl MachineHome {
         }
     }
 
-    /// Returns what starts further threads, if the process has any.
+    /// Returns the function that starts further threads, if the process uses threads.
     pub(crate) fn spawner(&self) -> Option<Spawner> {
         if let Self::Directory(.., spawn) = self { Some(*spawn) } else { None }
     }
@@ -117,7 +124,7 @@ impl MachineHome {
     }
 }
 
-/// Does jobs until the actor has ended.
+/// Opens the machine, and runs jobs until the actor has ended.
 fn serve(
     opener: &dyn MachineOpener,
     directory: &Path,
@@ -147,7 +154,7 @@ fn collect(reports: &mut Vec<Report>) -> impl FnMut(Report) -> bool {
 
 impl SandboxHome {
     fn open(&self, opener: &dyn MachineOpener, cluster: Uuid) -> Result<Vec<Report>, String> {
-        self.close(false);
+        self.close_without_commit();
         let directory = &mut *self.directory.borrow_mut();
         let directory = match directory {
             Some(directory) => directory,
@@ -161,34 +168,42 @@ impl SandboxHome {
 
     fn run(&self, job: Job) -> Vec<Report> {
         let mut reports = Vec::new();
-        let done = self.worker.take().map(|worker| worker.run(job, &mut collect(&mut reports)));
-        match done.transpose() {
-            Ok(worker) => drop(self.worker.replace(worker)),
+        let Some(worker) = self.worker.take() else { return reports };
+        let result = worker.run(job, &mut collect(&mut reports));
+        match result {
+            Ok(worker) => drop(self.worker.replace(Some(worker))),
             Err(reason) => reports.push(Report::Failed(reason)),
         }
         reports
     }
 
-    /// Closes the machine. Unless that is `orderly`, it loses what it has not committed.
+    /// Closes the machine. If `orderly`, it commits first. Otherwise it loses its uncommitted
+    /// changes, as in a crash.
     pub(crate) fn close(&self, orderly: bool) {
-        if let Some(worker) = self.worker.take().filter(|_| orderly) {
+        let worker = self.worker.take();
+        if orderly && let Some(worker) = worker {
             worker.close();
         }
     }
 
+    fn close_without_commit(&self) {
+        self.close(false);
+    }
+
     /// Removes the directory.
     pub(crate) fn destroy(&self) {
-        self.close(false);
+        self.close_without_commit();
         self.directory.take();
     }
 }
 
 impl Runner {
-    /// Begins a job. Returns what is to be reported at once.
+    /// Starts a job. Returns the reports of a job that ran inline; a thread sends its reports
+    /// later.
     pub(crate) fn run(&self, job: Job) -> Vec<Report> {
         match self {
             Self::Thread(jobs) => {
-                // A thread that has ended has reported why.
+                // If the thread has ended, it has already reported why.
                 let _ = jobs.send(job);
                 Vec::new()
             }
@@ -196,7 +211,7 @@ impl Runner {
         }
     }
 
-    /// Looks at the worker, which is possible only in a sandbox.
+    /// Calls `look` with the worker. Returns `None` unless the worker is open and runs inline.
     pub(crate) fn look<T>(&self, look: impl FnOnce(&Worker) -> T) -> Option<T> {
         let Self::Inline(home) = self else { return None };
         home.upgrade()?.worker.borrow().as_ref().map(look)

@@ -1,9 +1,10 @@
 //! This module is the interface to a state machine that may block, such as one that keeps its state
 //! on disk. The [`StateMachineActor`](crate::state_machine::StateMachineActor) decides what the
-//! state machine does next, and has a worker do it: on a thread of its own, or at once in a
-//! sandbox.
+//! state machine does next, and gives that as a *job* to a *worker*. The worker runs on its own
+//! thread, or inline in a sandbox.
 //!
-//! The log and its snapshot still contain the whole state. The state machine's directory can
+//! To *commit* means here to make the machine's state durable in its directory, which is unrelated
+//! to Raft's commit. The log and its snapshot still contain the whole state. The directory can
 //! therefore lag behind or be lost, and is committed only periodically.
 
 mod home;
@@ -23,8 +24,8 @@ pub(crate) use home::{MachineHome, Runner, SandboxHome};
 pub use resources::{Spawner, TemporaryFile, spawn_thread};
 pub(crate) use worker::{Job, Report, Worker};
 
-/// Opens a machine on the thread that is going to use it. Errors, here and in [`OpenMachine`], are
-/// the reasons for which a server ends.
+/// Opens a state machine on the thread that is going to use it. An error, here and in
+/// [`OpenMachine`], stops the server, and its text is given as the reason.
 pub trait MachineOpener: Send + Sync {
     /// Opens the machine of a server of `cluster`, or creates an empty one.
     fn open(&self, directory: &Path, cluster: Uuid) -> Result<Box<dyn OpenMachine>, String>;
@@ -32,15 +33,16 @@ pub trait MachineOpener: Send + Sync {
     /// Creates a directory for a server of a sandbox, which is removed when it is dropped.
     fn temporary_directory(&self) -> Result<Box<dyn AsRef<Path>>, String>;
 
-    /// Returns what keeps the server from serving until its machine is fit to, if anything does.
+    /// Returns the gate that keeps the server from serving until its state is verified, if there is
+    /// one.
     fn gate(&self) -> Option<Arc<dyn Gate>> {
         None
     }
 }
 
-/// A machine on disk. It is dropped after any error but that of an export.
+/// An open on-disk state machine. It is dropped after any error, except an error of an export.
 pub trait OpenMachine {
-    /// Returns what was committed last.
+    /// Returns the checkpoint of the last commit.
     fn checkpoint(&self) -> Checkpoint;
 
     /// Applies a committed command, like [`StateMachine::apply`](crate::StateMachine::apply).
@@ -50,51 +52,54 @@ pub trait OpenMachine {
     /// like [`StateMachine::last_executed`](crate::StateMachine::last_executed).
     fn last_executed(&self) -> Option<(u64, u64)>;
 
-    /// Returns a hash that takes no time, and differs between servers that have answered
-    /// differently.
+    /// Returns a hash that is cheap to get, and that differs between servers whose responses have
+    /// differed.
     fn state_hash(&self) -> u64;
 
-    /// Returns a hash of the whole state as it is now, if it can have one. That may take long.
+    /// Returns a hash of the entire current state, if the machine supports that. This may be slow.
     fn whole_hash(&self) -> Option<u64> {
         None
     }
 
-    /// Checks whether its state, which is that after this entry, is right. This is called between
-    /// two jobs, when `request_state_check` asks for it.
+    /// Verifies the state, which has applied the log up to `applied`. This is called between two
+    /// jobs, after `request_state_check`.
     fn check_state(&mut self, _applied: Index) -> Result<(), String> {
         Ok(())
     }
 
-    /// Compares the state, which is that after this entry, with the one that it is to replace.
+    /// Compares a state that is being rebuilt, and has applied the log up to `applied`, with the
+    /// old state that it will replace.
     fn compare_rebuild(&mut self, _applied: Index) -> Result<Rebuild, String> {
         Ok(Rebuild::Done)
     }
 
-    /// Commits the state, which is that after this entry, and begins to hash its records.
+    /// Commits the state as of `applied`, and begins a *scan*, which hashes all of its records.
     fn begin_scan(&mut self, _applied: Index) -> Result<(), String> {
         Ok(())
     }
 
-    /// Hashes records for a few milliseconds. Returns their hash after the last one. An error ends
-    /// only the scan. Returns `None` if there is no scan, because the state was replaced.
+    /// Continues the scan for a few milliseconds. The result is `Ok(None)` while records remain,
+    /// and then their hash. An error ends only the scan. Returns `None` if there is no scan,
+    /// because the state was replaced.
     fn continue_scan(&self) -> Option<Result<Option<u64>, String>> {
         None
     }
 
     /// Records that the state differs from that of the other servers, so that the next start sets
-    /// it aside and builds another.
+    /// this state aside and rebuilds it.
     fn mark_diverged(&mut self) {}
 
-    /// Whether what it has applied may be made durable.
+    /// Whether the applied entries may be made durable now.
     fn may_commit(&self) -> bool {
         true
     }
 
-    /// Is called before it is dropped, unless it has failed.
+    /// Called before the machine is dropped, unless it has failed.
     fn close(&mut self) {}
 
-    /// Returns the hash as a digest. The whole state can be read only after a commit, and one for
-    /// the sake of a look would change the run of a sandbox.
+    /// Returns a digest that is derived from `state_hash`. It does not hash the whole state,
+    /// because that would need a commit, and committing merely to inspect a sandbox would change
+    /// its run.
     fn digest(&self) -> [u8; 32] {
         blake3::hash(&self.state_hash().to_le_bytes()).into()
     }
@@ -106,10 +111,10 @@ pub trait OpenMachine {
     /// completes.
     fn detach_query(&self, query: &Bytes) -> Result<DetachedQuery, String>;
 
-    /// Makes what was applied or imported durable, in one step with the checkpoint.
+    /// Makes the applied or imported state durable, atomically with the checkpoint.
     fn commit(&mut self, checkpoint: Checkpoint) -> Result<(), String>;
 
-    /// Returns the state, which has just been committed, unaffected by whatever follows.
+    /// Returns the chunks of the state that was just committed. Later changes do not affect them.
     fn export(&self) -> Result<ExportedChunks, String>;
 
     /// Returns what a sandbox compares between servers. That is the export, unless the exports of
@@ -132,16 +137,17 @@ pub type DetachedQuery = Box<dyn FnOnce() -> Bytes + Send>;
 /// How a state that is rebuilt from the log compares with the one that it is to replace.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Rebuild {
-    /// They are equal, or there is nothing to compare.
+    /// The states are equal, or there is nothing to compare.
     Done,
-    /// They can be compared after this entry.
+    /// The states can be compared once this entry is applied.
     Awaits(Index),
-    /// They differ after this entry.
+    /// The states differ after this entry.
     Differs(Index),
 }
 
-/// The chunks of a snapshot, of at most 1 MiB each. An empty one says that another thread is still
-/// at work: the reader lets the machine go on, and asks again after [`EXPORT_PAUSE`].
+/// The chunks of a snapshot, of at most 1 MiB each. An empty chunk means that another thread is
+/// still producing the next one. The reader then lets the machine do other work, and asks again
+/// after [`EXPORT_PAUSE`].
 pub type ExportedChunks = Box<dyn Iterator<Item = Result<Bytes, String>>>;
 
 /// How long the reader of [`ExportedChunks`] waits after an empty chunk.
@@ -150,14 +156,15 @@ pub const EXPORT_PAUSE: Duration = Duration::from_millis(10);
 /// How much of the log a machine has applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Checkpoint {
-    /// The last entry.
+    /// The last applied entry.
     pub index: Index,
-    /// A hash of that entry, to recognise the log; `None` if the state came from a snapshot.
+    /// A hash of that entry, to check that the state belongs to this log; `None` if the state came
+    /// from a snapshot.
     pub fingerprint: Option<u64>,
 }
 
-/// Returns the [fingerprint](Checkpoint::fingerprint) of an entry. It is stored, and so never
-/// changes.
+/// Returns the [fingerprint](Checkpoint::fingerprint) of an entry. Fingerprints are stored on disk,
+/// so this calculation must never change.
 pub(crate) fn fingerprint(entry: &Entry) -> u64 {
     let mut hasher = blake3::Hasher::new();
     hasher.update(&entry.term.0.to_le_bytes());

@@ -3,8 +3,9 @@
 
 use std::io::{self, Read, Seek, Write};
 
-/// SQLite recurses once for each wildcard of a pattern, and for each level of views and triggers. Only
-/// the part of a stack that is used takes memory.
+/// The stack size of a state machine's threads. It is large because SQLite recurses once for each
+/// wildcard of a pattern, and for each level of views and triggers. Only the used part of a stack
+/// takes memory.
 const STACK_BYTES: usize = if usize::BITS < 64 { 16 << 20 } else { 256 << 20 };
 
 /// Starts a thread with this name.

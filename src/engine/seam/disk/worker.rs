@@ -1,6 +1,8 @@
 //! The worker owns an on-disk state machine, and makes all calls to it that may block. It does one
 //! [`Job`] at a time and responds with [`Report`]s; the state machine actor decides which job comes
 //! next.
+//!
+//! To *commit* means here to make the machine's state durable, which is unrelated to Raft's commit.
 
 use std::time::Duration;
 
@@ -15,47 +17,50 @@ use crate::messages::Inspection;
 /// After this time, a job starts no further query, so that entries get their turn.
 const QUERY_SLICE: Duration = Duration::from_millis(20);
 
-/// What the actor has its worker do.
+/// A piece of work that the actor gives to its worker.
 pub(crate) enum Job {
-    /// Apply the entries that follow the last one.
+    /// Apply these entries, which follow the last applied one.
     Apply(Entries),
-    /// Answer some of these queries, beginning with the first.
+    /// Answer these queries in order, until the time slice ends.
     Query(Vec<Bytes>),
-    /// Begin a long query.
+    /// Begin a long query, which another thread will complete.
     Detach(Bytes),
+    /// Make the applied entries durable.
     Commit,
+    /// Let the machine verify its state.
     CheckState,
     /// Commit, and begin a snapshot.
     Export,
+    /// Produce the next chunk of that snapshot.
     NextChunk,
+    /// Record that the state differs from that of the other servers.
     MarkDiverged,
-    /// Drop the state, for an import.
+    /// Drop the state, in order to import a snapshot.
     Clear,
+    /// Import the next chunk of a snapshot.
     Import(Bytes),
     /// Commit what was imported, as the state after this entry.
     FinishImport(Index),
 }
 
-/// What a worker tells its actor. Each entry is reported at once: a leader whose progress showed
-/// later than that of its followers would hand over to one of them.
+/// What a worker tells its actor. Each applied entry is reported at once. If a leader reported its
+/// progress later than its followers, it would seem slow, and hand over to one of them.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) enum Report {
     /// The machine is at this checkpoint, and its state has this hash.
     Opened(Checkpoint, u64),
     /// The next entry was applied.
-    Applied {
-        answer: Bytes,
-        request: Option<(u64, u64)>,
-        hash: u64,
-    },
+    Applied { answer: Bytes, request: Option<(u64, u64)>, hash: u64 },
     /// The answer to the next query.
     Answered(Bytes),
-    /// The rest of the long query.
+    /// The function that completes a long query on another thread.
     Detached(DetachedQuery),
     /// The answer to the long query with this number. Its own thread reports this.
     AnsweredLong(u64, Bytes),
+    /// The applied entries were committed, if the machine allowed that.
     Committed,
+    /// The snapshot has begun.
     Exporting,
     /// The snapshot cannot be completed. The state is intact.
     ExportFailed(String),
@@ -69,17 +74,17 @@ pub(crate) enum Report {
     Idle,
     /// The machine has failed for this reason, and was closed without a commit.
     Failed(String),
-    /// It has panicked on its thread, with this message.
+    /// The machine has panicked on its thread, with this message.
     Panicked(String),
 }
 
-/// A machine, and what is being done with it.
+/// An open state machine, with its progress and any snapshot that it is exporting.
 pub(crate) struct Worker {
     /// Declared first, because it reads from the machine and must be dropped before it.
     export: Option<ExportedChunks>,
     machine: Box<dyn OpenMachine>,
     applied: Index,
-    /// The last entry that was applied, unless it is committed.
+    /// The last applied entry; `None` if it is already committed.
     uncommitted: Option<Entry>,
 }
 
@@ -132,17 +137,29 @@ impl Worker {
                 self.export = None;
                 self.commit()?;
                 report(Report::Committed);
-                let export = self.machine.export().map(|chunks| self.export = Some(chunks));
-                report(export.map_or_else(Report::ExportFailed, |()| Report::Exporting));
+                match self.machine.export() {
+                    Ok(chunks) => {
+                        self.export = Some(chunks);
+                        report(Report::Exporting);
+                    }
+                    Err(reason) => {
+                        report(Report::ExportFailed(reason));
+                    }
+                }
             }
             Job::NextChunk => {
                 let chunk = self.export.as_mut().and_then(Iterator::next).transpose();
+                // The export ends after its last chunk, or after an error.
                 if !matches!(chunk, Ok(Some(_))) {
                     self.export = None;
                 }
                 report(match chunk {
-                    Ok(Some(it)) if it.is_empty() => Report::NoChunkYet,
-                    Ok(it) => Report::Chunk(it.map(|it| (ChunkId(blake3::hash(&it).into()), it))),
+                    Ok(Some(bytes)) if bytes.is_empty() => Report::NoChunkYet,
+                    Ok(Some(bytes)) => {
+                        let id = ChunkId(blake3::hash(&bytes).into());
+                        Report::Chunk(Some((id, bytes)))
+                    }
+                    Ok(None) => Report::Chunk(None),
                     Err(reason) => Report::ExportFailed(reason),
                 });
             }
@@ -177,9 +194,12 @@ impl Worker {
         Ok(Report::Applied { answer, request, hash: self.machine.state_hash() })
     }
 
+    /// Commits the applied entries, if there are new ones and the machine allows it.
     fn commit(&mut self) -> Result<(), String> {
-        let may_commit = self.machine.may_commit();
-        let Some(last) = self.uncommitted.take_if(|_| may_commit) else { return Ok(()) };
+        if !self.machine.may_commit() {
+            return Ok(());
+        }
+        let Some(last) = self.uncommitted.take() else { return Ok(()) };
         let fingerprint = Some(fingerprint(&last));
         self.machine.commit(Checkpoint { index: self.applied, fingerprint })
     }
@@ -197,7 +217,8 @@ impl Worker {
         Inspection { applied: self.applied, digest: self.machine.digest() }
     }
 
-    /// Answers a query out of turn. An error is left for the next job to find.
+    /// Answers a query directly, outside of any job. An error gives an empty answer, and is left
+    /// for the next job to find.
     pub(crate) fn peek(&self, query: &Bytes) -> (Index, Bytes) {
         (self.applied, self.machine.query(query).unwrap_or_default())
     }

@@ -1,5 +1,5 @@
-//! Looks for lost chunks in the archive, which runs on another thread. The server sends it the IDs
-//! through a channel, and gets a message back for each.
+//! Searches the archive for chunks that the server's disk has lost. The archiver runs on another
+//! thread. The server sends it chunk IDs through a channel, and gets a message back for each.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,7 +14,8 @@ use crate::server::Server;
 /// How long a read waits for the archive. The search goes on afterwards, and may still succeed.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Connects the server to an archive, which is to look for the chunks that the channel names.
+/// Connects the server to an archive, which searches for each chunk ID that is sent into the
+/// channel.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct UseArchive(pub(crate) mpsc::Sender<ChunkId>);
@@ -33,11 +34,14 @@ pub(super) struct ArchiveSearches {
 }
 
 impl Server {
-    /// Has the archive look for a chunk. Returns whether a response is to be expected.
+    /// Asks the archive to search for a chunk. Returns whether a response can be expected.
     pub(in crate::server) fn ask_archive(&mut self, chunk: ChunkId) -> bool {
-        let tolerates_loss = self.tolerates_loss();
+        // Only the file store, which can continue without a chunk, uses the archive for repairs.
+        if !self.tolerates_loss() {
+            return false;
+        }
         let ArchiveSearches { requests, began } = &mut self.repairs.archive;
-        let Some(requests) = requests.as_ref().filter(|_| tolerates_loss) else { return false };
+        let Some(requests) = requests else { return false };
         if began.contains_key(&chunk) {
             return true;
         }
@@ -56,7 +60,8 @@ impl Server {
         is_recent && !self.is_corrupted(chunk)
     }
 
-    /// Stops waiting for an archive that is slow or down, unless there is no state to go on with.
+    /// Stops waiting for an archive that is slow or down. The exception is a chunk without which
+    /// the state cannot be restored, because the archive is then the last hope.
     pub(super) fn poll_archive(&mut self, now: Time) {
         let is_overdue = |(chunk, began): &(&ChunkId, &Time)| {
             let is_awaited = self.repairs.lost.get(chunk).is_some_and(|lost| lost.awaits_archive);

@@ -4,6 +4,9 @@
 //! serves all others. The server takes a snapshot that can be restored without the chunk, and keeps
 //! looking for it: a peer may come back, or a read error may pass. An upload of the same bytes
 //! repairs the chunk, too.
+//!
+//! A chunk holds either the content of a file, or a *block* with the records of several files. A
+//! snapshot can be restored without a file's content, but not without one of its blocks.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -18,12 +21,14 @@ use super::{LostChunk, RETRY_AFTER};
 use crate::messages::SnapshotRequest;
 use crate::server::Server;
 
-/// The most corrupted chunks, which take 4 MiB of memory. A server with more exits.
+/// The maximum number of corrupted chunks, whose IDs take 4 MiB of memory. A server with more
+/// exits.
 const MAX_CORRUPTED: usize = 65_536;
 /// How often the server looks for corrupted chunks again, and for how many at a time.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 const RETRY_COUNT: usize = 4;
-/// The first and the longest pause before the archive is asked again, which may have been unmounted.
+/// The first and the longest pause between searches of the archive. They are repeated because the
+/// archive may have been unmounted.
 const FIRST_ARCHIVE_PAUSE: Duration = Duration::from_secs(15);
 const MAX_ARCHIVE_PAUSE: Duration = Duration::from_secs(3600);
 
@@ -31,16 +36,18 @@ const MAX_ARCHIVE_PAUSE: Duration = Duration::from_secs(3600);
 #[derive(Default)]
 pub(super) struct CorruptedChunks {
     ids: BTreeSet<ChunkId>,
-    /// Whether there are any, for other threads.
+    /// Tells other threads whether there are any corrupted chunks.
     pub(super) flag: Arc<AtomicBool>,
     snapshot: SnapshotState,
-    /// No snapshot for the sake of these chunks begins before this time.
+    /// The earliest time for the next snapshot that is taken because of these chunks.
     next_snapshot: Time,
+    /// When the next few chunks are looked for again, on the disk and at the peers.
     next_retry: Time,
-    /// When the last chunk was lost, and when the archive is asked again.
+    /// When the latest chunk was added.
     lost_at: Time,
+    /// When the archive is searched again.
     next_archive_search: Time,
-    /// The chunk that was last looked for again.
+    /// The chunk after which the next retry continues; `None` to start from the first.
     last_retried: Option<ChunkId>,
 }
 
@@ -49,9 +56,9 @@ pub(super) struct CorruptedChunks {
 enum SnapshotState {
     #[default]
     Current,
-    /// It may need a corrupted block, or lack a block that has come back.
+    /// The snapshot may need a corrupted block, or lack a block that has been repaired.
     Outdated,
-    /// A snapshot that will be current has begun.
+    /// A new snapshot has begun, and will be current when it is saved.
     Begun,
 }
 
@@ -88,6 +95,7 @@ impl CorruptedChunks {
         let start = self.last_retried.map_or(Bound::Unbounded, Bound::Excluded);
         let following = self.ids.range((start, Bound::Unbounded));
         let next: Vec<_> = following.take(RETRY_COUNT).copied().collect();
+        // A batch that is not full has reached the end, so the next one starts over.
         self.last_retried = next.get(RETRY_COUNT - 1).copied();
         next
     }
@@ -104,7 +112,8 @@ impl Server {
         self.repairs.corrupted.is_some()
     }
 
-    /// Tries the sources that remain when no peer can help, and else goes on without the chunk.
+    /// Tries the sources that remain when no peer can help: the damaged local copy, and then the
+    /// archive. If there is neither, ends the search.
     pub(in crate::server) fn repair_without_peers(&mut self, chunk: ChunkId, needed: bool) {
         if let Some(bytes) = self.storage.reconstruct_chunk(&chunk) {
             return self.store_repaired(chunk, bytes, self.id);
@@ -124,17 +133,19 @@ impl Server {
             return self.note_readable(chunk);
         }
         self.repairs.lost.remove(&chunk);
-        if self.repairs.last_round.take_if(|lost| *lost == chunk).is_some()
-            && self.can_repair(&chunk)
-            && !self.snapshots.is_being_replaced()
-        {
+
+        // If a snapshot replacement has already failed for this chunk, ask the peers one last time.
+        let is_last_round_due = self.repairs.last_round.take_if(|lost| *lost == chunk).is_some();
+        if is_last_round_due && self.can_repair(&chunk) && !self.snapshots.is_being_replaced() {
             return self.begin_last_round(chunk);
         }
+
         if !self.is_corrupted(&chunk) || !self.needs_bytes_to_restore() {
             return self.go_without(chunk);
         }
 
-        // A restore has failed although it knew of the loss, so the chunk is no file's content.
+        // A restore has failed although the chunk was known to be corrupted. So the chunk is not a
+        // file's content, and the state cannot do without it.
         if self.can_repair(&chunk) {
             self.repair_from_snapshot(chunk);
         } else {
@@ -142,7 +153,7 @@ impl Server {
         }
     }
 
-    /// Records that a chunk is corrupted, and continues whatever has waited for it.
+    /// Records that a chunk is corrupted, and resumes the work that was waiting for it.
     pub(in crate::server) fn go_without(&mut self, chunk: ChunkId) {
         if !self.is_corrupted(&chunk) && !self.add_corrupted(chunk) {
             self.failure = Some(self.storage.chunk_error(chunk));
@@ -181,7 +192,8 @@ impl Server {
         true
     }
 
-    /// Makes a chunk count as stored, and returns whether the storage can do that.
+    /// Makes the storage count a lost chunk as stored, so that snapshots can still refer to it.
+    /// Returns `false` if the storage cannot do that.
     fn keep_lost_chunk(&mut self, chunk: ChunkId) -> bool {
         let Some(write) = self.storage.keep_lost_chunk(chunk) else { return false };
         self.snapshots.add_unsynced(write, 0, self.clock.now());
@@ -189,7 +201,7 @@ impl Server {
         true
     }
 
-    /// Sends the entries again that the state machine has dropped while it was suspended.
+    /// Resends the entries that the state machine dropped while it was suspended.
     pub(in crate::server) fn on_resumed(&mut self) {
         // A restore may have begun meanwhile.
         if !std::mem::take(&mut self.repairs.is_state_suspended) {
@@ -205,7 +217,8 @@ impl Server {
         self.repairs.state_needs_restore || self.repairs.is_state_suspended
     }
 
-    /// Whether the latest snapshot may need a corrupted block, or lack one that has come back.
+    /// Whether the latest snapshot may need a corrupted block, or lack a block that has been
+    /// repaired.
     pub(in crate::server) fn is_snapshot_outdated(&self) -> bool {
         self.repairs.corrupted.as_ref().is_some_and(|it| it.snapshot != SnapshotState::Current)
     }
@@ -217,7 +230,8 @@ impl Server {
             && self.node.snapshot_at(self.shared.applied()).is_some()
     }
 
-    /// Records that the state machine is asked for a snapshot. It knows of all corrupted chunks.
+    /// Records that a snapshot has been requested. The state machine knows of all corrupted chunks
+    /// by then, so that snapshot will be current.
     pub(in crate::server) fn note_snapshot_begun(&mut self) {
         if let Some(corrupted) = &mut self.repairs.corrupted
             && corrupted.snapshot == SnapshotState::Outdated

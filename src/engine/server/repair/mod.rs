@@ -5,14 +5,16 @@
 //! tries these sources in order, and writes the chunk to a new location:
 //!
 //! 1. Its peers, in turn.
-//! 2. A whole snapshot of a peer, because the blocks of snapshots differ between servers
-//!    (`snapshots/replacement.rs`). A lost chunk list is always repaired in this way, because it
-//!    also recorded where its chunks are in the local log.
-//! 3. For the file store, the rest of the corrupted copy, the archive (`archive.rs`), and then the
-//!    snapshots of its peers again.
+//! 2. A whole snapshot of a peer (`snapshots/replacement.rs`). This helps if the chunk is a *block*
+//!    with the records of several files, because blocks differ between servers. A lost *list* (a
+//!    chunk that refers to other chunks) is always repaired in this way, because it also recorded
+//!    where its chunks are in the local log.
+//! 3. For the file store: whatever is left of the corrupted copy, the archive (`archive.rs`), and
+//!    then the snapshots of its peers again.
 //!
-//! A follower that needed the chunk requests it again. If an entry needed it, the state is restored
-//! from the snapshot, and replays the log from there.
+//! What happens after the repair depends on who needed the chunk. A follower that was downloading
+//! it requests it again. If applying an entry needed it, the state machine is *suspended* at that
+//! entry; its state is then restored from the snapshot, and it replays the log from there.
 //!
 //! If all sources fail, the file store goes on without the chunk (`corrupted.rs`). The server exits
 //! if it cannot restore its state without the chunk, or if it has peers and its disk loses the same
@@ -45,9 +47,9 @@ use corrupted::CorruptedChunks;
 
 /// How long to wait for a response before asking the next server.
 pub(super) const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// How long to look for a chunk once a server has responded that it does not have it. The others
-/// may be starting. If something needs the chunk, [`RETRY_AFTER`] is enough, because the server can
-/// replace its snapshot instead.
+/// How long to keep searching for a chunk after a peer has reported that it lacks the chunk. The
+/// wait is long because the other peers may still be starting. If something needs the chunk, the
+/// wait is only [`RETRY_AFTER`], because the server can replace its snapshot instead.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(120);
 /// The maximum number of chunks that are being repaired, and of those that were repaired since the
 /// server started. A disk that loses more should be replaced.
@@ -63,6 +65,7 @@ const LOG_ATTEMPTS: u32 = 30;
 
 /// The state of repairs.
 pub(super) struct Repairs {
+    /// The chunks that are being searched for.
     lost: BTreeMap<ChunkId, LostChunk>,
     /// The chunks that were repaired since the server started.
     repaired: BTreeSet<ChunkId>,
@@ -72,17 +75,20 @@ pub(super) struct Repairs {
     /// Whether the state machine has stopped because it could not read a chunk. It is restored when
     /// all chunks that something needs are repaired.
     pub(super) state_needs_restore: bool,
-    /// Whether the state machine could also go on with the state that it has.
+    /// Whether the stopped state machine still has a usable state, with which it can resume if the
+    /// repair fails.
     is_state_suspended: bool,
-    /// The chunks that nobody had; `None` if the state machine cannot do without any.
+    /// The chunks of which no copy was found; `None` if the state machine cannot tolerate any loss.
     corrupted: Option<CorruptedChunks>,
     archive: ArchiveSearches,
-    /// The chunk for which the peers are asked again if the server's own sources fail.
+    /// The chunk for which a snapshot replacement has failed once. If the local copy and the
+    /// archive fail too, the peers are asked for their snapshots one last time.
     pub(super) last_round: Option<ChunkId>,
     /// When to try next to discard a corrupted log, and how many attempts are left.
     pub(super) log_cleanup: Option<(Time, u32)>,
 }
 
+/// The search for one lost chunk.
 struct LostChunk {
     /// Whether something needs the chunk. Scrubbing and garbage collection also find chunks that
     /// nothing reads, and the state in memory may be intact without them.
@@ -94,7 +100,7 @@ struct LostChunk {
     requests: usize,
     /// The peers that reported that they do not have the chunk.
     missing_at: BTreeSet<ServerId>,
-    /// Whether only the archive has yet to respond.
+    /// Whether the peers have failed, and the search now waits only for the archive.
     awaits_archive: bool,
 }
 
@@ -112,7 +118,8 @@ impl LostChunk {
 }
 
 impl Repairs {
-    /// Creates the state of a server whose state machine may be able to go on without a chunk.
+    /// Creates the initial state. `tolerates_loss` says whether the state machine can continue
+    /// without a chunk.
     pub(super) fn new(tolerates_loss: bool) -> Self {
         Self {
             lost: BTreeMap::new(),
@@ -143,7 +150,8 @@ impl Repairs {
 impl Server {
     /// Starts to repair a chunk that something needs.
     pub(super) fn repair(&mut self, chunk: ChunkId) {
-        self.start_repair(chunk, true);
+        let needed = true;
+        self.start_repair(chunk, needed);
     }
 
     /// Starts to repair a chunk that the state machine could not read, unless the state can be
@@ -160,8 +168,9 @@ impl Server {
         self.restore_if_repaired();
     }
 
-    /// Starts to repair a chunk that an entry has needed. Afterwards, the state is restored. If the
-    /// repair fails, the state machine goes on with the result that it has.
+    /// Starts to repair a chunk that the state machine needed in order to apply an entry.
+    /// Afterwards, the state is restored. If the repair fails, the state machine resumes with the
+    /// result that it computed without the chunk.
     pub(super) fn repair_suspended_state(&mut self, chunk: ChunkId) {
         // A restore that has begun meanwhile replaces that state.
         if self.snapshots.is_restoring() {
@@ -175,7 +184,8 @@ impl Server {
         self.restore_if_repaired();
     }
 
-    /// Starts to repair a chunk if it cannot be read.
+    /// Starts to repair a chunk if it cannot be read. `needed` says whether something is waiting
+    /// for the chunk.
     pub(super) fn start_repair(&mut self, chunk: ChunkId, needed: bool) {
         if self.snapshots.is_being_replaced() {
             return;
@@ -190,18 +200,18 @@ impl Server {
             return self.note_readable(chunk);
         }
 
-        // An earlier search for the chunk has failed, and is repeated from time to time. A restore
-        // or an entry cannot wait for that: a peer may have the chunk by now, and compute a
-        // different result.
+        // An earlier search for this chunk has failed, and is repeated periodically, so no new
+        // search is needed. But a restore or an entry cannot wait for the next repeat: a peer may
+        // have the chunk by now, and would then compute a different result.
         if self.is_corrupted(&chunk) && !self.repairs.state_needs_restore {
             return self.go_without(chunk);
         }
 
-        if self.repairs.corrupted.is_some()
+        if self.tolerates_loss()
             && self.repairs.lost.len() >= MAX_LOST_CHUNKS
             && !self.repairs.state_needs_restore
         {
-            // Whatever needs the chunk tries again when another search has ended.
+            // Too many searches are running. Whatever needs the chunk retries when one has ended.
             return;
         }
 
@@ -214,7 +224,8 @@ impl Server {
         self.request_chunk(chunk);
     }
 
-    /// Whether the state machine has no state to go on with.
+    /// Whether the state machine has no usable state, so that only a successful restore can restart
+    /// it.
     pub(super) fn needs_bytes_to_restore(&self) -> bool {
         self.repairs.state_needs_restore && !self.repairs.is_state_suspended
     }
@@ -225,35 +236,45 @@ impl Server {
         is_waiting.then(|| self.shared.applied().next())
     }
 
-    /// Whether a peer may repair a chunk: there is one, and the disk is not failing repeatedly.
+    /// Whether a chunk may be repaired from a peer: the server has a peer, and its disk is not
+    /// failing repeatedly.
     pub(super) fn can_repair(&self, chunk: &ChunkId) -> bool {
         let Repairs { lost, repaired, corrupted, .. } = &self.repairs;
-        let is_disk_failing = corrupted.is_none() && lost.len() == MAX_LOST_CHUNKS
-            || repaired.len() >= MAX_REPAIRED_CHUNKS
-            || repaired.contains(chunk);
-        !is_disk_failing && self.peer(0).is_some()
+        let has_lost_too_many = corrupted.is_none() && lost.len() == MAX_LOST_CHUNKS;
+        let has_repaired_too_many = repaired.len() >= MAX_REPAIRED_CHUNKS;
+        let is_lost_again = repaired.contains(chunk);
+        let is_disk_failing = has_lost_too_many || has_repaired_too_many || is_lost_again;
+        !is_disk_failing && self.has_peers()
+    }
+
+    /// Whether the cluster has any other member.
+    fn has_peers(&self) -> bool {
+        self.peer(0).is_some()
     }
 
     /// Stops asking the peers for a chunk, and turns to the next source.
     fn give_up(&mut self, chunk: ChunkId, needed: bool) {
         let lost = self.repairs.lost.remove(&chunk);
-        let tolerates_loss = self.repairs.corrupted.is_some();
-        let is_alone = self.peer(0).is_none();
+        let tolerates_loss = self.tolerates_loss();
+        let is_alone = !self.has_peers();
         // A newer snapshot may no longer contain the chunk.
         let is_in_snapshot = self.snapshots.needs(&chunk, &*self.storage);
 
-        // The file store has small files in its blocks, so a block that nothing reads matters, too.
+        // A chunk of the snapshot must be repaired if something needs it. The file store also keeps
+        // small files in its blocks, so for it even a chunk that nothing reads matters, once all
+        // peers have said that they lack it.
         let is_denied_by_all = lost.is_some_and(|lost| self.are_all_peers(&lost.missing_at));
-        let is_wanted = is_in_snapshot && (needed || tolerates_loss && is_denied_by_all);
+        let is_wanted = is_in_snapshot && (needed || (tolerates_loss && is_denied_by_all));
         let is_for_entry = needed && self.suspended_entry().is_some() && !is_list(&chunk);
+        let are_peers_useless = is_alone || (needed && !is_in_snapshot);
 
         if is_for_entry && self.can_repair(&chunk) {
             // An entry waits for a peer that is down only if that peer may have the last copy.
-            let awaits_peers = is_denied_by_all || is_in_snapshot && !self.is_corrupted(&chunk);
+            let awaits_peers = is_denied_by_all || (is_in_snapshot && !self.is_corrupted(&chunk));
             self.repair_for_entry(chunk, awaits_peers);
         } else if is_wanted && self.can_repair(&chunk) {
             self.repair_from_snapshot(chunk);
-        } else if tolerates_loss && !is_list(&chunk) && (is_alone || needed && !is_in_snapshot) {
+        } else if tolerates_loss && !is_list(&chunk) && are_peers_useless {
             self.repair_without_peers(chunk, needed);
         } else if is_wanted {
             self.failure = Some(self.storage.chunk_error(chunk));
@@ -271,8 +292,11 @@ impl Server {
         }
     }
 
-    /// Turns to the next source of a chunk that an entry needs. The server first tries to correct
-    /// its own copy, because the peers go on without the chunk once it has denied them a snapshot.
+    /// Turns to the next source of a chunk that a suspended entry needs. `awaits_peers` says
+    /// whether to wait for a peer's snapshot.
+    ///
+    /// Before it waits, the server tries to reconstruct the chunk from its own damaged copy. While
+    /// it waits, it denies its peers a snapshot, and they would then continue without the chunk.
     fn repair_for_entry(&mut self, chunk: ChunkId, awaits_peers: bool) {
         if !awaits_peers {
             self.repair_without_peers(chunk, true);
@@ -298,7 +322,8 @@ impl Server {
         );
         self.repairs.lost.clear();
         self.replace_snapshot(chunk);
-        // The peers may be down, or lose the same bytes, and then offer a snapshot without them.
+        // Ask the archive too. The peers may be down, or may lose the same bytes and then offer a
+        // snapshot without them.
         if !is_list(&chunk) {
             self.ask_archive(chunk);
         }
@@ -333,7 +358,7 @@ impl Server {
         let turn = lost.requests;
         lost.requested_at = now;
         lost.requests += 1;
-        // The other servers may all be down.
+        // If no peer has answered by now, they may all be down, so ask the archive too.
         if turn == REQUESTS_BEFORE_ARCHIVE && lost.needed {
             self.ask_archive(chunk);
         }
@@ -363,7 +388,8 @@ impl Server {
             }
             let asked = self.peer(lost.requests.saturating_sub(1));
             let is_on_its_way = asked.is_some_and(|peer| self.is_receiving(peer));
-            now.since(lost.requested_at) >= if is_on_its_way { BUSY_TIMEOUT } else { RETRY_AFTER }
+            let timeout = if is_on_its_way { BUSY_TIMEOUT } else { RETRY_AFTER };
+            now.since(lost.requested_at) >= timeout
         };
         let due: Vec<_> =
             self.repairs.lost.iter().filter(|(_, lost)| is_due(lost)).map(|(id, _)| *id).collect();
@@ -391,14 +417,16 @@ impl Server {
         self.drop_corrupted_log(now);
     }
 
+    /// After a repair, tries to replace the log with a snapshot, because the log may still contain
+    /// the corrupted copy.
     fn drop_corrupted_log(&mut self, now: Time) {
-        if let Some((at, left)) = self.repairs.log_cleanup
-            && now >= at
+        if let Some((due, attempts_left)) = self.repairs.log_cleanup
+            && now >= due
             && !self.snapshots.is_busy()
             && !self.repairs.state_needs_restore
         {
-            let goes_on = left > 0 && self.shrink_log();
-            self.repairs.log_cleanup = goes_on.then(|| (now + RETRY_AFTER, left - 1));
+            let tries_again = attempts_left > 0 && self.shrink_log();
+            self.repairs.log_cleanup = tries_again.then(|| (now + RETRY_AFTER, attempts_left - 1));
         }
     }
 
@@ -414,7 +442,8 @@ impl Server {
     pub(super) fn send_chunk(&mut self, to: ServerId, chunk: ChunkId) {
         match self.storage.chunk(&chunk) {
             Some(bytes) => self.network.audit(self.id, to, Audit::Chunk(bytes)),
-            // The peer asks again, and would give up after a denial.
+            // The archive may deliver the chunk soon. Stay silent, because the peer repeats an
+            // unanswered request, but would give up after a denial.
             None if self.is_awaiting_archive(&chunk) => {}
             None => {
                 self.network.audit(self.id, to, Audit::NoChunk(chunk));
@@ -448,22 +477,27 @@ impl Server {
     /// Writes a chunk that another server has sent: one that the disk has lost, or one of the
     /// snapshot that is to replace the latest one.
     pub(super) fn receive_lost_chunk(&mut self, from: ServerId, bytes: &Bytes) {
-        // The message does not say whether the bytes are a data chunk or a chunk list.
-        let list = (bytes.len().is_multiple_of(32) && self.snapshots.is_being_replaced())
-            .then(|| SnapshotPart::Chunk(list_id(bytes)));
-        if let Some(list) = list.filter(|list| self.snapshots.has_requested(list)) {
-            return self.receive_replacement_part(list, bytes);
+        // The message does not say whether the bytes are a data chunk or a list of 32-byte IDs.
+        // First check whether they are a list that the replacement has requested.
+        if bytes.len().is_multiple_of(32) && self.snapshots.is_being_replaced() {
+            let list = SnapshotPart::Chunk(list_id(bytes));
+            if self.snapshots.has_requested(&list) {
+                return self.receive_replacement_part(list, bytes);
+            }
         }
+
         let chunk = ChunkId(blake3::hash(bytes).into());
         let part = SnapshotPart::Chunk(chunk);
-        // A peer that has found the chunk by itself sends it unasked, also during a replacement.
+        // A peer that has recovered the chunk by itself sends it unasked, even during a
+        // replacement, which is then no longer needed.
         let ends_replacement = self.tolerates_loss()
             && self.snapshots.lost_chunk() == Some(chunk)
             && !self.snapshots.has_requested(&part);
-        let is_missed = self.repairs.lost.contains_key(&chunk) || self.is_corrupted(&chunk);
-        if !is_missed && !ends_replacement {
+        let is_lost = self.repairs.lost.contains_key(&chunk) || self.is_corrupted(&chunk);
+        if !is_lost && !ends_replacement {
             return self.receive_replacement_part(part, bytes);
         }
+
         self.repairs.repaired.insert(chunk);
         self.cancel_replacement_for(chunk);
         self.store_repaired(chunk, bytes.clone(), from);
@@ -488,7 +522,8 @@ impl Server {
     fn store_repaired(&mut self, chunk: ChunkId, bytes: Bytes, from: ServerId) {
         let now = self.clock.now();
         let size = bytes.len();
-        // The peers had no copy, so they may be going without one.
+        // This server recovered the chunk by itself. The peers had no copy, so they may need it
+        // too.
         if from == self.id {
             self.broadcast_audit(&Audit::Chunk(bytes.clone()));
         }

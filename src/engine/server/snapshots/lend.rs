@@ -1,4 +1,6 @@
-//! Lends a snapshot to an archive, which reads its chunks from another thread.
+//! Lends a snapshot to the archiver, which reads its chunks from another thread in order to upload
+//! them. The archiver first borrows the snapshot, which keeps its chunks on disk, and then reads
+//! the chunks a few at a time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +32,8 @@ pub struct LentSnapshot {
     pub chunks: Arc<[ChunkId]>,
 }
 
-/// Asks for a snapshot that includes this entry. If there is none, the server begins one.
+/// Asks for a snapshot that includes this entry. If there is none yet, the server begins one and
+/// returns `None`, and the caller must ask again.
 #[derive(Message)]
 #[rtype(result = "Result<Option<LentSnapshot>, &'static str>")]
 pub(crate) struct BorrowSnapshot(pub(crate) Index);
@@ -65,6 +68,9 @@ impl Handler<BorrowSnapshot> for Server {
         if self.shared.has_ended() {
             return Ok(None);
         }
+
+        // Lend the latest snapshot if it is recent enough. One that does not reflect the known
+        // corruption is lent only if there is no space for a new one.
         if let Some(Snapshot { meta, chunks }) = &self.snapshots.latest
             && meta.last_included.index >= index
             && (!self.is_snapshot_outdated() || self.is_out_of_space())
@@ -75,6 +81,8 @@ impl Handler<BorrowSnapshot> for Server {
             self.pin_lent(&chunks);
             return Ok(Some(LentSnapshot { summary, chunks }));
         }
+
+        // Otherwise take a new snapshot.
         if self.is_out_of_space() {
             return Err("the leader's disk is too full for a snapshot");
         }
@@ -120,7 +128,8 @@ impl Handler<ReadChunks> for Server {
 impl Server {
     /// Starts to repair a chunk that the archive needs, and says what the archive is to do.
     fn on_unreadable_lent_chunk(&mut self, id: ChunkId) -> Result<ChunksRead, &'static str> {
-        // Only a current snapshot shows that a corrupted chunk is a content, and not a block.
+        // Until the snapshot has been renewed, it is unknown whether a corrupted chunk is a file's
+        // content or a block of file records.
         if self.is_corrupted(&id) && self.is_snapshot_outdated() {
             return Ok(ChunksRead::Repairing);
         }
@@ -135,11 +144,12 @@ impl Server {
         // server.
         let can_repair = self.can_repair(&id);
         self.start_repair(id, can_repair);
-        if can_repair || self.tolerates_loss() && self.peer(0).is_none() {
+        let is_alone = self.peer(0).is_none();
+        if can_repair || (self.tolerates_loss() && is_alone) {
             return Ok(ChunksRead::Repairing);
         }
 
-        // Only the leader writes the archive, so one with a failing disk must make way.
+        // Only the leader writes the archive, so a leader with a failing disk must hand over.
         if self.node.role() == RoleKind::Leader {
             self.step_once(self.clock.now(), Input::HandOver { to: None }, InputData::Nothing);
         }

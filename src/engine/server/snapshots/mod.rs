@@ -53,8 +53,8 @@ const POLICY_STEPS: u64 = 4;
 /// The least growth after which a snapshot is due, unless the policy allows less.
 const MIN_GROWTH: SnapshotPolicy = SnapshotPolicy { entries: 1 << 15, bytes: 4 << 20 };
 /// A server that has applied nothing for this long is idle, and takes the next snapshot sooner.
-/// Nobody may write for days, and the latest entries would stay in memory and be applied again at
-/// each start.
+/// Otherwise, if nobody wrote for days, the latest entries would stay in memory and be applied
+/// again at each start.
 const IDLE_AFTER: Duration = Duration::from_secs(5);
 /// How often a leader takes a snapshot for a server whose full disk has no space for the latest
 /// one. A new snapshot may be smaller if data was deleted.
@@ -157,7 +157,8 @@ struct FetchState {
     /// The sending peer, if this replaces a corrupted snapshot and keeps the log. `None` if the
     /// leader sends the snapshot, which then replaces the log too.
     source: Option<ServerId>,
-    /// Whether the leader has offered it, and waits to hear what is missing.
+    /// Whether the leader has offered the snapshot, and is waiting for the requests for missing
+    /// parts.
     offered: bool,
 }
 
@@ -171,8 +172,8 @@ impl Snapshots {
         self.latest.as_ref().map(|snapshot| &*snapshot.chunks).filter(|chunks| !chunks.is_empty())
     }
 
-    /// The snapshot that the state would be restored from. The log before one that is being saved
-    /// is compacted as soon as that is durable.
+    /// Returns the snapshot from which the state would be restored. A snapshot that is still being
+    /// saved counts, because the log before it is compacted as soon as it is durable.
     fn newest(&self) -> Option<&Snapshot> {
         self.saving.as_ref().map(|saving| &saving.snapshot).or(self.latest.as_ref())
     }
@@ -213,7 +214,7 @@ impl Snapshots {
         self.is_fetching_from_leader() || self.restoring.is_some()
     }
 
-    /// Handles the leader's offer of a snapshot, which may have been made before.
+    /// Handles the leader's offer of a snapshot. A repeated offer continues the running download.
     pub(super) fn offered(&mut self, last_included: Position) {
         match &mut self.fetching {
             Some(it) if it.source.is_none() && it.fetch.last_included() == last_included => {
@@ -227,20 +228,26 @@ impl Snapshots {
         }
     }
 
-    /// Whether all snapshots that are kept cover this entry.
+    /// Whether all retained snapshots cover this entry.
     pub(super) fn all_cover(&self, index: Index) -> bool {
         let covers = |it: &Snapshot| it.meta.last_included.index >= index;
-        index == Index(0)
-            || self.latest.as_ref().is_some_and(covers) && self.previous.as_ref().is_none_or(covers)
+        if index == Index(0) {
+            return true;
+        }
+        self.latest.as_ref().is_some_and(covers) && self.previous.as_ref().is_none_or(covers)
     }
 
-    /// Whether to abort the snapshot in progress: it does not fit on the disk, and still contains
-    /// data deleted up to `cleared`, so a new one would be smaller. If that deletion is not
-    /// `applied` yet, the log must also be waiting for space, which this snapshot may be occupying.
+    /// Whether to abort the snapshot that is being taken, because it does not fit on the disk and a
+    /// new one would be smaller. A new one is smaller if this one still contains data that was
+    /// deleted up to `cleared`.
+    ///
+    /// If that deletion is not `applied` yet, the snapshot is aborted only if `log_waits` for
+    /// space, which the snapshot may be occupying.
     fn is_too_large(&self, cleared: Index, applied: Index, log_waits: bool, now: Time) -> bool {
-        let has_deleted = |it: &BuildState| it.index.is_some_and(|index| index < cleared);
-        (cleared <= applied || log_waits)
-            && self.taking.as_ref().is_some_and(has_deleted)
+        let has_deleted_data = |it: &BuildState| it.index.is_some_and(|index| index < cleared);
+        let is_deletion_applied = cleared <= applied;
+        (is_deletion_applied || log_waits)
+            && self.taking.as_ref().is_some_and(has_deleted_data)
             && self.unsynced.is_stalled(now)
     }
 
@@ -271,10 +278,10 @@ impl Snapshots {
         self.share(1, IDLE_POLICY_STEPS, MIN_IDLE_GROWTH)
     }
 
-    /// Returns `parts / of` of the growth that the policy allows, or `least` if that is more, but
-    /// never more than the policy.
+    /// Returns the fraction `parts / of` of the policy's thresholds. Each result is raised to at
+    /// least `least`, but never exceeds the policy's own threshold.
     fn share(&self, parts: u64, of: u64, least: SnapshotPolicy) -> SnapshotPolicy {
-        let share = |all: u64, least: u64| all.min(least.max(all / of * parts));
+        let share = |threshold: u64, least: u64| threshold.min(least.max(threshold / of * parts));
         let SnapshotPolicy { entries, bytes } = self.policy;
         SnapshotPolicy { entries: share(entries, least.entries), bytes: share(bytes, least.bytes) }
     }
@@ -283,12 +290,13 @@ impl Snapshots {
         self.previous = self.latest.replace(snapshot);
     }
 
-    /// Stops sending the previous snapshot. The disk keeps it until the next one is saved, so what
-    /// was deleted may still take space there.
+    /// Stops sending the previous snapshot to followers. The disk keeps it until the next one is
+    /// saved, so deleted data may still take space there.
     fn retire_previous(&mut self) {
         self.previous_retired = true;
     }
 
+    /// Returns the retained snapshot that ends with this entry, if there is one.
     fn ending_with(&self, last_included: Position) -> Option<&Snapshot> {
         let known = [&self.latest, &self.previous].into_iter().flatten();
         known.into_iter().find(|it| it.meta.last_included == last_included)
@@ -349,11 +357,11 @@ impl Server {
                 let latest = self.snapshots.latest.as_ref().map(|it| it.meta.last_included.index);
                 // A snapshot at the same index as the latest is useful only in special cases, such
                 // as when the previous snapshot still contains deleted data.
-                let frees = !self.snapshots.all_cover(self.disk_space.cleared());
-                let again = index == latest
-                    && (frees || self.snapshots.replaces_log || self.is_snapshot_outdated());
+                let frees_space = !self.snapshots.all_cover(self.disk_space.cleared());
+                let is_useful_repeat = index == latest
+                    && (frees_space || self.snapshots.replaces_log || self.is_snapshot_outdated());
                 // Otherwise, drop the snapshot if nothing was applied since the latest one.
-                if index.unwrap_or_default() <= latest.unwrap_or_default() && !again {
+                if index.unwrap_or_default() <= latest.unwrap_or_default() && !is_useful_repeat {
                     self.snapshots.taking = None;
                 } else if let Some(taking) = &mut self.snapshots.taking {
                     taking.index = index;

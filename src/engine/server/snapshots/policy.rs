@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use jangada_raft::ServerId;
 
-/// `(bytes, limit)`: with `may_wait`, the policy's threshold is multiplied by the state's size
-/// divided by `bytes`, up to `limit`. Snapshots then cause about as much I/O as the log.
-const WAIT_PER_STATE: (u64, u64) = (24 << 20, 32);
+/// With `may_wait`, the policy's threshold is multiplied by the state's size divided by
+/// `STATE_BYTES_PER_FACTOR`, up to `MAX_FACTOR`. Snapshots then cause about as much I/O as the log.
+const STATE_BYTES_PER_FACTOR: u64 = 24 << 20;
+const MAX_FACTOR: u64 = 32;
 
 /// When a server takes a snapshot automatically: at the latest when its log has grown by either
 /// threshold since the last snapshot.
@@ -31,30 +32,33 @@ impl Default for SnapshotPolicy {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SnapshotPace {
     /// This server's slot, from 0 to 4. Slots are distinct in a cluster of up to five servers.
-    turn: u64,
+    slot: u64,
+    /// Whether snapshots may become rarer as the state grows.
     may_wait: bool,
 }
 
 impl SnapshotPace {
     pub(super) fn new(id: ServerId, may_wait: bool) -> Self {
-        Self { turn: id.0.saturating_sub(1) % 5, may_wait }
+        Self { slot: id.0.saturating_sub(1) % 5, may_wait }
     }
 
     /// Adjusts the snapshot threshold `due` for this server's slot and the size of its state.
     #[inline]
     pub(super) fn growth(self, due: SnapshotPolicy, state_bytes: u64) -> SnapshotPolicy {
-        let times = if self.may_wait {
-            (state_bytes / WAIT_PER_STATE.0).clamp(1, WAIT_PER_STATE.1)
+        let factor = if self.may_wait {
+            (state_bytes / STATE_BYTES_PER_FACTOR).clamp(1, MAX_FACTOR)
         } else {
             1
         };
-        let paced = |growth: u64| (growth - growth / 16 * self.turn).saturating_mul(times);
+        // Each slot lowers the threshold by another sixteenth.
+        let paced = |growth: u64| (growth - growth / 16 * self.slot).saturating_mul(factor);
         SnapshotPolicy { entries: paced(due.entries), bytes: paced(due.bytes) }
     }
 
-    /// Returns how much later than the first server this one counts as idle.
+    /// Returns how much longer than the server in slot 0 this server waits before it counts as
+    /// idle.
     pub(super) fn delay(self) -> Duration {
-        Duration::from_secs(2 * self.turn)
+        Duration::from_secs(2 * self.slot)
     }
 }
 

@@ -1,29 +1,31 @@
 //! Replaces the latest snapshot if the disk has lost a chunk of it that no other server has.
 //!
-//! Servers take their snapshots at different times, so the chunks with data that has changed in
-//! between differ. The server therefore gets the latest snapshot of a peer, which covers at least
-//! as many entries, and restores the state from it. Only the chunks that it lacks are sent. If that
-//! snapshot contains the lost chunk, the peer must be able to send it; otherwise the replacement
-//! would repeat forever.
+//! Servers take their snapshots at different times, so a chunk whose data changed in between may
+//! exist on only one server. The server therefore fetches a peer's latest snapshot, which must
+//! cover at least as many entries as its own, and restores the state from it. Only the chunks that
+//! the server lacks are sent. If the peer's snapshot contains the lost chunk, the peer must be able
+//! to send it; otherwise the replacement would repeat forever.
 //!
 //! Nothing that other servers rely on is replaced: the term, the vote and the log stay, and the
-//! server continues voting and acknowledging entries meanwhile. The other snapshot is saved like
-//! one of its own, once the server knows that every entry up to the end of the snapshot is
-//! committed. Its log has these entries then, and continues from there. If it crashes before the
-//! snapshot is durable, it starts over.
+//! server continues voting and acknowledging entries meanwhile. The server saves the peer's
+//! snapshot like one of its own, once it knows that every entry which the snapshot covers is
+//! committed. Its log contains those entries by then, and continues from there. If the server
+//! crashes before the snapshot is durable, the replacement starts over.
 //!
 //! The state machine may still have an intact state, for example if only a follower needs the
 //! chunk. The server keeps using that state until the replacement is ready, because its peers may
 //! be down or have less data. If none of them ever has a snapshot, an operator can delete the data
 //! that needs the chunk, and request a snapshot of the state without it.
 //!
-//! If an entry waits for the chunk, the other snapshot must cover that entry. A peer may have
-//! applied it with bytes that it has lost since, or has only in memory, and this server must end up
-//! with the same result. A peer that waits at an entry, too, says that it has no such snapshot.
+//! If applying an entry needs the lost chunk, that entry is *suspended*, and the peer's snapshot
+//! must cover it. The reason is that this server must end up with the same result as its peers. A
+//! peer may have applied the entry with bytes that it has since lost, or has only in memory. A peer
+//! that is itself suspended at an entry responds that it has no such snapshot.
 //!
 //! The peers' snapshots may be corrupted, too. A file server then stops the replacement, and turns
-//! to its remaining sources. If those fail, it asks for the peers' snapshots once more: the first
-//! round has made the peers repair their own blocks, which the archive may have.
+//! to its remaining sources: its damaged local copy, and the archive. If those fail, it asks for
+//! the peers' snapshots once more, in a *last round*. That may succeed because the first round made
+//! the peers repair their own blocks (chunks of file records), possibly from the archive.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -51,11 +53,11 @@ pub(super) struct Replacement {
     discards_state: bool,
     /// How many times other servers were asked.
     requests: usize,
-    /// When one was last asked, or last sent a part of its snapshot.
+    /// When a peer was last asked, or last sent a part of its snapshot.
     active_at: Time,
     /// The peers that could not send a part of their snapshots.
     failed_at: BTreeSet<ServerId>,
-    /// Whether all other sources have failed since a first round.
+    /// Whether this is the last round, which follows after all other sources have failed.
     is_last_round: bool,
 }
 
@@ -87,7 +89,9 @@ impl Snapshots {
     fn abandon_source(&mut self, server: ServerId) {
         let abandoned =
             self.fetching.take_if(|it| it.source == Some(server) && !it.fetch.is_complete());
-        if let Some(replacement) = self.replacement.as_mut().filter(|_| abandoned.is_some()) {
+        if abandoned.is_some()
+            && let Some(replacement) = &mut self.replacement
+        {
             replacement.failed_at.insert(server);
         }
     }
@@ -141,8 +145,8 @@ impl Server {
         self.snapshots.end().max(self.suspended_entry().unwrap_or_default())
     }
 
-    /// Begins to fetch another server's snapshot, unless it ends too early, or one is being saved,
-    /// or fetched from a third server.
+    /// Begins to fetch a peer's snapshot. Does nothing if that snapshot ends too early, if a
+    /// snapshot is being saved, or if one is being fetched from a different server.
     fn fetch_replacement(&mut self, source: ServerId, last_included: Position) {
         let snapshots = &self.snapshots;
         let is_free = snapshots.saving.is_none()
@@ -151,8 +155,9 @@ impl Server {
             return;
         }
 
-        // A snapshot that has the result of the suspended entry is of use even without the chunk.
-        let required = snapshots.lost_chunk().filter(|_| self.suspended_entry().is_none());
+        // A snapshot that includes the result of the suspended entry is useful even without the
+        // lost chunk.
+        let required = if self.suspended_entry().is_some() { None } else { snapshots.lost_chunk() };
         let fetch = SnapshotDownload::new(last_included, required);
         self.snapshots.taking = None;
         self.snapshots.fetching = Some(FetchState { fetch, source: Some(source), offered: false });
@@ -166,7 +171,8 @@ impl Server {
         }
     }
 
-    /// Stops replacing the snapshot, if that was for the sake of this chunk, which is back.
+    /// Stops the replacement if the loss of this chunk caused it, because the chunk is now
+    /// available again.
     pub(in super::super) fn cancel_replacement_for(&mut self, chunk: ChunkId) {
         if self.snapshots.lost_chunk() == Some(chunk) && self.snapshots.saving.is_none() {
             self.end_replacement();
@@ -202,8 +208,9 @@ impl Server {
         self.give_up_replacement(now);
     }
 
-    /// Whether to complete a peer's snapshot without a chunk that the peer has lost, too. If that is
-    /// a block, the restore fails, and the server fetches the next snapshot, which does without it.
+    /// Whether to accept a peer's snapshot without a chunk that the peer has lost, too. If that
+    /// chunk is a block, the restore will fail, and the server then fetches the peer's next
+    /// snapshot, which no longer needs the block.
     fn takes_incomplete_snapshot(&self, from: ServerId, chunk: ChunkId) -> bool {
         let is_source = self.snapshots.fetching.as_ref().is_some_and(|it| it.source == Some(from));
         let is_requested = self.snapshots.has_requested(&SnapshotPart::Chunk(chunk));
@@ -221,8 +228,9 @@ impl Server {
         is_beyond_repair && self.needs_bytes_to_restore()
     }
 
-    /// Turns to the remaining sources of the lost chunk, if no peer can send its snapshot. A peer
-    /// that is down is waited for: the next snapshot would overwrite its copy of a small file.
+    /// Turns to the remaining sources of the lost chunk, if no peer can send its snapshot. The
+    /// server keeps waiting for a peer that is down. That peer may have the last copy of a small
+    /// file, which this server's next snapshot would overwrite.
     fn give_up_replacement(&mut self, now: Time) {
         let Some(replacement) = &self.snapshots.replacement else { return };
         let chunk = replacement.lost;
@@ -230,8 +238,8 @@ impl Server {
             return;
         }
 
-        // A follower that is waiting for this server's snapshot has none to offer. One of release
-        // 0.1.2 or earlier does not say so.
+        // A follower that is waiting for this server's snapshot has none to offer. A follower of
+        // release 0.1.2 or earlier does not report that, so it is inferred here.
         let mut without_copy = replacement.failed_at.clone();
         let local = self.local.at(now);
         let is_waiting = |peer: &ServerId| self.node.sends_snapshot_to(|to| to == *peer, local);
@@ -251,8 +259,8 @@ impl Server {
         }
     }
 
-    /// Asks the next server for its snapshot if no peer has responded, or the one that sends its
-    /// snapshot is silent.
+    /// Asks the next peer for its snapshot, if no peer has responded or the sending peer has gone
+    /// silent.
     pub(in super::super) fn poll_replacement(&mut self, now: Time) {
         self.give_up_replacement(now);
         let source = self.snapshots.fetching.as_ref().and_then(|fetching| fetching.source);
@@ -318,6 +326,7 @@ impl Server {
         self.network.audit(self.id, to, empty);
     }
 
+    /// Handles a peer's report that it does not have the requested snapshot.
     fn on_snapshot_denied(&mut self, from: ServerId, last_included: Position) {
         let is_leaders =
             |it: &mut FetchState| it.source.is_none() && it.fetch.last_included() == last_included;
@@ -380,7 +389,8 @@ impl Server {
     /// Stops the state machine, which responds that its state needs to be restored.
     fn discard_state(&mut self) {
         let Some(replacement) = &mut self.snapshots.replacement else { return };
-        if !std::mem::replace(&mut replacement.discards_state, true) {
+        if !replacement.discards_state {
+            replacement.discards_state = true;
             self.machine.do_send(SnapshotRequest::Discard(replacement.lost));
         }
     }

@@ -15,21 +15,23 @@ use jangada_storage::{ChunkWrite, Storage};
 /// No further list is requested while this many chunks are known to be missing.
 const LOOKAHEAD: usize = 1024;
 
-/// What is missing of a snapshot, as far as that is known.
+/// The chunks and lists of a snapshot that are known so far to be missing.
 #[derive(Default)]
 pub(super) struct Missing {
-    /// A chunk that the storage may have, but cannot read. Others may be gone as well, so every
-    /// list is looked into.
+    /// A chunk that the storage may have, but cannot read. Other chunks may be gone as well, so if
+    /// this is set, no list is skipped.
     lost: Option<ChunkId>,
-    /// What is yet to be requested: chunks, and lists, of which the next one is the last.
+    /// The chunks that have not been requested yet, as a queue.
     chunks: VecDeque<ChunkId>,
+    /// The lists that have not been requested yet, as a stack.
     lists: Vec<ChunkId>,
-    /// Everything that has not arrived, whether it was requested or not.
+    /// All chunks and lists that have not arrived, whether they were requested or not.
     wanted: BTreeSet<ChunkId>,
+    /// How many of the `wanted` IDs are lists.
     wanted_lists: usize,
-    /// The lists that have arrived, and are not stored.
+    /// The *open* lists: those that have arrived, but are not stored yet.
     open: BTreeMap<ChunkId, Bytes>,
-    /// How many chunks and lists were seen.
+    /// How many chunks and lists of the snapshot have been discovered, missing or not.
     seen: u64,
 }
 
@@ -47,12 +49,12 @@ impl Missing {
         self.wanted.is_empty()
     }
 
-    /// Whether all that is missing is known.
+    /// Whether all lists have arrived, so that every missing chunk is known.
     pub(super) fn has_all_lists(&self) -> bool {
         self.wanted_lists == 0
     }
 
-    /// Adds what the storage lacks of these chunks and lists, which were not seen before.
+    /// Takes newly discovered chunks and lists, and marks those that the storage lacks as missing.
     pub(super) fn add(&mut self, ids: BTreeSet<ChunkId>, storage: &dyn Storage) {
         self.seen += ids.len() as u64;
         let lost = self.lost;
@@ -60,7 +62,7 @@ impl Missing {
         self.want(ids.into_iter().filter(|id| is_suspect(id) || !storage.has_chunk(id)));
     }
 
-    /// Adds those of these that the storage has dropped since they were seen.
+    /// Marks as missing those IDs that the storage has dropped since they were discovered.
     pub(super) fn add_dropped(&mut self, ids: &BTreeSet<ChunkId>, storage: &dyn Storage) {
         self.want(ids.iter().copied().filter(|id| !storage.has_chunk(id)));
     }
@@ -79,13 +81,18 @@ impl Missing {
         }
     }
 
-    /// Returns what to request next: a list, unless there are to be `more_chunks`.
+    /// Returns the next list or chunk to request. Lists come first, unless enough chunks are
+    /// already queued. A chunk is returned only if `more_chunks` is set.
     pub(super) fn next(&mut self, more_chunks: bool) -> Option<ChunkId> {
-        let list = (self.chunks.len() < LOOKAHEAD).then(|| self.lists.pop()).flatten();
-        list.or_else(|| more_chunks.then(|| self.chunks.pop_front())?)
+        if self.chunks.len() < LOOKAHEAD
+            && let Some(list) = self.lists.pop()
+        {
+            return Some(list);
+        }
+        if more_chunks { self.chunks.pop_front() } else { None }
     }
 
-    /// Records that a chunk or a list has arrived that was requested.
+    /// Records that a requested chunk or list has arrived.
     pub(super) fn arrived(&mut self, id: ChunkId, bytes: &Bytes, storage: &dyn Storage) {
         self.wanted.remove(&id);
         if is_list(&id) {
@@ -95,17 +102,20 @@ impl Missing {
         }
     }
 
-    /// Returns what is in the lists that are not stored yet.
+    /// Returns the IDs in the lists that are not stored yet.
     pub(super) fn in_open_lists(&self) -> impl Iterator<Item = ChunkId> {
         self.open.values().flat_map(|list| listed(list))
     }
 
-    /// Stores the lists of which everything is stored. Returns their writes and sizes.
+    /// Stores each open list whose contents are all stored. Returns the writes and their sizes.
     pub(super) fn store_lists(&mut self, storage: &mut dyn Storage) -> Vec<(ChunkWrite, usize)> {
         let mut writes = Vec::new();
+        // Not every storage supports lists.
         if storage.list_length().is_none() {
             return writes;
         }
+
+        // Storing a list can complete its parent, so repeat until nothing changes.
         loop {
             let is_whole = |list: &Bytes| listed(list).all(|id| storage.has_chunk(&id));
             let whole: Vec<_> = self.open.extract_if(.., |_, list| is_whole(list)).collect();
@@ -117,13 +127,17 @@ impl Missing {
                 writes.push((storage.put_chunk(id, list), size));
             }
         }
+
+        // If nothing is missing but a list is still open, the storage has dropped some of its
+        // contents. Request those again.
         if self.is_empty() {
             self.add_dropped(&self.in_open_lists().collect(), storage);
         }
         writes
     }
 
-    /// Replaces the lists among these chunks by what is in them, if the storage knows no lists.
+    /// Replaces the open lists among these chunks with their contents. In a complete download,
+    /// lists are still open only if the storage does not support lists.
     pub(super) fn resolve(&self, chunks: Vec<ChunkId>) -> Vec<ChunkId> {
         if self.open.is_empty() {
             return chunks;

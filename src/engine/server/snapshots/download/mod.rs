@@ -1,9 +1,13 @@
 //! A follower that lacks compacted entries downloads a snapshot from the leader. This module
 //! decides what the follower requests, and what the leader sends.
 //!
-//! A snapshot is sent as the list of its chunks, in pages, and the chunks that the follower lacks,
-//! each identified by the blake3 hash of its bytes. The parts may come in any order, from any
-//! server, and more than once. Some chunks may be lists of further ones (`missing.rs`).
+//! A snapshot is sent in *parts*. The follower first requests the *pages* that list the snapshot's
+//! top-level chunks, and then the chunks that it lacks, each identified by the blake3 hash of its
+//! bytes. The parts may come in any order, from any server, and more than once. Some chunks are
+//! themselves lists of further chunks (`missing.rs`).
+//!
+//! As in TCP, a *window* limits the number of outstanding requests, and the retry timeout adapts to
+//! the round-trip time.
 
 mod missing;
 
@@ -18,27 +22,28 @@ use serde::{Deserialize, Serialize};
 
 use missing::Missing;
 
-/// Chunk hashes on one page of a list.
+/// The number of chunk IDs on one page.
 const CHUNKS_PER_PAGE: usize = 8192;
-/// Most pages of a list. A large file store needs only one, which names further lists.
+/// The maximum number of pages. Even a large file store needs only one, which names further lists.
 const MAX_PAGES: u32 = 4096;
-/// Most parts that are requested and have not arrived. With chunks of 1 MiB, one transfer thus
-/// holds at most 16 MiB in memory and in the network, except right after [`SMALL_PARTS`].
+/// The maximum number of outstanding requests. With chunks of 1 MiB, one transfer thus holds at
+/// most 16 MiB in memory and in the network, except right after [`SMALL_PARTS`].
 const WINDOW: usize = 16;
-/// The window on a fast link. More requests would only wait at the sender, ahead of its clients.
+/// The window on a fast link. More requests would only queue at the sender, and delay its clients.
 const MIN_WINDOW: usize = 4;
-/// After this many parts in a row of at most this size, as many may be requested: blocks of small
-/// files would fill no link otherwise. Large chunks may follow, so the sender's outbox has room
-/// for as many of those.
+/// `(count, bytes)`: after `count` consecutive parts of at most `bytes` each, the window grows to
+/// `count`. Otherwise blocks of small files could not saturate a link. Large chunks may follow, so
+/// the sender's outbox has room for `count` large ones.
 const SMALL_PARTS: (usize, usize) = (64, 64 << 10);
-/// The shortest and the longest time after which a part is requested again.
-const RETRY_AFTER: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(10));
-/// The first of these parts is requested again after this time at the latest. A link that works
-/// again is soon noticed that way, and a slow one is not filled with duplicates.
+/// The bounds of the retry timeout, after which a part is requested again.
+const MIN_RETRY_AFTER: Duration = Duration::from_millis(100);
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(10);
+/// The first outstanding part is requested again after at most this time, as a probe. The probe
+/// soon notices a link that works again, without filling a slow link with duplicates.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-/// While data from the sender is arriving, a part is not overdue, but on its way: a second request
-/// would queue a copy behind it. That holds for so long since the last part, because the data may
-/// be something else.
+/// While data from the sender is arriving, a part is assumed to be on its way, and is not requested
+/// again: that would only queue a copy behind it. The data may be something else, so this
+/// assumption ends when no part has arrived for this long.
 pub(crate) const BUSY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One page of the list of a snapshot's chunks.
@@ -74,24 +79,25 @@ pub(crate) struct SnapshotDownload {
     meta: Option<SnapshotMeta>,
     /// The pages of the list; empty until their number is known.
     pages: Vec<Option<Vec<ChunkId>>>,
-    /// What is not here, once the list is complete.
+    /// The chunks that are still needed. It is filled when all pages have arrived.
     missing: Missing,
     /// Whether the chunks of earlier downloads were discarded.
     has_discarded: bool,
-    /// What was requested and has not arrived, and when it was requested last.
+    /// The outstanding parts, each with the time of its latest request.
     requested: BTreeMap<SnapshotPart, Time>,
-    /// How many chunks have been sent, and how many of the last ones were small.
+    /// How many chunks have arrived from the sender.
     sent: u64,
+    /// How many of the latest chunks in a row were small.
     small: usize,
-    /// When to request a part again: after a multiple of what the last ones took.
+    /// The retry timeout, which is a multiple of the time that recent parts took.
     retry_after: Duration,
     /// The shortest time in which a part has arrived, which is about the link's round trip.
     round_trip: Option<Duration>,
-    /// The parts that were requested more than once, so that it is not known how long they take.
+    /// The parts that were requested more than once, so that their round-trip time is unknown.
     repeated: BTreeSet<SnapshotPart>,
     /// When the last part arrived, or the first was requested.
     progress_at: Option<Time>,
-    /// When parts were last seen to be on their way.
+    /// When data from the sender was last seen arriving. Retry timeouts count from then.
     moving_at: Time,
 }
 
@@ -99,16 +105,17 @@ impl SnapshotDownload {
     /// Begins a download. The storage may still have the chunk that is `lost`, but cannot read it.
     pub(crate) fn new(last_included: Position, lost: Option<ChunkId>) -> Self {
         let missing = Missing::new(lost);
-        Self { last_included, missing, retry_after: RETRY_AFTER.0, ..Self::default() }
+        Self { last_included, missing, retry_after: MIN_RETRY_AFTER, ..Self::default() }
     }
 
     pub(crate) fn last_included(&self) -> Position {
         self.last_included
     }
 
-    /// Returns how many distinct chunks have been sent, and how many were seen.
+    /// Returns how many distinct chunks have been transferred, and how many have been discovered.
     pub(crate) fn counts(&self) -> (u64, u64) {
-        (self.sent, self.missing.counts().0)
+        let (seen, _) = self.missing.counts();
+        (self.sent, seen)
     }
 
     pub(crate) fn progress(&self) -> Fetched {
@@ -127,24 +134,32 @@ impl SnapshotDownload {
         }
     }
 
-    /// Returns what to request now: what is overdue, and new parts. Only if there are to be
-    /// `more_chunks`, some of these are chunks. The list takes no space on the disk: even a full
-    /// one may learn that there is a smaller snapshot.
+    /// Returns the parts to request now: those that are overdue, and new ones.
+    ///
+    /// New chunks are requested only if `more_chunks` is set. Pages are always requested, because
+    /// they take no disk space, and even a server with a full disk may learn from them that there
+    /// is a smaller snapshot.
     pub(crate) fn next_requests(&mut self, now: Time, more_chunks: bool) -> Vec<SnapshotPart> {
         let mut wants = Vec::new();
         let retry_after = self.retry_after;
         self.progress_at.get_or_insert(now);
+
+        // Repeat the overdue requests, and double the timeout if there are any.
         for (place, (part, requested_at)) in self.requested.iter_mut().enumerate() {
             let waited = now.since(self.moving_at.max(*requested_at));
-            if waited >= retry_after {
-                self.retry_after = (retry_after * 2).min(RETRY_AFTER.1);
+            let is_overdue = waited >= retry_after;
+            if is_overdue {
+                self.retry_after = (retry_after * 2).min(MAX_RETRY_AFTER);
             }
-            if waited >= retry_after || place == 0 && waited >= PROBE_INTERVAL {
+            let is_probe_due = place == 0 && waited >= PROBE_INTERVAL;
+            if is_overdue || is_probe_due {
                 *requested_at = now;
                 self.repeated.insert(*part);
                 wants.push(*part);
             }
         }
+
+        // Fill the window with new requests.
         while self.requested.len() < self.window()
             && let Some(part) = self.next(more_chunks)
         {
@@ -157,12 +172,15 @@ impl SnapshotDownload {
     /// Returns how many parts may be in flight. One large chunk for each millisecond of the round
     /// trip fills a link of 1 GiB/s.
     fn window(&self) -> usize {
-        if self.small >= SMALL_PARTS.0 {
-            return SMALL_PARTS.0;
+        let (small_window, _) = SMALL_PARTS;
+        if self.small >= small_window {
+            return small_window;
         }
         self.round_trip.map_or(WINDOW, |it| (it.as_millis() as usize).clamp(MIN_WINDOW, WINDOW))
     }
 
+    /// Returns the next part that has not been requested: the first page, which gives the number of
+    /// pages, then the other pages, then chunks.
     fn next(&mut self, more_chunks: bool) -> Option<SnapshotPart> {
         if self.pages.is_empty() {
             let first = SnapshotPart::List(0);
@@ -197,7 +215,8 @@ impl SnapshotDownload {
             }
             SnapshotPart::Chunk(id) if matches_id(&id, bytes) => {
                 self.sent += 1;
-                self.small = if bytes.len() <= SMALL_PARTS.1 { self.small + 1 } else { 0 };
+                let (_, max_small_bytes) = SMALL_PARTS;
+                self.small = if bytes.len() <= max_small_bytes { self.small + 1 } else { 0 };
                 if !is_list(&id) {
                     writes.push((storage.replace_chunk(id, bytes.clone()), bytes.len()));
                 }
@@ -210,8 +229,8 @@ impl SnapshotDownload {
         self.requested.remove(&part);
         self.progress_at = Some(now);
 
-        // Adapt the retry timeout. A repeated request gives no round-trip sample, because this may
-        // be the answer to an earlier attempt (Karn's algorithm).
+        // Adapt the retry timeout. A request that was repeated gives no round-trip sample, because
+        // the part may be the response to an earlier attempt (Karn's algorithm).
         let took = now.since(requested_at);
         let shortest = if self.repeated.remove(&part) {
             (self.retry_after / 2).max(self.retry_after.min(PROBE_INTERVAL))
@@ -219,12 +238,12 @@ impl SnapshotDownload {
             self.round_trip = Some(self.round_trip.map_or(took, |it| it.min(took)));
             self.retry_after / 2
         };
-        self.retry_after = shortest.max(took * 4).clamp(RETRY_AFTER.0, RETRY_AFTER.1);
+        self.retry_after = shortest.max(took * 4).clamp(MIN_RETRY_AFTER, MAX_RETRY_AFTER);
         writes
     }
 
-    /// Stops waiting for a chunk that the storage now keeps as lost. Returns the writes of the lists
-    /// that this completes, and their sizes.
+    /// Stops waiting for a chunk that the storage has recorded as lost. Returns the writes of the
+    /// lists that this completes, and their sizes.
     pub(crate) fn skip(
         &mut self,
         id: ChunkId,
@@ -240,7 +259,7 @@ impl SnapshotDownload {
         if self.missing.has_all_lists() {
             self.discard_others(storage);
         }
-        // This looks at every list that is open, so it is not done for every chunk.
+        // Storing lists examines every unstored list, so it is not done after every chunk.
         if self.missing.is_empty() || self.sent.is_multiple_of(WINDOW as u64) {
             self.missing.store_lists(storage)
         } else {
@@ -248,7 +267,7 @@ impl SnapshotDownload {
         }
     }
 
-    /// Handles a page of the list; returns whether it is one of the offered snapshot.
+    /// Records a page. Returns `false` if the page is invalid, or belongs to another snapshot.
     fn receive_page(&mut self, number: u32, bytes: &[u8]) -> bool {
         let Ok(page) = postcard::from_bytes::<Page>(bytes) else { return false };
         let fits = page.meta.last_included == self.last_included
@@ -273,11 +292,14 @@ impl SnapshotDownload {
         self.pages.iter().flatten().flatten().copied()
     }
 
-    /// Lets the storage drop what earlier downloads have left, and keep the chunks of this one,
-    /// whatever happens to the server's own snapshots. Unless the space is needed, that waits until
-    /// all lists are here: any of them may name what was left.
+    /// Tells the storage to drop the chunks that earlier downloads have left, and to keep those of
+    /// this download, whatever happens to the server's own snapshots. This acts only once.
+    ///
+    /// Unless the disk space is needed, callers wait until all lists have arrived, because any list
+    /// may refer to a leftover chunk.
     pub(crate) fn discard_others(&mut self, storage: &mut dyn Storage) {
-        if self.has_pages() && !std::mem::replace(&mut self.has_discarded, true) {
+        if self.has_pages() && !self.has_discarded {
+            self.has_discarded = true;
             let needed = self.named().chain(self.missing.in_open_lists()).collect();
             self.missing.add_dropped(&needed, storage);
             storage.discard_chunks(needed);
