@@ -53,7 +53,8 @@ impl Client {
         self.send_setting(self.change_request(Method::POST, target(bucket)?).json(change)).await
     }
 
-    /// Makes a bucket unless it exists, and changes its settings. If they are refused, no bucket is made.
+    /// Creates a bucket unless it exists, and changes its settings. If the settings are rejected,
+    /// the bucket is not created.
     ///
     /// # Errors
     /// See [`Error`]. It needs the role `write`, and for any setting `admin` and feature level 4.
@@ -62,16 +63,17 @@ impl Client {
         bucket: &str,
         change: &BucketChange,
     ) -> Result<(), Error> {
-        if *change != BucketChange::default() {
+        let has_settings = *change != BucketChange::default();
+        if has_settings {
             self.configure_new_bucket(bucket, change).await?;
         }
+
+        // An empty file named `BUCKET/`, the folder marker, makes the bucket exist.
         match self
             .put(&format!("{bucket}/"), &Content::from_bytes(""), Precondition::Absent, |_| {})
             .await
         {
-            Err(Error::Refused(mut refusal))
-                if refusal.code != "name_exists" && *change != BucketChange::default() =>
-            {
+            Err(Error::Refused(mut refusal)) if refusal.code != "name_exists" && has_settings => {
                 refusal.detail = format!(
                     "the bucket's settings were applied, but its folder marker could not be \
                      created: {refusal}"
@@ -101,7 +103,7 @@ impl Client {
         self.send_setting(self.change_request(Method::DELETE, target(bucket)?)).await
     }
 
-    /// Replaces the tags of a file. Its time stays.
+    /// Replaces the tags of a file, without changing its modification time.
     ///
     /// # Errors
     /// See [`Error`]. It needs feature level 4.
@@ -115,6 +117,7 @@ impl Client {
     }
 }
 
+/// The request path for a bucket. Fails if the name is invalid.
 fn target(bucket: &str) -> Result<String, Error> {
     Ok(format!("{BUCKETS}/{}", encode_path(valid_name(bucket)?)))
 }

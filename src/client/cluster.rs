@@ -40,6 +40,8 @@ impl Client {
                 (source, status) = latest;
             }
         }
+
+        // If a follower has answered, prefer the leader's view.
         let leader = status.leader_address.as_ref().filter(|_| status.leader != Some(status.id));
         if let Some(leader) = leader.and_then(|address| source.sibling(address))
             && let Ok(answer) = self.call_once(&leader, Request::get(CLUSTER)).await
@@ -63,13 +65,13 @@ impl Client {
             .without_content()
     }
 
-    /// Injects a fault into the server that answers first, with an order as at the console. Refused
-    /// unless that server was started with `--chaos`.
+    /// Injects a fault into the server that answers first. `order` is a console command. The
+    /// request is refused unless that server was started with `--chaos`.
     pub async fn inject_fault(&self, order: &str) -> Result<(), Error> {
         self.call(Request::unkeyed("/v1/chaos").text(order)).await?.without_content()
     }
 
-    /// Asks for the cause of something, with a question as at the console.
+    /// Asks the cluster to explain an event. `question` has the syntax of the console's `why`.
     ///
     /// # Errors
     /// See [`Error`]. Refused if the server has no record of it.
@@ -113,11 +115,15 @@ pub impl Client {
         let ask =
             |endpoint| async move { self.call_once(&endpoint, Request::get("/readyz")).await };
         let mut answers = self.ask_all(ask).await;
+
+        // With the default endpoints, ignore those where no server runs, unless none has responded.
         let has_responded = |it: &Result<_, Error>| matches!(it, Ok(_) | Err(Error::Refused(_)));
-        if answers.iter().map(|it| it.0.to_string()).eq(DEFAULT_ENDPOINTS.split(','))
-            && answers.iter().any(|it| has_responded(&it.1))
-        {
-            answers.retain(|it| has_responded(&it.1));
+        let uses_defaults = answers
+            .iter()
+            .map(|(endpoint, _)| endpoint.to_string())
+            .eq(DEFAULT_ENDPOINTS.split(','));
+        if uses_defaults && answers.iter().any(|(_, answer)| has_responded(answer)) {
+            answers.retain(|(_, answer)| has_responded(answer));
         }
         answers
             .into_iter()

@@ -4,11 +4,11 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Calls `work` for each item, for eight of them at a time. After an error, it begins no other
-/// item, finishes those that it has begun, and returns the first error.
+/// Calls `work` for each item, with up to eight calls running concurrently. After an error, no new
+/// call starts. The running calls finish, and the first error is returned.
 ///
-/// For `tokio::spawn`, let `work` own a clone of the client (`async move`): the compiler cannot
-/// prove that the future is `Send` if it has a reference.
+/// To use this in `tokio::spawn`, let `work` own a clone of the client (`async move`). If `work`
+/// borrows the client, the compiler cannot prove that the future is `Send`.
 ///
 /// # Errors
 /// If `work` fails for an item.
@@ -31,18 +31,21 @@ pub(super) async fn for_each_index<E, F: Future<Output = Result<(), E>>>(
                 return;
             }
             if let Err(error) = work(index).await {
+                // Keep all workers from starting another item.
                 next.store(count, Ordering::Relaxed);
                 locked(&failed).get_or_insert(error);
             }
         }
     };
-    // Each worker has its own connection. Together they are too large for the stack of a thread.
+    // Each worker has its own connection. The futures are boxed, because together they are too
+    // large for a thread's stack.
     let worker = || Box::pin(worker());
     tokio::join!(worker(), worker(), worker(), worker(), worker(), worker(), worker(), worker());
     locked(&failed).take().map_or(Ok(()), Err)
 }
 
-/// Locks a mutex, also after a panic: none of them guards a change of several steps.
+/// Locks a mutex and ignores poisoning. That is safe because none of the client's mutexes guards a
+/// multi-step update that a panic could leave half done.
 pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

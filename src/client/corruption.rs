@@ -1,4 +1,5 @@
-//! Has a server check that it can still read a file. A hash in a list says only what was written.
+//! Detects corrupted files by asking a server to read them from its disk. A listing cannot show
+//! this, because its hashes only describe what was written.
 
 use easy_ext::ext;
 

@@ -1,9 +1,10 @@
 //! Reads the content of a file as a stream, verifies it, and resumes at another server if the
 //! connection breaks.
 //!
-//! A whole file is verified at its end, by the hash that the store keeps. Anything else comes in
-//! [blocks](crate::api::blocks), each of which is verified before it is returned. An older server
-//! sends the hash of such a body in a header instead, after it has read all of it.
+//! A download of a whole, current file is verified at its end, against the hash in the file store.
+//! A range, an earlier version, or a file without a stored hash arrives in
+//! [blocks](crate::api::blocks), each of which is verified before it is returned. Older servers do
+//! not send blocks. They read all of the data first, and send its hash in a header.
 
 use std::marker::PhantomData;
 use std::ops::Range;
@@ -43,16 +44,18 @@ pub struct ReadOptions {
 /// A content that is being read. If the connection breaks, the download continues, at another
 /// server if necessary.
 ///
-/// It has a clone of the client, so its lifetime can be any, also `'static`.
+/// The download owns a clone of the client, so the lifetime can be anything, including `'static`.
 pub struct Download<'a> {
     client: Client,
     lifetime: PhantomData<&'a Client>,
     name: String,
     options: ReadOptions,
-    /// These three are of the first answer, because a later revision may supply the rest.
+    /// This field and the next two come from the first response, because a resumed download may get
+    /// its remaining bytes from a later revision.
     modified: Option<Timestamp>,
     mode: Option<u32>,
     is_joined: bool,
+    /// The response that is currently being read.
     answer: Answer,
     /// How the body of that answer is verified.
     proof: Proof,
@@ -62,7 +65,7 @@ pub struct Download<'a> {
     index: u64,
     /// The range that has not been received yet.
     left: Range<u64>,
-    /// The hash of all bytes of the download, if the first answer has told it.
+    /// The expected hash of the whole download, if the first response included it.
     expected: Option<String>,
     hasher: blake3::Hasher,
     length: u64,
@@ -70,13 +73,14 @@ pub struct Download<'a> {
     broken: u32,
 }
 
-/// What a response has to verify its own body.
+/// The means by which the body of one response is verified.
 enum Proof {
+    /// The response has no hash of its own, or needs none because the whole download has one.
     Nothing,
-    /// The hash of all of it, and the hasher of what has arrived.
+    /// A header has the hash of the body. Holds that hash, and a hasher of the bytes received.
     Hash(String, blake3::Hasher),
-    /// A hash behind each block: what has arrived of the next block, and the hasher of those
-    /// before.
+    /// A running hash follows each block. Holds the received part of the next block, and a hasher
+    /// of the earlier blocks.
     Blocks(BytesMut, blake3::Hasher),
 }
 
@@ -158,8 +162,8 @@ impl Client {
         })
     }
 
-    /// Whether an answer lacks the hash of the file because that has none, and not because a proxy
-    /// has removed it.
+    /// For a response without the file's hash, returns whether the file really has no hash.
+    /// Otherwise a proxy has removed the header.
     async fn has_no_hash(
         &self,
         name: &str,
@@ -169,7 +173,8 @@ impl Client {
         if is_on(Bug::AppendHidesMissingHash) {
             return Ok(answer.number(PARTS).is_some_and(|parts| parts > 0));
         }
-        // An older server leaves that header out once the file has been appended to.
+        // An older server omits the `PARTS` header once the file has been appended to, so check the
+        // file's metadata in that case.
         Ok(answer.header(PARTS).is_some()
             || self.stat(name, None, consistency).await?.hash.is_none())
     }
@@ -179,10 +184,12 @@ impl Proof {
     /// Returns the proof that an answer carries. A hash in a header is not needed if the whole
     /// download has one.
     fn of(answer: &Answer, is_download_hashed: bool) -> Self {
-        match answer.header(BODY_HASH).filter(|_| !is_download_hashed) {
-            _ if blocks_of(answer).is_some() => Self::Blocks(BytesMut::new(), Default::default()),
-            Some(hash) => Self::Hash(hash.to_owned(), Default::default()),
-            None => Self::Nothing,
+        if blocks_of(answer).is_some() {
+            return Self::Blocks(BytesMut::new(), Default::default());
+        }
+        match answer.header(BODY_HASH) {
+            Some(hash) if !is_download_hashed => Self::Hash(hash.to_owned(), Default::default()),
+            _ => Self::Nothing,
         }
     }
 }
@@ -318,7 +325,8 @@ impl Download<'_> {
         Ok(bytes)
     }
 
-    /// Asks for the rest, wherever the servers still have it.
+    /// Requests the remaining bytes. Tries the same version of the file, then the history, and
+    /// finally a later revision of the same file.
     async fn resume(&mut self) -> Result<Answer, Error> {
         let has_changed = |it: &Error| ["precondition_failed", "no_such_file"].contains(&it.code());
         let mut rest = self.request_rest(self.options.at, Some(&self.tag)).await;
@@ -333,7 +341,9 @@ impl Download<'_> {
         if !rest.as_ref().is_err_and(Error::is_history_gone) {
             return rest;
         }
-        // A file only grows as long as it has its uuid, so a later revision has these bytes, too.
+
+        // While a file keeps its UUID, it can only be appended to. A later revision therefore
+        // contains the remaining bytes, too. An ETag has the form `"UUID.REVISION"`.
         let uuid = |tag: &str| Some(tag.trim_start_matches("W/").split_once('.')?.0.to_owned());
         if let Ok(later) = self.request_rest(None, None).await
             && later.header("etag").and_then(uuid) == uuid(&self.tag)
@@ -349,6 +359,8 @@ impl Download<'_> {
         Err(Refusal::predicted(409, "changed", detail))
     }
 
+    /// Requests the remaining bytes as of the log index `at`, and from the version with the ETag
+    /// `tag`. `None` means the current state, and any version.
     async fn request_rest(&self, at: Option<u64>, tag: Option<&str>) -> Result<Answer, Error> {
         let needs_hash = self.expected.is_none() && !matches!(self.proof, Proof::Nothing);
         let request = |consistency| {
@@ -357,7 +369,7 @@ impl Download<'_> {
             Ok::<_, Error>(if needs_hash { request.with_hash() } else { request })
         };
         let answer = match self.client.call(request(self.options.consistency)?).await {
-            // A stale read may go on at a server that lags behind the first one.
+            // A stale read may resume at a server that lags behind the first one.
             Err(error) if error.code() == "not_yet" => {
                 self.client.call(request(Consistency::Linearizable)?).await?
             }
@@ -370,7 +382,7 @@ impl Download<'_> {
     }
 }
 
-/// Which bytes an answer has, if they come in blocks.
+/// The range of the file that a response contains, if the response is in the block format.
 fn blocks_of(answer: &Answer) -> Option<Blocks> {
     Blocks::parse(answer.header("content-type")?)
 }

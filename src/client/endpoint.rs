@@ -63,14 +63,18 @@ impl Endpoint {
         &self.path
     }
 
-    /// Returns the endpoint with the same scheme of a server that advertises this address, unless
-    /// this one is a proxy: the addresses of servers behind it are not meant for its clients.
+    /// Returns the endpoint of the server that advertises `address`, with the scheme of this
+    /// endpoint. Returns `None` if this endpoint is a proxy, because clients are not meant to reach
+    /// the servers behind it directly.
     pub(super) fn sibling(&self, address: &str) -> Option<Self> {
-        let other: Self = address.parse().ok().filter(|_| !self.is_proxy())?;
+        if self.is_proxy() {
+            return None;
+        }
+        let other: Self = address.parse().ok()?;
         Some(Self { secure: self.secure, ..other })
     }
 
-    /// Whether it has a form that the address of a server itself never has.
+    /// Whether the endpoint must be a proxy. A server's own address always has a port, and no path.
     pub(super) fn is_proxy(&self) -> bool {
         self.port.is_none() || !self.path.is_empty()
     }
@@ -87,6 +91,7 @@ impl FromStr for Endpoint {
             Some(_) => return Err(wrong("it must begin with `http://` or `https://`")),
             None => (false, text.trim()),
         };
+
         let rest = rest.trim_end_matches('/');
         let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         if authority.contains('@') || rest.contains(['?', '#']) {
@@ -95,9 +100,11 @@ impl FromStr for Endpoint {
         if !path.is_empty() && (!path.is_ascii() || path.parse::<PathAndQuery>().is_err()) {
             return Err(wrong("its path has characters that must be percent-encoded"));
         }
-        let (host, port) = match authority.rsplit_once(':').filter(|_| !authority.ends_with(']')) {
-            Some((host, port)) => (host, Some(port)),
-            None => (authority, None),
+
+        // In an IPv6 address without a port, such as `[::1]`, the last colon is not a separator.
+        let (host, port) = match authority.rsplit_once(':') {
+            Some((host, port)) if !authority.ends_with(']') => (host, Some(port)),
+            _ => (authority, None),
         };
         // Digits alone are a port whose host is missing.
         if !is_host(host) || (port.is_none() && host.parse::<u16>().is_ok()) {
@@ -110,11 +117,11 @@ impl FromStr for Endpoint {
     }
 }
 
-/// Whether this is a name or an address.
+/// Whether `host` is a host name, an IPv4 address, or an IPv6 address in brackets.
 fn is_host(host: &str) -> bool {
     let in_name = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
     match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
-        // A zone follows a `%`.
+        // Ignore the zone ID, which follows a `%`.
         Some(address) => address.split('%').next().is_some_and(|it| it.parse::<Ipv6Addr>().is_ok()),
         None => !host.is_empty() && host.bytes().all(in_name),
     }

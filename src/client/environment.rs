@@ -27,10 +27,10 @@ pub trait Environment: Send + Sync {
 
 /// A connection to a server, below TLS.
 pub trait Socket: AsyncRead + AsyncWrite + Unpin + Send + Sync {
-    /// Whether the server has neither closed the connection, nor sent something that is unread.
+    /// Whether the connection is still open and has no unread data, so that it can be reused.
     fn is_idle(&self) -> bool;
 
-    /// Has the current runtime watch the socket, in place of the one that opened it.
+    /// Registers the socket with the current tokio runtime, instead of the one that opened it.
     fn change_runtime(&mut self) -> io::Result<()> {
         Ok(())
     }
@@ -47,9 +47,9 @@ impl Environment for OperatingSystem {
         Box::pin(async move {
             let socket = TcpStream::connect(&to[..]).await?;
             socket.set_nodelay(true)?;
-            // The system must not take megabytes of an upload at once: on a slow link, it would
-            // seem to make no progress while they are sent. If the option cannot be set, probes
-            // still show that the server is alive.
+            // Limit how much unsent data the kernel buffers. Otherwise it accepts megabytes at
+            // once, and an upload on a slow link appears stalled while they are sent. If the option
+            // cannot be set, probes still show that the server is alive.
             #[cfg(target_os = "linux")]
             let _ = SockRef::from(&socket).set_tcp_notsent_lowat(128 << 10);
             Ok(Box::new(socket) as _)
@@ -62,7 +62,8 @@ impl Environment for OperatingSystem {
 }
 
 impl Socket for TcpStream {
-    /// Asks the system, because the runtime may not have noticed the end yet.
+    /// Asks the kernel directly, because the runtime may not have noticed yet that the peer closed
+    /// the connection.
     fn is_idle(&self) -> bool {
         let peeked = SockRef::from(self).peek(&mut [MaybeUninit::uninit()]);
         peeked.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)

@@ -34,8 +34,8 @@ pub enum Precondition {
     Always,
     /// No file has the name.
     Absent,
-    /// The file has this revision. Not for a put: it creates a new file, whose revisions begin at 1
-    /// again.
+    /// The file has this revision. This is not valid for a put, which creates a new file whose
+    /// revisions start at 1 again.
     Revision(u64),
     /// The file has this uuid and this revision.
     Version(Uuid, u64),
@@ -65,8 +65,9 @@ impl Client {
         Ok(appended)
     }
 
-    /// Gives the content of a file another name, too, without moving it. The copy has the
-    /// `attributes`, or else those of the file with a new time. The precondition is about `to`.
+    /// Copies the file `from` to `to`, without transferring its content. The copy gets `attributes`
+    /// if given, and otherwise the source's attributes with a new time. The precondition applies to
+    /// `to`.
     ///
     /// # Errors
     /// Fails for the same reasons as [`put`](Self::put). It needs feature level 3.
@@ -107,8 +108,8 @@ impl Client {
         }
     }
 
-    /// Finds the size of a file whose copy takes long. The server verifies the whole file first, so
-    /// the size tells how long to wait.
+    /// If a copy takes long, looks up the size of its source and stores it in `size`. The server
+    /// verifies the whole source first, so the size determines how long to wait. Never returns.
     async fn look_up_size_later(&self, name: &str, size: &AtomicU64) -> Infallible {
         sleep(self.silence() / 4).await;
         if let Ok(file) = self.stat(name, None, Consistency::Linearizable).await {
@@ -117,7 +118,8 @@ impl Client {
         pending().await
     }
 
-    /// Replaces all attributes of a file. Without a time, it gets that of the leader.
+    /// Replaces all attributes of a file. If they include no time, the leader's current time is
+    /// used.
     ///
     /// # Errors
     /// See [`Error`]. It needs feature level 3.
@@ -149,8 +151,7 @@ impl Client {
         self.send_rename(name, &json!({ "to": to }), precondition).await
     }
 
-    /// Renames a file, and deletes the one that has the new name, if there is one. Nobody sees the
-    /// name without a file.
+    /// Renames a file, and atomically replaces any file that has the new name.
     ///
     /// # Errors
     /// See [`Error`]. Refused if the other file changes again and again until the client's timeout.
@@ -160,6 +161,8 @@ impl Client {
         to: &str,
         precondition: Precondition,
     ) -> Result<Renamed, Error> {
+        // The server replaces a file only if the request names that file's version. So after a
+        // conflict, look up the current version of `to`, and try again.
         let mut new_name = json!({ "to": to });
         let began = Instant::now();
         loop {
@@ -173,7 +176,7 @@ impl Client {
                 Err(error) if error.code() == "no_such_file" => Value::Null,
                 Err(error) => return Err(error),
             };
-            // If the file to be replaced is the same as before, the conflict is another one.
+            // If that version was already in the request, the conflict has another cause.
             if new_name["replace"] == replaced || began.elapsed() >= self.timeout {
                 return renamed;
             }
@@ -209,7 +212,7 @@ impl Client {
         self.change(request).await
     }
 
-    /// Deletes up to 1,000 files in one step, also if the disks are full.
+    /// Atomically deletes up to 1,000 files. This works even if the disks are full.
     ///
     /// # Errors
     /// See [`Error`]. It needs feature level 3. A missing file is no error.
@@ -219,9 +222,10 @@ impl Client {
 
     /// Deletes up to 1,000 listed files in one step, except those that have changed since.
     ///
-    /// An S3 ETag of its own stays the same when a file is stored again. If one of the files has
-    /// such an ETag, their versions are compared instead. Then there may be at most
-    /// [`MAX_BATCH`](jangada_files::MAX_BATCH) files, and all stay if one has changed.
+    /// The files are normally compared by the S3 ETags that derive from their versions. However, a
+    /// file can have an explicit S3 ETag, which stays the same when the file is uploaded again. If
+    /// any of the files has one, their versions are compared instead. In that case there may be at
+    /// most [`MAX_BATCH`](jangada_files::MAX_BATCH) files, and none is deleted if one has changed.
     ///
     /// # Errors
     /// Fails for the same reasons as [`delete_each`](Self::delete_each). Servers up to release
@@ -230,10 +234,10 @@ impl Client {
     pub async fn delete_unchanged(&self, files: &[&FileDetails]) -> Result<Deleted, Error> {
         let each = |text: fn(&FileInfo) -> String| files.iter().map(|it| text(&it.file)).collect();
         let mut versions = Some(each(FileInfo::version));
-        let mut s3_etags = files
-            .iter()
-            .all(|it| it.attributes.etag.is_none())
-            .then(|| each(|it| format!("{}-{}", it.uuid.simple(), it.revision)));
+        let mut s3_etags = None;
+        if files.iter().all(|it| it.attributes.etag.is_none()) {
+            s3_etags = Some(each(|it| format!("{}-{}", it.uuid.simple(), it.revision)));
+        }
         if is_on(Bug::DeletesByS3Etag) {
             let etags = files.iter().map(|FileDetails { file, attributes, .. }| {
                 let derived = format!("{}-{}", file.uuid.simple(), file.revision);
@@ -255,7 +259,7 @@ impl Client {
         Ok(done)
     }
 
-    /// Makes a change that is answered with its log index alone.
+    /// Sends a change whose response has no body, and returns the change's log index.
     async fn change(&self, request: Request) -> Result<u64, Error> {
         let answer = self.call(request).await?;
         let index = answer.number("x-jangada-index");
@@ -294,7 +298,7 @@ impl Client {
         consistency: Consistency,
     ) -> Result<FileDetails, Error> {
         match self.describe(name, at, consistency, true).await {
-            // The server is from before authors.
+            // The server is too old to know the parameter `author`.
             Err(error) if error.code() == "bad_parameter" => {
                 self.details(name, at, consistency).await
             }
@@ -319,9 +323,9 @@ impl Client {
         Ok(stat)
     }
 
-    /// Measures the files whose names begin with `prefix`, however many they are. With `after`,
-    /// also measures the next folders below it: pass the empty text at first, and then each
-    /// answer's `next`.
+    /// Returns the total size of the files whose names begin with `prefix`, however many there are.
+    /// With `after`, also returns a page of subfolders with their sizes: pass an empty string at
+    /// first, and then the `next` of each result.
     pub async fn folder_size(
         &self,
         prefix: &str,
@@ -336,10 +340,10 @@ impl Client {
         self.call_recent_route(Request::get(with_query("/v1/size", &parameters))).await?.json()
     }
 
-    /// A request that changes a file, under the lock of this client if it has one.
+    /// Builds a request that changes a file, with this client's fencing token if it has one.
     pub(super) fn change_request(&self, method: Method, target: String) -> Request {
         let Some(token) = self.fence else { return Request::keyed(method, target) };
-        // A server from before locks would ignore the header, but refuses this parameter.
+        // A server that predates locks would ignore the header, but rejects this parameter.
         let target = with_query(&target, &[("fenced", Some("true".to_owned()))]);
         Request::keyed(method, target).if_lock(token)
     }
@@ -347,7 +351,8 @@ impl Client {
     /// A request for an action on a file.
     async fn action_request(&self, name: &str, action: &str) -> Result<Request, Error> {
         if name.ends_with('/') {
-            // A proxy that merges slashes would make it an action on another file.
+            // The path contains `//`. A proxy that merges slashes would direct the action at
+            // another file, so check first that the name reaches the server unchanged.
             self.stat(name, None, Consistency::Linearizable).await?;
         }
         Ok(self.change_request(Method::POST, target(name, action)?))
@@ -381,7 +386,8 @@ pub(super) fn target(name: &str, action: &str) -> Result<String, Error> {
 /// Checks a name before it becomes a part of a path.
 ///
 /// # Errors
-/// If no file can have the name. A proxy would make another one of it: `b` of `a/../b`.
+/// If the name is invalid. Sending it would be unsafe, because a proxy may normalize it to another
+/// name, such as `a/../b` to `b`.
 pub(super) fn valid_name(name: &str) -> Result<&str, Error> {
     match FileName::extended(name) {
         Ok(_) => Ok(name),
@@ -408,7 +414,7 @@ pub(super) fn check_name(answer: &Answer, found: &str, wanted: &str) -> Result<(
 /// Adds the parameters for these attributes to a target.
 ///
 /// # Errors
-/// If no file can have them.
+/// If the attributes are invalid.
 pub(super) fn with_attributes(target: &str, attributes: &Attributes) -> Result<String, Error> {
     attributes.check().map_err(|refusal| Error::InvalidRequest(refusal.to_string()))?;
     let add = |target: String, (name, value): (String, String)| {

@@ -16,22 +16,22 @@ use crate::transport::body::Meter;
 /// A request whose response is JSON, or empty.
 #[derive(Debug)]
 pub struct Forwarded<'a> {
-    /// Its method.
+    /// The HTTP method.
     pub method: &'a str,
-    /// Its path and its query, encoded.
+    /// The path and the query, percent-encoded.
     pub target: &'a str,
-    /// The version that its file must have.
+    /// The value of `If-Match`: the version that the file must have.
     pub if_match: Option<&'a str>,
-    /// Its body.
+    /// The request body.
     pub body: Bytes,
-    /// Whether that is JSON, and not the content of a file or a part.
+    /// Whether the body is JSON, rather than the content of a file or a part.
     pub is_json: bool,
 }
 
 /// The methods of [`Client`] that are for the other crates, and not for programs.
 #[ext(ClientForwardExt)]
 pub impl Client {
-    /// Returns the status and the body of the response, if that is a success.
+    /// Sends the request, and returns the status and the body of a successful response.
     async fn forward(&self, forwarded: Forwarded<'_>) -> Result<(u16, String), Error> {
         let Forwarded { method, target, if_match, body, is_json } = forwarded;
         let mut request = match method.parse::<Method>() {
@@ -40,8 +40,12 @@ pub impl Client {
                 .content(&Content::from_bytes(body), &Meter::default()),
             Err(error) => return Err(Error::InvalidRequest(error.to_string())),
         };
-        request.headers.extend(if_match.map(|version| (IF_MATCH, version.to_owned())));
-        request.headers.extend(is_json.then(|| (CONTENT_TYPE, "application/json".to_owned())));
+        if let Some(version) = if_match {
+            request.headers.push((IF_MATCH, version.to_owned()));
+        }
+        if is_json {
+            request.headers.push((CONTENT_TYPE, "application/json".to_owned()));
+        }
         let answer = self.call_recent_route(request).await?;
         Ok((answer.status.as_u16(), answer.text()))
     }

@@ -1,5 +1,8 @@
-//! The guard of a lock that this program holds. A background task renews the lock, and tells the
-//! guard when it is lost.
+//! The guard of a lock that this program holds.
+//!
+//! A background task, the `Keeper`, renews the lock and tells the guard when it is lost. The lock
+//! is lost when the cluster reports that it is gone, or when its deadline passes without a
+//! confirmed renewal. The engine's `Tenure` computes that deadline and the times of the renewals.
 
 use std::collections::VecDeque;
 use std::future::pending;
@@ -21,12 +24,15 @@ use crate::api::RENEW;
 use crate::call::request::Request;
 use crate::transport::probe;
 
-/// A lock that this program has taken: see [`Client::lock`]. It can go to any thread. A task on
-/// the runtime that took it renews it, so that runtime must go on, and not be blocked for long. If
-/// the lock is dropped, that task releases it; without the runtime, it expires.
+/// A lock that this program holds: see [`Client::lock`]. The guard can be sent to any thread.
 ///
-/// A program can be paused at any moment, also right after [`is_held`](Self::is_held). Only changes
-/// through [`Client::if_lock`] are certain not to be made after the lock has passed to another.
+/// A task on the runtime that acquired the lock renews it, so that runtime must keep running and
+/// must not be blocked for long. When the guard is dropped, the task releases the lock. If the
+/// runtime has shut down, the lock expires instead.
+///
+/// A program can be paused at any moment, even right after [`is_held`](Self::is_held) returns. Only
+/// changes made through [`Client::if_lock`] are guaranteed to fail once another client has acquired
+/// the lock.
 #[must_use = "the lock is released when this is dropped"]
 pub struct Lock {
     keeper: Arc<Keeper>,
@@ -34,6 +40,7 @@ pub struct Lock {
     abandon: oneshot::Sender<()>,
 }
 
+/// The state and logic that the guard shares with the renewal task.
 struct Keeper {
     client: Client,
     name: String,
@@ -47,7 +54,8 @@ struct State {
     loss: Option<Loss>,
 }
 
-/// A lock that is held this long is watched, to notice its deletion. Most are released earlier.
+/// How long a lock is held before the task starts to watch for its deletion. Most locks are
+/// released sooner, which saves the request.
 const WATCH_AFTER: Duration = Duration::from_millis(100);
 /// The pause after a watch has failed. Meanwhile, renewals notice a deletion.
 const WATCH_PAUSE: Duration = Duration::from_secs(5);
@@ -73,8 +81,8 @@ impl Lock {
         self.keeper.token
     }
 
-    /// When the lock counts as lost, unless it is renewed before: a tenth of its time to live
-    /// before it can expire.
+    /// The time at which the lock counts as lost, unless it is renewed first. As a safety margin,
+    /// this is a tenth of the TTL before the cluster can expire the lock.
     pub fn deadline(&self) -> Instant {
         self.keeper.state.borrow().deadline
     }
@@ -90,10 +98,10 @@ impl Lock {
         self.keeper.lost().await
     }
 
-    /// Releases the lock, so that the next one need not wait for it to expire.
+    /// Releases the lock, so that the next client need not wait for it to expire.
     ///
     /// # Errors
-    /// See [`Error`]: `lock_lost` if it is gone already. In any case it is no longer renewed.
+    /// See [`Error`]: `lock_lost` if the lock was already lost. Renewal stops in any case.
     pub async fn release(self) -> Result<(), Error> {
         let keeper = Arc::clone(&self.keeper);
         self.abandon();
@@ -117,13 +125,14 @@ pub impl Lock {
 }
 
 impl State {
-    /// Returns why the lock is lost, if it is by now. The renewing task may be too late to record a
-    /// loss, or may have ended with its runtime.
+    /// Returns why the lock is lost, or `None` if it is still held. This checks the deadline
+    /// itself, because the renewal task may be delayed, or its runtime may have shut down.
     fn loss(&self) -> Option<Loss> {
         self.loss.or((Instant::now() >= self.deadline).then_some(Loss::Unconfirmed))
     }
 
-    /// Moves the deadline, unless another thread may have seen it pass: a loss is final.
+    /// Extends the deadline, unless the lock is already lost. Another thread may have seen the
+    /// loss, so it must be permanent.
     fn extend(&mut self, deadline: Instant) {
         if self.loss().is_none() {
             self.deadline = deadline;
@@ -146,16 +155,21 @@ impl Keeper {
         loop {
             let deadline = {
                 let state = states.borrow();
-                state.loss().map_or(Ok(state.deadline), Err)?
+                if let Some(loss) = state.loss() {
+                    return Err(loss);
+                }
+                state.deadline
             };
             if deadline > known {
                 return Ok(deadline);
             }
-            // Either way, the state says what has happened.
+            // Wake up on a change or at the deadline. The next iteration checks which it was.
             let _ = timeout_at(deadline, states.changed()).await;
         }
     }
 
+    /// The body of the renewal task. `abandoned` receives a message if the guard is abandoned, and
+    /// closes if the guard is dropped.
     async fn run(self: Arc<Self>, tenure: Tenure, mut abandoned: oneshot::Receiver<()>) {
         // Keep this timeout short, so that several servers can be tried before the deadline.
         let silence_timeout =
@@ -193,8 +207,9 @@ impl Keeper {
         }
     }
 
-    /// Renews the lock. A server that is silent for `silence_timeout` may hang, or the cluster may be
-    /// slow: so the next one is asked, too, and the first answer counts.
+    /// Renews the lock with hedged requests. A server that is silent for `silence_timeout` may
+    /// hang, or the whole cluster may be slow. The request is therefore left running while the next
+    /// server is asked too, and the first answer counts.
     async fn renew(self: &Arc<Self>, silence_timeout: Duration) -> Renewal {
         let mut idle = VecDeque::from_iter(self.client.servers());
         let mut attempts = JoinSet::new();
@@ -203,6 +218,7 @@ impl Keeper {
                 let this = Arc::clone(self);
                 attempts.spawn(async move { (server, this.renew_at(server).await) });
             }
+
             let Ok(Some(Ok((server, outcome)))) =
                 timeout(silence_timeout, attempts.join_next()).await
             else {
@@ -216,6 +232,8 @@ impl Keeper {
                 Err(error) if error.code() == "lock_lost" => return Renewal::Refused,
                 Err(error) => log::debug!("the lock `{}` was not renewed: {error}", self.name),
             }
+
+            // Give up once no other attempt is running. The next renewal starts at the next server.
             idle.push_back(server);
             if attempts.is_empty() {
                 self.client.prefer_server(idle[0]);
@@ -228,12 +246,16 @@ impl Keeper {
     async fn renew_at(&self, server: usize) -> Result<(), Error> {
         let request = Request::idempotent(RENEW).if_lock(self.token);
         let answer = self.client.call_once(&self.client.endpoint(server), request).await;
-        answer.inspect_err(|_| _ = self.client.note_failure(server))?.without_content()
+        if answer.is_err() {
+            self.client.note_failure(server);
+        }
+        answer?.without_content()
     }
 
+    /// Completes when the cluster reports that the lock no longer exists.
     async fn until_gone(&self) {
         sleep(WATCH_AFTER).await;
-        let _turn = self.client.watched_locks().acquire().await;
+        let _permit = self.client.watched_locks().acquire().await;
         while let Err(error) = self.client.until_gone(&self.name, self.token).await {
             log::debug!("the lock `{}` cannot be watched: {error}", self.name);
             sleep(WATCH_PAUSE).await;

@@ -8,7 +8,8 @@ use super::error::Error;
 use crate::call::request::Request;
 
 impl Client {
-    /// Makes an access key, which every server takes from then on. Only this answer has its secret.
+    /// Creates an access key, which every server accepts from then on. The secret is returned only
+    /// by this call.
     ///
     /// # Errors
     /// See [`Error`]. Refused if a key has this name, or the server has no S3 port.
@@ -21,7 +22,8 @@ impl Client {
         Ok(self.call(Request::get(KEYS)).await?.json::<AccessKeys>()?.keys)
     }
 
-    /// Revokes the access key with this id. No server takes it for a request that begins later.
+    /// Revokes the access key with this ID. All servers reject it in requests that start
+    /// afterwards.
     pub async fn revoke_key(&self, id: &str) -> Result<(), Error> {
         let target = format!("{KEYS}/{}", encode(id));
         self.call(Request::keyed(Method::DELETE, target)).await?.without_content()

@@ -15,7 +15,7 @@ const LEVEL: &str = "/v1/cluster/level";
 const TOO_OLD: &str = "no_such_route";
 
 impl Client {
-    /// The feature level as each configured server knows it, or why it does not say.
+    /// The feature level that each configured server reports, or the error from asking it.
     pub async fn levels(&self) -> Vec<(Endpoint, Result<ClusterLevel, Error>)> {
         self.ask_all(|endpoint| async move {
             match self.call_once(&endpoint, Request::get(LEVEL)).await {
@@ -29,8 +29,9 @@ impl Client {
         .await
     }
 
-    /// The feature level, as the configured server that knows most reports it.
+    /// The feature level, as reported by the best-informed of the configured servers.
     pub async fn level(&self) -> Result<ClusterLevel, Error> {
+        // Prefer the highest level, then the newest server, then the one connected to most members.
         let knowledge = |it: &ClusterLevel| {
             (it.level, it.understands, it.members.iter().filter(|it| it.connected).count())
         };
@@ -42,11 +43,11 @@ impl Client {
         }
     }
 
-    /// Raises the feature level for good: servers that do not understand it are refused from then
-    /// on. It can be repeated.
+    /// Raises the feature level permanently. Servers that do not support the new level are rejected
+    /// from then on. The call is idempotent.
     ///
     /// # Errors
-    /// See [`Error`]. Refused, with their names, while members are unreachable or behind.
+    /// See [`Error`]. Refused while members are unreachable or behind; the error names them.
     pub async fn raise_level(&self, level: u32) -> Result<(), Error> {
         for _ in self.endpoints() {
             let request = Request::idempotent("/v1/cluster/upgrade").json(&NewLevel { level });
@@ -59,8 +60,8 @@ impl Client {
         Err(Refusal::predicted(409, "refused", detail))
     }
 
-    /// Sends a request whose path or parameters an older server does not know. Its refusal becomes
-    /// `needs_upgrade`.
+    /// Sends a request whose path or parameters an older server may not know. Such a server's
+    /// refusal is converted to `needs_upgrade`.
     pub(super) async fn call_recent_route(&self, request: Request) -> Result<Answer, Error> {
         self.call(request).await.map_err(|error| match &error {
             Error::Refused(Refusal { code, detail, .. })
@@ -76,6 +77,8 @@ impl Client {
     }
 }
 
+/// Builds the report for a server that predates feature levels, and therefore is at level 1. The
+/// levels of the other members are unknown.
 fn of_old_server(status: &Status) -> ClusterLevel {
     let members = status.members.iter();
     let members =

@@ -13,7 +13,7 @@ impl Client {
         self.call_recent_route(Request::get(LIMITS)).await?.json()
     }
 
-    /// Changes limits, for all servers. Files that are beyond them stay.
+    /// Changes limits on all servers. Existing files stay, even if they exceed the new limits.
     ///
     /// # Errors
     /// See [`Error`]. It needs the role `admin`, and feature level 3.

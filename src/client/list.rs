@@ -14,15 +14,16 @@ use crate::call::request::{Request, consistency_parameter, with_query};
 
 /// A list of files, read page by page. See [`Client::list`].
 ///
-/// It has a clone of the client, so its lifetime can be any, also `'static`.
+/// The list owns a clone of the client, so the lifetime can be anything, including `'static`.
 pub struct FileList<'a> {
     client: Client,
     lifetime: PhantomData<&'a Client>,
     prefix: String,
     is_one_level: bool,
     consistency: Consistency,
+    /// The next page starts after this name.
     after: Option<String>,
-    over: bool,
+    is_finished: bool,
     /// The log indices of the first page and of the latest one.
     indices: Option<(u64, u64)>,
 }
@@ -46,22 +47,24 @@ impl Client {
             prefix: prefix.to_owned(),
             is_one_level: false,
             consistency,
-            // Unlike the parameter `prefix`, this works with servers of every release.
+            // Start just before the prefix, and filter in the client. Unlike the parameter
+            // `prefix`, this works with servers of every release.
             after: lower_bound(prefix),
-            over: false,
+            is_finished: false,
             indices: None,
         }
     }
 
-    /// Lists the files whose names begin with `prefix` and have no `/` behind it. The others are
-    /// summed up as [folders](ListPage::folders). Servers from before feature level 3 refuse it.
+    /// Lists one level of the hierarchy: the files whose names begin with `prefix` and contain no
+    /// further `/`. Deeper files are grouped into [folders](ListPage::folders). Servers that
+    /// predate feature level 3 refuse the request.
     pub fn list_level<'a>(&self, prefix: &str, consistency: Consistency) -> FileList<'a> {
         FileList { is_one_level: true, after: None, ..self.list(prefix, consistency) }
     }
 }
 
 impl FileList<'_> {
-    /// Returns the next files; none at the end.
+    /// Returns the next page of files, or an empty vector at the end.
     pub async fn next(&mut self) -> Result<Vec<FileInfo>, Error> {
         while let Some(ListPage { files, .. }) = self.next_page().await? {
             if !files.is_empty() {
@@ -73,19 +76,26 @@ impl FileList<'_> {
 
     /// Returns the next files with their attributes, and the next folders; `None` at the end.
     pub async fn next_page(&mut self) -> Result<Option<ListPage>, Error> {
-        while !self.over {
+        while !self.is_finished {
             let mut page = self.request_page(self.consistency).await?;
-            // A stale list may go on at a server that lags behind the last one, or is still empty.
+            // A stale listing may continue at a server that lags behind the previous one, or is
+            // still empty. Read the page again in that case.
             if self.consistency == Consistency::Stale
                 && self.indices.is_some_and(|(_, latest)| page.index < latest)
             {
                 page = self.request_page(Consistency::Linearizable).await?;
             }
+
             let Page { mut files, folders, next, index } = page;
-            self.indices = Some((self.indices.map_or(index, |(first, _)| first), index));
+            let first_index = self.indices.map_or(index, |(first, _)| first);
+            self.indices = Some((first_index, index));
+
+            // The server may return names outside the prefix. The list ends once they sort after
+            // it.
             let prefix = self.prefix.as_str();
-            let beyond = |name: &str| name > prefix && !name.starts_with(prefix);
-            self.over = next.is_none() || files.last().is_some_and(|it| beyond(&it.file.name));
+            let is_past_prefix = |name: &str| name > prefix && !name.starts_with(prefix);
+            self.is_finished =
+                next.is_none() || files.last().is_some_and(|it| is_past_prefix(&it.file.name));
             self.after = next;
             files.retain(|it| it.file.name.starts_with(prefix));
             if !files.is_empty() || !folders.is_empty() {
@@ -129,8 +139,9 @@ impl FileList<'_> {
     }
 }
 
-/// Checks a page of files after this name. Names are printed and become paths, and a list that does
-/// not advance never ends.
+/// Validates the page that was requested to start `after` a name. Its names must be valid, because
+/// they are printed and used as local paths. Its cursor must advance, or the listing would never
+/// end.
 fn check_page(page: &Page, after: Option<&str>) -> Result<(), String> {
     for name in page.files.iter().map(|it| &it.file.name).chain(&page.folders) {
         FileName::extended(name).map_err(|reason| format!("a file's name is invalid: {reason}"))?;
@@ -145,11 +156,12 @@ fn check_page(page: &Page, after: Option<&str>) -> Result<(), String> {
     }
 }
 
-/// A string that sorts before all strings with this prefix, but not long before. `None` for an
-/// empty prefix.
+/// Returns a string that sorts just before all strings with this prefix, or `None` for an empty
+/// prefix. For `ab`, that is `aa` followed by the highest Unicode character.
 fn lower_bound(prefix: &str) -> Option<String> {
     let (last_start, last) = prefix.char_indices().next_back()?;
     let lower = match u32::from(last) {
+        // Skip the surrogate range, which has no characters.
         0xe000 => Some('\u{d7ff}'),
         code => code.checked_sub(1).and_then(char::from_u32),
     };

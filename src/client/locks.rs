@@ -17,16 +17,17 @@ use super::guard::Lock;
 use crate::api::{Holder, LOCKS, MAX_VALUE_BYTES, RELEASE, RENEW, encode_path};
 use crate::call::request::{Request, with_query};
 
-/// The longest that one request waits: proxies give up after a minute.
+/// The longest wait of one request. It is below the one-minute timeout of typical proxies.
 const ROUND: Duration = Duration::from_secs(50);
 
 impl Client {
-    /// Takes a lock, or wins an election, and keeps it until it is released or lost. `value` tells
-    /// others who holds it. If this program dies, the lock expires after `ttl`.
+    /// Acquires a lock, which can also serve as a leader election, and keeps it until it is
+    /// released or lost. `value` identifies the holder to other clients. If this program dies, the
+    /// lock expires after `ttl`.
     ///
-    /// While another holds the lock, this waits for at most `wait`: [`Duration::ZERO`] is one try,
-    /// [`Duration::MAX`] is for ever. If the future is dropped, it holds nothing, or a lock that
-    /// nobody renews.
+    /// If another client holds the lock, the call waits up to `wait`: [`Duration::ZERO`] tries
+    /// once, and [`Duration::MAX`] waits indefinitely. If the future is dropped, the lock may have
+    /// been granted already. Nobody renews it then, so it expires.
     ///
     /// ```no_run
     /// # use std::time::Duration;
@@ -52,9 +53,10 @@ impl Client {
         self.acquire(name, value, ttl, wait, false).await
     }
 
-    /// Says that this program is alive, by a file that lives as long as the guard. It replaces any
-    /// file of that name, such as that of the program's last run. [`holders`](Self::holders) and
-    /// [`watch`](Self::watch) show a group of such files.
+    /// Announces that this program is alive, by creating a file that exists as long as the returned
+    /// guard. Any existing file of that name is replaced, such as one from the program's previous
+    /// run. Use [`holders`](Self::holders) or [`watch`](Self::watch) to observe a group of such
+    /// files.
     pub async fn announce(&self, name: &str, value: &str, ttl: Duration) -> Result<Lock, Error> {
         self.acquire(name, value, ttl, Duration::ZERO, true).await
     }
@@ -87,8 +89,8 @@ impl Client {
         Ok(holders)
     }
 
-    /// Waits until a lock has a holder other than the `known` one: observes an election. One that
-    /// is gone before it is read is skipped.
+    /// Waits until a lock has a holder other than the `known` one, for example to observe an
+    /// election. A holder that releases the lock before this call reads it is missed.
     pub async fn next_holder(&self, name: &str, known: Option<LockToken>) -> Result<Holder, Error> {
         let client = self.for_locks();
         if let Some(known) = known {
@@ -104,7 +106,7 @@ impl Client {
         }
     }
 
-    /// Waits until the lock with this token no longer has its name.
+    /// Waits until the lock `name` is no longer held with this token.
     pub(super) async fn until_gone(&self, name: &str, token: LockToken) -> Result<(), Error> {
         loop {
             let request = Request::get(target(name)?).if_lock(token).waiting(ROUND);
@@ -115,6 +117,8 @@ impl Client {
         }
     }
 
+    /// Implements `lock` and `announce`. With `replace`, an existing file is overwritten instead of
+    /// waited for.
     async fn acquire(
         &self,
         name: &str,
@@ -123,7 +127,7 @@ impl Client {
         wait: Duration,
         replace: bool,
     ) -> Result<Lock, Error> {
-        check(value, ttl)?;
+        validate_value_and_ttl(value, ttl)?;
         let ttl_parameter = ("ttl", Some(format!("{}ns", ttl.as_nanos())));
         let replace = ("replace", replace.then(|| "true".to_owned()));
         let target = with_query(&target(name)?, &[ttl_parameter, replace]);
@@ -143,7 +147,7 @@ impl Client {
             match client.ask_holder(name, request.waiting(left.min(ROUND))).await {
                 Ok(Holder { token, .. }) => {
                     let confirmed = client.confirm_tenure(token, ttl, sent).await;
-                    if let Some(tenure) = confirmed.map_err(granted_before)? {
+                    if let Some(tenure) = confirmed.map_err(outage_as_unknown)? {
                         return Ok(Lock::new(client, name, token, tenure));
                     }
                 }
@@ -154,8 +158,11 @@ impl Client {
         }
     }
 
-    /// Returns the tenure of a lock that was asked for at `sent`; `None` if it has expired since.
-    /// After a long wait, only a renewal tells how much of its time is left.
+    /// Returns the tenure of a lock that was requested at `sent`, which says how long the lock is
+    /// certainly held. Returns `None` if the lock has already expired.
+    ///
+    /// The client must assume that the TTL started at `sent`. After a long wait, little or nothing
+    /// of that time is left, so the lock is renewed first.
     async fn confirm_tenure(
         &self,
         token: LockToken,
@@ -192,8 +199,9 @@ impl Client {
     }
 }
 
-/// Converts an outage that follows the grant of a lock. It must not say that nothing was changed.
-fn granted_before(error: Error) -> Error {
+/// Converts an outage after a lock was granted into `Error::Unknown`. Other outage errors promise
+/// that nothing was changed, which would be false here.
+fn outage_as_unknown(error: Error) -> Error {
     let denies_change = error.is_outage() && !matches!(error, Error::Unknown(_));
     error.or_unknown(denies_change)
 }
@@ -202,13 +210,16 @@ fn target(name: &str) -> Result<String, Error> {
     Ok(format!("{LOCKS}{}", encode_path(valid_name(name)?)))
 }
 
-fn check(value: &str, ttl: Duration) -> Result<(), Error> {
-    let reason = match value.len() {
-        _ if !(MIN_TTL..=MAX_TTL).contains(&ttl) => {
-            jangada_files::Refusal::BadTtl { ttl }.to_string()
-        }
-        ..=MAX_VALUE_BYTES => return Ok(()),
-        bytes => format!("the lock's value has {bytes} bytes, but the limit is {MAX_VALUE_BYTES}"),
-    };
+fn validate_value_and_ttl(value: &str, ttl: Duration) -> Result<(), Error> {
+    if !(MIN_TTL..=MAX_TTL).contains(&ttl) {
+        let reason = jangada_files::Refusal::BadTtl { ttl }.to_string();
+        return Err(Error::InvalidRequest(reason));
+    }
+
+    let bytes = value.len();
+    if bytes <= MAX_VALUE_BYTES {
+        return Ok(());
+    }
+    let reason = format!("the lock's value has {bytes} bytes, but the limit is {MAX_VALUE_BYTES}");
     Err(Error::InvalidRequest(reason))
 }

@@ -8,7 +8,8 @@ use crate::call::answer::Answer;
 use crate::call::request::Request;
 
 impl Client {
-    /// The version of the machine that is in force in a cluster of nodes, and those of its members.
+    /// The active version of a cluster's custom state machine, and the version that each member
+    /// runs.
     ///
     /// # Errors
     /// See [`Error`]. Refused if the cluster is a file store, and with `needs_upgrade` if no node
@@ -17,16 +18,17 @@ impl Client {
         self.call_node(|| Request::get(MACHINE)).await?.json()
     }
 
-    /// Puts a version of the machine in force for good. It can be repeated.
+    /// Activates a version of the state machine permanently. The call is idempotent.
     ///
     /// # Errors
-    /// See [`Error`]. Refused, with their names, while members are down or run an earlier version.
+    /// See [`Error`]. Refused while members are down or run an earlier version; the error names
+    /// them.
     pub async fn raise_machine_version(&self, version: u32) -> Result<(), Error> {
         let request = || Request::idempotent(MACHINE_UPGRADE).json(&NewVersion { version });
         self.call_node(request).await?.without_content()
     }
 
-    /// Sends a request to the first server that knows its path.
+    /// Sends a request to the first server that is new enough to know its route.
     pub(super) async fn call_node(&self, request: impl Fn() -> Request) -> Result<Answer, Error> {
         for _ in self.endpoints() {
             match self.call(request().slow()).await {

@@ -11,9 +11,9 @@ use super::endpoint::Endpoint;
 use super::error::Error;
 use crate::call::request::Request;
 
-/// The members of a cluster, and the way to each.
+/// The members of a cluster, and the endpoint at which the client can reach each.
 pub(super) struct Roster {
-    /// The most recent status that a server has told.
+    /// The most up-to-date status that any server has reported.
     pub(super) status: Status,
     /// The members that have a known address, with the endpoints at which to ask them.
     pub(super) endpoints: Vec<(u64, Endpoint)>,
@@ -24,6 +24,7 @@ pub(super) struct Roster {
 }
 
 impl Client {
+    /// Asks all endpoints for their status, and derives the members from the best answer.
     pub(super) async fn roster(&self) -> Result<Roster, Error> {
         let mut answers = Vec::new();
         let mut silent = Vec::new();
@@ -42,30 +43,38 @@ impl Client {
         // Sort the most reliable status first. An empty server that has not heard from a leader
         // knows only the initial members.
         answers.sort_by_key(|(_, it)| {
-            let is_led = it.leader.is_some();
-            let is_informed = is_led || !it.recovering;
-            let leads = it.leader == Some(it.id);
-            std::cmp::Reverse((is_informed, it.term, is_led, leads, it.configuration_index))
+            let knows_leader = it.leader.is_some();
+            let is_informed = knows_leader || !it.recovering;
+            let is_leader = it.leader == Some(it.id);
+            std::cmp::Reverse((
+                is_informed,
+                it.term,
+                knows_leader,
+                is_leader,
+                it.configuration_index,
+            ))
         });
         let (source, status) = &answers[0];
         let status = &with_presumed_members(status, &answers);
 
         // Reach each member at the endpoint at which it has responded, or else at the address that
         // it advertises.
-        let way_to = |member: &Member| match answers
-            .iter()
-            .find(|(_, it)| it.id == member.id && it.cluster == status.cluster)
-        {
-            Some((endpoint, _)) => Some((member.id, endpoint.clone())),
-            // An address that several members advertise is that of a load balancer.
-            None if status
+        let endpoint_of = |member: &Member| {
+            let answer =
+                answers.iter().find(|(_, it)| it.id == member.id && it.cluster == status.cluster);
+            if let Some((endpoint, _)) = answer {
+                return Some((member.id, endpoint.clone()));
+            }
+
+            // An address that several members advertise belongs to a load balancer.
+            let is_shared = status
                 .members
                 .iter()
-                .any(|other| other.id != member.id && other.http == member.http) =>
-            {
-                None
+                .any(|other| other.id != member.id && other.http == member.http);
+            if is_shared {
+                return None;
             }
-            None => Some((member.id, source.sibling(member.http.as_ref()?)?)),
+            Some((member.id, source.sibling(member.http.as_ref()?)?))
         };
         let is_outsider = |it: &&Status| {
             it.cluster == status.cluster && status.members.iter().all(|member| member.id != it.id)
@@ -77,13 +86,13 @@ impl Client {
                 .filter(is_outsider)
                 .map(|it| it.id)
                 .collect(),
-            endpoints: status.members.iter().filter_map(way_to).collect(),
+            endpoints: status.members.iter().filter_map(endpoint_of).collect(),
             status: status.clone(),
             silent,
         })
     }
 
-    /// Returns the same client, whose endpoints are those of a roster.
+    /// Returns a clone whose endpoints are the members in `roster`.
     pub(super) fn of_members(&self, roster: &Roster) -> Self {
         self.with_endpoints(&Vec::from_iter(
             roster.endpoints.iter().map(|(_, endpoint)| endpoint.clone()),
@@ -91,8 +100,9 @@ impl Client {
     }
 }
 
-/// Completes the most recent status if even that knows no member, because all servers that responded
-/// have lost their disks and have run `jangada join`. Those servers then count as the voters.
+/// Fills in the members if even the best status lists none. That happens if all servers that
+/// responded have lost their disks and have run `jangada join`. Those servers are then presumed to
+/// be the voters.
 fn with_presumed_members(status: &Status, answers: &[(Endpoint, Status)]) -> Status {
     let mut status = status.clone();
     let of_cluster = answers.iter().filter(|(_, other)| other.cluster == status.cluster);
@@ -194,13 +204,13 @@ pub impl Client {
         }
     }
 
-    /// Fails if a server that runs is to be replaced while another voter is down, which is likely
-    /// to be a wrong number.
+    /// Fails if the server to replace, `old`, is running while another voter is down. The operator
+    /// has then probably given the wrong ID.
     fn check_replacement(status: &Status, old: Option<u64>) -> Result<(), Error> {
         let running = status.members.iter().find(|it| Some(it.id) == old && it.connected);
         let down =
             status.members.iter().find(|it| it.membership == Membership::Voter && !it.connected);
-        let Some((running, down)) = running.zip(down) else { return Ok(()) };
+        let (Some(running), Some(down)) = (running, down) else { return Ok(()) };
         Err(Error::Conflict(format!(
             "S{} is running, but S{1} is down: start or replace S{1} first",
             running.id, down.id

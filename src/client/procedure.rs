@@ -1,9 +1,10 @@
-//! A command with many steps has a record in the cluster until it succeeds, so that `jangada doctor`
-//! can report it if it is interrupted or fails.
+//! Tracks *procedures*: commands with many steps, such as a restore. A procedure keeps a *record*
+//! in the cluster until it succeeds, so that `jangada doctor` can report it if it is interrupted or
+//! fails.
 //!
-//! Below feature level 6, and for clients up to 0.1.2, an empty upload stands in for the record. No
-//! listing of files shows such a marker, but it expires after seven days. A command continues without
-//! a record if the cluster refuses it.
+//! Records need feature level 6. Below that level, and in clients up to 0.1.2, a *marker* is used
+//! instead: an empty multipart upload with a reserved name. A marker appears in no file listing,
+//! but it expires after seven days. If the cluster refuses both, the command continues untracked.
 
 use std::time::Duration;
 
@@ -22,21 +23,22 @@ pub const MARKER_PREFIX: &str = ".jangada-unfinished-";
 const AT_POINT: &str = "-at-point-";
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A command that may take several runs.
+/// A multi-step command, which may have to be run several times until it succeeds.
 pub struct Procedure {
     client: Client,
     record: Record,
 }
 
 impl Procedure {
-    /// All runs must have the same `name`. Up to a `.`, it says what the command does, as in
-    /// `addition-of-a-server`.
+    /// All runs of the command must use the same `name`. The part before the first `.` describes
+    /// the command, as in `addition-of-a-server`.
     pub fn new(client: &Client, name: &str) -> Self {
         Self { client: client.with_timeout(TIMEOUT), record: Record::new(name) }
     }
 
-    /// Returns the procedure that restores the files of a backup, or of the restore point with this
-    /// ID. Any restore of the same names finishes it.
+    /// Returns the procedure for restoring `backup`. `point` is the ID of its restore point, if it
+    /// comes from the archive. The procedure's name depends only on the file names, so any later
+    /// restore of the same names finishes it.
     pub fn of_restore(client: &Client, backup: &Backup, point: Option<&str>) -> Self {
         let mut names = blake3::Hasher::new();
         for file in &backup.files {
@@ -56,8 +58,8 @@ impl Procedure {
         self.record(0).await;
     }
 
-    /// Finishes a restore, unless it has failed to bring something back. It has had `other_failures`
-    /// besides those in its report.
+    /// Finishes a restore if nothing was lost, and otherwise records the number of failures.
+    /// `other_failures` counts those that are not in `report`.
     pub async fn end_restore(&self, report: &RestoreReport, other_failures: usize) {
         match report.losses_of_data() + other_failures {
             0 => self.finish().await,
@@ -65,6 +67,8 @@ impl Procedure {
         }
     }
 
+    /// Writes the record. If the cluster refuses it, creates a marker unless one exists. Errors are
+    /// ignored, because they must not stop the command.
     async fn record(&self, failures: u64) {
         let mut procedure = self.record.clone();
         procedure.failures = failures;
@@ -103,6 +107,7 @@ impl Procedure {
         self.client.call_recent_route(request.json(&update)).await?.without_content()
     }
 
+    /// The name of the marker, without the suffix for a restore point.
     fn marker(&self) -> String {
         format!("{MARKER_PREFIX}{}", subject_of(&self.record))
     }

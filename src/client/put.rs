@@ -1,9 +1,9 @@
 //! Stores files, either in one request or as a multipart upload that can be resumed.
 //!
 //! Resuming needs no local state. The client recognizes an interrupted upload by its name, its
-//! attributes and the hash of its first part. If that part is missing, it uses a mark in the upload
-//! ID, which is derived from the content. An uploaded part is reused only if its hash matches the
-//! current content at that offset.
+//! attributes and the hash of its first part. If the upload has no part yet, the client looks for
+//! its *mark*: a fingerprint of the content that is embedded in the upload ID. An uploaded part is
+//! reused only if its hash matches the current content at that offset.
 //!
 //! Any other upload is left alone, because its client may still be running.
 
@@ -24,23 +24,26 @@ use crate::transport::body::Meter;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct PutOptions {
-    /// The condition. It cannot be a [`Precondition::Revision`].
+    /// The condition under which the file is stored. It cannot be a [`Precondition::Revision`].
     pub precondition: Precondition,
-    /// The attributes of the file, which need feature level 3. Without a time, it gets that of the
-    /// leader. An S3 ETag or checksum is stored as given, so leave out those of another content.
+    /// The attributes of the file, which need feature level 3. If they include no time, the
+    /// leader's current time is used. An S3 ETag or checksum is stored unchecked, so omit any that
+    /// belongs to different content.
     pub attributes: Attributes,
-    /// The type if `attributes` has none. A cluster that keeps no types goes without it.
+    /// The content type to use if `attributes` has none. A cluster that stores no types ignores it.
     pub guessed_type: Option<String>,
     /// A larger content is sent in parts of this size, 64 MiB by default. It is rounded up to whole
     /// MiB, and so that there are at most 10,000 parts.
     pub part_bytes: u64,
-    /// The parts that the file is to have, whatever its size. Their sizes must add up to that.
+    /// If not empty, forces a multipart upload with exactly these parts. Their sizes must add up to
+    /// the size of the content.
     pub(crate) layout: Vec<FilePart>,
-    /// The mark of its upload, in place of one from its name, its size and its first part.
+    /// The mark for the upload ID. By default it is derived from the name, the size and the first
+    /// part.
     pub(crate) mark: Option<Mark>,
 }
 
-/// The refusals after which nobody will go on with an upload.
+/// The error codes after which an upload cannot usefully be resumed, so that it is aborted.
 const ENDS_UPLOAD: [&str; 6] =
     ["name_exists", "precondition_failed", "too_large", "http_413", "store_full", "needs_upgrade"];
 
@@ -75,8 +78,8 @@ impl PutOptions {
 }
 
 impl Client {
-    /// Stores a content under a name, and replaces the file that has that name. `progress` is
-    /// called with the number of bytes sent, by the task that awaits this.
+    /// Stores a content under a name, and replaces any file with that name. `progress` is called
+    /// with the number of bytes sent, on the task that awaits this future.
     ///
     /// # Errors
     /// See [`Error`]: `name_exists` or `precondition_failed` if the precondition does not hold, and
@@ -92,8 +95,8 @@ impl Client {
         self.put_with(name, content, &options, progress).await
     }
 
-    /// Does what [`put`](Self::put) does, with attributes. Both send a large content in parts, and
-    /// go on with the parts that an interrupted call has left.
+    /// Like [`put`](Self::put), but with attributes and other options. Both methods send a large
+    /// content in parts, and reuse the parts that an interrupted call has uploaded.
     ///
     /// # Errors
     /// Fails for the same reasons as [`put`](Self::put), and with `needs_upgrade` if the cluster
@@ -220,8 +223,9 @@ impl Client {
             Err(error) if matches!(error.code(), "no_such_upload" | "no_such_part") => {
                 start_over(options.precondition).await
             }
-            // The hash of an old part shows only what was sent, not that it is still intact. The
-            // check itself may fail, because the token may not be allowed to read.
+            // A reused part's hash shows what was sent, not that the stored data is still intact,
+            // so have the server verify the file. An error from that check is ignored, because the
+            // token may lack read access.
             Ok(file) if has_old_parts && self.finds_corruption(&file).await.unwrap_or(false) => {
                 start_over(Precondition::Version(file.uuid, file.revision)).await
             }
@@ -253,7 +257,7 @@ impl Client {
                 parts => parts?,
             };
             let is_own = match parts.first() {
-                Some(part) => is_same(part, first).await?,
+                Some(part) => has_same_content(part, first).await?,
                 None => mark.is_on(upload.id),
             };
             if is_own {
@@ -263,7 +267,7 @@ impl Client {
         Ok(None)
     }
 
-    /// Sends the pieces, except those that are among the parts that were `sent` before.
+    /// Uploads each piece as a part, unless `sent` already has an identical part with that number.
     async fn send_parts(
         &self,
         upload: &Upload,
@@ -277,7 +281,7 @@ impl Client {
         for (number, piece) in (1..).zip(pieces) {
             let checksum = layout.get(parts.len()).and_then(|part| part.s3_checksum.clone());
             parts.push(match sent.iter().find(|part| part.number == number) {
-                Some(part) if is_same(part, piece).await? => part.clone(),
+                Some(part) if has_same_content(part, piece).await? => part.clone(),
                 _ => self.send_part(upload, number, at, checksum, piece, &meter.after(at)).await?,
             });
             at += piece.size();
@@ -286,19 +290,20 @@ impl Client {
         Ok(parts)
     }
 
-    /// A request that makes a new file, if the precondition holds for the one that has its name.
+    /// Builds a request that creates a file. The precondition applies to any existing file with
+    /// that name.
     pub(super) fn create_request(
         &self,
         method: Method,
         target: &str,
         precondition: Precondition,
     ) -> Result<Request, Error> {
-        let keeps = (precondition == Precondition::Absent).then(|| "false".to_owned());
-        let request = self.change_request(method, with_query(target, &[("replace", keeps)]));
+        let replace = (precondition == Precondition::Absent).then(|| "false".to_owned());
+        let request = self.change_request(method, with_query(target, &[("replace", replace)]));
         match precondition {
             Precondition::Always | Precondition::Absent => Ok(request),
             Precondition::Version(uuid, revision) => Ok(request.if_match((uuid, revision))),
-            // It could hold by accident for a file that another put has created since.
+            // A revision alone could match by accident, if another put has replaced the file since.
             Precondition::Revision(_) => {
                 let reason = "a conditional put needs the file's full version (UUID and \
                               revision), not only its revision";
@@ -308,7 +313,7 @@ impl Client {
     }
 }
 
-async fn is_same(part: &Part, piece: &Content) -> Result<bool, Error> {
+async fn has_same_content(part: &Part, piece: &Content) -> Result<bool, Error> {
     Ok(part.size == piece.size() && part.hash == piece.hash().await?.to_string())
 }
 

@@ -9,9 +9,10 @@ use crate::api::Overview;
 use crate::call::request::Request;
 
 impl Client {
-    /// Makes a token with these roles, and perhaps a limit of requests per second. Returns its
-    /// secret, which is drawn here and told to no server. A role `prefix=app/` gives the token a
-    /// scope: it reaches only the names that begin with one of its percent-encoded prefixes.
+    /// Creates a token with these roles, and an optional limit of requests per second. Returns the
+    /// token's secret, which is generated locally; the servers receive only its hash. A role such
+    /// as `prefix=app/` gives the token a scope: the token can then access only names that begin
+    /// with one of its prefixes, which must be percent-encoded.
     ///
     /// # Errors
     /// See [`Error`]. Refused if a token has this name, or the server lacks the setting `tokens`.
@@ -40,7 +41,8 @@ impl Client {
         Ok(self.call_recent_route(Request::get(TOKENS)).await?.json::<TokenList>()?.tokens)
     }
 
-    /// Revokes a token, even one of the token files. Its watches and native connections end.
+    /// Revokes a token, even one that is defined in the servers' token files. Its watches and
+    /// native connections are closed.
     ///
     /// # Errors
     /// See [`Error`]. Refused if it is the last token with the role `admin`.

@@ -16,8 +16,8 @@ use crate::call::request::{Request, with_query};
 use crate::transport::body::Meter;
 
 impl Client {
-    /// Begins an upload in parts. With the `size` of the file, it is refused at once if that is
-    /// beyond a limit. It expires a week after its last part.
+    /// Begins a multipart upload. If the file's `size` is given and exceeds a limit, the upload is
+    /// refused immediately. An upload expires a week after its last part.
     ///
     /// # Errors
     /// See [`Error`]. It needs feature level 3.
@@ -30,7 +30,8 @@ impl Client {
         self.send_begin(name, size, attributes, None).await
     }
 
-    /// Begins an upload whose id carries a mark, unless the server is too old for that.
+    /// Begins an upload whose ID contains `mark`, by which a later attempt can recognize it. An
+    /// older server gets an unmarked upload instead.
     pub(super) async fn begin_marked(
         &self,
         name: &str,
@@ -64,8 +65,9 @@ impl Client {
         Ok(upload)
     }
 
-    /// Sends a part, which replaces the one that has its number. `at` is where it will begin in the
-    /// file: if that is wrong for more than 64 MiB, the file gets no hash.
+    /// Sends a part, and replaces any earlier part with that number. `at` is the part's offset in
+    /// the final file. If the offsets are wrong for more than 64 MiB of data, the file gets no
+    /// hash.
     pub async fn put_part(
         &self,
         upload: &Upload,
@@ -107,7 +109,8 @@ impl Client {
         Ok(self.call_recent_route(Request::get(target(upload)?)).await?.json::<Parts>()?.parts)
     }
 
-    /// Makes a file of these parts, which are sorted by number, and drops the others.
+    /// Assembles the file from `parts`, which must be sorted by number, and discards all other
+    /// parts.
     ///
     /// # Errors
     /// Fails for the same reasons as [`put`](Self::put), and with `no_such_part` if a part is
@@ -135,7 +138,7 @@ impl Client {
             .without_content()
     }
 
-    /// The unfinished uploads whose names begin with `prefix`, also those of the S3 port.
+    /// The unfinished uploads whose names begin with `prefix`, including those begun through S3.
     pub async fn uploads(&self, prefix: &str) -> Result<Vec<Upload>, Error> {
         let mut all = Vec::<Upload>::new();
         loop {
@@ -148,6 +151,8 @@ impl Client {
             let answer =
                 self.call_recent_route(Request::get(with_query(UPLOADS, &parameters))).await?;
             let UploadPage { uploads, more } = answer.json()?;
+
+            // A page that does not advance the cursor would make this loop endless.
             if more && uploads.last().map(|it| (it.name.clone(), it.id)) <= last {
                 return Err(answer
                     .invalid("its list of uploads does not advance from one page to the next"));

@@ -1,5 +1,9 @@
 //! Follows the changes of files, which a server streams as server-sent events. After a broken
 //! connection, the watch continues on another server without losing or repeating a change.
+//!
+//! The position of a watch is a log index. One log entry can change many files, so the connection
+//! may break in the middle of an entry. The watch then resumes at the start of that entry, and
+//! skips the changes that it has already returned.
 
 use std::marker::PhantomData;
 use std::time::Duration;
@@ -19,18 +23,20 @@ use crate::call::request::{Media, Request, with_query};
 /// A stream of changes, each exactly once and in order, even if the server changes. See
 /// [`Client::watch`].
 ///
-/// It has a clone of the client, so its lifetime can be any, also `'static`.
+/// The watch owns a clone of the client, so the lifetime can be anything, including `'static`.
 pub struct Watch<'a> {
     client: Client,
     lifetime: PhantomData<&'a Client>,
     prefix: String,
+    /// The response that is being read, or `None` while disconnected.
     answer: Option<Answer>,
-    /// There was a response before.
+    /// A server has accepted this watch before.
     begun: bool,
     events: EventParser,
     /// All changes up to this index were returned.
     pub(super) last_index: u64,
-    /// The index of the next entry, and how many of its changes were returned.
+    /// The log index of a partly returned entry, and how many of its changes were returned. `(0,
+    /// 0)` between entries.
     part: (u64, usize),
     /// The value of `part` when the connection broke. These changes are skipped after reconnecting.
     skip: (u64, usize),
@@ -63,7 +69,7 @@ struct Gone {
     first: u64,
 }
 
-/// How long a server may send nothing: three times its interval for heartbeats.
+/// How long a server may send nothing: three times the interval of its keep-alive messages.
 const SILENCE: Duration = Duration::from_secs(30);
 /// The pause before reconnecting after a response has ended. There may be no other server to try.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -98,12 +104,13 @@ impl Client {
 }
 
 impl Watch<'_> {
-    /// Waits for the next change, as long as any server is current. If the future is dropped, as in
-    /// a `select!`, no change is lost.
+    /// Waits for the next change, for as long as some server is up to date. The call is cancel
+    /// safe: if the future is dropped, as in a `select!`, no change is lost.
     ///
     /// # Errors
-    /// If no server is current within the timeout, or none has the next changes any more. If the
-    /// cluster has been bootstrapped again since the watch began, the code is `other_cluster`.
+    /// If no up-to-date server is found within the timeout, or if no server still retains the next
+    /// changes. If the cluster has been bootstrapped again since the watch began, the code is
+    /// `other_cluster`.
     pub async fn next(&mut self) -> Result<Change, Error> {
         loop {
             if let WatchEvent::Change(change) = self.next_event().await? {
@@ -118,13 +125,13 @@ impl Watch<'_> {
         self.client.founding()
     }
 
-    /// Who has made the change that [`next`](Self::next) has returned last, if that is known.
+    /// The author of the change that [`next`](Self::next) returned last, if known.
     pub fn author(&self) -> Option<&Author> {
         self.author.as_ref()
     }
 
-    /// Whether the next change has the same log index as the latest one. Another watch from that
-    /// index would not return it.
+    /// Whether the latest change's log entry has more changes. A new watch from that index would
+    /// miss them, so this is not a safe position to save.
     pub fn is_within_entry(&self) -> bool {
         self.part.1 > 0
     }
@@ -142,7 +149,7 @@ impl Watch<'_> {
                     self.answer = None;
                     self.client.skip_server();
                 }
-                news => return news,
+                result => return result,
             }
         }
     }
@@ -151,8 +158,8 @@ impl Watch<'_> {
     async fn receive(&mut self) -> Result<WatchEvent, Error> {
         loop {
             while let Some(event) = self.events.next() {
-                if let Some(news) = self.interpret(&event)? {
-                    return Ok(news);
+                if let Some(interpreted) = self.interpret(&event)? {
+                    return Ok(interpreted);
                 }
             }
 
@@ -178,7 +185,8 @@ impl Watch<'_> {
                     self.events.buffer.extend_from_slice(&bytes);
                 }
                 Ok(_) => {
-                    // The server is stopping, or no longer current.
+                    // The server is stopping or no longer up to date, or it sent an oversized
+                    // event.
                     self.answer = None;
                     self.client.skip_server();
                     sleep(PAUSE).await;
@@ -199,15 +207,17 @@ impl Watch<'_> {
         }
     }
 
+    /// Converts a server-sent event and advances the position. Returns `None` for an event to
+    /// ignore.
     fn interpret(&mut self, event: &ServerSentEvent) -> Result<Option<WatchEvent>, Error> {
-        let confused = |reason: String, answer: &Option<Answer>| match answer {
+        let parse_error = |reason: String, answer: &Option<Answer>| match answer {
             Some(answer) => answer.invalid(reason),
             None => Error::Damaged(reason),
         };
 
         if event.kind == "gone" {
             let gone: Gone = serde_json::from_str(&event.data)
-                .map_err(|error| confused(error.to_string(), &self.answer))?;
+                .map_err(|error| parse_error(error.to_string(), &self.answer))?;
             return Err(Error::Gone { first: gone.first });
         }
 
@@ -220,20 +230,23 @@ impl Watch<'_> {
         }
 
         let AttributedChange { change, author } = serde_json::from_str(&event.data)
-            .map_err(|error| confused(error.to_string(), &self.answer))?;
+            .map_err(|error| parse_error(error.to_string(), &self.answer))?;
 
         // Skip the changes that were returned before the connection broke. All changes of an entry
         // have the same index, and only the last of them has an id.
-        if self.skip.0 == change.index && self.skip.1 > 0 {
+        let (skip_index, skip_count) = self.skip;
+        if skip_index == change.index && skip_count > 0 {
             self.skip.1 -= 1;
             return Ok(None);
         }
+
+        let (part_index, part_count) = self.part;
         self.part = match event.id {
             Some(id) => {
                 self.last_index = self.last_index.max(id);
                 (0, 0)
             }
-            None if self.part.0 == change.index => (change.index, self.part.1 + 1),
+            None if part_index == change.index => (change.index, part_count + 1),
             None => (change.index, 1),
         };
         self.author = author;

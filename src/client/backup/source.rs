@@ -1,5 +1,7 @@
-//! Represents a backup that has been read and checked, whether it is a directory or a tar file. A
-//! restore learns from it where each content is, and which files are corrupted.
+//! A backup that is ready to be restored. Its manifest, which is the list of its files, has been
+//! read and checked. The contents of the files are in a directory, in a tar file, or in remote
+//! storage. A restore uses [`BackupSource`] to open each content, and to find out which files are
+//! corrupted.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -30,10 +32,10 @@ pub(super) enum Place {
     Archive { file: Arc<File>, what: String, contents: Offsets },
 }
 
-/// Where each content is in the file of an archive, and its size, by hash.
+/// The offset and size of each content in a tar file, by the content's hash.
 pub(super) type Offsets = BTreeMap<[u8; blake3::OUT_LEN], (u64, u64)>;
 
-/// What a check of a backup has found. It needs no cluster.
+/// The result of checking a backup. The check needs no cluster.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Verification {
@@ -46,19 +48,22 @@ pub struct Verification {
 }
 
 impl BackupSource {
-    /// Its manifest.
+    /// The backup's manifest.
     pub fn backup(&self) -> &Backup {
         &self.manifest.backup
     }
 
-    /// Switches off the saved expiry rules by which a saved file has expired at the time `now`, so that
-    /// they do not delete what a restore has just brought back. Returns the buckets of those rules.
+    /// Disables the backup's expiry rules under which one of its files has expired at the time
+    /// `now`. Otherwise those rules would delete the files right after the restore. Returns the
+    /// names of the affected buckets.
     pub fn keep_expired_files(&mut self, now: Timestamp) -> Vec<String> {
         Vec::from_iter(self.manifest.disable_due_rules(now))
     }
 
-    /// Names those of a cluster's `present` buckets whose rules would delete a restored file at the
-    /// time `now`. A restore that may `replace` settings has put the saved rules in their place.
+    /// Returns the names of the buckets whose expiry rules would delete a restored file at the time
+    /// `now`. `present` lists the buckets that the cluster already has. Their rules do not apply if
+    /// `replace` is set and the backup includes all bucket settings, because the restore then
+    /// overwrites them.
     pub fn buckets_that_delete_files(
         &self,
         present: &[Bucket],
@@ -70,7 +75,7 @@ impl BackupSource {
         Vec::from_iter(self.manifest.disable_due_rules_in(&mut settings, now))
     }
 
-    /// Leaves out the settings of buckets, so that a restore publishes nothing and lets nothing expire.
+    /// Drops the bucket settings, so that a restore makes no bucket public and adds no expiry rule.
     pub fn without_settings(mut self) -> Self {
         self.manifest.forget_buckets();
         self
@@ -88,7 +93,7 @@ impl BackupSource {
         }
     }
 
-    /// Returns what fetches the contents, if they are stored remotely.
+    /// Returns the fetcher of the contents, if they are stored remotely.
     pub(super) fn remote(&self) -> Option<&dyn RemoteContents> {
         match &self.place {
             Place::Remote(contents) => Some(&**contents),
@@ -130,16 +135,16 @@ pub trait RemoteContents: std::fmt::Debug + Send + Sync + RefUnwindSafe {
     /// Fetches and verifies the content of the file with this name.
     fn fetch<'a>(&'a self, name: &'a str) -> Pending<'a, Content>;
 
-    /// Fails if a fault that is already known has cost the file with this name.
+    /// Fails if the file with this name is already known to be unrecoverable.
     fn probe<'a>(&'a self, name: &'a str) -> Pending<'a, ()>;
 
     /// Deletes any temporary copy of the file with this name.
     fn release(&self, name: &str);
 
-    /// Keeps the temporary copy of a file that has failed for the next attempt, unless such copies
-    /// take too much space. The restore goes on with other files.
+    /// Keeps the temporary copy of a file whose restore has failed, for use in the next attempt,
+    /// unless such copies take too much space. The restore continues with other files.
     fn set_aside(&self, name: &str);
 
-    /// Deletes what was kept for another attempt at the restore as a whole.
+    /// Deletes the data that was kept in case the whole restore had to be repeated.
     fn finish(&self);
 }

@@ -2,8 +2,11 @@
 //!
 //! Format 1 has these entries, in this order: `format` with the line `jangada-archive-1`, each
 //! content as `contents/HASH`, and `manifest.json`. So `tar -x` extracts it to a backup directory,
-//! and a truncated tar file has no manifest. The output is append-only, so there may be contents of
-//! earlier passes that the manifest does not list. The manifest has a format of its own.
+//! and a truncated tar file has no manifest. A backup makes another pass over the files if they
+//! change while it runs. The output is append-only, so it may include contents from earlier passes
+//! that the manifest does not list. The manifest has its own format version.
+//!
+//! In this file, "archive" means the tar file, not the cluster's continuous archive.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -33,10 +36,11 @@ use crate::error::Error;
 #[derive(Debug)]
 pub struct Archive(pub(super) BackupSource);
 
-/// Passes contents to the thread that writes the archive. If this thread waited for a slow reader,
-/// the downloads that are under way would run into their timeouts.
+/// Passes contents to the thread that writes the archive. Writing needs its own thread, because
+/// blocking on a slow pipe would make the running downloads time out.
 struct Writer {
     entries: mpsc::Sender<Entry>,
+    /// The hashes of the contents that have been passed on, so that each is written only once.
     written: Mutex<BTreeSet<String>>,
 }
 
@@ -45,8 +49,9 @@ type Entry = (String, SpooledTempFile);
 
 const FORMAT_ENTRY: &str = "format";
 const FORMAT: &str = "jangada-archive-1";
-/// A larger content waits for its turn in a temporary file.
+/// The largest content, in bytes, that is buffered in memory. Larger ones go to a temporary file.
 const IN_MEMORY: usize = 1 << 20;
+/// The size of a tar block, in bytes.
 const BLOCK: u64 = 512;
 /// The date of all entries, the year 2000: `tar` complains about 1970.
 const MODIFIED: u64 = 946_684_800;
@@ -75,6 +80,7 @@ impl Client {
             let _ = done.send(write_archive(BufWriter::new(to), entries));
         };
         thread::Builder::new().name("jangada-archive".to_owned()).spawn(write).map_err(failed)?;
+
         let gather = async {
             let writer = Writer { entries, written: Mutex::default() };
             let gathered = self.gather(&writer, consistency, progress).await?;
@@ -83,6 +89,7 @@ impl Client {
             writer.send((MANIFEST.to_owned(), manifest)).await;
             Ok(gathered.backup)
         };
+
         let written = async {
             written.await.unwrap_or_else(|panicked| Err(io::Error::other(panicked))).map_err(failed)
         };
@@ -119,7 +126,8 @@ fn temporary(error: io::Error) -> Error {
     Error::Local { what: format!("a temporary file in {}", env::temp_dir().display()), error }
 }
 
-/// Writes the entries up to the manifest. Without one, the archive gets no end mark.
+/// Writes the entries as a tar file. The end-of-archive marker follows the manifest, so an
+/// incomplete backup has no marker.
 fn write_archive(mut out: impl Write, entries: impl Iterator<Item = Entry>) -> io::Result<()> {
     for (number, (path, mut bytes)) in entries.enumerate() {
         // The archive begins only with its first entry, so that the output stays empty if no server
@@ -153,7 +161,7 @@ fn write_entry(out: &mut impl Write, path: &str, size: u64, bytes: impl Read) ->
 }
 
 impl Archive {
-    /// Does what [`BackupSource::archive`] does, but takes only a backup that is sound.
+    /// Reads an archive like [`BackupSource::archive`], but accepts only an intact backup.
     ///
     /// # Errors
     /// If it is no such archive, is cut short, or a content is corrupted or missing.
@@ -161,7 +169,7 @@ impl Archive {
         BackupSource::archive(file, what)?.require_intact().map(Self)
     }
 
-    /// Its manifest.
+    /// The backup's manifest.
     pub fn backup(&self) -> &Backup {
         self.0.backup()
     }
@@ -232,19 +240,23 @@ fn check(mut input: impl Read, what: &str) -> Result<(Manifest, Offsets), Error>
     Ok((manifest, contents))
 }
 
-/// Reads an archive to its end. Behind a corrupted header, it goes on at the next sound one. That
-/// may lie inside a content which is an archive itself, so no end mark is trusted from there on.
+/// Reads an archive to its end. After a corrupted header, the scan resumes at the next valid
+/// header. That header may be inside a backed-up file that is itself a tar file, so end-of-archive
+/// markers are ignored from then on.
 fn scan(input: impl Read) -> io::Result<Found> {
     let mut input =
         Counted { from: BufReader::with_capacity(64 << 10, input), at: 0, has_ended: false };
     let mut found = Found::default();
-    let mut sound_until = 0;
-    while input.at - sound_until <= Capacity::default().file_bytes {
+    // The search for a valid header gives up after more bytes than the largest file can have.
+    let mut valid_until = 0;
+    while input.at - valid_until <= Capacity::default().file_bytes {
         let start = input.at;
-        let entries = found.entries;
+        let entries_before = found.entries;
         let outcome = found.read_entries(&mut input, start);
-        let is_astray = found.entries == entries && start > 0;
-        sound_until = if is_astray { sound_until } else { input.at };
+        let is_still_searching = found.entries == entries_before && start > 0;
+        if !is_still_searching {
+            valid_until = input.at;
+        }
         match outcome {
             Err(error) if error.kind() != io::ErrorKind::Other => return Err(error),
             Err(_) if found.entries == 0 => {
@@ -253,7 +265,8 @@ fn scan(input: impl Read) -> io::Result<Found> {
                 ));
             }
             _ if input.has_ended || found.entries == 0 => break,
-            // Zeros before the manifest are in place of a header.
+            // A block of zeros marks the end only after the manifest. Before it, it is a corrupted
+            // header.
             Ok(()) if found.manifest.is_some() && found.first_corruption.is_none() => break,
             _ => found.first_corruption = found.first_corruption.or(Some(input.at)),
         }
@@ -333,6 +346,7 @@ fn invalid(why: impl Into<String>) -> io::Error {
 /// Counts the bytes that are read.
 struct Counted<R> {
     from: R,
+    /// The number of bytes read so far.
     at: u64,
     has_ended: bool,
 }
@@ -350,7 +364,7 @@ impl<R: Read> Read for Counted<R> {
     }
 }
 
-/// Writes what is read to a temporary file, too.
+/// A reader that also copies everything that it reads to a temporary file.
 struct Tee<'a> {
     from: io::Chain<&'a [u8], &'a File>,
     to: &'a File,

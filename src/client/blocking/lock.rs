@@ -10,18 +10,19 @@ use tokio::time::{timeout, timeout_at};
 
 use crate::Error;
 
-/// A lock that this program has taken. It is renewed in the background, whatever its holder does.
+/// A lock that this program holds. A background thread renews it, even while the holder is busy.
 ///
-/// Dropping it waits for its release, so that it passes on even if the program ends next; but no
-/// longer than the lock would last anyway, or than the client's timeout.
+/// Dropping the guard waits until the lock is released, so that another client can acquire it even
+/// if this program exits immediately. The wait ends at the latest when the lock would expire, or at
+/// the client's timeout.
 ///
-/// A program can be paused at any moment, also right after [`is_held`](Self::is_held). Only changes
-/// through [`if_lock`](super::Client::if_lock) are certain not to be made after the lock has passed
-/// to another.
+/// A program can be paused at any moment, even right after [`is_held`](Self::is_held) returns. Only
+/// changes made through [`if_lock`](super::Client::if_lock) are guaranteed to fail once another
+/// client has acquired the lock.
 #[derive(Debug)]
 #[must_use = "the lock is released when this is dropped"]
 pub struct Lock {
-    /// `None` only while it is being given up.
+    /// `None` only while the lock is being released or abandoned.
     inner: Option<crate::Lock>,
     background: Background,
 }
@@ -54,16 +55,16 @@ impl Lock {
         self.background.block_on(async { self.inner().is_held() })
     }
 
-    /// Waits at most this long for the loss of the lock, which is final. [`Duration::MAX`] is for
-    /// ever.
+    /// Waits up to `wait` for the lock to be lost, and returns the reason if it is. A loss is
+    /// permanent. [`Duration::MAX`] waits indefinitely.
     pub fn lost_within(&self, wait: Duration) -> Option<Loss> {
         self.background.block_on(async { timeout(wait, self.inner().lost()).await.ok() })
     }
 
-    /// Releases the lock, as dropping it does, and tells whether that has worked.
+    /// Releases the lock, like dropping the guard, but reports whether the release succeeded.
     ///
     /// # Errors
-    /// See [`Error`]: `lock_lost` if it is gone already. In any case it is no longer renewed.
+    /// See [`Error`]: `lock_lost` if the lock was already lost. Renewal stops in any case.
     pub fn release(mut self) -> Result<(), Error> {
         self.background.block_on(self.inner.take().expect(HELD).release())
     }

@@ -40,12 +40,13 @@ use crate::{
     ReadOptions, Renamed, Status,
 };
 
-/// A [`Client`](crate::Client) whose calls return when they are done, with the same guarantees and
-/// errors. Clones share their connections, and any number of threads can use one at a time.
+/// A blocking version of [`Client`](crate::Client), with the same guarantees and errors. Clones
+/// share their connections, and any number of threads can use one client concurrently.
 ///
-/// It has the everyday calls; [`run`](Self::run) makes any other. One thread of the process serves
-/// the connections of all such clients, and renews their locks. So a client can be made, used and
-/// dropped anywhere, even within an async runtime, whose thread it then blocks.
+/// It has methods for the common calls; use [`run`](Self::run) for the others. One background
+/// thread per process drives the connections of all blocking clients, and renews their locks. A
+/// client can therefore be created, used and dropped anywhere. That includes async code, although a
+/// call then blocks the runtime's thread.
 #[derive(Clone, Debug)]
 pub struct Client {
     inner: crate::Client,
@@ -56,7 +57,7 @@ impl crate::Client {
     /// Returns a clone whose calls block.
     ///
     /// # Errors
-    /// If the system refuses the thread that serves blocking clients.
+    /// If the background thread for blocking clients cannot be spawned.
     pub fn blocking(&self) -> Result<Client, Error> {
         let refused = |error| Error::Local { what: "the thread of the client".to_owned(), error };
         let background = Background::get().map_err(refused)?;
@@ -68,8 +69,8 @@ impl Client {
     /// Creates a client. It connects with the first request.
     ///
     /// # Errors
-    /// If there are no endpoints, if the authority or the token cannot be used, or if the system
-    /// refuses a thread.
+    /// If there are no endpoints, if the CA certificate or the token cannot be used, or if the
+    /// background thread cannot be spawned.
     pub fn new(options: Options) -> Result<Self, Error> {
         crate::Client::new(options)?.blocking()
     }
@@ -165,7 +166,7 @@ impl Client {
         self.run(|client| async move { client.list(prefix, Consistency::Linearizable).all().await })
     }
 
-    /// Gives the content of a file another name, too. The precondition is about `to`.
+    /// Copies the file `from` to `to`. The precondition applies to `to`.
     pub fn copy(
         &self,
         from: &str,
@@ -175,7 +176,8 @@ impl Client {
         self.run(|client| client.copy(from, to, None, precondition))
     }
 
-    /// Replaces all attributes of a file. Without a time, it gets that of the leader.
+    /// Replaces all attributes of a file. If they include no time, the leader's current time is
+    /// used.
     pub fn set_attributes(
         &self,
         name: &str,
@@ -222,9 +224,10 @@ impl Client {
         Ok(Watch::new(watch, self.background.clone()))
     }
 
-    /// Takes a lock, or wins an election. `value` tells others who holds it. If this program dies,
-    /// the lock expires after `ttl`. While another holds it, this waits for at most `wait`:
-    /// [`Duration::ZERO`] is one try, [`Duration::MAX`] is for ever.
+    /// Acquires a lock, which can also serve as a leader election. `value` identifies the holder to
+    /// other clients. If this program dies, the lock expires after `ttl`. If another client holds
+    /// the lock, the call waits up to `wait`: [`Duration::ZERO`] tries once, and [`Duration::MAX`]
+    /// waits indefinitely.
     ///
     /// # Errors
     /// See [`Error`]: `lock_held` if the wait is over.
@@ -239,8 +242,8 @@ impl Client {
         Ok(Lock::new(lock, self.background.clone()))
     }
 
-    /// Says that this program is alive, by a file that lives as long as the guard. It replaces any
-    /// file of that name.
+    /// Announces that this program is alive, by creating a file that exists as long as the returned
+    /// guard. Any existing file of that name is replaced.
     pub fn announce(&self, name: &str, value: &str, ttl: Duration) -> Result<Lock, Error> {
         let lock = self.run(|client| client.announce(name, value, ttl))?;
         Ok(Lock::new(lock, self.background.clone()))

@@ -10,11 +10,11 @@ use tokio::time::timeout;
 
 use crate::{Change, Error};
 
-/// A content that is being read. If the connection breaks, it continues, at another server if
-/// necessary.
+/// A reader for the content of a file. If the connection breaks, the download resumes, from another
+/// server if necessary.
 ///
-/// Its hash is checked at the end: only a read that returns no more bytes confirms those before. An
-/// [`io::Error`] from it holds an [`Error`].
+/// The hash is checked at the end, so the data is verified only once a read has returned 0 bytes.
+/// Each [`io::Error`] from this reader wraps an [`Error`].
 #[derive(Debug)]
 pub struct Download {
     inner: crate::Download<'static>,
@@ -69,10 +69,11 @@ impl Watch {
         Self { inner, has_failed: false, background }
     }
 
-    /// Waits at most this long for the next change. If none comes, none is lost.
+    /// Waits up to `wait` for the next change. Returns `None` on timeout, which loses no change.
     ///
     /// # Errors
-    /// If no server is current within the client's timeout, or none has the next changes any more.
+    /// If no up-to-date server is found within the client's timeout, or if no server still retains
+    /// the next changes.
     pub fn next_within(&mut self, wait: Duration) -> Result<Option<Change>, Error> {
         self.background.block_on(async { timeout(wait, self.inner.next()).await.ok().transpose() })
     }

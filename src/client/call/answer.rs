@@ -19,19 +19,21 @@ use crate::transport::connection::ResponseBody;
 pub(crate) struct Answer {
     pub(crate) endpoint: Endpoint,
     pub(crate) status: StatusCode,
-    /// The hash of the body that was sent.
+    /// The hash of the request body.
     pub(crate) sent: blake3::Hash,
+    /// How long `receive` waits for more of the body.
     silence: Duration,
     /// Since when the caller has waited for the next bytes of the body.
     waiting_since: Option<Instant>,
-    /// Why the body broke off behind the bytes that were returned last.
+    /// An error that `chunks` met after it had collected some bytes. Its next call returns the
+    /// error.
     broken: Option<String>,
-    /// Its body, unless the caller reads it.
+    /// The body as `receive` has buffered it. It stays empty if the caller streams the body.
     body: BytesMut,
     response: Response<ResponseBody>,
 }
 
-/// The largest response body that is not a content, in bytes.
+/// The maximum size of a buffered response body, in bytes. File contents are streamed instead.
 const MAX_ANSWER: usize = 8 << 20;
 /// The lowest rate at which such a body may arrive, in bytes per second. Otherwise a byte now and
 /// then could keep the client waiting for weeks.
@@ -62,7 +64,7 @@ impl Answer {
         Error::InvalidResponse { endpoint: self.endpoint.clone(), reason: reason.into() }
     }
 
-    /// Checks that the body is what was asked for, as far as the headers tell.
+    /// Checks that the response headers announce the media type that the request expects.
     pub(super) fn check_media(&self, wanted: Media) -> Result<(), Error> {
         if matches!(self.status, StatusCode::ACCEPTED | StatusCode::NO_CONTENT)
             && wanted == Media::Json
@@ -74,7 +76,8 @@ impl Answer {
                 "the response is encoded with {coding}, which the client did not ask for"
             )));
         }
-        // JSON is parsed and a content is hashed, but anything could pass for text.
+        // A missing content type is tolerated where the body is validated later: JSON is parsed,
+        // and file content is hashed. Text and events have no such check.
         let (expected, may_be_missing) = match wanted {
             Media::Json => ("application/json", true),
             Media::Content => ("application/octet-stream", true),
@@ -92,9 +95,10 @@ impl Answer {
         }
     }
 
-    /// Reads the next bytes of the body; `None` at its end. If the future is dropped, the next one
-    /// continues to wait: a program that does something else every second must notice a server that
-    /// hangs, too.
+    /// Reads the next bytes of the body, or returns `None` at its end.
+    ///
+    /// Dropping the future does not reset the timeout. A caller that cancels the read every second
+    /// to do other work therefore still detects a server that hangs.
     ///
     /// # Errors
     /// If the connection breaks, or nothing arrives for `silence`.
@@ -105,19 +109,22 @@ impl Answer {
         next.unwrap_or_else(|_| Err(format!("it sent nothing for {} s", silence.as_secs_f64())))
     }
 
-    /// Returns the next bytes like [`chunk`](Self::chunk), and adds what else has arrived, until
-    /// there are `enough` bytes, which the body must have. A single read may bring too little to
-    /// hash or write fast.
+    /// Like [`chunk`](Self::chunk), but also appends data that has already arrived, until there are
+    /// `enough` bytes. A single read may be too small for efficient hashing or writing. The body
+    /// must have at least `enough` bytes left.
     pub(crate) async fn chunks(
         &mut self,
         silence: Duration,
         enough: usize,
     ) -> Result<Option<Bytes>, String> {
-        self.broken.take().map_or(Ok(()), Err)?;
+        if let Some(reason) = self.broken.take() {
+            return Err(reason);
+        }
         let Some(first) = self.chunk(silence).await? else { return Ok(None) };
         let mut length = first.len();
         let mut all = vec![first];
-        // The next call to `chunk` leaves a waker.
+
+        // Poll without waiting. No waker is needed, because the next call to `chunk` registers one.
         let context = &mut Context::from_waker(Waker::noop());
         while length < enough && self.broken.is_none() {
             match self.response.body_mut().poll_next(context) {
@@ -142,7 +149,8 @@ impl Answer {
                 return Err(format!("the response has more than {MAX_ANSWER} bytes"));
             }
             body.extend_from_slice(&bytes);
-            if began.elapsed() > self.silence + Duration::from_secs(body.len() as u64 / MIN_RATE) {
+            let time_allowed = self.silence + Duration::from_secs(body.len() as u64 / MIN_RATE);
+            if began.elapsed() > time_allowed {
                 return Err(format!(
                     "the response arrives at less than {MIN_RATE} bytes per second: check the \
                      network's bandwidth"
@@ -156,8 +164,8 @@ impl Answer {
         serde_json::from_slice(&self.body).map_err(|error| self.invalid(error.to_string()))
     }
 
-    /// Checks that this is how a server answers a request that returns nothing. Something else at
-    /// its address, such as the login page of a network, may answer any request with 200.
+    /// Checks for status 202 or 204, with which a server answers a request that returns nothing.
+    /// Status 200 is rejected, because a captive portal or the like may send it for any request.
     pub(crate) fn without_content(self) -> Result<(), Error> {
         match self.status {
             StatusCode::ACCEPTED | StatusCode::NO_CONTENT => Ok(()),
@@ -173,8 +181,8 @@ impl Answer {
     /// Reads an error response.
     ///
     /// # Errors
-    /// If a server's refusal breaks off, so that its code is lost. The page of a proxy has no code,
-    /// and any part of it will do.
+    /// If the body of a jangada error is truncated, so that its error code is lost. A proxy's error
+    /// page has no code, so a truncated page is accepted.
     pub(super) async fn refusal(mut self) -> Result<Refusal, String> {
         let received = self.receive().await;
         if self.header("content-type") == Some("application/problem+json") {
@@ -182,6 +190,8 @@ impl Answer {
         }
         let mut refusal =
             Refusal::with_headers(self.status.as_u16(), self.response.headers(), &self.body);
+
+        // Replace the messages of two errors whose real cause the server cannot know.
         let path = self.endpoint.path();
         if refusal.code == "no_such_route" && !path.is_empty() {
             refusal.detail = format!(

@@ -1,6 +1,7 @@
 //! Lets a long-running client keep working after its original servers have been replaced. The
-//! client periodically fetches the list of members. If an endpoint is not on the list, and it fails
-//! or confirms that itself, the client replaces it with a member that it did not know yet.
+//! client periodically asks for the list of members. An endpoint that is not on the list is
+//! replaced with a member that the client does not use yet. This happens when a request to that
+//! endpoint fails, or when the endpoint itself reports that it is no longer a member.
 
 use std::time::Duration;
 
@@ -8,17 +9,19 @@ use tokio::time::Instant;
 
 use crate::endpoint::Endpoint;
 
-/// How long the members are taken to be known.
+/// How long the list of members is cached.
 const REFRESH: Duration = Duration::from_secs(10);
 /// No cluster has more servers.
 const MAX_MEMBERS: usize = 99;
 
-/// The servers that a client uses: as many as it was given.
+/// The endpoints that a client currently uses. Their number never changes.
 pub(super) struct Directory {
     pub(super) current: Vec<Endpoint>,
-    /// For each of those, whether a server has ever named it as a member.
+    /// For each endpoint in `current`, whether a server has ever listed it as a member.
     was_member: Vec<bool>,
+    /// The latest list of members. It is empty if unknown or unusable.
     members: Vec<Endpoint>,
+    /// When `members` was received. A failure resets this, to force a refresh.
     learnt_at: Option<Instant>,
 }
 
@@ -32,13 +35,15 @@ impl Directory {
         }
     }
 
-    /// Whether the next request should ask for the members. A single endpoint is meant as it is.
+    /// Whether the next request should ask for the members. A client with a single endpoint never
+    /// asks, because the user has chosen exactly that endpoint.
     pub(super) fn is_outdated(&self) -> bool {
         self.current.len() > 1 && self.learnt_at.is_none_or(|at| at.elapsed() >= REFRESH)
     }
 
-    /// Takes the addresses that a server has sent. They are of no use if that server itself was
-    /// reached under another one, as through a tunnel or a load balancer.
+    /// Records the comma-separated member `addresses` that the server at `from` has sent. The list
+    /// is discarded if `from` has never appeared in such a list: the client then reaches the
+    /// cluster through a tunnel or a load balancer, and cannot use the members' own addresses.
     pub(super) fn learn(&mut self, from: &Endpoint, addresses: &str) {
         let members: Vec<_> =
             addresses.split(',').take(MAX_MEMBERS).filter_map(|it| from.sibling(it)).collect();
@@ -57,9 +62,13 @@ impl Directory {
         self.replace_if_gone(server)
     }
 
+    /// Replaces the endpoint at index `server` if it is not a member and an unused member exists.
+    /// Returns whether it was replaced.
     fn replace_if_gone(&mut self, server: usize) -> bool {
-        let new = self.members.iter().find(|member| !self.current.contains(member));
-        let Some(new) = new.filter(|_| !self.members.contains(&self.current[server])) else {
+        if self.members.contains(&self.current[server]) {
+            return false;
+        }
+        let Some(new) = self.members.iter().find(|member| !self.current.contains(member)) else {
             return false;
         };
         self.current[server] = new.clone();

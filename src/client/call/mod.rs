@@ -48,6 +48,7 @@ use request::Body;
 pub(super) use request::{Idempotency, Media, Request};
 use retry::{AttemptError, RetryState};
 
+/// The default number of files in one page of a listing.
 pub(super) const PAGE: usize = 500;
 
 /// The options of a [`Client`]. `Debug` does not show the token.
@@ -58,7 +59,7 @@ pub struct Options {
     /// The certificate, in PEM, of the authority that signs the servers' certificates. Without
     /// it, `https` trusts the authorities of the system.
     pub authority: Option<PathBuf>,
-    /// The token that it sends.
+    /// The access token that the client sends with each request.
     pub token: Option<String>,
     /// How long a request is retried, all attempts together. An attempt whose body is still being
     /// sent is not interrupted.
@@ -87,7 +88,7 @@ impl fmt::Debug for Options {
 pub struct Client {
     pool: Arc<Pool>,
     endpoints: Arc<[Endpoint]>,
-    /// What has become of those endpoints.
+    /// The endpoints in use: the configured ones, or the members that have replaced them.
     directory: Arc<Mutex<Directory>>,
     /// The index of the server for the next request: the one that answered last.
     next_server: Arc<AtomicUsize>,
@@ -96,9 +97,9 @@ pub struct Client {
     waits_for_servers: bool,
     /// How many files a list asks for at a time.
     pub(super) page_size: usize,
-    /// The lock that its changes depend on.
+    /// The fencing token that is attached to every change.
     pub(super) fence: Option<LockToken>,
-    /// The bootstrap of the cluster that its answers must come from, if that matters.
+    /// The bootstrap ID that responses must carry, or `None` if it is not checked.
     founding: Option<bootstrap_id::Expected>,
     /// Whether its requests belong to a restore.
     is_restoring: bool,
@@ -106,21 +107,22 @@ pub struct Client {
     activity: Arc<Activity>,
 }
 
-/// What a client shares with those that are made from it.
+/// The state that a client shares with all clients derived from it.
 struct Shared {
     environment: Arc<dyn Environment>,
     authorization: Option<HeaderValue>,
     /// Separate connections for locks, because a renewal must not queue behind uploads.
     lock_pool: Arc<Pool>,
     watched_locks: Semaphore,
-    /// The uuids for idempotency keys that no change in flight uses, and the last number of each.
-    /// Concurrent changes use different ones: the cluster keeps only the last 128 numbers of each,
-    /// so many short changes could evict the number of a long one.
+    /// The idle UUIDs for idempotency keys, each with the last sequence number that it used. A key
+    /// has the form `UUID:NUMBER`. Concurrent changes use different UUIDs: the cluster remembers
+    /// only the last 128 numbers of each, so many short changes could evict the number of a long
+    /// one.
     keys: Mutex<Vec<(Uuid, u64)>>,
     rng: Mutex<ChaCha8Rng>,
 }
 
-/// What a client can tell of its requests.
+/// Tracks a client's requests, for `Client::is_in_doubt` and `Client::waiting_for`.
 #[derive(Default)]
 struct Activity {
     pending_requests: Mutex<Vec<Arc<PendingRequest>>>,
@@ -128,13 +130,15 @@ struct Activity {
     left_in_doubt: AtomicBool,
 }
 
+/// A request in flight, across all of its attempts.
 struct PendingRequest {
     request: Request,
     began: Instant,
+    /// The progress of the current attempt, or `None` between attempts.
     state: Mutex<Option<Arc<AttemptState>>>,
-    /// Why there was another attempt before it.
+    /// Why an earlier attempt failed.
     retry_reason: Mutex<Option<String>>,
-    /// It is a change, and a server may have received an earlier attempt.
+    /// The request is a change, and a server may have received an earlier attempt.
     maybe_applied: AtomicBool,
 }
 
@@ -142,20 +146,20 @@ struct PendingRequest {
 struct PendingGuard<'a> {
     client: &'a Client,
     pending: Arc<PendingRequest>,
-    /// The caller has the outcome.
+    /// The request ran to completion, rather than being cancelled.
     answered: bool,
 }
 
 /// How long a server may be silent before the next one is tried, unless it is known to hang: longer
 /// than the server's own timeout for requests.
 const SILENCE: Duration = Duration::from_secs(8);
-/// The lowest rate, in bytes per second, at which a server that answers probes is expected to work
-/// through a content. Systems and proxies buffer megabytes of it, so the client sees no progress
-/// while the cluster replicates them. A server whose cluster makes none says so itself.
+/// The lowest rate, in bytes per second, at which a server that answers probes is expected to
+/// replicate an upload. Kernels and proxies buffer megabytes of the upload, so the client sees no
+/// progress in the meantime. If replication really stalls, the server reports an error.
 const SLOWEST_CLUSTER: u64 = 4096;
 /// The lowest rate, in bytes per second, at which a server is expected to verify stored bytes.
 const SLOWEST_DISK: u64 = 1 << 20;
-/// How long a refusal may take to arrive after the time that a server was asked to try for.
+/// The time reserved for a server's error response to arrive, after the server's own time limit.
 const REFUSAL_TIME: Duration = Duration::from_millis(500);
 /// The longest pause before the next round over all servers; the first is a sixteenth of that.
 const MAX_BACKOFF: Duration = Duration::from_millis(800);
@@ -239,7 +243,8 @@ impl Client {
         Self { fence: Some(token), ..self.clone() }
     }
 
-    /// Returns the same client for a restore. A cluster whose data is missing serves no other.
+    /// Returns a clone whose requests are marked as part of a restore. A cluster whose data is
+    /// missing serves only such requests.
     pub(super) fn for_restore(&self) -> Self {
         Self { is_restoring: true, ..self.clone() }
     }
@@ -253,12 +258,11 @@ impl Client {
     /// A client that uses only one server: the first that answers.
     pub(super) async fn pinned_to_one(&self) -> Result<Self, Error> {
         let first = self.call(Request::get("/v1/files?limit=1&consistency=stale")).await?;
-        // A server that has yet to join names no bootstrap, and begins to at any moment.
+        // A server that has not joined yet sends no bootstrap ID, but may start to at any moment.
+        // The ID cannot be checked in that case.
         let is_joining = bootstrap_id::is_before_bootstrap(&first);
-        Ok(Self {
-            founding: self.founding.clone().filter(|_| !is_joining),
-            ..self.with_endpoints(&[first.endpoint])
-        })
+        let founding = if is_joining { None } else { self.founding.clone() };
+        Ok(Self { founding, ..self.with_endpoints(&[first.endpoint]) })
     }
 
     /// Returns the same client for other servers, which must have the same scheme.
@@ -274,8 +278,8 @@ impl Client {
         locked(&self.directory).current[server].clone()
     }
 
-    /// Replaces a server at which a request has failed, if it has left the cluster. Returns whether
-    /// it has.
+    /// Records that a request to this server has failed, and replaces the server if it has left the
+    /// cluster. Returns whether it was replaced.
     pub(super) fn note_failure(&self, server: usize) -> bool {
         locked(&self.directory).note_failure(server)
     }
@@ -320,20 +324,26 @@ impl Client {
 
     /// Sends a request, and retries it until it succeeds, fails permanently, or times out.
     pub(super) async fn call(&self, mut request: Request) -> Result<Answer, Error> {
-        let key = (request.idempotency == Idempotency::Keyed).then(|| {
-            let free = locked(&self.shared.keys).pop();
-            free.map_or_else(
-                || (self.shared.environment.new_uuid(), 1),
-                |(uuid, last)| (uuid, last + 1),
-            )
-        });
+        // All attempts share one idempotency key: an idle UUID with its next number, or a new UUID.
+        let key = if request.idempotency == Idempotency::Keyed {
+            let idle = locked(&self.shared.keys).pop();
+            match idle {
+                Some((uuid, last)) => Some((uuid, last + 1)),
+                None => Some((self.shared.environment.new_uuid(), 1)),
+            }
+        } else {
+            None
+        };
         if let Some((uuid, number)) = key {
             let key = format!("{uuid}:{number}");
             request.headers.push((HeaderName::from_static("idempotency-key"), key));
         }
+
         let mut guard = self.track(request);
         let outcome = self.call_with_retries(&guard.pending).await;
         guard.answered = true;
+
+        // The UUID becomes idle again.
         locked(&self.shared.keys).extend(key);
         outcome
     }
@@ -400,9 +410,10 @@ impl Client {
 
     /// The pause before the next round over all servers: exponential backoff with jitter.
     fn backoff(&self, round: u32) -> Duration {
-        let most = (MAX_BACKOFF / 16).saturating_mul(1 << round.min(5)).min(MAX_BACKOFF);
+        let limit = (MAX_BACKOFF / 16).saturating_mul(1 << round.min(5)).min(MAX_BACKOFF);
+        // The pause is between half of the limit and the whole limit, in steps of 1/1024.
         let share = locked(&self.shared.rng).next_u64() % 512 + 512;
-        most * share as u32 / 1024
+        limit * share as u32 / 1024
     }
 
     pub(super) fn skip_server(&self) {
@@ -419,9 +430,9 @@ impl Client {
         self.next_server.store(server, Relaxed);
     }
 
-    /// Chooses the server for an attempt: this one, except for a request without a key. That is
-    /// sent to the next server that answers a probe, if there is one: from a server that hangs, it
-    /// could not go on to another.
+    /// Chooses the server for an attempt, which is normally `server`. A request that is unsafe to
+    /// repeat cannot be retried elsewhere if its server hangs. It therefore goes to the first
+    /// server, from `server` on, that answers a probe.
     async fn choose_server(&self, request: &Request, mut server: usize) -> usize {
         if request.idempotency == Idempotency::Unkeyed && self.endpoints.len() > 1 {
             for _ in self.endpoints() {
@@ -439,6 +450,7 @@ impl Client {
         (next_server + 1) % self.endpoints.len()
     }
 
+    /// Makes one attempt at one server, and classifies a failure for the retry loop.
     async fn attempt(
         &self,
         endpoint: &Endpoint,
@@ -545,8 +557,8 @@ impl Client {
                     return Err(AttemptError::new(FailureKind::MaybeApplied, silence));
                 }
                 // Some proxies never say `100 Continue` (RFC 9110, section 10.1.1).
-                let is_unasked = request.asks_first() && state.sent() == 0;
-                if is_unasked && self.prober().answers(endpoint, probe::PROMPT).await {
+                let awaits_continue = request.asks_first() && state.sent() == 0;
+                if awaits_continue && self.prober().answers(endpoint, probe::PROMPT).await {
                     request.stop_asking();
                 }
                 (FailureKind::MaybeApplied, "it stopped reading the request".to_owned())
@@ -567,10 +579,12 @@ impl Client {
     /// prompt.
     async fn until_hanging(&self, endpoint: &Endpoint, request: &Request, state: &AttemptState) {
         sleep(probe::PROMPT).await;
-        let can_go_on = request.idempotency != Idempotency::Unkeyed && self.endpoints.len() > 1;
-        if request.is_taken(state) || !can_go_on {
+        let can_fail_over = request.idempotency != Idempotency::Unkeyed && self.endpoints.len() > 1;
+        if request.is_taken(state) || !can_fail_over {
             return pending().await;
         }
+
+        // During a long poll the server is probed repeatedly, and otherwise only once.
         let others = locked(&self.directory).current.clone();
         while !self.prober().hangs(endpoint, &others).await {
             match request.waits_until {
@@ -592,6 +606,7 @@ impl Client {
         let silence = self.silence();
         let mut heard = state.last_activity();
         heard = request.waits_until.map_or(heard, |until| until.max(heard));
+        // The time by which even a slow disk has verified the stored data that the request reuses.
         let verified_by = || {
             let seconds = request.reused_bytes.load(Relaxed) / SLOWEST_DISK;
             state.last_activity() + Duration::from_secs(seconds)
@@ -609,7 +624,8 @@ impl Client {
 
             // The server may be silent because it is replicating or verifying data. Keep waiting if
             // that is plausible and it responds to a probe.
-            let is_busy = activity.elapsed().as_secs() < state.sent() / SLOWEST_CLUSTER
+            let may_be_replicating = activity.elapsed().as_secs() < state.sent() / SLOWEST_CLUSTER;
+            let is_busy = may_be_replicating
                 || Instant::now() < verified_by()
                 || (request.is_slow && state.sent() > 0)
                 || ((request.wants_hash || request.is_slow) && Instant::now() < deadline);
@@ -710,8 +726,9 @@ pub impl Client {
         Self { page_size, ..self.clone() }
     }
 
-    /// Returns a client that, if it `waits`, keeps trying until its timeout even if no server accepts a
-    /// connection. That is for a user who has chosen the timeout, as while servers start.
+    /// If `waits` is set, the returned client keeps trying until its timeout even if no server
+    /// accepts a connection. This is for users who set a timeout explicitly, for example to wait
+    /// for servers that are starting.
     fn waiting_for_servers(self, waits: bool) -> Self {
         Self { waits_for_servers: waits, ..self }
     }
@@ -734,7 +751,8 @@ impl PendingRequest {
         reason.or_else(|| Some(format!("no response from {} yet", state.as_ref()?.endpoint)))
     }
 
-    /// Whether a server may have applied it. None applies a change with an incomplete content.
+    /// Whether a server may have applied this request. A change whose content was not sent
+    /// completely is never applied.
     fn is_in_doubt(&self) -> bool {
         if is_on(Bug::DroppedChangeNotInDoubt) {
             return self.maybe_applied.load(Relaxed);

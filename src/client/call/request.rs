@@ -26,11 +26,12 @@ pub(crate) struct Request {
     pub(crate) headers: Vec<(HeaderName, String)>,
     pub(crate) body: Body,
     pub(crate) idempotency: Idempotency,
-    /// It continues an interrupted response. It is retried even if no server can be reached,
-    /// because the one that sent the beginning may be restarting.
+    /// The request resumes an interrupted response. It is retried even if no server can be reached,
+    /// because the server that sent the first part may be restarting.
     pub(crate) begun: bool,
-    /// Until when the server is to hold its answer back, if what it waits for does not happen.
+    /// The end of a long poll: the server delays its response until the awaited event or this time.
     pub(crate) waits_until: Option<Instant>,
+    /// The expected type of the response.
     pub(crate) wanted: Media,
     /// The server may have to read all of the content before it answers.
     pub(crate) wants_hash: bool,
@@ -38,11 +39,11 @@ pub(crate) struct Request {
     pub(crate) is_slow: bool,
     /// How many stored bytes the server verifies before it answers, as far as that is known.
     pub(crate) reused_bytes: Arc<AtomicU64>,
-    /// Its content waits for `100 Continue`.
+    /// The content is sent only after the server has responded with `100 Continue`.
     asks_first: AtomicBool,
 }
 
-/// What a response is to be.
+/// The expected type of a response body.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Media {
     Json,
@@ -97,7 +98,7 @@ impl Request {
         Self::new(Method::GET, target.into(), Idempotency::ReadOnly)
     }
 
-    /// A read of something else than JSON.
+    /// A `GET` whose response is not JSON.
     pub(crate) fn read(wanted: Media, target: impl Into<String>) -> Self {
         Self { wanted, ..Self::get(target) }
     }
@@ -107,8 +108,8 @@ impl Request {
         Self { wants_hash: true, ..self }
     }
 
-    /// Lets a server that answers probes take the whole timeout, and any time once it has a
-    /// content.
+    /// Marks the request as slow. A server that answers probes may then stay silent for the whole
+    /// timeout, or indefinitely once the upload of the content has begun.
     pub(crate) fn slow(self) -> Self {
         Self { is_slow: true, ..self }
     }
@@ -195,19 +196,23 @@ impl Request {
         self.size() > LARGE_BODY
     }
 
-    /// Whether a server has begun to take its large content: it has answered `100 Continue`.
+    /// Whether the server has responded with `100 Continue`, so that the upload has begun.
     pub(crate) fn is_taken(&self, state: &AttemptState) -> bool {
         self.asks_first() && state.sent() > 0
     }
 
-    /// Changes the request after an error that is about its form. Returns whether it has.
+    /// Rewrites the request if the error shows that the server or a proxy does not support its
+    /// form. Returns whether the request has changed, and is worth retrying.
     pub(crate) fn adapt_to(&self, error: &Error) -> bool {
         match error.code() {
-            // From a server that is older than `verbatim`.
+            // An older server does not know the `verbatim` form of the target.
             "bad_parameter" | "method_not_allowed" => {
                 let older = without_verbatim(&locked(&self.target));
-                older.map(|older| *locked(&self.target) = older).is_some()
+                let Some(older) = older else { return false };
+                *locked(&self.target) = older;
+                true
             }
+            // "Expectation Failed": `Expect: 100-continue` is not supported.
             "http_417" => self.stop_asking(),
             _ => false,
         }

@@ -25,17 +25,18 @@ pub(super) struct RetryState<'a> {
     /// An attempt with less time than this is not begun: it would be interrupted, and leave the
     /// outcome unknown.
     min_attempt_time: Duration,
+    /// The number of failed attempts.
     count: u32,
-    /// How many of the latest attempts, without interruption, found no server or were rejected by
-    /// it.
+    /// How many consecutive attempts, up to the latest, could not reach their server or were
+    /// rejected as unauthorized.
     unreachable: u32,
     /// The request is a change, and a server may have received it.
     pub(super) in_doubt: bool,
     /// Servers that cannot be reached may be starting, so they are tried until the deadline.
     pub(super) waits_for_servers: bool,
-    /// A server has taken the request before, and may be restarting.
+    /// A server has already started to serve the request, and may be restarting.
     begun: bool,
-    /// The longest time that a server took to refuse.
+    /// The longest duration of a failed attempt that had no effect. Long polls do not count.
     slowest: Duration,
     /// The latest error of a server that was reachable and did not reject the client.
     last_error: Option<Error>,
@@ -82,6 +83,7 @@ impl<'a> RetryState<'a> {
             FailureKind::MaybeApplied => {
                 self.in_doubt = self.request.idempotency != Idempotency::ReadOnly;
             }
+            // A long poll is slow by design, so its duration predicts nothing.
             _ if waits => {}
             _ => self.slowest = self.slowest.max(took),
         }
@@ -178,11 +180,16 @@ impl<'a> RetryState<'a> {
 
         // Give up. If the last server was unreachable or rejected the client, an earlier error
         // explains more.
-        let earlier = self.last_error.take().filter(|_| self.unreachable > 0 && !none_reachable);
-        let error = earlier.unwrap_or(error);
-        let is_mistake = !error.is_outage();
+        let earlier = self.last_error.take();
+        let error = match earlier {
+            Some(earlier) if self.unreachable > 0 && !none_reachable => earlier,
+            _ => error,
+        };
+        let is_misconfigured = !error.is_outage();
         Err(match error {
-            Error::Unavailable(reason) if none_reachable && self.servers > 1 && is_mistake => {
+            Error::Unavailable(reason)
+                if none_reachable && self.servers > 1 && is_misconfigured =>
+            {
                 self.last_attempt_error(format!("{reason} (all {} servers failed)", self.servers))
             }
             Error::Unavailable(reason) if none_reachable && self.servers > 1 => self
@@ -205,9 +212,9 @@ impl<'a> RetryState<'a> {
         if first_round && self.request.is_large() {
             return true;
         }
-        // A server that has refused needs about as long to refuse again. An attempt that may settle
-        // an unknown outcome can be faster, and one with a content is not interrupted while that is
-        // sent.
+        // A server that has refused the request needs about as long to refuse it again. That
+        // estimate is not used for an attempt that may resolve an unknown outcome, which can be
+        // faster, or for an upload, which is not interrupted while its content is being sent.
         let needed = if first_round || self.in_doubt || self.request.size() > 0 {
             self.min_attempt_time
         } else {

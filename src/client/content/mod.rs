@@ -24,9 +24,9 @@ pub struct Content {
     size: u64,
     /// Names the source in errors.
     what: String,
-    /// What its file was like when it was opened, if others can change it.
+    /// The state of the file when it was opened. Set only if other programs can modify the file.
     opened: Option<Opened>,
-    /// The hash that every pass over it must give.
+    /// The hash that every complete read of the content must produce. See `steady.rs`.
     pinned: Option<blake3::Hash>,
 }
 
@@ -39,7 +39,7 @@ enum Source {
 
 /// Streams up to this size are kept in memory, in bytes.
 const SMALL: u64 = 4 << 20;
-/// How much is hashed before anything else may run, such as the handling of Ctrl+C.
+/// How many bytes are hashed before the task yields, so that Ctrl+C and the like are handled.
 const HASHED_AT_ONCE: usize = 256 << 10;
 
 impl Content {
@@ -56,12 +56,13 @@ impl Content {
         }
     }
 
-    /// The content of a file. A pipe or a small file is read at once, as by
-    /// [`from_reader`](Self::from_reader). Any other is read twice whenever it is stored, and that
-    /// fails with [`Error::Conflict`] if it changes meanwhile, unless it only grows.
+    /// The content of a file. A pipe or a small file is read immediately, as by
+    /// [`from_reader`](Self::from_reader). Any other file is read twice for each upload. The upload
+    /// fails with [`Error::Conflict`] if the file is modified in the meantime, unless it is only
+    /// appended to.
     ///
     /// # Errors
-    /// If it cannot be opened or read, is a directory, or is small and changes all the time.
+    /// If the file cannot be opened or read, is a directory, or is small and changes constantly.
     pub fn from_file(path: &Path) -> Result<Self, Error> {
         let failed = |error| Error::local(path, error);
         let file = File::open(path).map_err(failed)?;
@@ -86,8 +87,8 @@ impl Content {
     /// directory for temporary files.
     ///
     /// # Errors
-    /// If it cannot be read or spooled, is larger than 1 TiB, or would take more than nine
-    /// tenths of the free space there.
+    /// If the input cannot be read or spooled, is larger than 1 TiB, or would take more than 90% of
+    /// the free space for temporary files.
     pub fn from_reader(reader: impl Read, what: impl Into<String>) -> Result<Self, Error> {
         Self::read_limited(Capacity::default().file_bytes, reader, what.into())
     }
@@ -159,7 +160,8 @@ impl Content {
         Ok(hash)
     }
 
-    /// Cuts it into pieces of these sizes, which must not add up to more than it has.
+    /// Splits the content into consecutive pieces of these sizes, whose sum must not exceed its
+    /// size.
     pub(super) fn split(&self, sizes: &[u64]) -> Vec<Self> {
         let mut end = 0;
         let piece = |&size: &u64| {
@@ -174,7 +176,7 @@ impl Content {
         sizes.iter().map(piece).collect()
     }
 
-    /// The error if a server has stored something else under this name.
+    /// The error for a server that has stored different bytes under `name` than were uploaded.
     pub(super) fn differs_from(&self, name: &str) -> Error {
         let what = &self.what;
         Error::Damaged(format!("{name}: the stored content differs from what was read from {what}"))
@@ -202,7 +204,8 @@ impl Content {
     }
 }
 
-/// How much a temporary file may take, so that other programs have some space left.
+/// The maximum size of a temporary file: 90% of the free space on its file system, so that other
+/// programs have some left. There is no limit if the free space is unknown.
 fn spare_bytes(file: &File) -> u64 {
     let volume = rustix::fs::fstatvfs(file).ok().filter(|volume| volume.f_blocks > 0);
     volume.map_or(u64::MAX, |volume| (volume.f_bavail / 10 * 9).saturating_mul(volume.f_frsize))

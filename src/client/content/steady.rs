@@ -1,10 +1,14 @@
 //! Detects that a local file changes while it is uploaded, so that no mixture of two versions is
 //! stored.
 //!
-//! If two passes over a file give the same bytes, it has had these bytes between the two. So a file
-//! is hashed before it is sent, and its last piece goes out only if all that was sent has the same
-//! hash. No server applies an incomplete content. File timestamps are not enough: a write to a
-//! memory map does not change them, nor does one within the same tick of the clock.
+//! A *pass* is one complete read of the file. If two passes return the same bytes, the file had
+//! that content at some moment between them. A large file is therefore hashed before it is sent,
+//! which *pins* the hash. The upload is the second pass, and its last piece is sent only if the
+//! data matches the pinned hash. Otherwise the upload stays incomplete, and no server applies it. A
+//! small file is read into memory, and compared with a second pass.
+//!
+//! File timestamps are not enough: they miss writes through a memory map, and writes within the
+//! same clock tick.
 
 use std::fs::{File, Metadata};
 use std::io::{self, Seek};
@@ -18,31 +22,32 @@ use crate::error::Error;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Opened {
     status: Status,
-    /// The hash of its first and its last bytes.
+    /// The hash of the file's first and last page.
     ends: blake3::Hash,
 }
 
-/// The size of a file, and the time of its last change of any kind.
+/// The size of a file, and its ctime in seconds and nanoseconds.
 type Status = (u64, i64, i64);
 
-/// The cause of an [`io::Error`] that ends the body of a request.
+/// The cause inside the [`io::Error`] that aborts an upload whose file has changed.
 #[derive(Debug, thiserror::Error)]
 #[error("it was changed while it was sent")]
 struct Changed;
 
 /// The largest memory page of any machine, in bytes.
 pub(super) const PAGE: u64 = 64 << 10;
-/// How often a small file is read before it counts as too busy.
+/// How many times a small file that keeps changing is read before giving up.
 const ATTEMPTS: u32 = 100;
 
 impl Content {
-    /// The content of a regular file. A small one is read at once: files in /proc report a size of
-    /// 0, and those in /sys that of a page.
+    /// The content of a regular file. A file of at most one page is read immediately, because its
+    /// reported size may be wrong: files in /proc report 0, and those in /sys report one page.
     pub(super) fn from_regular(file: File, what: String) -> Result<Self, Error> {
         Self::from_passes(file, what, || ())
     }
 
-    /// Calls `between` after each first pass over a small file, so that a test can change it then.
+    /// Implements `from_regular`. `between` runs between the two passes over a small file, so that
+    /// a test can modify the file at that point.
     fn from_passes(mut file: File, what: String, mut between: impl FnMut()) -> Result<Self, Error> {
         let failed = |error| Error::Local { what: what.clone(), error };
         for _ in 0..ATTEMPTS {
@@ -51,9 +56,11 @@ impl Content {
                 let opened = Some(Opened { status, ends: ends(&file, size).map_err(failed)? });
                 return Ok(Self { opened, ..Self::from_part(Arc::new(file), 0, size, what) });
             }
+
             let content = Self::from_reader(&file, &what)?;
             between();
-            // Such a file is made up anew for each pass.
+            // If an unmodified file's content does not have the reported size, the file is virtual,
+            // as in /proc. Each read generates it anew, so a second pass would prove nothing.
             let is_virtual =
                 content.size != size && file.metadata().is_ok_and(|now| status_of(&now) == status);
             if is_virtual || content.is_beginning_of(&file) {
@@ -64,6 +71,7 @@ impl Content {
         Err(changed(&what))
     }
 
+    /// Reads `file` again, and returns whether it starts with this in-memory content.
     fn is_beginning_of(&self, file: &File) -> bool {
         let mut again = vec![0; self.size.min(SMALL) as usize];
         matches!(&self.source, Source::Memory(bytes)
@@ -78,8 +86,8 @@ impl Content {
             return Ok(self.clone());
         };
         let pinned = Some(self.hash().await?);
-        // The beginning of a longer file is the old one only if that was appended to, not
-        // rewritten.
+        // If the file has grown, its first `size` bytes are the old content only if it was appended
+        // to rather than rewritten. Comparing the first and last page tells the two apart.
         let (size, ..) = opened.status;
         if file.metadata().is_ok_and(|now| now.len() > size)
             && !ends(file, size).is_ok_and(|now| now == opened.ends)
@@ -112,7 +120,7 @@ impl Content {
         }
     }
 
-    /// Whether somebody has touched its file since it was opened, as far as the file's times tell.
+    /// Whether the file's size or ctime has changed since it was opened.
     pub(crate) fn is_touched(&self) -> bool {
         let (Source::File(file, _), Some(opened)) = (&self.source, self.opened) else {
             return false;

@@ -1,5 +1,8 @@
-//! Dismisses a finding by its name. The record of a procedure is replicated, so it is removed once,
-//! whereas an incident is local and must be dismissed at every member.
+//! Implements `jangada doctor --dismiss NAME`, which removes a finding that cannot clear by itself.
+//!
+//! Such a finding has one of two sources. An *incident* is recorded locally by one server, so it
+//! must be dismissed at every member. A *procedure* is a multi-step command, such as a restore,
+//! whose record is in the replicated store, so the record is removed only once.
 
 use easy_ext::ext;
 use jangada_files::Procedure as Record;
@@ -14,7 +17,7 @@ use crate::procedure::{ClientProcedureExt, Procedure};
 /// The methods of [`Client`] that are for the other crates, and not for programs.
 #[ext(ClientDismissalExt)]
 pub impl Client {
-    /// Dismisses the finding with this name, and returns it. This takes the role `admin`.
+    /// Dismisses the finding with this name, and returns it. Requires the role `admin`.
     async fn dismiss(&self, name: &str) -> Result<Finding, Error> {
         let findings = self.diagnose().await?;
         let Some(finding) = findings.into_iter().find(|it| it.name.as_deref() == Some(name)) else {
@@ -54,6 +57,7 @@ pub impl Client {
 }
 
 impl Client {
+    /// Whether an unfinished procedure has this name. A custom state machine has no procedures.
     async fn has_procedure(&self, name: &str) -> Result<bool, Error> {
         match self.unfinished_procedures().await {
             Err(error) if error.code() == "other_machine" => Ok(false),

@@ -1,9 +1,10 @@
 //! Tracks the shared secrets that a removed server still has on its disk.
 //!
-//! The members reject a removed server's certificate and token file by themselves. They cannot void
-//! `s3-secret` while applications sign with keys derived from it, and only the object store can
-//! revoke the archive's credentials. So a removal is a [`Procedure`] that stays unfinished until the
-//! operator has wiped the disk or rotated these secrets.
+//! The members automatically reject a removed server's certificate and token file. However, they
+//! cannot invalidate `s3-secret` while applications sign with keys derived from it, and only the
+//! object store can revoke the archive's credentials. A removal is therefore recorded as an
+//! unfinished [`Procedure`], which `jangada doctor` reports until the operator has wiped the disk
+//! or rotated these secrets.
 
 use std::time::Duration;
 
@@ -18,8 +19,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Makes `doctor` report that a removed server has the cluster's secrets, and returns that finding.
 ///
-/// Returns `None` if the cluster has neither an S3 port nor an archive. If no server says which, the
-/// secrets count as exposed.
+/// Returns `None` if the cluster has neither an S3 port nor an archive. If no server reports its
+/// settings, the secrets are assumed to be exposed.
 pub async fn record_exposure(client: &Client, removed: u64) -> Option<Finding> {
     if let Ok(checkup) = client.with_timeout(TIMEOUT).checkup().await {
         let is_on = |setting| checkup.shared_settings.get(setting).is_some_and(|it| it != "off");
@@ -30,5 +31,6 @@ pub async fn record_exposure(client: &Client, removed: u64) -> Option<Finding> {
 
     let incident = Incident::new(IncidentKind::SecretsExposed, removed);
     Procedure::new(client, &incident.name()).begin().await;
+    // The number of members does not affect the text of this kind of finding.
     Some(finding_of(&incident, 0))
 }

@@ -1,5 +1,9 @@
-//! Builds the findings that stay until an administrator dismisses them: the servers' incidents, and
-//! the unfinished procedures.
+//! Builds the findings of `jangada doctor` that stay until an administrator dismisses them.
+//!
+//! They have two sources. An *incident* is a past event that needs attention, such as a disk that
+//! lost data. A *procedure* is a multi-step command, such as a restore, that keeps a record in the
+//! replicated store until it finishes. Incidents that concern the whole cluster are stored as
+//! procedure records, too.
 
 use jangada_files::Procedure;
 
@@ -7,7 +11,8 @@ use super::{Finding, Report};
 use crate::api::{Incident, IncidentKind, Status};
 use crate::procedure::subject_of;
 
-/// A server up to release 0.1.2 has no incidents. Its last repair counts for so many hours.
+/// Servers up to release 0.1.2 record no incidents, and report only the time of their last repair.
+/// That repair is treated as an incident for this many hours.
 pub(super) const REPAIR_HOURS: u64 = 7 * 24;
 
 /// Returns the findings for the incidents that the servers report.
@@ -25,13 +30,14 @@ pub(super) fn of_servers(status: &Status, reports: &[Report]) -> Vec<Finding> {
     still_open(status, incidents)
 }
 
-/// Returns the findings for the records of the cluster.
+/// Returns the findings for the procedure records: unfinished commands, and replicated incidents.
 pub(super) fn of_procedures(status: &Status, procedures: &[Procedure]) -> Vec<Finding> {
     let commands = procedures.iter().filter(|it| Incident::of_record(it).is_none());
     let incidents = procedures.iter().filter_map(Incident::of_record).collect();
     commands.map(of_command).chain(still_open(status, incidents)).collect()
 }
 
+/// Returns the findings for those incidents that still apply.
 fn still_open(status: &Status, mut incidents: Vec<Incident>) -> Vec<Finding> {
     // Some incidents end when a server leaves the cluster, or returns to it.
     let is_member = |id| status.members.iter().any(|member| member.id == id);

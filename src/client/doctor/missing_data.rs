@@ -3,20 +3,24 @@
 use super::{Finding, Report};
 use crate::api::{DATA_MISSING, DATA_MISSING_REMEDY, NOT_RESTORED};
 
-/// Takes the servers' warnings of missing data out of their reports, and returns one finding for all.
+/// Removes the warnings about missing data from the servers' reports, and returns one finding for
+/// all of them.
 pub(super) fn take_finding(reports: &mut [Report]) -> Option<Finding> {
     let warning = take_warning(reports, DATA_MISSING)?;
     let (problem, remedy) = warning.rsplit_once("; ").unwrap_or((&warning, DATA_MISSING_REMEDY));
     Some(Finding::new("data_missing", &[], problem, remedy))
 }
 
-/// Does the same for the warnings that an earlier cluster's files were never restored.
+/// Removes the warnings that an earlier cluster's files were never restored, and returns one
+/// finding for all of them.
 pub(super) fn take_not_restored(reports: &mut [Report]) -> Option<Finding> {
     let warning = take_warning(reports, NOT_RESTORED)?;
     let (problem, remedy) = warning.split_once("; ").unwrap_or((&warning, ""));
     Some(Finding::new("not_restored", &[], problem, remedy))
 }
 
+/// Removes all warnings that start with `beginning`, so that they are not reported again for each
+/// server. Returns the last one.
 fn take_warning(reports: &mut [Report], beginning: &str) -> Option<String> {
     let mut warning = None;
     for report in reports {

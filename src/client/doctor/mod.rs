@@ -32,7 +32,7 @@ pub use rules::layout_warnings;
 pub struct Finding {
     /// The kind of problem, as one word for programs, such as `disk_fills`.
     pub code: &'static str,
-    /// The servers that have it; none if it is one of the whole cluster.
+    /// The affected servers. Empty if the problem concerns the whole cluster.
     pub servers: Vec<u64>,
     /// The problem, in plain words.
     pub problem: String,
@@ -46,7 +46,7 @@ pub struct Finding {
 /// The checkup of one server.
 struct Report {
     checkup: Checkup,
-    /// The least and the most that its clock can have shown when the diagnosis began, in
+    /// Lower and upper bounds for the server's wall clock at the start of the diagnosis, in
     /// milliseconds.
     clock: (i64, i64),
 }
@@ -101,7 +101,7 @@ impl Client {
             .collect();
 
         // A member that has sent no checkup is a finding in itself.
-        let is_forbidden =
+        let all_forbidden =
             answers.iter().all(|(_, it)| it.as_ref().is_err_and(|it| it.code() == "forbidden"));
         let mut findings = Vec::new();
         let mut reports = Vec::new();
@@ -111,7 +111,7 @@ impl Client {
                     reports.push(report);
                 }
                 // No server shows its checkup to a token with a scope, or without the role.
-                Some((_, Err(error))) if is_forbidden => return Err(error),
+                Some((_, Err(error))) if all_forbidden => return Err(error),
                 other => findings.push(rules::silence(
                     member,
                     other.and_then(|(_, answer)| answer.err()),
@@ -130,12 +130,12 @@ impl Client {
         findings.extend(rules::of_outsiders(&roster, &reports));
         findings.extend(incidents::of_servers(&roster.status, &reports));
 
-        // Only the leader is asked about usage and unfinished procedures.
+        // Only the leader is asked about usage and unfinished procedures. A leader that has sent no
+        // checkup is skipped, because it already has a finding.
         let leader = roster.endpoints.iter().find(|(id, _)| Some(*id) == roster.status.leader);
-        let leader = leader.filter(|_| has_data);
-        // A leader that has not answered has its finding already.
-        if let Some((_, leader)) =
-            leader.filter(|(id, _)| reports.iter().any(|it| it.checkup.status.id == *id))
+        if has_data
+            && let Some((id, leader)) = leader
+            && reports.iter().any(|it| it.checkup.status.id == *id)
         {
             match self.examine_usage(leader, &roster.status).await {
                 Ok(more) => findings.extend(more),

@@ -1,5 +1,6 @@
-//! Advises the operator of a cluster that has no leader. A wrong salvage loses data, so the advice
-//! names every source that may have more than the one it recommends.
+//! Builds the advice of `jangada doctor` for a cluster that has no leader. Salvaging the wrong
+//! server loses data, so the advice also names every source that may have newer data than the
+//! recommended one.
 
 use super::rules::named;
 use super::{Finding, Report};
@@ -8,9 +9,11 @@ use crate::members::Roster;
 
 /// Returns the finding of a cluster without a leader.
 pub(super) fn finding(roster: &Roster, reports: &[Report]) -> Option<Finding> {
+    if roster.status.leader.is_some() {
+        return None;
+    }
     let problem = "there is no leader, so the cluster accepts no writes";
-    let has_none = roster.status.leader.is_none();
-    has_none.then(|| Finding::new("no_leader", &[], problem, remedy(roster, reports)))
+    Some(Finding::new("no_leader", &[], problem, remedy(roster, reports)))
 }
 
 /// Explains how the cluster can get a leader again. A voter that has lost its disk cannot vote
@@ -34,7 +37,8 @@ fn remedy(roster: &Roster, reports: &[Report]) -> String {
              members, or delete the file `removed` in the data directory of S{id} and restart it"
         );
     }
-    if 2 * running.filter(|it| !it.recovering).count() > voters.len() {
+    let able_to_vote = running.filter(|it| !it.recovering).count();
+    if 2 * able_to_vote > voters.len() {
         return "a majority of the voters is running, so an election may be in progress. If this \
                 persists, check that they can reach each other, and read their logs"
             .to_owned();
@@ -48,7 +52,8 @@ fn remedy(roster: &Roster, reports: &[Report]) -> String {
     format!("{empty} and cannot vote yet, so {start}")
 }
 
-/// Continues the sentence that names the empty servers, if the other voters are no majority.
+/// The advice for a cluster whose voters with data are not a majority. The text continues the
+/// sentence that names the servers with empty data directories.
 fn after_quorum_loss(roster: &Roster, reports: &[Report]) -> String {
     let statuses = reports.iter().map(|it| &it.checkup.status);
     let survivors = statuses.filter(|it| !it.recovering && it.last_log_index > 0);
@@ -75,8 +80,9 @@ fn after_quorum_loss(roster: &Roster, reports: &[Report]) -> String {
     advice + &best_source(survivor, reports)
 }
 
-/// Names the members that have sent no checkup, and the other endpoints that have not responded. The
-/// empty servers know only the initial members, so a later one may be among those endpoints.
+/// Names the members that have sent no checkup, and the other endpoints that have not responded. A
+/// server without data knows only the initial members, so those endpoints may belong to members
+/// that joined later.
 fn silent_servers(roster: &Roster, reports: &[Report]) -> Option<String> {
     let has_reported = |id: u64| reports.iter().any(|it| it.checkup.status.id == id);
     let members = roster.status.members.iter().filter(|it| !has_reported(it.id));
@@ -135,7 +141,8 @@ fn restore_from(point: &ArchivePoint) -> String {
     )
 }
 
-/// Finds a running member whose configuration lacks another one. It may know that one as removed.
+/// Finds a running member whose configuration lacks another running member, and returns their IDs
+/// in that order. The first may have recorded the second as removed.
 fn unaware_of_member(reports: &[Report]) -> Option<(u64, u64)> {
     let all = || reports.iter().map(|it| &it.checkup.status);
     all().filter(|it| !it.members.is_empty()).find_map(|one| {

@@ -1,4 +1,8 @@
 //! The rules by which `jangada doctor` finds problems in what the servers report.
+//!
+//! Each server sends a `Checkup`, which is its health report. Each `of_*` function examines one
+//! aspect of those reports, and returns a `Finding` for each problem, with a remedy. The constants
+//! are the thresholds beyond which a value counts as a problem.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -24,11 +28,12 @@ const MAX_S3_ERROR_PERCENT: u64 = 5;
 /// A server that has just been started may not have all of its connections yet.
 const SETTLING_SECONDS: u64 = 10;
 
-/// Explains why a member has sent no checkup. Without an error, it could not be asked.
+/// Explains why a member has sent no checkup. `error` is `None` if the client had no address at
+/// which to ask it.
 pub(super) fn silence(
     &Member { id, connected, ref refusal, .. }: &Member,
     error: Option<Error>,
-    is_led: bool,
+    has_leader: bool,
 ) -> Finding {
     let (code, problem, remedy) = match (error, refusal) {
         (Some(error), _) if matches!(error.code(), "unauthorized" | "forbidden") => (
@@ -55,7 +60,7 @@ pub(super) fn silence(
         (_, why) => (
             "down",
             format!("S{id} is down or cut off{}", reason(why.as_deref())),
-            if is_led {
+            if has_leader {
                 format!(
                     "start it, or check its network. If its host is permanently lost, run \
                      `jangada cluster replace {id} HOST --dir DIR`"
@@ -93,7 +98,7 @@ pub(super) fn of_outsiders(roster: &Roster, reports: &[Report]) -> impl Iterator
     })
 }
 
-/// Reports the files that some servers cannot read. Servers that lack the same files share a
+/// Reports the files that some servers cannot read. Servers with the same corrupted files share one
 /// finding.
 fn of_corrupted_files(checkups: &[&Checkup]) -> Vec<Finding> {
     let mut servers: BTreeMap<_, Vec<u64>> = BTreeMap::new();
@@ -222,10 +227,11 @@ pub fn layout_warnings(voters: &[(u64, &str)]) -> Vec<Finding> {
     findings
 }
 
-fn of_server(checkup: &Checkup, is_led: bool) -> Vec<Finding> {
+/// Checks one server's readiness, certificates, expiry, snapshots and warnings.
+fn of_server(checkup: &Checkup, has_leader: bool) -> Vec<Finding> {
     let id = checkup.status.id;
     let mut findings = Vec::new();
-    if is_led && !checkup.unready.is_empty() {
+    if has_leader && !checkup.unready.is_empty() {
         let problem = format!("S{id} is not ready: {}", checkup.unready.join("; "));
         findings.push(Finding::new(
             "not_ready",
@@ -272,7 +278,8 @@ fn of_server(checkup: &Checkup, is_led: bool) -> Vec<Finding> {
     findings
 }
 
-/// Reports that expiry waits. A restart delays it, too, so a difference below a day is no finding.
+/// Reports that the expiry of files is postponed after a clock jump. A restart looks like a short
+/// jump, so jumps of less than a day are not reported.
 fn of_postponed_expiry(checkup: &Checkup) -> Option<Finding> {
     let id = checkup.status.id;
     let count = checkup.postponed_expiry.count;
@@ -291,6 +298,7 @@ fn of_postponed_expiry(checkup: &Checkup) -> Option<Finding> {
     Some(Finding::new("expiry_waits", &[id], problem, remedy))
 }
 
+/// Reports an archive that fails or is behind, and any warning from the archiver.
 fn of_archive(leader: &Checkup, archive: &ArchiveStatus) -> impl Iterator<Item = Finding> {
     let last = archive.last_point.as_ref().map_or("no restore point is known".to_owned(), |it| {
         format!(
@@ -298,7 +306,10 @@ fn of_archive(leader: &Checkup, archive: &ArchiveStatus) -> impl Iterator<Item =
             (leader.clock_ms - it.time_ms).max(0) / 60_000
         )
     });
-    let behind = (archive.error.is_some() || archive.is_late()).then(|| {
+    let id = leader.status.id;
+    let mut findings = Vec::new();
+
+    if archive.error.is_some() || archive.is_late() {
         let state = if archive.is_late() { "is behind" } else { "fails" };
         let problem =
             format!("the archive {state}, and {last}{}", reason(archive.error.as_deref()));
@@ -307,18 +318,18 @@ fn of_archive(leader: &Checkup, archive: &ArchiveStatus) -> impl Iterator<Item =
         } else {
             "check the object store, and run `jangada archive now`"
         };
-        ("archive_behind", problem, remedy)
-    });
-    let remedy = "check the lifecycle rules and permissions of the archive's bucket, and run \
-                  `jangada archive verify`";
-    let warning = archive.warning.clone().map(|it| ("archive_warning", it, remedy));
-    let id = leader.status.id;
-    behind
-        .into_iter()
-        .chain(warning)
-        .map(move |(code, problem, remedy)| Finding::new(code, &[id], problem, remedy))
+        findings.push(Finding::new("archive_behind", &[id], problem, remedy));
+    }
+
+    if let Some(warning) = archive.warning.clone() {
+        let remedy = "check the lifecycle rules and permissions of the archive's bucket, and run \
+                      `jangada archive verify`";
+        findings.push(Finding::new("archive_warning", &[id], warning, remedy));
+    }
+    findings.into_iter()
 }
 
+/// Reports a disk that is full, filling up, or slow.
 fn of_disk(id: u64, disk: DiskHealth, is_full: bool) -> impl Iterator<Item = Finding> {
     let filling = match (disk.free_bytes, disk.full_in_hours) {
         _ if is_full => Some("is full".to_owned()),
@@ -347,7 +358,7 @@ fn of_disk(id: u64, disk: DiskHealth, is_full: bool) -> impl Iterator<Item = Fin
     })
 }
 
-/// Finds the members that lag far behind the leader, if this is its status.
+/// Finds the members that lag far behind the leader. Only the leader's status has their progress.
 fn of_lag(status: &Status) -> impl Iterator<Item = Finding> {
     status.members.iter().filter_map(|&Member { id, ref progress, .. }| {
         let lag = status
@@ -365,6 +376,7 @@ fn of_lag(status: &Status) -> impl Iterator<Item = Finding> {
     })
 }
 
+/// Reports frequent elections and a high rate of S3 errors, summed over all servers.
 fn of_incidents(checkups: &[&Checkup]) -> Vec<Finding> {
     let sum = |count: fn(&RecentIncidents) -> u64| {
         checkups.iter().map(|it| count(&it.incidents)).sum::<u64>()
@@ -376,6 +388,7 @@ fn of_incidents(checkups: &[&Checkup]) -> Vec<Finding> {
         let remedy = "look for an overloaded host, disk or network, or raise `election-timeout`";
         findings.push(Finding::new("frequent_elections", &[], problem, remedy));
     }
+
     let errors = sum(|it| it.s3_errors);
     let requests = sum(|it| it.s3_requests);
     if 100 * errors > MAX_S3_ERROR_PERCENT * requests {
@@ -436,20 +449,24 @@ fn of_links(checkups: &[&Checkup]) -> Vec<Finding> {
     findings
 }
 
-/// Compares each clock with the one in the middle.
+/// Reports each clock that differs too much from the median clock.
 fn of_clocks(reports: &[Report]) -> impl Iterator<Item = Finding> {
     let mut sorted: Vec<_> = reports.iter().collect();
     sorted.sort_by_key(|report| report.clock.1);
-    let middle = sorted.get(sorted.len() / 2).copied();
-    reports.iter().filter_map(move |Report { checkup, clock: (least, most) }| {
+    let median = sorted.get(sorted.len() / 2).copied();
+    reports.iter().filter_map(move |Report { checkup, clock: (earliest, latest) }| {
         let id = checkup.status.id;
-        let middle = middle?;
-        let (offset, way) =
-            (least - middle.clock.1, "ahead of").max((middle.clock.0 - most, "behind"));
+        let median = median?;
+
+        // Each clock is known only within bounds, so use the smallest offset that they allow.
+        let (median_earliest, median_latest) = median.clock;
+        let ahead = (earliest - median_latest, "ahead of");
+        let behind = (median_earliest - latest, "behind");
+        let (offset, way) = ahead.max(behind);
         let problem = format!(
             "the clock of S{id} is {} s {way} that of S{}",
             offset / 1000,
-            middle.checkup.status.id
+            median.checkup.status.id
         );
         (offset > MAX_CLOCK_OFFSET_MS).then(|| {
             Finding::new(
@@ -471,8 +488,10 @@ fn differences(checkups: &[&Checkup]) -> Vec<Finding> {
             .iter()
             .map(|(value, servers)| format!("{value} on {}", named(servers)))
             .collect();
-        let fewest =
-            values.values().min_by_key(|servers| servers.len()).filter(|_| values.len() > 1)?;
+        if values.len() <= 1 {
+            return None;
+        }
+        let fewest = values.values().min_by_key(|servers| servers.len())?;
         Some(Finding::new(code, fewest, format!("{what} differs: {}", listed.join("; ")), remedy))
     };
 
@@ -512,6 +531,7 @@ fn differences(checkups: &[&Checkup]) -> Vec<Finding> {
     versions.into_iter().chain(authorities.or(rotation)).chain(settings).collect()
 }
 
+/// Reports the limits of the file store that are at least 80% used.
 pub(super) fn of_limits(limits: StoreLimits) -> impl Iterator<Item = Finding> {
     let both = [
         ("store-size", limits.used_bytes, limits.store_bytes),
@@ -531,6 +551,7 @@ pub(super) fn of_limits(limits: StoreLimits) -> impl Iterator<Item = Finding> {
     )
 }
 
+/// Reports a bucket that has used at least 80% of its quota. A quota of 0 means unlimited.
 pub(super) fn of_bucket(Bucket { name, bytes, settings, .. }: Bucket) -> Option<Finding> {
     let problem =
         format!("the bucket `{name}` has used {} of its quota", share(bytes, settings.quota));
@@ -540,8 +561,8 @@ pub(super) fn of_bucket(Bucket { name, bytes, settings, .. }: Bucket) -> Option<
         .then(|| Finding::new("bucket_fills", &[], problem, remedy))
 }
 
-/// Reports that the leader has not said what the store and its buckets have used, unless the cluster
-/// has no such limits.
+/// Reports that the usage of the store and its buckets could not be read. There is no finding if
+/// the cluster has no such limits, because it is too old or runs a custom state machine.
 pub(super) fn unknown_usage(error: &Error) -> Option<Finding> {
     let problem = format!("the limits of the file store could not be read: {error}");
     (!matches!(error.code(), "other_machine" | "needs_upgrade" | "no_such_route")).then(|| {
@@ -562,6 +583,7 @@ fn is_nearly_full(used: u64, limit: u64) -> bool {
     used >= limit - limit / 5
 }
 
+/// Groups server IDs by the value that each server has.
 fn grouped<T: Ord>(values: impl Iterator<Item = (u64, T)>) -> BTreeMap<T, Vec<u64>> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for (id, value) in values {
@@ -570,6 +592,7 @@ fn grouped<T: Ord>(values: impl Iterator<Item = (u64, T)>) -> BTreeMap<T, Vec<u6
     groups
 }
 
+/// Formats server IDs as in "S1, S2 and S3".
 pub(super) fn named(servers: &[u64]) -> String {
     let names: Vec<_> = servers.iter().map(|id| format!("S{id}")).collect();
     match names.split_last() {
@@ -578,6 +601,7 @@ pub(super) fn named(servers: &[u64]) -> String {
     }
 }
 
+/// Formats an optional reason as a suffix for a message.
 fn reason(why: Option<&str>) -> String {
     why.map(|why| format!(": {why}")).unwrap_or_default()
 }

@@ -43,7 +43,8 @@ pub enum Error {
     /// The request, or the options of the client, are invalid. Nothing was sent.
     #[error("{0}")]
     InvalidRequest(String),
-    /// Something else is there already, in the cluster or on this disk. Nothing was changed.
+    /// The operation conflicts with existing data, in the cluster or on the local disk. Nothing was
+    /// changed.
     #[error("{0}")]
     Conflict(String),
     /// What was received or stored differs from the original content.
@@ -121,7 +122,7 @@ impl Error {
     }
 
     /// Whether the cluster is down or did not answer, so that the same request may succeed later.
-    /// That is not so if an address has the wrong scheme, or a certificate is not trusted.
+    /// A configuration error, such as a wrong scheme or an untrusted certificate, is not an outage.
     pub fn is_outage(&self) -> bool {
         match self {
             Self::Unavailable(reason) => !MISTAKES.iter().any(|mistake| reason.contains(mistake)),
@@ -159,10 +160,12 @@ impl Refusal {
         })
     }
 
-    /// Whether the cluster itself has rejected the change. Then no earlier attempt was applied
-    /// either, as its answer would have been returned instead. `store_full` is not among them,
-    /// because full disks cannot record a refusal. Nor are `too_large` and `needs_upgrade`, which
-    /// an older server says before it looks for an earlier attempt.
+    /// Whether this refusal is the replicated result of the change. If so, no earlier attempt was
+    /// applied either, because the cluster would have returned that attempt's result instead.
+    ///
+    /// `store_full` does not qualify, because full disks cannot record a refusal. Nor do
+    /// `too_large` and `needs_upgrade`, which an older server returns before it checks for an
+    /// earlier attempt.
     pub(super) fn is_final(&self) -> bool {
         let code = self.code.as_str();
         if is_on(Bug::RefusalSettlesDoubt) && code == "store_full" {
@@ -191,7 +194,7 @@ pub impl Refusal {
         Self::with_headers(status, &HeaderMap::new(), body)
     }
 
-    /// Sorts the refusal by what a caller can do about it.
+    /// Classifies the refusal by what the caller should do next.
     fn kind(&self) -> FailureKind {
         match (self.code.as_str(), self.status) {
             ("outcome_unknown", _) => FailureKind::MaybeApplied,
@@ -211,7 +214,8 @@ pub impl Refusal {
     }
 }
 
-/// The reasons for a failed connection that waiting does not remove. The last is that of rustls.
+/// The messages of connection failures that come from misconfiguration, so that waiting does not
+/// help. The last one is from rustls.
 pub(super) const MISTAKES: [&str; 6] =
     [NO_TLS, NO_HTTP, NO_AUTHORITY, EXPIRED, NOT_VALID_YET, "invalid peer certificate"];
 
@@ -227,7 +231,8 @@ pub(super) const NO_HTTP: &str = "it does not speak HTTP; should its address beg
 pub(crate) const NO_AUTHORITY: &str = "its certificate is signed by an unknown certificate authority (CA); \
                             pass the CA's certificate, such as the cluster's ca.pem, with --cacert";
 
-/// Returns whether a server, a proxy or the token lacks what a request needs.
+/// Whether the request failed because this kind of request is not available: the server is too old,
+/// a proxy blocks the route, or the token lacks permission.
 pub(crate) fn is_unavailable(error: &Error) -> bool {
     matches!(
         error.code(),

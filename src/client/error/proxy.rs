@@ -6,8 +6,8 @@ use http::header::{HeaderMap, LOCATION, SERVER};
 /// The most characters that an error quotes from a response of unknown origin.
 const MAX_QUOTE: usize = 200;
 
-/// Explains a response that has no problem details: who sent it, what it says, and its likely
-/// cause.
+/// Explains an error response that is not in jangada's format (RFC 9457 problem details): who sent
+/// it, what it says, and its likely cause.
 pub(crate) fn explain(status: u16, headers: &HeaderMap, body: &[u8]) -> String {
     if headers.contains_key("x-amz-request-id") {
         return format!(
@@ -50,16 +50,19 @@ pub(crate) fn explain(status: u16, headers: &HeaderMap, body: &[u8]) -> String {
     format!("{text}: {advice}")
 }
 
-/// The title of a page, or the first line of another text.
+/// The title of an HTML page, or the first line of a plain text. Empty for markup without a title.
 fn summary(body: &str) -> String {
     let lower = body.to_ascii_lowercase();
-    match lower.find("<title>").map(|start| start + "<title>".len()).zip(lower.find("</title>")) {
-        Some((start, end)) if start <= end => quote(body[start..end].trim()),
+    let title_start = lower.find("<title>").map(|start| start + "<title>".len());
+    let title_end = lower.find("</title>");
+    match (title_start, title_end) {
+        (Some(start), Some(end)) if start <= end => quote(body[start..end].trim()),
         _ if body.trim_start().starts_with('<') => String::new(),
         _ => quote(body.trim().lines().next().unwrap_or_default()),
     }
 }
 
+/// Truncates untrusted text and escapes its control characters, for use in an error message.
 fn quote(text: &str) -> String {
     jangada_files::escape_control(&text.chars().take(MAX_QUOTE).collect::<String>()).to_string()
 }

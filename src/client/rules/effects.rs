@@ -1,5 +1,5 @@
-//! Sums up what the rules of buckets do to many files: which ones they publish, and which ones they
-//! delete.
+//! Summarizes the effects of bucket rules on a set of files, for display to the user: which files
+//! become public, and which ones expire. The input is one `Verdict` per file, from `judge.rs`.
 
 use std::collections::BTreeMap;
 
@@ -55,7 +55,11 @@ impl RuleEffects {
     /// Adds a file with the verdict of these rules at the time `now`.
     pub fn add(&mut self, rules: &BucketSettings, name: &str, verdict: &Verdict, now: Timestamp) {
         let is_affected = verdict.is_public || verdict.is_listed || verdict.expiry.is_some();
-        let Some(bucket) = bucket_of(name).filter(|_| is_affected) else { return };
+        if !is_affected {
+            return;
+        }
+        let Some(bucket) = bucket_of(name) else { return };
+
         let new = || BucketEffects { settings: rules.clone(), ..BucketEffects::default() };
         let effects = self.0.entry(bucket.to_owned()).or_insert_with(new);
         effects.public.add_if(verdict.is_public, name);
@@ -73,8 +77,13 @@ impl RuleEffects {
 
 impl FileSample {
     pub(crate) fn add_if(&mut self, belongs: bool, name: &str) {
-        self.count += usize::from(belongs);
-        self.examples.extend((belongs && self.count <= EXAMPLES).then(|| name.to_owned()));
+        if !belongs {
+            return;
+        }
+        self.count += 1;
+        if self.count <= EXAMPLES {
+            self.examples.push(name.to_owned());
+        }
     }
 }
 

@@ -1,4 +1,9 @@
-//! Judges planned writes by the facts of a cluster and of the token that is to make them.
+//! Predicts the outcome of writes without making them, for dry runs and warnings.
+//!
+//! [`Facts`] holds the relevant state of the cluster and the permissions of the token.
+//! `Facts::judge` turns a `PlanRequest` into a `Plan`. The plan has a `Verdict` for each file
+//! (refused, public, expiring), and lists the *obstacles*: the limits and quotas that the writes
+//! would exceed. A token's *scope* is the set of name prefixes that it may use.
 
 use jangada_files::{Bucket, BucketSettings, ByteSize, FeatureLevel, FileName, Refusal, Timestamp};
 
@@ -6,7 +11,7 @@ use crate::api::{
     Expiry, Growth, NewLimits, Plan, PlanRequest, PlannedFile, PlannedRefusal, StoreLimits, Verdict,
 };
 
-/// Everything that decides what a write does.
+/// The state of the cluster and the permissions of the token that determine a write's outcome.
 pub struct Facts {
     /// The present time.
     pub now: Timestamp,
@@ -78,6 +83,7 @@ impl Facts {
         plan
     }
 
+    /// Returns whether `name` is in the token's scope.
     fn covers(&self, name: &str) -> bool {
         self.scope.is_empty() || self.scope.iter().any(|prefix| name.starts_with(prefix))
     }
@@ -101,14 +107,15 @@ impl Facts {
         (rules != BucketSettings::default()).then_some(rules)
     }
 
+    /// Returns why any write to this name would be refused, if it would be.
     fn refusal_of(&self, name: &str) -> Option<PlannedRefusal> {
-        let is_marker = name.ends_with('/');
+        let is_folder_marker = name.ends_with('/');
         if !self.may_write {
             Some(forbidden("the token lacks the role `write`"))
         } else if !self.covers(name) {
             Some(forbidden("the name is outside the scope of the token"))
         } else if self.level < FeatureLevel::ATTRIBUTES
-            && !is_marker
+            && !is_folder_marker
             && FileName::new(name).is_err()
         {
             Some(needs_level("the name", FeatureLevel::ATTRIBUTES))
@@ -117,6 +124,7 @@ impl Facts {
         }
     }
 
+    /// Returns why an upload of this file would be refused for its time or its size.
     fn refusal_of_upload(&self, file: &PlannedFile) -> Option<PlannedRefusal> {
         if file.modified_ns.is_some() && self.level < FeatureLevel::ATTRIBUTES {
             return Some(needs_level("a modification time", FeatureLevel::ATTRIBUTES));
@@ -131,6 +139,7 @@ impl Facts {
         Some(PlannedRefusal { status: 413, code: "too_large".to_owned(), detail })
     }
 
+    /// Returns why a change of bucket settings would be refused, if it would be.
     fn settings_refusal(&self) -> Option<PlannedRefusal> {
         if !self.is_administrator {
             Some(forbidden("the token lacks the role `admin`"))
@@ -141,24 +150,31 @@ impl Facts {
         }
     }
 
+    /// Returns a message for each limit of the store that `growth` would exceed.
     fn exceeded_limits(&self, growth: &Growth) -> Vec<String> {
-        let Some(now) = self.limits else { return Vec::new() };
+        let Some(current) = self.limits else { return Vec::new() };
         let added = growth.bytes.values().copied().fold(0, u64::saturating_add);
-        // Any other token could find the usage outside its scope by trying limits.
+        // Only an administrator may propose new limits. Any other token could discover the usage
+        // outside its scope by trying different ones.
         let new = if self.is_administrator { growth.limits } else { NewLimits::default() };
 
         let mut exceeded = Vec::new();
         for (name, used, added, limit) in [
-            ("file-size", 0, growth.largest, new.file_bytes.unwrap_or(now.file_bytes)),
-            ("store-size", now.used_bytes, added, new.store_bytes.unwrap_or(now.store_bytes)),
-            ("files", now.used_files, growth.files, new.files.unwrap_or(now.files)),
+            ("file-size", 0, growth.largest, new.file_bytes.unwrap_or(current.file_bytes)),
+            (
+                "store-size",
+                current.used_bytes,
+                added,
+                new.store_bytes.unwrap_or(current.store_bytes),
+            ),
+            ("files", current.used_files, growth.files, new.files.unwrap_or(current.files)),
         ] {
             let needed = used.saturating_add(added);
             if added == 0 || needed <= limit {
                 continue;
             }
 
-            // The usage includes files outside the scope.
+            // Do not reveal the usage to a scoped token, because it includes other files.
             let remedy = if self.scope.is_empty() {
                 format!("run `jangada limits --{name} {needed}`, or set a higher limit")
             } else {
@@ -169,12 +185,14 @@ impl Facts {
         exceeded
     }
 
+    /// Returns a message for each bucket quota that `growth` would exceed. A quota of 0 is
+    /// unlimited.
     fn exceeded_quotas(&self, growth: &Growth) -> Vec<String> {
         let mut exceeded = Vec::new();
         for Bucket { name, bytes, settings, .. } in &self.buckets {
             let folder = format!("{name}/");
             let added = growth.bytes.get(name).copied().unwrap_or(0);
-            let new_quota = growth.quotas.get(name).filter(|_| self.is_administrator);
+            let new_quota = if self.is_administrator { growth.quotas.get(name) } else { None };
             let quota = new_quota.copied().unwrap_or(settings.quota);
             let needed = bytes.saturating_add(added);
             if added == 0 || quota == 0 || needed <= quota || !self.overlaps(&folder) {

@@ -1,7 +1,9 @@
-//! Works out what writes would do: which are refused, which files become public, and which expire.
+//! Predicts what writes would do: which are refused, which files become public, and which expire.
+//! The prediction is called a *plan*, and has one *verdict* per file.
 //!
-//! A server [judges](judge) with everything that it knows. A client asks the server, and uses the same
-//! code on what it may read only if the server is too old. [`effects`] sums up the verdicts.
+//! Normally a server computes the plan with [`judge`], from its complete state. If the server is
+//! too old or the token may not ask, the client runs the same code on the state that it can read.
+//! [`effects`] summarizes the verdicts.
 
 pub(crate) mod effects;
 pub(crate) mod judge;
@@ -24,10 +26,10 @@ use crate::tokens::ClientScopeExt;
 /// The methods of [`Client`] that are for the other crates, and not for programs.
 #[ext(ClientRulesExt)]
 pub impl Client {
-    /// Asks what some writes would do. `now` counts only if the server cannot judge.
+    /// Asks what some writes would do. `now` is used only if the client has to compute the plan.
     async fn plan(&self, request: &PlanRequest, now: Timestamp) -> Result<Plan, Error> {
         match self.call_recent_route(Request::idempotent(PLAN).json(request)).await {
-            // A server of an earlier release lacks the route, and a token without `write` the role.
+            // An older server lacks the route, and a token without the role `write` may not use it.
             Err(error) if is_unavailable(&error) => {
                 Ok(self.readable_facts(request, now).await?.judge(request))
             }
@@ -35,8 +37,9 @@ pub impl Client {
         }
     }
 
-    /// Returns why some files do not fit, if they do not. The store counts their interrupted uploads
-    /// already, so those do not add to the growth.
+    /// Returns a message for each limit or quota that `growth` would exceed. `is_planned` tells
+    /// whether a name is among the files to be written. The store already counts interrupted
+    /// uploads of those files, so they are subtracted from the growth.
     async fn obstacles_to(
         &self,
         growth: Growth,
@@ -96,7 +99,7 @@ pub impl Client {
 }
 
 impl Client {
-    /// Collects the facts that this client may read. It assumes the best of all others.
+    /// Collects the facts that this client may read, and uses optimistic defaults for the rest.
     async fn readable_facts(&self, request: &PlanRequest, now: Timestamp) -> Result<Facts, Error> {
         let mut facts = Facts::new(now);
         if let Some(Overview { roles, prefixes, .. }) = self.overview().await? {
@@ -129,19 +132,21 @@ impl From<PlannedRefusal> for Error {
     }
 }
 
-/// Describes a stored file, unless it is a lock. No rule deletes a lock.
+/// Converts a stored file into the input for a plan. Returns `None` for a lock, because no rule
+/// deletes a lock.
 pub fn planned(details: &FileDetails) -> Option<PlannedFile> {
     let FileDetails { file, attributes, ttl_ms, .. } = details;
     ttl_ms.is_none().then(|| PlannedFile::new(&file.name, file.size, attributes))
 }
 
-/// Puts files into as few requests as their size limit allows.
+/// Splits files into batches, each of which fits into one plan request.
 pub fn in_batches(files: impl Iterator<Item = PlannedFile>) -> impl Iterator<Item = PlanRequest> {
     let mut files = files.fuse();
     std::iter::from_fn(move || {
         let mut request = PlanRequest::default();
         let mut bytes = 0;
-        // One more file fits into the remaining three quarters, whatever its name and its tags are.
+        // Stop at a quarter of the limit. The rest is enough for the last file added, however long
+        // its name and tags are.
         while bytes < MAX_PLAN_BYTES / 4
             && let Some(file) = files.next()
         {

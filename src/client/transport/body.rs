@@ -34,12 +34,12 @@ pub(crate) struct AttemptState {
     failure: Mutex<Option<io::Error>>,
 }
 
-/// Counts the bytes that a call has sent. It stands in for the caller's closure, with which no
-/// request would be `Send`.
+/// Counts the bytes that a call has sent. A request holds this counter instead of the caller's
+/// progress closure, which would keep the request from being `Send`.
 #[derive(Clone, Default)]
 pub(crate) struct Meter {
     total: Arc<AtomicU64>,
-    /// The bytes before those that this one counts.
+    /// The offset of the part that this meter counts, within the whole content.
     offset: u64,
 }
 
@@ -56,7 +56,7 @@ pub struct UploadBody {
     content: Content,
     state: Arc<AttemptState>,
     meter: Meter,
-    /// Where `100 Continue` is reported, as long as the content waits for it.
+    /// Receives a message on `100 Continue`. `None` if the upload is not waiting for that.
     go_ahead: Option<mpsc::Receiver<()>>,
 }
 
@@ -83,6 +83,7 @@ impl AttemptState {
         locked(&self.hasher).finalize()
     }
 
+    /// Takes the error from reading the content, if there was one.
     pub(crate) fn failure(&self) -> Option<io::Error> {
         locked(&self.failure).take()
     }
@@ -98,14 +99,16 @@ impl Meter {
         self.total.store(self.offset + sent, Ordering::Relaxed);
     }
 
-    /// Awaits a call, and tells `progress` of each new count. A call sends only while it is polled.
+    /// Awaits `call`, and invokes `progress` whenever the count changes. Checking after each poll
+    /// is enough, because a call sends only while it is polled.
     pub(crate) async fn report<F: Future>(&self, progress: impl Fn(u64), call: F) -> F::Output {
         let mut call = pin!(call);
         let mut reported = 0;
         poll_fn(move |context| {
             let outcome = call.as_mut().poll(context);
             let total = self.total.load(Ordering::Relaxed);
-            if std::mem::replace(&mut reported, total) != total {
+            if total != reported {
+                reported = total;
                 progress(total);
             }
             outcome
@@ -135,21 +138,26 @@ impl UploadBody {
         if let Some(go_ahead) = &mut self.go_ahead
             && ready!(go_ahead.poll_recv(context)).is_none()
         {
-            // The final response has come instead. An error would keep its body from being read.
+            // The final response has arrived instead of `100 Continue`. Stay pending, because an
+            // error here would prevent the response body from being read.
             return Poll::Pending;
         }
         self.go_ahead = None;
+
         let Self { content, state, meter, .. } = self;
         *locked(&state.last_activity) = Instant::now();
         let piece = content.read(state.sent(), PIECE).and_then(|piece| {
             let mut hasher = locked(&state.hasher);
             if content.is_pinned() && hasher.count() + piece.len() as u64 == content.size() {
-                // The piece does not count as sent unless this holds.
+                // Send the last piece only if the whole content matches its pinned hash. Otherwise
+                // the local file has changed, and the upload must stay incomplete.
                 content.check_pass(hasher.clone().update(&piece).finalize())?;
             }
             meter.set(hasher.update(&piece).count());
             Ok(piece)
         });
+
+        // Keep the real error for the caller, and give hyper only its kind.
         Poll::Ready(piece.map_err(|error| {
             let kind = error.kind();
             *locked(&state.failure) = Some(error);

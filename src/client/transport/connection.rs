@@ -33,11 +33,11 @@ use crate::transport::body::{PIECE, RequestBody};
 /// A connection to an HTTP server.
 pub struct Connection {
     stream: Stream,
-    /// The runtime that watches its socket.
+    /// The tokio runtime with which the socket is registered.
     runtime: runtime::Id,
     pub(super) opened: Instant,
-    /// Nothing is read before something is written. A server may refuse as soon as it is connected,
-    /// and hyper would not take that for a response.
+    /// Reads stay pending until the first write. A server may send an error as soon as the
+    /// connection opens, and hyper does not accept a response before it has sent a request.
     has_written: bool,
 }
 
@@ -45,17 +45,18 @@ pub struct Connection {
 pub struct ResponseBody {
     incoming: Incoming,
     driver: Driver,
-    /// Where the connection goes at the end of the body.
+    /// The lease through which the connection returns to the pool at the end of the body.
     pub(super) lease: Option<Lease>,
 }
 
-/// What hyper has of a connection, until that is closed.
+/// hyper's state of a connection, which must be polled to make progress. `None` once the connection
+/// has ended.
 struct Driver(Option<Box<(http1::SendRequest<RequestBody>, Protocol)>>);
 
 type Stream = Either<Box<dyn Socket>, Box<TlsStream<Box<dyn Socket>>>>;
 type Protocol = http1::Connection<TokioIo<Connection>, RequestBody>;
 
-/// The most bytes that are read at a time, and in the head of a response.
+/// The size of the read buffer in bytes, which also limits the head of a response.
 const BUFFER: usize = 128 << 10;
 
 impl Connection {
@@ -91,7 +92,7 @@ impl Connection {
         if !socket.is_idle() {
             return Err(io::ErrorKind::NotConnected.into());
         }
-        // Another runtime may have ended, or be waiting for its next `block_on`.
+        // The previous runtime may have shut down, or be idle until its next `block_on`.
         let current = Handle::current().id();
         if self.runtime != current {
             socket.change_runtime()?;
@@ -107,7 +108,7 @@ impl Connection {
         request: Request<impl Into<RequestBody>>,
     ) -> hyper::Result<Response<ResponseBody>> {
         let request = request.map(Into::into);
-        // What hyper has taken of a content counts as sent, so it must not take much.
+        // Bytes in hyper's write buffer already count as sent, so keep it small for an upload.
         let buffer = if matches!(request.body(), RequestBody::Upload(_)) { PIECE } else { BUFFER };
         let mut builder = http1::Builder::new();
         builder.writev(true).max_buf_size(buffer);
@@ -124,7 +125,8 @@ impl Connection {
 
 impl Driver {
     fn drive(&mut self, context: &mut Context<'_>) {
-        // hyper hands an error to the response, or to its body.
+        // Drop the connection once it has ended. hyper reports any error through the response or
+        // its body.
         self.0.take_if(|open| open.1.poll_without_shutdown(context).is_ready());
     }
 
@@ -138,7 +140,7 @@ impl Driver {
 }
 
 impl ResponseBody {
-    /// Returns the next bytes; `None` at the end. The error says in words why there are none.
+    /// Returns the next bytes, or `None` at the end. An error is a message for the user.
     pub async fn next(&mut self) -> Result<Option<Bytes>, String> {
         poll_fn(|context| self.poll_next(context)).await
     }
@@ -152,7 +154,7 @@ impl ResponseBody {
         let frame = frame.map_err(|error| {
             if is_closed(&error) { "it ended early".to_owned() } else { cause(&error) }
         })?;
-        // Trailers come last.
+        // A frame without data holds trailers, which end the body.
         let bytes = frame.and_then(|frame| frame.into_data().ok());
         if (bytes.is_none() || self.incoming.is_end_stream())
             && let (Some(lease), Some(connection)) = (self.lease.take(), self.driver.finish())
@@ -163,12 +165,12 @@ impl ResponseBody {
     }
 }
 
-/// Whether the server has closed the connection too early. Over TLS that is an error of its own,
-/// whose text refers to the rustls manual.
+/// Whether the server has closed the connection prematurely. Over TLS, this shows as an I/O error,
+/// whose message only refers to the rustls manual.
 pub(super) fn is_closed(error: &hyper::Error) -> bool {
-    let of_system = error.source().and_then(|source| source.downcast_ref::<io::Error>());
+    let io_error = error.source().and_then(|source| source.downcast_ref::<io::Error>());
     error.is_incomplete_message()
-        || of_system.is_some_and(|it| it.kind() == io::ErrorKind::UnexpectedEof)
+        || io_error.is_some_and(|it| it.kind() == io::ErrorKind::UnexpectedEof)
 }
 
 /// Describes the cause of an error, because hyper's own text only says what it was doing.
@@ -204,7 +206,8 @@ impl AsyncWrite for Connection {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        if !std::mem::replace(&mut self.has_written, true) {
+        if !self.has_written {
+            self.has_written = true;
             // A read may be waiting for this first write.
             context.waker().wake_by_ref();
         }

@@ -21,13 +21,14 @@ use crate::environment::{Environment, Socket};
 use crate::error::{EXPIRED, Error, NO_AUTHORITY, NO_TLS, NOT_VALID_YET};
 use crate::transport::connection::Connection;
 
-/// How long connecting may take, and then again the TLS handshake. Connecting is given up earlier
-/// if the machine is off and another server answers.
+/// The timeout for the TCP connection, and separately for the TLS handshake. The attempt ends
+/// sooner if the host appears to be down while another server answers.
 const CONNECT: Duration = Duration::from_secs(3);
-/// How long resolving the name and connecting may take together: less than a server may be silent.
+/// The timeout for name resolution and connecting together. It is shorter than the 8 s for which a
+/// request tolerates a silent server.
 const REACH: Duration = Duration::from_secs(7);
 
-/// The largest file with a token.
+/// The maximum size of a token file.
 const MAX_TOKEN_FILE_BYTES: u64 = 64 << 10;
 
 const INVALID_TOKEN: &str = "the token must be visible ASCII characters on one line";
@@ -41,7 +42,7 @@ pub(crate) struct Connector {
     /// [`CONNECT`] and [`REACH`], or less for a client with a short timeout.
     connect_timeout: Duration,
     reach_timeout: Duration,
-    /// The servers that the client can use instead.
+    /// All configured servers. The others are probed if a connection is slow to open.
     endpoints: Arc<[Endpoint]>,
 }
 
@@ -72,14 +73,14 @@ impl Connector {
             return Ok(Connection::plain(socket));
         }
         let tls = self.tls.clone().expect("invariant: `https` is used only if it was configured");
-        // No certificate has the zone of an IPv6 address.
+        // Strip the zone ID of an IPv6 address, which certificates never contain.
         let name = to.host().split('%').next().unwrap_or_default();
         let secured = timeout(self.connect_timeout, Connection::secure(socket, name, tls)).await;
         secured.map_err(|_| too_late())?
     }
 
-    /// Connects within a timeout that does not include resolving the name: if the first of several
-    /// name servers is down, the system waits 5 s for it.
+    /// Resolves the name and connects. The connect timeout starts only after resolution, because
+    /// the resolver waits 5 s if the first of several name servers is down.
     async fn reach(
         &self,
         to: &Endpoint,

@@ -22,17 +22,17 @@ use crate::{Content, Endpoint, Error};
 const MAX_CONNECTIONS: usize = 32;
 const MAX_RESPONSE_BYTES: usize = 64 << 20;
 
-/// The connections to one server. No request goes to any other, whatever its URL says.
+/// A connection pool for one server. Every request goes to that server, whatever its URL says.
 #[derive(Clone)]
 pub struct OtherServer {
     endpoint: Endpoint,
     pool: Arc<Pool>,
-    /// For how long the server may neither take nor send a byte.
+    /// The idle timeout: how long a request may go without sending or receiving a byte.
     silence: Duration,
 }
 
 impl OtherServer {
-    /// Trusts the `authority` in this file, or else those of the system.
+    /// Trusts the CA certificate in the file `authority`, or else the system's CAs.
     pub fn new(
         endpoint: Endpoint,
         authority: Option<&Path>,

@@ -42,10 +42,10 @@ pub(crate) struct Lease {
     _permit: OwnedSemaphorePermit,
 }
 
-/// A connection that was idle for longer is not used: something in between may have forgotten it.
+/// Connections idle for longer are discarded, because a NAT or firewall may have dropped them.
 const MAX_IDLE: Duration = Duration::from_secs(15);
-/// A connection that is older than this is not used: the name of its server may have another
-/// address by now.
+/// Older connections are discarded, because the server's name may resolve to another address by
+/// now.
 const MAX_AGE: Duration = Duration::from_secs(75);
 
 impl Pool {
@@ -62,8 +62,8 @@ impl Pool {
         Lease { pool: Arc::clone(self), endpoint: endpoint.clone(), _permit: permit }
     }
 
-    /// The open connection to a server that was used last: it is the least likely to be closed just
-    /// now, which would leave the outcome of a request unknown.
+    /// Takes the most recently used idle connection to a server. The server is least likely to
+    /// close that one during the request, which would leave the outcome unknown.
     fn reuse(&self, endpoint: &Endpoint) -> Option<Connection> {
         loop {
             let mut idle = locked(&self.idle);
@@ -83,7 +83,8 @@ impl Lease {
     /// Sends a request, once, and waits for the head of the response.
     ///
     /// # Errors
-    /// Whether the server may have received it, and why there is no response.
+    /// Returns the kind of failure, which tells whether the server may have received the request,
+    /// and a message.
     pub(crate) async fn send(
         self,
         request: Request<RequestBody>,

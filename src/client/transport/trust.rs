@@ -63,7 +63,7 @@ fn system_authorities() -> Result<RootCertStore, Error> {
     Ok(roots)
 }
 
-/// Returns the certificates in a file, as roots and as they are.
+/// Reads the certificates in a PEM file. Returns them both as a root store and as a plain list.
 fn authorities_in(path: &Path) -> Result<(RootCertStore, Vec<CertificateDer<'static>>), Error> {
     let wrong = |reason: String| Error::InvalidRequest(format!("{}: {reason}", path.display()));
     let pem = jangada_text::read(path, MAX_PEM_BYTES).map_err(|it| wrong(it.to_string()))?;
@@ -91,7 +91,8 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
         match self.usual.verify_server_cert(presented, intermediates, name, ocsp_response, now) {
-            // This is the error for a CA's certificate. The validity period is checked before that.
+            // rustls reports a CA certificate used as a server certificate with this error. It has
+            // already checked the validity period by then, so only the name remains to be checked.
             Err(rustls::Error::InvalidCertificate(CertificateError::Other(_)))
                 if self.trusted.contains(presented) =>
             {

@@ -1,6 +1,9 @@
 //! Detects early that a server hangs, or that its host is down. Otherwise a request would wait
 //! until it times out: the kernel still accepts connections for a hung server, and a host that is
 //! down does not refuse them.
+//!
+//! A *probe* is a `GET /livez` over a new connection. A server is suspected only if it ignores a
+//! probe while another server answers one.
 
 #[cfg(test)]
 mod tests;
@@ -16,7 +19,7 @@ use tokio::time::{sleep, timeout};
 use crate::endpoint::Endpoint;
 use crate::environment::{Environment, Socket};
 
-/// Nearly all answers of a server that works come within this time.
+/// The time within which a healthy server nearly always answers.
 pub(crate) const PROMPT: Duration = Duration::from_millis(400);
 
 /// Sends probes, each over a connection of its own.
@@ -57,8 +60,9 @@ impl Prober {
         }
     }
 
-    /// Gives a server time to answer, then returns whether one of the others does. If all are
-    /// slow, it is the network, the load or this machine.
+    /// Waits briefly for the suspected server, then returns whether one of the `others` answers a
+    /// probe. If none does, the cause is more likely the network, the load or the client's own
+    /// host.
     async fn another_answers(&self, others: Vec<Endpoint>) -> bool {
         sleep(PROMPT).await;
         // Ask them at the same time, because several may hang.
