@@ -1,5 +1,9 @@
-//! Grades a student's work. Lines such as `play`, `rewind` and `check` run in a console session, so
-//! that they behave as they did at the student's prompt.
+//! Grades a student's submission for a lesson. A *lesson* is an exercise on a simulated cluster,
+//! with goals to reach. A *submission* is a text of console commands.
+//!
+//! A plain scenario is graded by the lesson itself. A submission with interactive commands, such as
+//! `play`, `rewind` and `check`, is replayed in a console session, so that the commands behave as
+//! they did at the student's prompt.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -14,37 +18,42 @@ use jangada_script::internal::Statement;
 use crate::virtual_session::Session;
 use crate::virtual_session::transcript::Transcript;
 
-/// The virtual seconds that the lines of one file may take, with all that is run again for them.
+/// The limit on the virtual time of one submission, in seconds, including all reruns.
 const MAX_SECONDS: u64 = 20 * 60;
 
-/// Returns the verdict on a text: that of its first `check` that passes, or else of its end.
+/// Grades a submission. The verdict is that of its first `check` that passes, or else that of its
+/// final state.
 ///
 /// # Errors
-/// Why the text does not count.
+/// A message that says why the submission cannot be graded.
 pub fn grade(lesson: &Lesson, text: &str) -> Result<Verdict, String> {
     let work = lesson.read(text)?;
     if !work.needs_prompt {
         return lesson.grade(text);
     }
-    let attempt = type_in(lesson, work)?.attempt;
+    let attempt = replay(lesson, work)?.attempt;
     Ok(attempt.and_then(|it| it.verdict().cloned()).expect("invariant: it has been checked"))
 }
 
 /// Returns the work of a student as `save` would have written it.
 ///
 /// # Errors
-/// Why the text does not count.
+/// A message that says why the submission is not valid.
 pub fn as_saved(lesson: &Lesson, text: &str) -> Result<String, String> {
     let work = lesson.read(text)?;
-    match work.needs_prompt.then(|| type_in(lesson, work)).transpose()? {
-        Some(Session { attempt: Some(it), debugger, .. }) => {
-            it.hand_in(&debugger).map_err(|it| it.to_string())
+    if !work.needs_prompt {
+        return Ok(text.to_owned());
+    }
+    match replay(lesson, work)? {
+        Session { attempt: Some(attempt), debugger, .. } => {
+            attempt.hand_in(&debugger).map_err(|it| it.to_string())
         }
         _ => Ok(text.to_owned()),
     }
 }
 
-/// Returns what seems wrong with a lesson that can be set up, for its author.
+/// Returns warnings for the author of a lesson that loads but seems wrong: it allows an unknown
+/// command, it passes without any command, or its own solution fails.
 pub fn doubts_about(lesson: &Lesson) -> Vec<String> {
     let unknown =
         lesson.allowed.iter().filter(|word| jangada_script::internal::help_for(word).is_err());
@@ -57,22 +66,31 @@ pub fn doubts_about(lesson: &Lesson) -> Vec<String> {
         let unmet = |(line, found): (String, Option<String>)| Some(format!("{line}: {}", found?));
         let solution = lesson.solution.join("\n");
         // A student's refused line is skipped, but the author's solution must have none.
-        let graded = lesson
-            .read(&solution)
-            .and_then(|work| work.mistake.map_or_else(|| grade(lesson, &solution), Err));
-        let why = graded.map_or_else(Some, |verdict| verdict.goals.into_iter().find_map(unmet));
-        doubts.extend(why.map(|why| format!("its solution does not pass: {why}")));
+        let graded = lesson.read(&solution).and_then(|work| match work.mistake {
+            Some(mistake) => Err(mistake),
+            None => grade(lesson, &solution),
+        });
+        let why = match graded {
+            Ok(verdict) => verdict.goals.into_iter().find_map(unmet),
+            Err(error) => Some(error),
+        };
+        if let Some(why) = why {
+            doubts.push(format!("its solution does not pass: {why}"));
+        }
     }
     doubts.into_iter().map(|doubt| format!("check the lesson `{}`: {doubt}", lesson.name)).collect()
 }
 
 /// Runs the lines of a student's work. Returns the session after the first `check` that passes, or
 /// else after the last line.
-fn type_in(lesson: &Lesson, work: Work) -> Result<Session, String> {
+fn replay(lesson: &Lesson, work: Work) -> Result<Session, String> {
     // Start an attempt at the lesson. `spend` charges simulated seconds to the submission, and
     // returns whether it has exceeded the limit.
     let seconds = Rc::new(Cell::new(0));
-    let spend = move |more: u64| seconds.replace(seconds.get() + more) + more > MAX_SECONDS;
+    let spend = move |more: u64| {
+        seconds.set(seconds.get() + more);
+        seconds.get() > MAX_SECONDS
+    };
     let tick = spend.clone();
     let transcript = Rc::new(Transcript::new(move || tick(1)));
     let timeline = Timeline::new(&Scenario::default(), Path::new(""));
@@ -83,8 +101,8 @@ fn type_in(lesson: &Lesson, work: Work) -> Result<Session, String> {
     for line in &work.lines {
         let line = match jangada_script::internal::parse(line, session.debugger.variables()) {
             Ok(Some(Statement::Quit)) => break,
-            // `save` has judged the student's run as `check` does, but must write nothing on the
-            // teacher's machine.
+            // At the student's prompt, `save` also graded the run like `check`. Here it must do
+            // only that, and write no file on the teacher's machine.
             Ok(Some(Statement::Save(_))) => "check",
             _ => line,
         };
@@ -99,7 +117,8 @@ fn type_in(lesson: &Lesson, work: Work) -> Result<Session, String> {
         // A line that reruns the scenario is charged for all the time up to this point.
         let replays =
             line == "check" || line == "fix" || line == "mend" || session.debugger.has_future();
-        if spend(if replays { before.since(Time::default()).as_secs() } else { 0 }) {
+        let rerun_seconds = if replays { before.since(Time::default()).as_secs() } else { 0 };
+        if spend(rerun_seconds) {
             return Err(format!(
                 "the submission takes more than {} min of simulated time, including the reruns \
                  for `check`, `fix` and `rewind`: shorten it",
@@ -110,7 +129,11 @@ fn type_in(lesson: &Lesson, work: Work) -> Result<Session, String> {
 
     // Check the final state. A line that was not accepted matters only if that check fails.
     let checked = session.carry_out("check").map_err(|it| it.to_string())?;
-    work.mistake.filter(|_| !has_passed(&session)).map_or(Ok(()), Err)?;
+    if let Some(mistake) = work.mistake
+        && !has_passed(&session)
+    {
+        return Err(mistake);
+    }
     checked.map_err(|it| it.to_string())?;
     Ok(session)
 }

@@ -68,8 +68,8 @@ impl LineHelper {
     }
 }
 
-/// Whether a blank may follow a completed word. A list of servers or a directory may continue
-/// instead.
+/// Whether a space should follow a completed word. A list of servers or a directory gets none,
+/// because the user may want to continue it.
 fn is_finished(word: &str) -> bool {
     let list = word.bytes().all(|byte| byte.is_ascii_digit() || byte == b',');
     !list && !word.ends_with('/')
@@ -119,6 +119,7 @@ fn usage(line: &str, candidates: &[String]) -> Option<UsageHint> {
         let shown = remaining_usage(jangada_script::internal::usage(first)?, arguments.len())?;
         return Some(UsageHint { shown, insertable: 0 });
     }
+    // Within a word, give a hint only for the command itself, and only if it is unambiguous.
     let ([], [only]) = (arguments, candidates) else { return None };
     let ending = only.strip_prefix(first)?;
     let next = jangada_script::internal::usage(only).and_then(|usage| remaining_usage(usage, 0));
@@ -129,15 +130,16 @@ fn usage(line: &str, candidates: &[String]) -> Option<UsageHint> {
     (!shown.is_empty()).then_some(UsageHint { insertable: ending.len(), shown })
 }
 
-/// Returns the part of a usage that follows this many arguments.
+/// Returns the part of a usage string that remains after the command and this many arguments.
 fn remaining_usage(usage: &str, arguments: usize) -> Option<String> {
-    // If alternatives have arguments of their own, it is not known which one was chosen.
+    // A usage such as `a [x]|b [y]` has alternatives with their own arguments, and it is not known
+    // which one was typed.
     if arguments > 0 && usage.contains("]|") {
         return None;
     }
     let rest: Vec<&str> = usage.split(' ').skip(1 + arguments).collect();
     let mut rest = rest.join(" ");
-    // A closing bracket whose opening one is among the arguments that are already typed.
+    // Remove a closing bracket whose opening bracket was in the skipped part.
     if let Some(closed) = rest.find(']')
         && rest.find('[').is_none_or(|opened| closed < opened)
     {

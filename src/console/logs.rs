@@ -20,9 +20,9 @@ pub(crate) enum RowKind {
     Committed,
     /// An entry that no server knows to be committed.
     Uncommitted,
-    /// Another entry with the index of the line above.
+    /// A different entry at the same index as the line above.
     Conflict,
-    /// No entry: indexes at which no log has one, or the legend of the marks.
+    /// A line without an entry: a range of indexes that no log shows, or the legend.
     Note,
 }
 
@@ -43,7 +43,7 @@ const MARKS: [(&str, &str); 5] = [
     (LOST, "lost with the disk"),
 ];
 
-/// An entry, or a range of indexes at which no log has one.
+/// A row of the table: one entry, or a range of indexes at which no log shows an entry.
 struct Row<'a> {
     kind: RowKind,
     first: Index,
@@ -79,14 +79,15 @@ pub(crate) fn table(after: Index, logs: &[Log]) -> Vec<(RowKind, String)> {
 /// Returns the legend of the marks in these rows.
 fn marks(rows: &[Row<'_>]) -> String {
     let has = |row: &Row<'_>, mark: &str| {
-        row.place() == mark || row.cells.iter().any(|cell| cell.ends_with(mark))
+        row.index_cell() == mark || row.cells.iter().any(|cell| cell.ends_with(mark))
     };
     let used = MARKS.iter().filter(|(mark, _)| rows.iter().any(|row| has(row, mark)));
     used.map(|(mark, meaning)| format!("{mark} {meaning}")).collect::<Vec<_>>().join(", ")
 }
 
 impl Row<'_> {
-    fn place(&self) -> String {
+    /// The text for the column `index`.
+    fn index_cell(&self) -> String {
         match self.kind {
             RowKind::Conflict => CONFLICT.to_owned(),
             _ if self.first == self.last => self.first.to_string(),
@@ -95,7 +96,7 @@ impl Row<'_> {
     }
 
     fn all_cells(&self) -> Vec<String> {
-        let cells = once(self.place()).chain(self.cells.iter().cloned());
+        let cells = once(self.index_cell()).chain(self.cells.iter().cloned());
         cells.chain(once(self.command.to_owned())).collect()
     }
 }
@@ -157,8 +158,9 @@ fn rows(after: Index, logs: &[Log]) -> Vec<Row<'_>> {
     rows
 }
 
-/// Returns up to which index each log is known to be committed. What one server knows holds for
-/// every log that has the same entry, because the logs are identical up to there (section 5.3).
+/// Returns, for each log, the index up to which it is known to be committed. If any server knows
+/// that an entry is committed, so is every log up to that entry, by the Log Matching Property
+/// (section 5.3 of the Raft paper).
 fn committed(logs: &[Log]) -> Vec<Index> {
     let is_known = |entry: &LogLine| {
         let knows =

@@ -52,7 +52,7 @@ fn row(id: ServerId, known: &Configuration, cluster: &ClusterStatus) -> [String;
     if peer.is_some_and(|peer| !peer.alive) {
         state.push_str(", not heard");
     }
-    [id.to_string(), part(membership).to_owned(), priority, matched, caught_up, state]
+    [id.to_string(), membership_label(membership).to_owned(), priority, matched, caught_up, state]
 }
 
 /// Describes the latest configuration, where it is in the log, and whether it is committed.
@@ -65,10 +65,12 @@ fn summary(cluster: &ClusterStatus) -> String {
             "{known}; there is no leader, and this is the latest configuration that any server has"
         );
     };
-    let open = match (raft.configured_at <= raft.commit_index, known.is_changing()) {
-        (true, false) => "",
-        (false, _) => ", not committed yet",
-        (true, true) => ", a change is in progress",
+    let open = if raft.configured_at > raft.commit_index {
+        ", not committed yet"
+    } else if known.is_changing() {
+        ", a change is in progress"
+    } else {
+        ""
     };
     match raft.configured_at {
         Index(0) => format!("{known}, as founded{open}"),
@@ -81,7 +83,7 @@ pub(crate) fn notes(server: &ServerStatus, cluster: &ClusterStatus) -> Vec<Strin
     let mut notes = Vec::new();
     let membership = cluster.membership(server.id);
     if membership != Membership::Voter {
-        notes.push(part(membership).to_owned());
+        notes.push(membership_label(membership).to_owned());
     }
     if let Some(raft) = &server.raft {
         if raft.recovering {
@@ -92,7 +94,7 @@ pub(crate) fn notes(server: &ServerStatus, cluster: &ClusterStatus) -> Vec<Strin
     notes
 }
 
-fn part(membership: Membership) -> &'static str {
+fn membership_label(membership: Membership) -> &'static str {
     match membership {
         Membership::Voter => "voter",
         Membership::Joining => "joining",
@@ -111,7 +113,7 @@ fn caught_up(peer: &PeerStatus, last: Index) -> String {
     }
 }
 
-/// Rounds down, so that only all of it is 100.
+/// Returns `part` as a percentage of `whole`, rounded down so that 100 means complete.
 fn percent(part: u64, whole: u64) -> u64 {
     let percent = u128::from(part) * 100 / u128::from(whole.max(1));
     if part >= whole { 100 } else { percent as u64 }

@@ -21,7 +21,7 @@ const QUEUE_CAPACITY: usize = 1024;
 /// Notices that arrive within this time of the previous one are printed together.
 const BATCH_WINDOW: Duration = Duration::from_millis(30);
 const MAX_BATCH: usize = 256;
-/// The most commands that are printed together; further ones are only counted.
+/// The most applied commands that one batch prints; further ones are only counted.
 const MAX_COMMANDS: usize = 6;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -40,9 +40,12 @@ pub(crate) struct NoticeSender {
 /// Selects the events that are worth a notice.
 #[derive(Default)]
 pub(crate) struct NoticeFilter {
+    /// The servers that are currently leaders.
     leading: BTreeSet<ServerId>,
+    /// The servers that have crashed or stopped, and have not restarted.
     ended: BTreeSet<ServerId>,
-    /// Whether every notice is the event's own line, which scripts may parse.
+    /// Whether to print each event's standard line, which scripts may parse, and never a
+    /// paraphrase.
     verbatim: bool,
 }
 
@@ -75,7 +78,8 @@ impl NoticeFilter {
     /// gave it), for the chunks of an upload, for a server's first start, or for a server that
     /// becomes a follower without having led.
     pub(crate) fn notice(&mut self, event: &Event, paint: Paint) -> Option<Notice> {
-        // Track which servers lead and which have ended, since that decides what is news.
+        // Track which servers lead and which have ended. An event that changes neither is mostly
+        // not worth showing, which is what the results of `insert` and `remove` tell.
         let shown = match &event.kind {
             EventKind::OrderIssued(_) | EventKind::OrderRefused(_) => false,
             // All servers report a new configuration; the leader's report is enough.
@@ -98,12 +102,16 @@ impl NoticeFilter {
             _ => true,
         };
 
-        let text = shown.then(|| match in_plain_words(&event.kind) {
+        if !shown {
+            return None;
+        }
+
+        let text = match in_plain_words(&event.kind) {
             Some(words) if !self.verbatim => {
                 paint.paint(Color::Grey, format!("{:>8} s  {words}", event.at))
             }
             _ => render::event(event, paint),
-        })?;
+        };
 
         match &event.kind {
             EventKind::Applied { command, .. } if is_routine(command) => None,
@@ -138,7 +146,8 @@ fn in_plain_words(kind: &EventKind) -> Option<String> {
     }
 }
 
-/// Whether a command is internal to clients: an uploaded chunk, a session, or a renewal.
+/// Whether a command is only client bookkeeping: it stages a chunk, opens or closes a session, or
+/// renews a lock.
 fn is_routine(command: &str) -> bool {
     ["stage ", "open session", "close session", "renew lock "]
         .iter()
@@ -149,7 +158,7 @@ fn is_routine(command: &str) -> bool {
 /// colours. Applied commands are left out, because there may be very many.
 ///
 /// # Panics
-/// Later, if `tell` calls the recorder, as with [`Recorder::watch`].
+/// When an event occurs, if `tell` calls back into the recorder. See [`Recorder::watch`].
 pub fn watch_notices(events: &Recorder, mut tell: impl FnMut(&str) + 'static) {
     let mut filter = NoticeFilter { verbatim: true, ..NoticeFilter::default() };
     events.watch(move |event| {
@@ -176,7 +185,9 @@ fn summarized(batch: &[Notice]) -> String {
     let mut text = String::new();
     let mut commands = 0;
     for notice in batch {
-        commands += usize::from(matches!(notice, Notice::Command(_)));
+        if matches!(notice, Notice::Command(_)) {
+            commands += 1;
+        }
         match notice {
             Notice::Command(_) if commands > MAX_COMMANDS => {}
             Notice::Command(line) | Notice::Other(line) => text.push_str(&format!("{line}\n")),

@@ -64,8 +64,8 @@ pub(super) fn disk_kind(word: &str) -> Result<DiskKind, String> {
 }
 
 impl Options {
-    /// Returns the cluster to connect to. The environment variables of the client commands stand in
-    /// for missing flags.
+    /// Returns the options for connecting to a running cluster. If `--token-file` or `--cacert` is
+    /// missing, the same environment variables apply as for the client commands.
     ///
     /// # Errors
     /// If the token cannot be read.
@@ -85,7 +85,7 @@ impl Options {
 
     /// Returns the seed that was given, or a new one that is short enough to type.
     pub(super) fn seed(&self) -> u64 {
-        // The standard library keys its hashers from the operating system.
+        // `RandomState` is seeded by the operating system, so any hash from it is a random number.
         self.seed.unwrap_or_else(|| RandomState::new().hash_one(()) >> 32)
     }
 }

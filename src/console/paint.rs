@@ -22,7 +22,7 @@ pub(crate) struct Paint {
     on: bool,
 }
 
-/// A colour, for what it means.
+/// A colour. Each one has a fixed meaning in the console.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Color {
     /// A leader; success.
@@ -42,7 +42,7 @@ pub(crate) enum Color {
 }
 
 impl ColorChoice {
-    /// Returns the [`Paint`] for a stream, which is a terminal or not.
+    /// Returns the [`Paint`] for a stream. `terminal` says whether that stream is a terminal.
     pub(crate) fn paint(self, terminal: bool) -> Paint {
         let set = |name| env::var_os(name).is_some_and(|value| !value.is_empty());
         let dumb = env::var_os("TERM").is_some_and(|term| term == "dumb");

@@ -1,6 +1,8 @@
-//! Recognizes a scenario in the console's piped input, by the settings that it begins with, such as
-//! `servers 3`. It runs in virtual time as `jangada run` would run it. Lines for the prompt may
-//! follow it.
+//! Detects and reads a scenario at the start of the console's piped input.
+//!
+//! Input counts as a scenario if it begins with a setting, such as `servers 3`. The scenario runs
+//! in virtual time, as under `jangada run`. It ends at the first interactive command, such as `why`
+//! or `rewind`, and the remaining lines run as if they were typed at the prompt.
 
 use std::io;
 
@@ -14,7 +16,7 @@ use super::prompt::Lines;
 /// The name of piped input in messages.
 pub(super) const NAME: &str = "standard input";
 
-/// Waits for the first statement, and returns whether it is a setting. It stays in the input.
+/// Peeks at the first statement of the input, and returns whether it starts a scenario.
 pub(super) async fn is_scenario(lines: &mut Lines) -> io::Result<bool> {
     while let Some(line) = lines.next().await? {
         match parse(&line.text, &Variables::new()) {
@@ -53,7 +55,8 @@ pub(super) async fn read_scenario(
                 | Statement::TimeTravel(_)
                 | Statement::Save(_),
             )) => {
-                // The session goes on from this moment, not from the end of the jobs.
+                // `AsTyped` keeps the scenario from waiting for its background jobs, so that the
+                // session continues from this moment.
                 text.push_str(&Statement::AsTyped.to_string());
                 lines.put_back(line);
                 break;
@@ -69,9 +72,17 @@ pub(super) async fn read_scenario(
     }
 
     Ok(Scenario::parse(text.as_bytes()).map(|scenario| Scenario {
-        servers: Some(options.servers).filter(|it| *it != Scenario::SERVERS).or(scenario.servers),
+        servers: if options.servers == Scenario::SERVERS {
+            scenario.servers
+        } else {
+            Some(options.servers)
+        },
         seed: options.seed.or(scenario.seed),
-        disks: Some(options.disks).filter(|it| *it != DiskKind::default()).or(scenario.disks),
+        disks: if options.disks == DiskKind::default() {
+            scenario.disks
+        } else {
+            Some(options.disks)
+        },
         ..scenario
     }))
 }

@@ -29,11 +29,11 @@ impl<W: Write> PlainScreen<W> {
 
     fn write(&self, bytes: &[u8]) {
         let out = &mut *self.out.borrow_mut();
-        // A failed write is ignored: the statements count, not their output.
+        // A failed write is ignored, because a scenario's result does not depend on its output.
         let _ = out.write_all(bytes).and_then(|()| out.flush());
     }
 
-    /// Writes complete lines. The last one may lack its newline.
+    /// Writes text as complete lines, and adds a final newline if it is missing.
     fn show(&self, text: &str) {
         let before = if self.open_line.replace(false) { "\n" } else { "" };
         let after = if text.ends_with('\n') { "" } else { "\n" };

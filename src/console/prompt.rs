@@ -1,5 +1,6 @@
-//! Reads the input lines of a session, from a prompt or from a pipe. A separate thread does that,
-//! so that the cluster keeps running meanwhile. It waits until each line has been executed.
+//! Reads the input lines of a session, from a prompt or from a pipe. Reading happens on a separate
+//! thread, so that the cluster keeps running meanwhile. That thread reads the next line only after
+//! the previous one has been executed.
 
 use std::collections::VecDeque;
 use std::io::{self, Read};
@@ -19,7 +20,7 @@ use tokio::sync::mpsc as tokio_mpsc;
 use super::helper::LineHelper;
 
 const MAX_HISTORY: usize = 1000;
-/// A pipe may feed a session for as long as it likes, because no line is kept.
+/// The limits for piped input. Its total size is unlimited, because executed lines are not kept.
 const PIPE: Limits = Limits { bytes: u64::MAX, line: MAX_LINE };
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -31,6 +32,7 @@ pub(crate) struct Line {
     pub(crate) columns: Option<usize>,
 }
 
+/// The text of the prompt, which the session sets and the reading thread displays.
 #[derive(Clone)]
 pub(crate) struct Prompt(Arc<Mutex<String>>);
 
@@ -88,7 +90,7 @@ impl Lines {
         }
     }
 
-    /// Makes the latest line, which is not done, the next one again.
+    /// Returns a line to the input, so that `next` yields it again. Call this instead of `done`.
     pub(crate) fn put_back(&mut self, line: Line) {
         self.put_back = Some(line);
     }
@@ -141,8 +143,8 @@ pub(crate) fn interactive_lines(mut editor: LineEditor, prompt: Prompt) -> Lines
 
             match editor.readline(&prompt.get()) {
                 Ok(text) => {
-                    let kept = editor.add_history_entry(text.as_str()).unwrap_or(false);
-                    if let Some(path) = history.as_ref().filter(|_| kept) {
+                    let was_added = editor.add_history_entry(text.as_str()).unwrap_or(false);
+                    if was_added && let Some(path) = &history {
                         let _ = editor.append_history(path);
                     }
                     pasted.extend(text.lines().map(str::to_owned));
@@ -163,7 +165,7 @@ pub(crate) fn piped_lines() -> Lines {
     Lines::start(move || lines.next().transpose())
 }
 
-/// Splits an input into lines. An error of the kind `InvalidData` is a mistake in the text.
+/// Splits an input into lines. An error of the kind `InvalidData` means that the text is invalid.
 fn read_lines(input: impl Read) -> impl Iterator<Item = io::Result<Line>> {
     jangada_text::Lines::new(input, PIPE).map(|line| {
         let jangada_text::Line { number, text, guessed, .. } = line?;

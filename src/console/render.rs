@@ -1,5 +1,5 @@
 //! Formats the results of console commands and the events of a cluster as text. The terminal,
-//! `jangada run` and the page's prompt all show what this module returns.
+//! `jangada run` and the prompt in the browser all show what this module returns.
 
 use jangada_engine::internal::has_student_servers;
 use jangada_engine::internal::prelude::*;
@@ -18,7 +18,7 @@ use super::{members, status};
 /// The width of a pipe, and of a terminal that does not report its own.
 pub(super) const COLUMNS: usize = 120;
 
-/// Formats a table. That of the servers is no wider than `width` columns, if that is possible.
+/// Formats a table. The status table is fitted into `width` columns if possible.
 pub(crate) fn text(table: &Table, width: usize, paint: Paint) -> String {
     match table {
         Table::Status(cluster) => status::status(cluster, width, paint),
@@ -80,14 +80,14 @@ fn log(server: &ServerStatus, entries: &[LogLine], paint: Paint) -> String {
     }
 
     // A server that is down has no commit index, so none of its entries is marked.
-    let mut open = false;
+    let mut is_past_commit = false;
     for (line, entry) in lines.zip(entries) {
         let committed = server.role.is_none() || entry.index <= server.commit_index;
-        if !committed && !open {
-            open = true;
+        if !committed && !is_past_commit {
+            is_past_commit = true;
             text.push_str("  not known to be committed:\n");
         }
-        let line = if open { paint.paint(Color::Yellow, line) } else { line.clone() };
+        let line = if is_past_commit { paint.paint(Color::Yellow, line) } else { line.clone() };
         text.push_str(&format!("{line}\n"));
     }
     text
@@ -158,7 +158,8 @@ pub(crate) fn event(event: &Event, paint: Paint) -> String {
         _ => Color::Grey,
     };
     let mut text = event.to_string();
-    // A student's server may be wrong about its majority.
+    // A Raft implementation written by a student may claim leadership without a majority, so leave
+    // out the explanation after the colon.
     if matches!(event.kind, EventKind::Became { role: RoleKind::Leader, .. })
         && has_student_servers()
     {
@@ -167,12 +168,14 @@ pub(crate) fn event(event: &Event, paint: Paint) -> String {
     paint.paint(color, escape_control(&text))
 }
 
-/// Breaks long lines at blanks, and aligns the continuation with the last column of the line.
+/// Wraps long lines at spaces. In a line with table columns, the continuation is aligned with the
+/// last column.
 pub(crate) fn wrapped(text: &str, width: usize) -> String {
     text.lines().map(|line| wrapped_line(line, width) + "\n").collect()
 }
 
 fn wrapped_line(line: &str, width: usize) -> String {
+    // Two spaces separate table columns. Use a small indent if the last one starts too far right.
     let column = line.rfind("  ").map_or(0, |at| at + 2);
     let indent = if column <= width / 2 { column } else { 4 };
     let mut text = String::new();

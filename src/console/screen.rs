@@ -16,8 +16,11 @@ use super::notices::{Notice, NoticeSender};
 use super::paint::{Color, Paint};
 use super::render::{self, COLUMNS};
 
+/// The console's screen: standard output and standard error, on a terminal or in a pipe.
 pub(crate) struct Terminal {
+    /// The colouring of standard output.
     output: Paint,
+    /// The colouring of standard error.
     errors: Paint,
     /// Whether a person types the lines, and reads the output.
     pub(super) terminal: bool,
@@ -27,20 +30,23 @@ pub(crate) struct Terminal {
     bar: SharedProgressBar,
     /// The width of the terminal, in columns.
     columns: Cell<usize>,
-    /// Whether a line is being executed, so that nobody types.
+    /// Whether a line is being executed, in which case no prompt is displayed.
     busy: Cell<bool>,
+    /// Whether live notices are on.
     watching: Cell<bool>,
     content: Cell<ContentState>,
     /// The first error of writing to standard output.
     write_error: RefCell<Option<io::Error>>,
 }
 
+/// Where notices about events in the cluster are printed.
 pub(crate) enum NoticeSink {
     /// Above the line that is being typed.
     AbovePrompt(NoticeSender),
     /// To standard error, if they are switched on.
     Stderr,
-    /// Among the results, because nothing happens while someone types.
+    /// On standard output, with the results. This suits virtual time, where nothing happens while
+    /// the user types.
     Inline,
 }
 
@@ -48,14 +54,14 @@ pub(crate) enum NoticeSink {
 #[derive(Clone, Default)]
 pub(crate) struct SharedProgressBar(Arc<Mutex<Option<ProgressBar>>>);
 
-/// The state of the output of a file's content.
+/// What the last output of a file's content has left on the screen.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum ContentState {
     /// None was shown, or it ended with a newline.
     Ended,
     /// It was shown, and did not end with a newline.
     Open,
-    /// It is not text, and this is a terminal.
+    /// The content is binary and the output is a terminal, so the rest of it is suppressed.
     Hidden,
 }
 
@@ -106,7 +112,8 @@ impl Terminal {
         self.watching.replace(watching)
     }
 
-    /// Reports why a line failed. `number` is its number in the input, unless it was typed.
+    /// Reports why a line failed. `number` is its line number in piped input, or `None` at a
+    /// prompt.
     pub(crate) fn report_failure(&self, failure: &Failure, number: Option<usize>) {
         self.end_content_on_terminal();
         let text = failure.to_string();
@@ -230,10 +237,10 @@ impl Screen for Terminal {
     }
 
     fn progress(&self, progress: Option<&Progress>) {
-        let Some(progress) = progress.filter(|_| self.terminal && self.busy.get()) else {
-            return self.bar.clear();
-        };
-        self.bar.show(progress);
+        match progress {
+            Some(progress) if self.terminal && self.busy.get() => self.bar.show(progress),
+            _ => self.bar.clear(),
+        }
     }
 
     fn watch(&self) -> bool {
@@ -275,7 +282,9 @@ impl SharedProgressBar {
     /// Prints above the bar. Returns whether there is one.
     pub(crate) fn print_above(&self, text: &str) -> bool {
         let bar = lock(&self.0).clone();
-        bar.inspect(|bar| bar.suspend(|| warn(text))).is_some()
+        let Some(bar) = bar else { return false };
+        bar.suspend(|| warn(text));
+        true
     }
 }
 
@@ -284,16 +293,17 @@ fn warn(text: &str) {
     let _ = io::stderr().write_all(text.as_bytes());
 }
 
-/// Whether a terminal can show these bytes: UTF-8, perhaps cut at both ends, that does not move the
-/// cursor.
+/// Whether these bytes are safe to show on a terminal: UTF-8 without control characters other than
+/// line breaks and tabs. The bytes are one piece of a stream, so a character may be cut at either
+/// end.
 fn is_text(bytes: &[u8]) -> bool {
-    const LONGEST: usize = 4;
+    const MAX_CHAR_BYTES: usize = 4;
     let mut at = 0;
     bytes.utf8_chunks().all(|chunk| {
         let harmless = |c: char| !c.is_control() || matches!(c, '\n' | '\t' | '\r');
         at += chunk.valid().len() + chunk.invalid().len();
-        let cut = at < LONGEST || at + LONGEST > bytes.len();
-        chunk.valid().chars().all(harmless) && (chunk.invalid().is_empty() || cut)
+        let is_at_edge = at < MAX_CHAR_BYTES || at + MAX_CHAR_BYTES > bytes.len();
+        chunk.valid().chars().all(harmless) && (chunk.invalid().is_empty() || is_at_edge)
     })
 }
 

@@ -30,7 +30,7 @@ use super::{Options, SessionOptions, piped, virtual_prompt};
 use crate::fleet::RemoteCluster;
 use crate::terminal::{EXIT_FAILED, end_line, exit_code, open_terminal};
 
-/// The most file names that completion offers.
+/// The most file names that tab completion offers.
 const MAX_NAMES: u64 = 1000;
 /// How long completion waits for the file names.
 const COMPLETION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -39,7 +39,7 @@ struct Session<C: Explain> {
     runner: Runner<C>,
     screen: Rc<Terminal>,
     context: SharedContext,
-    /// The client that fetches the names of the files.
+    /// The client that fetches file names for tab completion.
     client: Client,
 }
 
@@ -74,7 +74,8 @@ pub fn main(options: &Options) -> ExitCode {
     }))
 }
 
-/// Returns the exit status, or the input if it turns out to be a scenario.
+/// Runs the session, and returns `Break` with its exit status. If the piped input turns out to be a
+/// scenario, returns `Continue` with that input, for the caller to run in virtual time.
 async fn run(options: &Options) -> io::Result<ControlFlow<u8, Lines>> {
     let context = SharedContext::default();
     let prompt = Prompt::default();
@@ -117,7 +118,7 @@ async fn run(options: &Options) -> io::Result<ControlFlow<u8, Lines>> {
         servers: options.servers,
         seed,
         disks: options.disks,
-        // In real time a session may last for days, and the monitor never forgets anything.
+        // A real-time session may last for days, and the invariant monitor's memory only grows.
         monitor: false,
         ..SandboxOptions::default()
     });
@@ -163,6 +164,8 @@ impl<C: Explain> Session<C> {
         Ok(status)
     }
 
+    /// Executes one line, which Ctrl-C can interrupt, and then updates the names for tab
+    /// completion.
     async fn carry_out(&mut self, text: &str) -> Result<Flow, Failure> {
         let changes = may_change_files(text, self.runner.variables());
         let flow = tokio::select! {
@@ -204,7 +207,8 @@ impl<C: Explain> Session<C> {
         Ok(Flow::Next)
     }
 
-    /// Saves the session as a scenario that was seen to pass, although its run cannot be the same.
+    /// Saves the session as a scenario. A replay in virtual time can differ from the real-time run,
+    /// so the scenario is replayed first, and lines that fail there are prefixed with `try for`.
     async fn save(&self, path: &str) -> Result<(), Failure> {
         let file = jangada_text::expand_home(Path::new(path));
         let text = self.runner.recorded_scenario(file.parent().unwrap_or(Path::new("")))?;
@@ -255,8 +259,8 @@ impl Explain for Sandbox {
     }
 }
 
-/// Runs replays on another thread, while the servers keep running. `work` can ask whether it was
-/// interrupted.
+/// Runs `work`, which replays the session, on another thread, so that the servers keep running.
+/// `work` receives a function that returns `true` once the user has interrupted the wait.
 async fn on_another_thread<T: Send + 'static>(
     work: impl FnOnce(&dyn Fn() -> bool) -> T + Send + 'static,
 ) -> Result<T, Failure> {
@@ -280,6 +284,7 @@ impl Explain for RemoteCluster {
         runner.cluster().answer(&inquiry).await.map_err(|error| Failure::Other(error.to_string()))
     }
 
+    /// A rejected token looks like an outage on the native port, so check the token over HTTP.
     async fn diagnose(runner: &Runner<Self>, failure: Failure) -> Failure {
         let outcome = match &failure {
             Failure::File(ClientError::NotDone(NotDone::Down(_))) => "not done:".to_owned(),
@@ -293,7 +298,7 @@ impl Explain for RemoteCluster {
     }
 }
 
-/// Returns when Ctrl-C is pressed; the first call keeps it from ending the process.
+/// Completes when Ctrl-C is pressed. From the first call on, Ctrl-C no longer ends the process.
 async fn interrupt() {
     if let Err(error) = tokio::signal::ctrl_c().await {
         log::warn!("cannot install a handler for Ctrl-C, so Ctrl-C will exit the console: {error}");

@@ -36,11 +36,11 @@ const COLUMNS: [Column<'static>; 14] = [
 /// then listed below the table.
 const DISPENSABLE: [&str; 7] = ["links", "apply", "disk", "speed", "vote", "timer", "applied"];
 
-/// The columns whose cells are faults, unless they say `fast`.
-const PACES: [&str; 3] = ["speed", "disk", "apply"];
+/// The columns that show an injected delay, or `fast` if there is none.
+const DELAY_COLUMNS: [&str; 3] = ["speed", "disk", "apply"];
 
-/// How many of the [`DISPENSABLE`] columns a process does not report: its vote, its timer, and the
-/// faults that it has.
+/// The number of leading [`DISPENSABLE`] columns that a real server process does not report: its
+/// faults, its vote and its timer.
 const UNREPORTED: usize = 6;
 
 /// The title of a column that is left out if no server has a snapshot.
@@ -105,15 +105,13 @@ pub(crate) fn status(cluster: &ClusterStatus, width: usize, paint: Paint) -> Str
     // Report the faults whose columns were left out, so that none goes unnoticed.
     for (server, cells) in cluster.servers.iter().zip(&cells) {
         for (Column { title, .. }, cell) in COLUMNS.iter().zip(cells) {
-            match *title {
-                _ if !DISPENSABLE[..left_out].contains(title) => {}
-                "links" if !cell.is_empty() => {
-                    text.push_str(&format!("links from {}: {cell}\n", server.id));
-                }
-                _ if PACES.contains(title) && cell != "fast" => {
-                    text.push_str(&format!("{title} of {}: {cell}\n", server.id));
-                }
-                _ => {}
+            if !DISPENSABLE[..left_out].contains(title) {
+                continue;
+            }
+            if *title == "links" && !cell.is_empty() {
+                text.push_str(&format!("links from {}: {cell}\n", server.id));
+            } else if DELAY_COLUMNS.contains(title) && cell != "fast" {
+                text.push_str(&format!("{title} of {}: {cell}\n", server.id));
             }
         }
     }
@@ -141,6 +139,7 @@ fn summary(cluster: &ClusterStatus) -> String {
     format!("{up} of {servers} up; {leads}{timing}")
 }
 
+/// Returns the cells of a server's row, in the order of `COLUMNS`.
 fn cells(server: &ServerStatus, cluster: &ClusterStatus) -> [String; COLUMNS.len()] {
     let someone = |id: Option<ServerId>| id.map_or("-".to_owned(), |id| id.to_string());
     let runs = server.role.is_some();

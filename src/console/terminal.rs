@@ -43,7 +43,8 @@ pub(super) fn exit_code(status: io::Result<u8>) -> ExitCode {
     }
 }
 
-/// Ends the line with this number, and shows why it failed. Returns whether the session continues.
+/// Finishes the input line with this number: reports its failure, if any, and updates the exit
+/// `status`. Returns whether the session continues.
 pub(super) fn end_line(
     screen: &Terminal,
     done: Result<Flow, Failure>,
@@ -74,7 +75,7 @@ pub(super) fn is_interactive() -> bool {
     io::stdin().is_terminal() && io::stdout().is_terminal()
 }
 
-/// Opens the input and the output of a session, and greets a person who types.
+/// Opens the input and the output of a session. Prints the greeting if the session is interactive.
 pub(super) fn open_terminal(
     clock_kind: ClockKind,
     options: SessionOptions,

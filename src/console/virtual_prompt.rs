@@ -149,7 +149,7 @@ fn run(timeline: Timeline, path: &Path, options: SessionOptions) -> io::Result<u
     run_with(timeline, &greeting, Time::default(), options, |_| Ok(()))
 }
 
-/// Runs a session, whose first prompt comes at `now`, when `set_up` is done.
+/// Runs a session. `set_up` prepares it, and `now` is the virtual time shown in the first prompt.
 fn run_with(
     timeline: Timeline,
     greeting: &str,
@@ -178,7 +178,8 @@ fn run_with(
     })
 }
 
-/// Executes the lines, and returns the exit status. `prepare` is called before a person types.
+/// Executes the lines, and returns the exit status. In an interactive session, `prepare` is called
+/// after each line, to update the prompt and tab completion.
 fn run_lines(
     mut session: Session,
     mut lines: Lines,
@@ -190,7 +191,7 @@ fn run_lines(
     let mut status = 0;
     while let Some(line) = wall_clock.block_on(lines.next())? {
         screen.begin_line(line.columns);
-        // Ctrl-C does not interrupt a line that comes after it.
+        // Discard an earlier Ctrl-C, so that it does not interrupt this line.
         wall_clock.take_interrupt();
         let done = session.carry_out(&line.text)?;
         if end_line(screen, done, line.number, options, &mut status)? == Flow::Quit {

@@ -9,25 +9,27 @@ use std::time::Duration;
 use tokio::runtime::Runtime;
 use tokio::time::Instant;
 
+/// A real-time runtime, separate from the cluster's virtual one, and its Ctrl-C flag.
 pub(super) struct WallClock {
     runtime: Runtime,
     interrupted: Arc<AtomicBool>,
 }
 
-/// Slices of virtual time, which are spread over real time according to the pace.
+/// Paces `play`: it releases one slice of virtual time per slice of real time.
 pub(super) struct Pacer {
     next: Instant,
     real_slice: Duration,
     virtual_slice: Duration,
 }
 
-/// The real time of a slice, unless its virtual time would be too short.
+/// The real duration of a slice. At a very slow pace it is longer, to reach `MIN_VIRTUAL_SLICE`.
 const SLICE: Duration = Duration::from_millis(20);
 /// The shortest virtual time of a slice: the resolution of the virtual clock.
 const MIN_VIRTUAL_SLICE: Duration = Duration::from_millis(1);
 
 impl WallClock {
-    /// Handles Ctrl-C only if someone types. Otherwise it ends the process, as usual in a pipe.
+    /// Installs a Ctrl-C handler if the session is `interactive`. Otherwise Ctrl-C ends the
+    /// process, as usual in a pipe.
     ///
     /// # Errors
     /// If a runtime cannot be created.
@@ -59,7 +61,8 @@ impl WallClock {
         self.interrupted.swap(false, Ordering::Relaxed)
     }
 
-    /// Lets the listener run, first to be woken and then to receive the signal.
+    /// Runs the Ctrl-C listener, which makes progress only inside `block_on`. That takes several
+    /// yields: the listener must first be woken, and then receive the signal.
     fn poll_ctrl_c(&self) {
         self.runtime.block_on(async {
             for _ in 0..3 {

@@ -18,7 +18,7 @@ use jangada_lab::Simulation;
 use jangada_lab::internal::prelude::*;
 use jangada_lab::internal::read_scenario_for;
 use jangada_lab::replay::{Timeline, header};
-use jangada_lab::run::{Failure, Runner, Screen};
+use jangada_lab::run::{Runner, Screen};
 use jangada_machine::AnyMachine;
 use jangada_machine::internal::Blueprint;
 use jangada_raft::Time;
@@ -152,7 +152,7 @@ fn main(arguments: &Arguments, machine: &Blueprint) -> ExitCode {
     }
 }
 
-/// Runs a scenario, and reports how that went. Returns when it ended, and the exit status.
+/// Runs a scenario and prints its result. Returns the virtual time at its end, and the exit status.
 async fn run(
     arguments: &Arguments,
     scenario: &Scenario,
@@ -167,19 +167,27 @@ async fn run(
     watch_notices(sandbox.events(), move |line| watching.info(line));
     let mut runner =
         Runner::new(sandbox, screen.clone(), ClockKind::Virtual).with_machine(machine.clone());
+
     let done = runner.run_scenario(scenario, path).await;
     let end = runner.cluster().clock().now();
     match &done {
         Ok(()) => screen.print(&format!("ok   {} ({end} s virtual)", path.display())),
         Err(failure) => report(failure),
     }
-    end_trace.map(|end_trace| end_trace()).transpose()?;
-    let status =
-        |failure: Failure| if failure.is_parse_error() { EXIT_PARSE_ERROR } else { EXIT_FAILED };
-    Ok((end, done.map_or_else(status, |()| 0)))
+    if let Some(end_trace) = end_trace {
+        end_trace()?;
+    }
+
+    let status = match done {
+        Ok(()) => 0,
+        Err(failure) if failure.is_parse_error() => EXIT_PARSE_ERROR,
+        Err(_) => EXIT_FAILED,
+    };
+    Ok((end, status))
 }
 
-/// Writes the trace of a sandbox to a file. Returns a function that completes it.
+/// Starts writing the trace of a sandbox to a file. Returns a function that flushes the file, and
+/// reports the first write error.
 fn record_trace(
     sandbox: &Sandbox,
     file: &Path,
@@ -192,6 +200,8 @@ fn record_trace(
     };
     let mut out = created.map_err(&named)?;
     out.write_all(header.as_bytes()).map_err(&named)?;
+
+    // The callback cannot return an error, so it stores the first one and stops writing.
     let trace = Rc::new(RefCell::new((out, Ok(()))));
     let writing = trace.clone();
     sandbox.events().watch_trace(move |line| {

@@ -125,8 +125,8 @@ impl Connections {
         self.servers.borrow().get(&id)?.status.clone()
     }
 
-    /// Whether a server is a voter in the latest configuration that any server reported. If there
-    /// is none, all are.
+    /// Whether a server is a voter in the latest configuration that any server has reported. If no
+    /// configuration is known, every server counts as a voter.
     pub(super) fn votes(&self, id: ServerId) -> bool {
         let servers = self.servers.borrow();
         let statuses = servers.values().filter_map(|known| known.status.as_ref());
@@ -200,7 +200,7 @@ impl Connections {
         servers.resolve(self.all(), self.leader(up), |id| up.contains(&id))
     }
 
-    /// Records an order as an event, and another one if it is refused.
+    /// Awaits the execution of an order. Records an event for the order, and another if it fails.
     pub(super) async fn record_order(
         &self,
         order: &Order,
@@ -218,7 +218,7 @@ impl Connections {
         self.connection.client()
     }
 
-    /// Tells clients how many of the voters run.
+    /// Tells the native clients how many of the voters are running.
     pub(super) fn set_voters_up(&self, up: usize, voters: usize) {
         self.connection.set_voters_up(up, voters);
     }
@@ -260,8 +260,8 @@ impl Connections {
         true
     }
 
-    /// Returns when it is known that these servers have ended. Before that, a call would still be
-    /// sent over the broken connection, and have an unknown outcome.
+    /// Makes the native connection notice that these servers have exited. Otherwise the next call
+    /// would be sent over the broken connection, and have an unknown outcome.
     pub(super) async fn wait_until_disconnected(&self, ids: &[ServerId]) {
         for id in ids {
             // Whatever the outcome of this call is, the next one finds no connection.

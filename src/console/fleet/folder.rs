@@ -24,7 +24,7 @@ pub struct ServerFolder {
 }
 
 impl ServerFolder {
-    /// The place of a server in the folder of its cluster. Creates nothing.
+    /// The directory of server `id` within the directory `cluster`. Creates nothing on disk.
     pub fn new(cluster: &Path, id: ServerId) -> Self {
         Self { id, path: cluster.join(id.0.to_string()) }
     }
@@ -59,7 +59,7 @@ impl ServerFolder {
         self.path.join("out")
     }
 
-    /// Writes the settings. Each of `peers` is `N=HOST:PORT`, and `more` are further lines.
+    /// Writes the configuration file. Each of `peers` is `N=HOST:PORT`. `more` is appended as TOML.
     pub fn configure(
         &self,
         listen: &str,
@@ -77,7 +77,8 @@ impl ServerFolder {
         fs::write(self.config(), text)
     }
 
-    /// The command that runs the server. What an earlier run has announced is forgotten.
+    /// Builds the command that runs the server. Truncates the file `out`, so that `has_announced`
+    /// does not see the output of an earlier run.
     pub fn serve(&self, program: &Path) -> io::Result<Command> {
         let log = OpenOptions::new().create(true).append(true).open(self.log())?;
         let mut command = Command::new(program);
@@ -87,6 +88,7 @@ impl ServerFolder {
     }
 
     /// Returns the last `count` lines that the server has logged after the byte offset `start`.
+    /// Only the last 16 KiB of the log are considered.
     pub fn log_tail(&self, start: u64, count: usize) -> io::Result<String> {
         let mut log = File::open(self.log())?;
         let mut bytes = Vec::new();
@@ -98,7 +100,7 @@ impl ServerFolder {
         Ok(lines[lines.len().saturating_sub(count)..].join("\n"))
     }
 
-    /// Whether the server's last run has announced that it serves.
+    /// Whether the server's last run has printed the line that says it is serving.
     pub fn has_announced(&self) -> bool {
         let output = fs::read_to_string(self.out()).unwrap_or_default();
         output.contains("\"serving\"") && output.ends_with('\n')

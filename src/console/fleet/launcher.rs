@@ -16,9 +16,10 @@ use socket2::{Domain, Socket, Type};
 
 /// A free port on the loopback address, for a server that has yet to start.
 ///
-/// On Linux, the system assigns the port to nobody else while this value lives, so the server finds
-/// it free after a restart, too. Other systems would not let the server listen on a port that is
-/// held, so there it is only known to have been free.
+/// On Linux, a bound socket keeps the kernel from assigning the port elsewhere while this value
+/// lives, so the port stays available across restarts of the server. Other systems would not let
+/// the server listen on a bound port. There, the socket is closed at once, and another process may
+/// take the port.
 #[derive(Debug)]
 pub struct ReservedPort {
     address: SocketAddr,
@@ -109,7 +110,7 @@ impl ChildProcess {
         matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// Sends a signal, unless the process has ended: its ID may then belong to another.
+    /// Sends a signal, unless the process has exited, because its PID may have been reused.
     pub fn signal(&mut self, signal: Signal) {
         if self.is_running() {
             // This fails only if the process has just ended by itself.

@@ -105,8 +105,9 @@ impl LocalCluster {
         Ok(fleet)
     }
 
-    /// Waits until all servers vote. One that missed the first election votes only after it has
-    /// heard from the leader, and the first order may be to crash the leader.
+    /// Waits until all servers are able to vote. A server that missed the first election can vote
+    /// only after it has heard from the leader, and the scenario's first order may crash that
+    /// leader.
     async fn wait_for_votes(&self, ids: &[ServerId]) {
         let deadline = self.clock().now() + START_TIMEOUT;
         let votes = |id: &ServerId| {
@@ -118,7 +119,7 @@ impl LocalCluster {
         }
     }
 
-    /// Creates a server, without starting it.
+    /// Creates a server, without starting it. `format` initializes its data directory.
     fn create(
         &self,
         id: ServerId,
@@ -190,7 +191,8 @@ impl LocalCluster {
         Ok(())
     }
 
-    /// The flags for the current timings, or for similar ones if `jangada serve` refuses these.
+    /// The command-line flags for the current timing. Values that `jangada serve` would refuse are
+    /// adjusted to the nearest valid ones.
     fn flags(&self) -> Vec<String> {
         let Timing { election_timeout_min: min, election_timeout_max: max, heartbeat } =
             self.timing.get();
@@ -246,8 +248,8 @@ impl LocalCluster {
         self.connections.set_voters_up(voters_up, voters.len());
     }
 
-    /// The running servers among these. Naming one that is down is an error, but `all` means only
-    /// those that run.
+    /// The running servers among `servers`. Explicitly naming a server that is down is an error,
+    /// whereas `all` just skips such servers.
     fn running(&self, servers: &Servers) -> Result<Vec<ServerId>, OrderError> {
         let alive = self.alive();
         let running = |id| alive.contains(&id).then_some(id);
@@ -430,6 +432,7 @@ impl LocalCluster {
         self.start(&missing).await
     }
 
+    /// Reads a server's Raft log from its data directory: the term and a description of each entry.
     fn read_log(&self, server: ServerId) -> Result<BTreeMap<Index, (Term, String)>, OrderError> {
         self.resolve(&Servers::Only(vec![server]))?;
         let data = self.with(server, |process| process.folder.data());
@@ -490,8 +493,8 @@ impl Cluster for LocalCluster {
         last: Index,
     ) -> Result<Vec<LogLine>, OrderError> {
         let mut entries = self.read_log(server)?;
-        let behind = entries.split_off(&Index(after.0 + 1));
-        let wanted = behind.into_iter().take_while(|(index, _)| *index <= last);
+        let later = entries.split_off(&Index(after.0 + 1));
+        let wanted = later.into_iter().take_while(|(index, _)| *index <= last);
         Ok(wanted.map(|(index, (term, command))| LogLine { index, term, command }).collect())
     }
 

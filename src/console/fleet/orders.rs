@@ -22,9 +22,9 @@ pub(super) fn is_for_leader(order: &Order) -> bool {
 }
 
 impl Connections {
-    /// Replaces `leader`, `followers` and `all` in an order by the numbers of servers: servers that
-    /// know different leaders would interpret it differently. `None` if it affects no server, for
-    /// example if there are no followers.
+    /// Replaces `leader`, `followers` and `all` in an order with server IDs, because servers that
+    /// disagree about the leader would interpret those words differently. Returns `None` if the
+    /// order affects no server, for example because there are no followers.
     pub(super) fn with_server_ids(
         &self,
         order: &Order,
@@ -38,12 +38,12 @@ impl Connections {
         if let Order::Partition(groups) = &mut order {
             groups.retain(|group| *group != none);
             if groups.is_empty() {
-                // Servers in no group are on one side together, so this is no partition.
+                // No group is left. Put all servers into one group, which partitions nothing.
                 groups.push(Servers::Only(self.all()));
             }
         }
-        let changes = order.servers_mut().iter().all(|servers| **servers != none);
-        Ok(changes.then_some(order))
+        let has_effect = order.servers_mut().iter().all(|servers| **servers != none);
+        Ok(has_effect.then_some(order))
     }
 
     /// Sends an order about members or leadership to the leader.

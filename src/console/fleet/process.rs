@@ -16,7 +16,7 @@ pub(super) struct Process {
     pub(super) folder: ServerFolder,
     child: Option<ChildProcess>,
     pub(super) condition: Condition,
-    /// The orders about faults that it has missed while it was paused.
+    /// The fault orders that the server missed while it was paused. They are sent when it resumes.
     pub(super) missed_faults: Vec<String>,
     /// The port for HTTP clients.
     pub(super) http: ReservedPort,
@@ -41,7 +41,8 @@ impl Process {
 
     pub(super) fn configure(&self, peers: &[String], more: &str) -> io::Result<()> {
         let more = format!("insecure = true\nchaos = true\n{more}");
-        let [peer, http] = [&self.peer, &self.http].map(|port| port.address().to_string());
+        let peer = self.peer.address().to_string();
+        let http = self.http.address().to_string();
         self.folder.configure(&peer, &http, peers, &more)
     }
 
@@ -61,7 +62,7 @@ impl Process {
         Ok(())
     }
 
-    /// Whether the server has announced that it serves. The error says why it has exited instead.
+    /// Whether the server has announced that it is serving. Fails with a message if it has exited.
     pub(super) fn serves(&mut self) -> Result<bool, String> {
         if let Some(ended) = self.reap() {
             return Err(ended);
@@ -91,7 +92,7 @@ impl Process {
         }
     }
 
-    /// Whether the server has exited after it was told to stop.
+    /// Whether the server has exited after it was told to stop. If so, also marks it as stopped.
     pub(super) fn has_stopped(&mut self) -> bool {
         if self.child.as_mut().is_some_and(ChildProcess::is_running) {
             return false;

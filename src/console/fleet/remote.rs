@@ -30,9 +30,9 @@ pub struct RemoteClusterOptions {
     pub endpoints: Vec<Endpoint>,
     /// The credentials for the HTTP API.
     pub credentials: Credentials,
-    /// The directory with the certificate `client-console` and the authority, as `jangada cert`
-    /// makes them. Without it, servers with TLS need a token, and the native port is used in plain
-    /// text unless the endpoints are `https`.
+    /// The directory with the CA certificate and the client certificate `client-console`, as
+    /// created by `jangada cert`. Without it, servers with TLS require a token, and the native port
+    /// is used in plain text unless the endpoints are `https`.
     pub tls: Option<PathBuf>,
 }
 
@@ -73,7 +73,10 @@ impl RemoteCluster {
         // Servers with HTTPS use TLS on the native port, too. In plain text, anyone on the network
         // could read the token.
         let without_certificate = || {
-            let authority = credentials.authority.clone().filter(|_| secure)?;
+            if !secure {
+                return None;
+            }
+            let authority = credentials.authority.clone()?;
             Some(TlsFiles { authority, identity: None })
         };
         let files = tls.map(|folder| TlsFiles::in_directory(&folder, &role));
@@ -112,6 +115,7 @@ impl RemoteCluster {
         Ok(remote)
     }
 
+    /// Connects to the members that are not known yet, if they advertise both of their addresses.
     fn add_members(&self, members: &[Member]) {
         let scheme = if self.secure { "https" } else { "http" };
         for member in members {
@@ -163,8 +167,10 @@ impl RemoteCluster {
 
     /// Refreshes the status of the servers. Fails if all that respond reject the token.
     async fn refresh_authorized(&self) -> Result<(), OrderError> {
-        let refusal = self.check_token().await.filter(|_| self.up.borrow().is_empty());
-        refusal.map_or(Ok(()), |refusal| Err(OrderError::Process(refusal)))
+        match self.check_token().await {
+            Some(refusal) if self.up.borrow().is_empty() => Err(OrderError::Process(refusal)),
+            _ => Ok(()),
+        }
     }
 
     async fn execute(&self, order: &Order) -> Result<(), OrderError> {

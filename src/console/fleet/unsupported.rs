@@ -1,5 +1,5 @@
-//! Finds the lines of a scenario that a cluster of processes cannot carry out, before anything
-//! starts.
+//! Checks a scenario before `jangada run --cluster` runs it on real processes. Some commands, such
+//! as disk faults and clock jumps, work only in a sandbox, and are reported before anything starts.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -21,8 +21,8 @@ const CLOCK: &str = "processes use the clock of this host, which a scenario cann
 const LOST: &str =
     "no server of a cluster of processes has lost its disk; this command works only in a sandbox";
 
-/// Returns an error for each unsupported line of a scenario, and of those that it submits. `path`
-/// is the scenario's file.
+/// Returns an error message for each unsupported line of a scenario, including the scenarios that
+/// it runs with `submit`. `path` is the scenario's file.
 pub fn unsupported_lines(scenario: &Scenario, path: &Path) -> Vec<String> {
     let mut found = Vec::new();
     let mut seen = path.canonicalize().into_iter().collect();
@@ -48,8 +48,11 @@ fn check(
         let setting = Statement::Setting(Setting::Disks(kind));
         // Parsed settings have no line numbers, so find the line in the file. A pipe cannot be read
         // again, so its setting is reported as line 0.
-        let text = path.is_file().then(|| jangada_text::read(path, MAX_BYTES as u64).ok());
-        let text = text.flatten().unwrap_or_default();
+        let text = if path.is_file() {
+            jangada_text::read(path, MAX_BYTES as u64).unwrap_or_default()
+        } else {
+            String::new()
+        };
         let is_here = |line: &str| {
             parse(line, &Variables::new()).is_ok_and(|it| it.as_ref() == Some(&setting))
         };

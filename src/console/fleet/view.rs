@@ -26,6 +26,7 @@ pub(super) fn leads(status: &Status) -> bool {
     role(&status.role) == RoleKind::Leader
 }
 
+/// Rebuilds the Raft core's status. Fields that the HTTP API does not report get neutral values.
 fn raft_status(status: &Status) -> jangada_raft::Status {
     let last_log = Position::new(Term(status.last_log_term), Index(status.last_log_index));
     jangada_raft::Status {
@@ -66,15 +67,20 @@ fn role(word: &str) -> RoleKind {
     RoleKind::parse(word).unwrap_or(RoleKind::Follower)
 }
 
+/// Rebuilds the Raft configuration. A joining member is still a learner, and a leaving member still
+/// a voter. During a change, the target is the set of voters after it.
 fn configuration(status: &Status) -> Configuration {
-    let of = |kinds: &[Membership]| {
+    let ids_of = |kinds: &[Membership]| {
         let members = status.members.iter().filter(|member| kinds.contains(&member.membership));
         members.map(|member| ServerId(member.id)).collect::<Vec<_>>()
     };
-    let target =
-        if status.changing { of(&[Membership::Voter, Membership::Joining]) } else { Vec::new() };
-    let voters = of(&[Membership::Voter, Membership::Leaving]);
-    let learners = of(&[Membership::Learner, Membership::Joining]);
+    let target = if status.changing {
+        ids_of(&[Membership::Voter, Membership::Joining])
+    } else {
+        Vec::new()
+    };
+    let voters = ids_of(&[Membership::Voter, Membership::Leaving]);
+    let learners = ids_of(&[Membership::Learner, Membership::Joining]);
     let priorities = status.members.iter().map(|member| (ServerId(member.id), member.priority));
     Configuration::with_target(voters, learners, target, priorities)
 }

@@ -1,6 +1,10 @@
-//! Executes console lines in virtual time, which stands still between them and can be played,
-//! stepped and rewound. It needs no terminal, so the page of `jangada web` and the grading of
-//! lessons use it, too.
+//! Executes console lines in virtual time, which stands still between lines and can be played,
+//! stepped and rewound. This module needs no terminal, so the prompt of `jangada web` and the
+//! grading of lessons use it, too.
+//!
+//! The `Debugger` runs the cluster, and records each line as a *step* on a `Timeline`. After a
+//! rewind, the later steps remain as the *recorded future*, which `play` runs again. A new command
+//! that changes the cluster *forks* the timeline: it discards the recorded future.
 
 pub(crate) mod transcript;
 
@@ -41,7 +45,7 @@ const PROPOSAL_UNKNOWN: &str = "interrupted: outcome unknown; check with `query`
 
 /// What a session shows besides the results of statements.
 pub(crate) trait SessionScreen: Screen {
-    /// Whether a person watches, and can end a `play` that has no end of its own.
+    /// Whether the session is interactive, so that the user can interrupt an endless `play`.
     fn is_terminal(&self) -> bool;
     /// Shows complete lines, which may have colours.
     fn show(&self, text: &str);
@@ -56,22 +60,23 @@ pub(crate) trait SessionScreen: Screen {
     fn interrupted(&self, why: &str);
 }
 
-/// The time of the person who waits for a session.
+/// The session's link to real time: Ctrl-C, and the pacing of `play`.
 pub(crate) trait RealTime {
-    /// Whether the person has interrupted the session since this was last asked.
+    /// Whether the user has interrupted the session since the last call.
     fn take_interrupt(&self) -> bool;
-    /// Returns a function that waits for the next slice at this pace, and returns its virtual time;
-    /// `None` if time passes as fast as possible.
+    /// Returns a function that sleeps until the next time slice is due at this pace, and returns
+    /// how much virtual time that slice covers. Returns `None` if time passes as fast as possible.
     fn pacer(&self, pace: Option<f64>) -> Option<Box<dyn FnMut() -> Duration + '_>>;
 }
 
-/// Carries out the lines that a person gives, at a terminal or on the page.
+/// Executes the lines that a user enters, at a terminal or in the browser.
 pub struct Session {
     /// Runs the cluster, and moves it forward and back in time.
     pub debugger: Debugger,
-    /// The lesson whose rules hold, if there is one.
+    /// The attempt at a lesson, if one is in progress. It may restrict the allowed commands.
     pub attempt: Option<Attempt>,
-    /// Whether time passes until a line is done. Otherwise only its first moment does.
+    /// Whether time advances until each line has finished. Otherwise the line is only started, and
+    /// the clock stays where it is.
     pub waits: bool,
     screen: Rc<dyn SessionScreen>,
     wall_clock: Rc<dyn RealTime>,
@@ -99,7 +104,7 @@ impl Session {
             let screen = watching.clone();
             Box::new(move |event, shown| {
                 let notice = filter.borrow_mut().notice(event, screen.notice_paint());
-                if let Some(notice) = notice.filter(|_| shown) {
+                if shown && let Some(notice) = notice {
                     screen.notice(notice);
                 }
             })
@@ -109,7 +114,7 @@ impl Session {
         Ok(Self { debugger, attempt: None, waits: true, screen, wall_clock, pace })
     }
 
-    /// Executes a line. The outer error ends the session.
+    /// Executes a line. The inner error is the line's failure. The outer error ends the session.
     pub fn carry_out(&mut self, text: &str) -> io::Result<Result<Flow, Failure>> {
         // A lesson sees the line first: it responds to its own commands, and may refuse others.
         if let Some(answer) = self.attempt.as_mut().and_then(|it| it.take(text, &mut self.debugger))
@@ -127,8 +132,8 @@ impl Session {
             }
         };
 
-        // Show the line's remarks here only for statements that bypass the runner, which shows them
-        // for all others.
+        // The runner normally shows the notes on surprising syntax in a line. These statements
+        // bypass the runner, so show the notes here.
         if matches!(statement, Statement::Why(_) | Statement::TimeTravel(_)) {
             show_remarks(&*self.screen, "", text, self.debugger.variables());
         }
@@ -216,7 +221,8 @@ impl Session {
         if forgotten > 0 {
             self.report_fork(forgotten);
         }
-        // An election or a write is over before the next prompt, so `step` goes through it then.
+        // An election or a write finishes before the next prompt. Keep the output, so that `step`
+        // can still walk through its messages afterwards.
         if self.waits && !lets_time_pass(statement) {
             self.debugger.keep_output();
         }
@@ -255,8 +261,8 @@ impl Session {
     /// Lets time pass until the given moment, or until Ctrl-C. Without a moment, it stops at the
     /// end of the recorded run, if any of that lies ahead.
     fn play(&mut self, until: Option<Time>) -> Result<(), Failure> {
-        let recorded = until.is_none() && self.debugger.has_future();
-        if until.is_none() && !recorded && !self.screen.is_terminal() {
+        let plays_recording = until.is_none() && self.debugger.has_future();
+        if until.is_none() && !plays_recording && !self.screen.is_terminal() {
             let message =
                 "the run has nothing recorded after this moment; give a duration: `play 10s`"
                     .to_owned();
@@ -269,21 +275,24 @@ impl Session {
         loop {
             let slice = pacer.as_mut().map_or(SLICE, |wait| wait());
             let now = self.debugger.now();
-            let steps = self.debugger.has_steps();
+
+            // To play the recording, first run until its steps have finished, and then until its
+            // end time.
+            let has_steps = self.debugger.has_steps();
             let end = match until {
-                None if recorded && !steps => Some(self.debugger.timeline().end()),
+                None if plays_recording && !has_steps => Some(self.debugger.timeline().end()),
                 until => until,
             };
             let time = end.map_or(now + slice, |end| end.min(now + slice));
-            // The recorded steps come first, then the rest of the recorded time.
-            let finished = recorded && steps;
+            let finished = plays_recording && has_steps;
 
             // Stop when a violation is detected, but only the first time.
             let violated = self.debugger.violated();
             let seen = if violated() { None } else { Some(&violated as &dyn Fn() -> bool) };
             match self.debugger.go(Until { time, finished, seen }) {
                 StopReason::Failed { failure, .. } if is_shown_anyway(&failure) => {}
-                // The session went on after a line that failed when it was typed.
+                // This line also failed when it was typed, and the session continued, so continue
+                // now.
                 StopReason::Failed { step, failure }
                     if self.debugger.timeline().steps().get(step).is_some_and(Step::was_typed) =>
                 {
@@ -298,7 +307,7 @@ impl Session {
 
             let now = self.debugger.now();
             if until.is_some_and(|until| now >= until)
-                || recorded && !self.debugger.has_future()
+                || plays_recording && !self.debugger.has_future()
                 || self.wall_clock.take_interrupt()
             {
                 return Ok(());
@@ -336,13 +345,11 @@ impl Session {
             self.screen.show(&paint.paint(Color::Grey, more));
         }
 
-        Ok(self.step_result(
-            reason,
-            &match count {
-                1 => "no message arrives".to_owned(),
-                count => format!("fewer than {count} messages arrive"),
-            },
-        ))
+        let timeout_message = match count {
+            1 => "no message arrives".to_owned(),
+            count => format!("fewer than {count} messages arrive"),
+        };
+        Ok(self.step_result(reason, &timeout_message))
     }
 
     /// Lets time pass until the next event.
@@ -361,6 +368,7 @@ impl Session {
         Ok(self.step_result(reason, "nothing happens"))
     }
 
+    /// Converts the end of a `step` into its result. `nothing` starts the message for a timeout.
     fn step_result(&self, reason: StopReason, nothing: &str) -> Result<(), Failure> {
         match reason {
             StopReason::Failed { step, failure } => Err(self.debugger.placed(step, failure)),
@@ -411,7 +419,7 @@ impl Session {
     }
 }
 
-/// Whether a statement is there to get past whatever happens meanwhile.
+/// Whether the purpose of a statement is to let time pass, so that its messages are of no interest.
 fn lets_time_pass(statement: &Statement) -> bool {
     matches!(
         statement,
@@ -450,6 +458,7 @@ fn timeline(debugger: &Debugger, paint: Paint) -> String {
     text
 }
 
+/// Whether a line may write to the store. If so, its outcome is unknown after an interruption.
 pub(super) fn may_change_files(text: &str, variables: &Variables) -> bool {
     match jangada_script::internal::parse(text, variables) {
         Ok(Some(
@@ -468,8 +477,8 @@ pub(super) fn may_change_files(text: &str, variables: &Variables) -> bool {
     }
 }
 
-/// Whether this is the mistake of a student's server. The page shows that itself, and it is not the
-/// fault of the line after which it is reported.
+/// Whether the failure is a violated invariant in a student's Raft implementation. The browser page
+/// displays that separately, and the line that happens to be running did not cause it.
 fn is_shown_anyway(failure: &Failure) -> bool {
     matches!(failure, Failure::Violated { .. }) && has_student_servers()
 }

@@ -22,7 +22,8 @@ const MAX_BYTES: usize = 256 << 10;
 pub struct Transcript {
     lines: RefCell<Vec<(LineKind, String)>>,
     bytes: Cell<usize>,
-    /// The part of a file that was shown last, which may end within a character.
+    /// File content that is not in `lines` yet. It stays as bytes, because it may end in the middle
+    /// of a UTF-8 character.
     content: RefCell<Vec<u8>>,
     columns: Cell<usize>,
     watching: Cell<bool>,
@@ -43,8 +44,8 @@ pub enum LineKind {
 }
 
 impl Transcript {
-    /// Creates an empty transcript. `must_stop` stands for Ctrl-C: it is asked after every virtual
-    /// second.
+    /// Creates an empty transcript. `must_stop` replaces Ctrl-C: it is called after every virtual
+    /// second, and interrupts the line by returning `true`.
     pub fn new(must_stop: impl Fn() -> bool + 'static) -> Self {
         Self {
             lines: RefCell::default(),
@@ -61,7 +62,7 @@ impl Transcript {
         self.columns.set(columns.unwrap_or(COLUMNS));
     }
 
-    /// Returns what was shown since this was last called. A part may have several lines.
+    /// Takes the output collected since the last call. One item may have several lines.
     pub fn take(&self) -> Vec<(LineKind, String)> {
         self.end_content();
         let mut lines = self.lines.take();
@@ -73,20 +74,22 @@ impl Transcript {
         lines
     }
 
-    /// Adds text that is no result of a statement.
+    /// Appends text of this kind, unless the size limit has been reached.
     pub fn add(&self, kind: LineKind, text: &str) {
         self.end_content();
-        if self.has_room(text.len()) {
+        if self.count_bytes(text.len()) {
             let text = escape_control(text.trim_end_matches('\n')).into_owned();
             self.lines.borrow_mut().push((kind, text));
         }
     }
 
-    fn has_room(&self, bytes: usize) -> bool {
+    /// Adds `bytes` to the size of the output, and returns whether it is still within the limit.
+    fn count_bytes(&self, bytes: usize) -> bool {
         self.bytes.set(self.bytes.get().saturating_add(bytes));
         self.bytes.get() <= MAX_BYTES
     }
 
+    /// Moves the buffered file content into `lines`.
     fn end_content(&self) {
         let content = self.content.take();
         if !content.is_empty() {
@@ -112,12 +115,14 @@ impl Screen for Transcript {
 
     fn content(&self, bytes: &[u8]) {
         let room = MAX_BYTES.saturating_sub(self.bytes.get());
-        self.has_room(bytes.len());
+        self.count_bytes(bytes.len());
         self.content.borrow_mut().extend(bytes.iter().take(room));
     }
 
     fn watch(&self) -> bool {
-        !self.set_watching(!self.watching.get())
+        let watching = !self.watching.get();
+        self.set_watching(watching);
+        watching
     }
 
     fn step(&self, step: &Step) {
