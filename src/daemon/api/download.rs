@@ -1,4 +1,6 @@
-//! Presents a [`Download`] as the body of a response, as it is or with a hash after each block.
+//! The response bodies for file downloads. `PagedBody` streams a [`Download`] unchanged.
+//! `BlockBody` wraps a body and inserts a hash after each block, so that the client can verify the
+//! data as it arrives. Each hash covers all content sent so far.
 
 use std::io;
 use std::pin::Pin;
@@ -12,38 +14,41 @@ use jangada_client::internal::api::blocks::{BLOCK_BYTES, Blocks};
 use jangada_engine::internal::Download;
 use jangada_host::internal::{InFlight, Reservation};
 
-/// A range of a file's content.
+/// A body that streams a range of a file's content.
 pub(crate) struct PagedBody {
     pub(crate) pages: Download,
     pub(crate) length: u64,
     pub(crate) _memory: Reservation,
-    /// Keeps requests behind it in the socket. actix-web would buffer them, and poll the connection
-    /// without a pause once that buffer is full.
+    /// Counts the request as in flight, so that pipelined requests stay in the socket. Otherwise
+    /// actix-web would buffer them, and busy-poll the connection once its buffer is full.
     pub(crate) _in_flight: Option<InFlight>,
 }
 
-/// Another body, with a hash behind each of its [blocks](Blocks).
+/// Wraps another body, and appends a hash to each of its [blocks](Blocks).
 struct BlockBody {
     content: BoxBody,
-    /// The length of `content`, and that of this body.
-    lengths: (u64, u64),
-    /// What was taken from `content`, and is not sent yet.
+    content_length: u64,
+    /// The length of this body, including the hashes.
+    body_length: u64,
+    /// Bytes that were read from `content`, but not sent yet.
     taken: Bytes,
     hasher: blake3::Hasher,
+    /// A block has just ended, so its hash is sent next.
     is_hash_due: bool,
 }
 
-/// Turns a response with these bytes of a file into one with blocks and hashes.
+/// Converts a response with the file range `blocks.range` to the block format.
 pub(crate) fn in_blocks(response: HttpResponse, blocks: &Blocks) -> HttpResponse {
     response.map_body(|head, content| {
         let kind = HeaderValue::try_from(blocks.to_string()).expect("invariant: it is ASCII");
         head.headers_mut().insert(CONTENT_TYPE, kind);
-        // A cache would give it to others under the ETag of the file.
+        // A cache would serve this format to other clients, under the ETag of the plain file.
         head.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
         head.headers_mut().append(VARY, HeaderValue::from_static("accept"));
         BoxBody::new(BlockBody {
             content,
-            lengths: (blocks.range.end - blocks.range.start, blocks.body_length()),
+            content_length: blocks.range.end - blocks.range.start,
+            body_length: blocks.body_length(),
             taken: Bytes::new(),
             hasher: blake3::Hasher::new(),
             is_hash_due: false,
@@ -52,7 +57,7 @@ pub(crate) fn in_blocks(response: HttpResponse, blocks: &Blocks) -> HttpResponse
 }
 
 impl MessageBody for PagedBody {
-    /// After an error, the connection is closed, before all of the content was sent.
+    /// An error closes the connection before the announced length is reached.
     type Error = io::Error;
 
     fn size(&self) -> BodySize {
@@ -76,14 +81,14 @@ impl MessageBody for BlockBody {
     type Error = <BoxBody as MessageBody>::Error;
 
     fn size(&self) -> BodySize {
-        BodySize::Sized(self.lengths.1)
+        BodySize::Sized(self.body_length)
     }
 
     fn poll_next(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Bytes, Self::Error>>> {
-        let Self { content, lengths: (length, _), taken, hasher, is_hash_due } = self.get_mut();
+        let Self { content, content_length, taken, hasher, is_hash_due, .. } = self.get_mut();
         if std::mem::take(is_hash_due) {
             return Poll::Ready(Some(Ok(Bytes::copy_from_slice(hasher.finalize().as_bytes()))));
         }
@@ -93,10 +98,12 @@ impl MessageBody for BlockBody {
                 end => return Poll::Ready(end),
             }
         }
-        let room = BLOCK_BYTES - hasher.count() % BLOCK_BYTES;
-        let piece = taken.split_to(taken.len().min(room as usize));
+
+        // Send data up to the end of the current block. The last block may be shorter.
+        let left_in_block = BLOCK_BYTES - hasher.count() % BLOCK_BYTES;
+        let piece = taken.split_to(taken.len().min(left_in_block as usize));
         hasher.update(&piece);
-        *is_hash_due = piece.len() as u64 == room || hasher.count() == *length;
+        *is_hash_due = piece.len() as u64 == left_in_block || hasher.count() == *content_length;
         Poll::Ready(Some(Ok(piece)))
     }
 }

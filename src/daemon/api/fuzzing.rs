@@ -1,4 +1,5 @@
-//! Parses arbitrary bytes as parts of a request, for `tests/fuzz/` and for property tests.
+//! Fuzz targets for the HTTP API's parsers, used by `tests/fuzz/` and by property tests. Each
+//! target parses arbitrary bytes as part of a request, and panics if a parser misbehaves.
 
 use jangada_client::internal::api::{ChangeMembers, Names, NewLimits, Parts, etag};
 use jangada_files::FileName;
@@ -17,8 +18,8 @@ use super::headers::idempotency::RequestId;
 use super::router;
 use super::watch::WatchParameters;
 
-/// Feeds `data` to every parser of paths, queries and headers. Each must accept it, or reject it as
-/// an error of the client. Names must survive encoding and decoding.
+/// Feeds `data` to every parser of paths, queries and headers. Each must accept it, or reject it
+/// with a 4xx status. File names must round-trip through encoding and decoding.
 pub fn http_path(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let (path, query) = text.split_once('?').unwrap_or((&text, ""));
@@ -52,7 +53,7 @@ pub fn http_path(data: &[u8]) {
     read::<Why>(query);
     read::<AdminParameters>(query);
 
-    // A list of versions must survive formatting and parsing, too.
+    // A list of versions must round-trip, too.
     if let Some(Versions::These(versions)) = Versions::parse(query) {
         let again: Vec<_> = versions.iter().map(|version| etag(*version)).collect();
         assert_eq!(Versions::parse(&again.join(",")), Some(Versions::These(versions)));
@@ -74,17 +75,19 @@ pub fn http_body(data: &[u8]) {
     }
 }
 
+/// Parses `query` as the parameters `T`, and checks the error if that fails.
 fn read<T: DeserializeOwned>(query: &str) {
     if let Err(problem) = query::parse::<T>(query) {
         check(&problem);
     }
 }
 
+/// Parses `data` as the JSON body `T`, and checks the error if that fails.
 fn body<T: DeserializeOwned + Serialize>(data: &[u8]) -> Option<T> {
     parse_json(data).map_err(|problem| check(&problem)).ok()
 }
 
-/// Checks that a problem is an error of the client, and survives serialization.
+/// Checks that a problem has a 4xx status, and round-trips through JSON.
 fn check(problem: &Problem) {
     assert!((400..500).contains(&problem.status), "{problem}");
     let json = serde_json::to_vec(problem).expect("invariant: problems serialize");

@@ -1,14 +1,18 @@
-//! A retry with the same idempotency key must get the response of the first attempt. This module
-//! keeps that true for changes that the server refuses by itself, before it has sent their command.
+//! Keeps retries idempotent when the HTTP server rejects a change before it becomes a command.
 //!
-//! The file store looks up the idempotency key of a command before anything else. A check that
-//! comes earlier and depends on the state of the cluster, or on the settings of this server, must
-//! pass its refusal through here: an earlier attempt may have succeeded, and a later one must not.
+//! A retry with the same idempotency key must get the response of the first attempt. For commands,
+//! the file store guarantees that by looking up the key first. However, the HTTP server makes some
+//! checks earlier, and their results can vary with the cluster's state or this server's settings.
+//! Such a rejection must pass through this module, for two reasons. An earlier attempt may have
+//! succeeded, and then its response must be replayed. Otherwise the rejection must be recorded, so
+//! that a later attempt cannot succeed.
 //!
-//! The fingerprint of an upload includes the hash of its content, which is unknown if the upload is
-//! refused before the content is sent. Such a refusal is recorded with the announced length in
-//! place of the hash. If the file store has one of these two fingerprints and is given the other,
-//! it responds with "key reused". The server then asks again with the other fingerprint.
+//! A key is stored with a *fingerprint* of its request, to detect reuse for a different request. An
+//! upload's fingerprint includes the hash of its content, which is unknown if the upload is
+//! rejected before the content is read. Such a rejection is recorded with a placeholder that is
+//! derived from the announced length. A retry may therefore present one fingerprint while the file
+//! store has the other, which yields "key reused". The server then asks again with the other
+//! fingerprint.
 
 use blake3::Hash;
 use jangada_engine::internal::prelude::*;
@@ -20,8 +24,9 @@ use jangada_museum::internal::is_on;
 
 use super::upload::Upload;
 
-/// Returns the first answer to the change with this key. If there is none, `problem` is the answer,
-/// and stays it if it is [final](Problem::is_final).
+/// Returns the saved response for `key`, if there is one, and otherwise fails with `problem`. A
+/// [final](Problem::is_final) problem is recorded as the response for `key`. Of the temporary
+/// problems, only a full store leads to a lookup.
 pub(crate) async fn refuse_or_replay(
     client: &Client,
     key: Option<IdempotencyKey>,
@@ -43,15 +48,16 @@ pub(crate) async fn refuse_or_replay(
     Err(problem)
 }
 
-/// Does what [`refuse_or_replay`] does for a content that was not read to its end. The rest is read
-/// only if the key has an answer, to see whether that is the answer to this content.
+/// Like [`refuse_or_replay`], for an upload whose content was not read completely. The rest is read
+/// only if the key already has a response, to check by the hash whether it is the same request.
 pub(crate) async fn refuse_content_or_replay(
     client: &Client,
     key_for: impl Fn(Hash) -> Option<IdempotencyKey>,
     content: &mut Upload,
     problem: Problem,
 ) -> Result<ClientResponse, Problem> {
-    match refuse_or_replay(client, key_for(unread(content.body.length())), problem.clone()).await {
+    let placeholder_key = key_for(placeholder_hash(content.body.length()));
+    match refuse_or_replay(client, placeholder_key, problem.clone()).await {
         Err(reused) if reused.code == Code::KeyReused => {
             refuse_or_replay(client, content.hash().await?.and_then(key_for), problem).await
         }
@@ -59,8 +65,9 @@ pub(crate) async fn refuse_content_or_replay(
     }
 }
 
-/// Returns the outcome of a change whose content was read, and announced with this length. Its key
-/// only seems reused if an earlier attempt was refused before its content was read.
+/// Returns `done`, the result of an upload whose content was read and had the announced `length`.
+/// If that result is "key reused", an earlier attempt may have been rejected before its content was
+/// read, so that rejection is looked up by the placeholder fingerprint.
 pub(crate) async fn or_earlier_refusal(
     client: &Client,
     key_for: impl Fn(Hash) -> Option<IdempotencyKey>,
@@ -69,20 +76,21 @@ pub(crate) async fn or_earlier_refusal(
 ) -> Result<ClientResponse, Problem> {
     match done {
         Err(reused @ ClientError::Refused(Refusal::KeyReused { .. })) => {
-            Box::pin(refuse_or_replay(client, key_for(unread(length)), reused.into())).await
+            Box::pin(refuse_or_replay(client, key_for(placeholder_hash(length)), reused.into()))
+                .await
         }
         done => Ok(done?),
     }
 }
 
-/// A problem in the form in which the store remembers it.
+/// Converts a problem to the form in which the file store records it.
 pub(crate) fn to_refusal(problem: &Problem) -> Refusal {
     Refusal::Declined { code: problem.code.to_string(), detail: problem.detail.clone() }
 }
 
-/// What stands for the hash of a content that was not read. No content has this hash. Keys are
-/// stored, so it must not change.
-fn unread(length: Option<u64>) -> Hash {
+/// The placeholder for the hash of a content that was not read. No real content has this hash. It
+/// is part of stored keys, so its derivation must never change.
+fn placeholder_hash(length: Option<u64>) -> Hash {
     let length = length.unwrap_or(u64::MAX).to_le_bytes();
     blake3::derive_key("jangada: a content that was not read", &length).into()
 }

@@ -13,9 +13,10 @@ use crate::api::FileApi;
 use crate::api::headers::fence;
 use crate::api::headers::prefer::with_wait;
 
-/// The largest settings as JSON, in bytes.
+/// The maximum size of a request body with bucket settings, in bytes.
 const MAX_BODY: usize = 256 << 10;
 
+/// The query parameters of all handlers in this file.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Parameters {
@@ -26,6 +27,7 @@ struct Parameters {
 }
 
 impl FileApi {
+    /// Lists one page of the buckets that have settings.
     pub(crate) async fn buckets(
         &self,
         request: &HttpRequest,
@@ -36,39 +38,45 @@ impl FileApi {
             .query(Query::Buckets { after })
             .await?;
         let Answer::Buckets { buckets, more } = found.answer else { return Err(unexpected()) };
-        let next = buckets.last().filter(|_| more).map(|bucket| bucket.name.clone());
+        let next = if more { buckets.last().map(|bucket| bucket.name.clone()) } else { None };
         self.large_json(token, &BucketPage { buckets, next })
     }
 
+    /// Returns the size and the settings of one bucket.
     pub(crate) async fn bucket(
         &self,
         request: &HttpRequest,
         name: &FileName,
     ) -> Result<HttpResponse, Problem> {
         let reader = with_wait(self.reader(request, Consistency::Linearizable), request);
-        Ok(json(HttpResponse::Ok(), &reader.bucket_details(&top_folder(name)?).await?))
+        Ok(json(HttpResponse::Ok(), &reader.bucket_details(&bucket_name(name)?).await?))
     }
 
+    /// Changes the settings of a bucket, which must exist unless the parameter `create` is set.
     pub(crate) async fn configure_bucket(
         &self,
         call: Call<'_>,
         name: &FileName,
     ) -> Result<HttpResponse, Problem> {
         let Call { request, payload, auth } = call;
-        let name = top_folder(name)?;
+        let name = bucket_name(name)?;
         let Parameters { create, fenced, .. } = query::from_request(request)?;
         let sender = Sender::of(request, auth, fence::of_change(request, fenced)?)?;
         let (body, _memory) =
             self.large_body(request, payload, auth.token.as_deref(), MAX_BODY).await?;
-        let exists = Vec::from_iter((!create).then(|| Condition::Bucket { name: name.clone() }));
+        let conditions =
+            if create { Vec::new() } else { vec![Condition::Bucket { name: name.clone() }] };
         let change = parse_json(&body)?;
+
+        // Compare with the current settings, so that the change also records whether it removes
+        // public access.
         let reader = with_wait(self.reader(request, Consistency::Linearizable), request);
         let change = match reader.bucket_details(&name).await {
             Err(ClientError::Refused(_)) => BucketSettings::default().with_private_mark(change),
             old => old?.settings.with_private_mark(change),
         };
         let command = Command::ConfigureBucket { name, change: Box::new(change) };
-        self.change_setting(request, sender, command.when(exists), &body).await
+        self.change_setting(request, sender, command.when(conditions), &body).await
     }
 
     pub(crate) async fn delete_bucket(
@@ -77,7 +85,7 @@ impl FileApi {
         name: &FileName,
     ) -> Result<HttpResponse, Problem> {
         let Parameters { fenced, .. } = query::from_request(request)?;
-        let command = Command::DeleteBucket { name: top_folder(name)? };
+        let command = Command::DeleteBucket { name: bucket_name(name)? };
         self.change_as_requested(
             request,
             Sender::of(request, auth, fence::of_change(request, fenced)?)?,
@@ -106,6 +114,8 @@ impl FileApi {
         .await
     }
 
+    /// Executes a command that needs the feature level for bucket settings. Below that level, the
+    /// request is refused in a way that respects its idempotency key.
     async fn change_setting(
         &self,
         request: &HttpRequest,
@@ -121,7 +131,8 @@ impl FileApi {
     }
 }
 
-fn top_folder(name: &FileName) -> Result<String, Problem> {
+/// Returns the bucket's name without trailing slashes. Fails unless `name` is a top-level folder.
+fn bucket_name(name: &FileName) -> Result<String, Problem> {
     let name = name.as_str().trim_end_matches('/');
     if name.contains('/') {
         let detail = format!(
