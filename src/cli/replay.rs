@@ -30,7 +30,8 @@ pub(crate) struct Arguments {
     session: SessionOptions,
 }
 
-/// Opens the console on a scenario, and exits as the console does; or replays recordings.
+/// Opens the console on a scenario or a seed, and returns the console's exit code. Given data
+/// directories, replays their black box recordings instead.
 pub(crate) fn replay(arguments: &Arguments) -> Outcome {
     let Arguments { run, trace, world, session } = arguments;
 
@@ -58,7 +59,9 @@ pub(crate) fn replay(arguments: &Arguments) -> Outcome {
 
     // A number is a seed, unless a file has that name.
     let seed = run.to_str().and_then(|text| text.parse().ok());
-    if let Some(seed) = seed.filter(|_| !Path::new(run).exists()) {
+    if let Some(seed) = seed
+        && !Path::new(run).exists()
+    {
         let world = World::expand(seed, world.options());
         let name = format!("seed {seed}");
         return Ok(console::replay(&world.scenario, Path::new(&name), *session));
@@ -79,6 +82,8 @@ pub(crate) fn replay(arguments: &Arguments) -> Outcome {
     Ok(console::replay(&scenario, Path::new(run), *session))
 }
 
+/// Replays the black box recordings in these data directories, and prints the report. Exits with 1
+/// if the replay differs from what was recorded.
 fn recordings(folders: &[OsString], trace: Option<&Path>) -> Outcome {
     let opened = folders.iter().map(|folder| Recording::open(Path::new(folder)));
     let opened = opened.collect::<Result<Vec<_>, _>>().map_err(invalid)?;
@@ -86,6 +91,7 @@ fn recordings(folders: &[OsString], trace: Option<&Path>) -> Outcome {
         super::streams::create(path)
             .map_err(|error| invalid(format!("cannot write {}: {error}", path.display())))
     };
+
     let piped = trace.is_some_and(jangada_text::is_standard);
     let mut trace = trace.map(create).transpose()?;
     let lines = trace.as_mut().map(|trace| trace as &mut dyn Write);
@@ -93,6 +99,8 @@ fn recordings(folders: &[OsString], trace: Option<&Path>) -> Outcome {
     if let Some(Err(error)) = trace.as_mut().map(Write::flush) {
         print_error(&format_args!("the trace is not complete: {error}"));
     }
+
+    // Print the report, on standard error if the trace occupies standard output.
     let machine = folders.iter().find_map(|folder| own_machine(Path::new(folder)));
     let machine = machine.map(|name| format!("state machine `{name}`\n")).unwrap_or_default();
     if piped {

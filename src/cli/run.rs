@@ -54,12 +54,13 @@ pub(crate) struct Arguments {
 }
 
 impl Arguments {
-    /// How many records go to standard output.
+    /// Counts how many of `--trace` and `--history` go to standard output.
     fn piped_records(&self) -> usize {
         [&self.trace, &self.history].into_iter().flatten().filter(|path| is_standard(path)).count()
     }
 
-    /// Returns the screen for results: on standard output, unless a record goes there.
+    /// Returns the screen for results. It writes to standard output, or to standard error if the
+    /// trace or the history goes to standard output.
     fn screen(&self) -> PlainScreen<Box<dyn Write>> {
         match self.piped_records() {
             0 => PlainScreen::new(Box::new(io::stdout()), self.verbose),
@@ -86,12 +87,13 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     for path in &files {
         match read_scenario(path) {
             Ok(mut scenario) => {
-                // A trace names all settings, including the defaults.
+                // Fill in the defaults, because the header of a trace lists all settings.
                 let servers = arguments.servers.or(scenario.servers);
                 scenario.servers = Some(servers.unwrap_or(Scenario::SERVERS));
                 let seed = arguments.seed.or(scenario.seed);
                 scenario.seed = Some(seed.unwrap_or(Scenario::SEED));
-                // A pipe has no folder, so the paths in it start from the current one.
+                // A piped scenario has no directory, so its relative paths start from the current
+                // one.
                 let piped = !path.is_file() || path == Path::new("/dev/stdin");
                 scenarios.push((if piped { Path::new("-") } else { path }, scenario));
             }
@@ -132,17 +134,18 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
             Some(folder) => run_on_processes(arguments, path, scenario, folder),
             None => run_in_sandbox(arguments, path, scenario, trace.clone()),
         };
-        let code =
-            match done.and_then(|inside| check_talk(arguments, path, scenario).map(|()| inside)) {
-                Ok(inside) => {
-                    report(arguments, path, inside, took());
-                    0
-                }
-                Err(failure) => {
-                    print_error(&failure);
-                    if failure.is_parse_error() { 2 } else { 1 }
-                }
-            };
+        let checked =
+            done.and_then(|inside| check_talk(arguments, path, scenario).map(|()| inside));
+        let code = match checked {
+            Ok(cluster_time) => {
+                report(arguments, path, cluster_time, took());
+                0
+            }
+            Err(failure) => {
+                print_error(&failure);
+                if failure.is_parse_error() { 2 } else { 1 }
+            }
+        };
         worst = worst.max(code);
     }
 
@@ -153,9 +156,12 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     Ok(ExitCode::from(worst))
 }
 
-/// If the file is a talk, warns of mistakes in its captions, and runs its other endings.
+/// Checks a *talk*: a scenario with captions, for a presentation, that may have alternative
+/// endings. Warns of mistakes in the captions, and runs the endings other than `first`, which has
+/// already run. Does nothing for an ordinary scenario.
 fn check_talk(arguments: &Arguments, path: &Path, first: &Scenario) -> Result<(), Failure> {
-    // A pipe cannot be read again, and a history is that of the first ending.
+    // Standard input cannot be read again, and another ending would overwrite the first one's
+    // history.
     if is_standard(path) || arguments.history.is_some() {
         return Ok(());
     }
@@ -186,8 +192,8 @@ fn run_in_sandbox(
     let done = jangada::actors::run(clock_kind, async {
         let sandbox = Sandbox::start(SandboxOptions {
             trace: trace.map(|trace| Box::new(trace) as Box<dyn Write>),
-            // Lines about the past, and bugs that are switched on, need the monitor in real time,
-            // too.
+            // In real time the monitor is off, unless the scenario needs it to ask about the past
+            // or to switch on a bug.
             monitor: !arguments.real
                 || scenario.statements().iter().any(|(_, it)| it.needs_sandbox()),
             ..scenario.sandbox()
@@ -223,7 +229,8 @@ fn run_on_processes(
     done.map_err(|error| Failure::Other(format!("cannot start the async runtime: {error}")))?
 }
 
-/// Runs a scenario on a cluster, and stops the cluster.
+/// Runs a scenario on a cluster, and stops the cluster. Returns how long the scenario took by the
+/// cluster's clock.
 async fn run_on(
     cluster: impl Cluster,
     clock_kind: ClockKind,
@@ -253,14 +260,14 @@ async fn run_on(
     // Silence the notices: the shutdown of the servers is not part of the scenario.
     over.set(true);
     runner.end().await;
-    // The history is written even if the scenario has failed.
+    // Write the history even if the scenario has failed, because that is when it is most useful.
     if let Some(((history, gaps), path)) = history {
         write_history(&history, gaps, path)?;
     }
     done.map(|()| inside)
 }
 
-/// Writes the history, even if the scenario failed: then it is most interesting.
+/// Writes the history to `path`. `gaps` is a warning to print if the history is incomplete.
 fn write_history(history: &History, gaps: Option<String>, path: &Path) -> Result<(), Failure> {
     if let Some(gaps) = gaps {
         print_error(&gaps);
@@ -276,9 +283,9 @@ fn write_history(history: &History, gaps: Option<String>, path: &Path) -> Result
 }
 
 /// Prints how long a scenario took, by the cluster's clock and in real time.
-fn report(arguments: &Arguments, path: &Path, inside: Duration, outside: Duration) {
-    let inside = inside.as_secs_f64();
-    let outside = outside.as_secs_f64();
+fn report(arguments: &Arguments, path: &Path, cluster_time: Duration, real_time: Duration) {
+    let inside = cluster_time.as_secs_f64();
+    let outside = real_time.as_secs_f64();
     let times = if arguments.real || arguments.cluster.is_some() {
         format!("{inside:.1} s")
     } else {

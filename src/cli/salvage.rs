@@ -41,9 +41,11 @@ pub(crate) fn run(Arguments { old, new, cluster, .. }: &Arguments) -> Outcome {
     }
 }
 
-/// Salvages a data directory into a draft next to it, and then moves the draft into its place. A
-/// run that was interrupted at any step can be repeated.
+/// Implements `--in-place`: salvages `data` into a draft directory next to it, renames `data` to
+/// `DATA.old`, and renames the draft to `data`. A run that was interrupted at any step can be
+/// repeated.
 fn replace(data: &Path, cluster: Option<Uuid>) -> Outcome {
+    // Drop a trailing slash, so that an extension can be added.
     let data = &PathBuf::from_iter(data.components());
     let draft = data.with_added_extension("salvage-in-progress");
     let aside = data.with_added_extension("old");
@@ -55,8 +57,8 @@ fn replace(data: &Path, cluster: Option<Uuid>) -> Outcome {
         ),
     };
 
-    // An earlier run has moved the old directory aside. Finish its second rename if necessary.
-    // Otherwise accept the result only if it has the requested UUID.
+    // An earlier run has already moved the old directory aside. If that run was interrupted between
+    // its two renames, finish it. Otherwise accept its result only if that has the requested UUID.
     if aside.exists() {
         if !data.exists() && draft.exists() {
             rename(&draft, data).map_err(failed)?;
@@ -80,7 +82,8 @@ fn replace(data: &Path, cluster: Option<Uuid>) -> Outcome {
         return finish("salvage", Ok(message));
     }
 
-    // An interrupted run may have left a draft, which nothing has used.
+    // An interrupted run may have left a draft. No server has used it, so it can be deleted as long
+    // as the original directory is still there.
     if draft.exists() && cluster_of(data).is_some() {
         fs::remove_dir_all(&draft).map_err(failed)?;
     }
@@ -92,7 +95,7 @@ fn replace(data: &Path, cluster: Option<Uuid>) -> Outcome {
 /// Salvages `old` into `new`, and returns the report, in which the new directory is called `name`.
 fn salvage(old: &Path, new: &Path, name: &Path, cluster: Option<Uuid>) -> Result<String, Failure> {
     let cluster = cluster.unwrap_or_else(Uuid::new_v4);
-    let is_own = !new.exists();
+    let is_created_here = !new.exists();
     let Salvaged { salvage, corruption, incidents } =
         salvage_corrupted(&DataPath::real(old), &DataPath::real(new), cluster)
             .map_err(|error| failure_of("salvage", &error))?;
@@ -106,7 +109,7 @@ fn salvage(old: &Path, new: &Path, name: &Path, cluster: Option<Uuid>) -> Result
         );
         // Remove the result only if this command has created the directory. One that existed before
         // may contain other files.
-        if !is_own || fs::remove_dir_all(new).is_err() {
+        if !is_created_here || fs::remove_dir_all(new).is_err() {
             why += &format!(". Do not start a server in {}", new.display());
         }
         return Err(Failure { code: 3, why });
@@ -125,7 +128,8 @@ fn salvage(old: &Path, new: &Path, name: &Path, cluster: Option<Uuid>) -> Result
     Ok(lines.join("\n"))
 }
 
-/// Durably copies the generated secret of a standalone server, and says how the new server can start.
+/// Durably copies the generated S3 secret of a standalone server, if `old` has one. Returns a line
+/// for the report, which says what the new server needs to start.
 fn take_over_secret(old: &Path, new: &Path) -> String {
     let secret = old.join(STANDALONE_SECRET);
     if !secret.exists() {
@@ -144,6 +148,7 @@ fn take_over_secret(old: &Path, new: &Path) -> String {
     }
 }
 
+/// Returns the UUID of the cluster that a data directory belongs to, if that can be read.
 fn cluster_of(data: &Path) -> Option<Uuid> {
     Some(DataPath::real(data).identify(ExpectedIdentity::default()).ok()?.cluster)
 }

@@ -51,6 +51,8 @@ impl Args for SettingsArguments {
                 "A TOML configuration file, whose keys are the flag names without `--`; `-` for \
                  standard input",
             );
+
+        // Add a flag for each setting. A setting without a value name is a boolean switch.
         KEYS.iter().fold(command.arg(file), |command, key| {
             let default = key.default.filter(|text| key.value.is_some() && !text.is_empty());
             let help = match default {
@@ -84,6 +86,7 @@ impl FromArgMatches for SettingsArguments {
 }
 
 impl SettingsArguments {
+    /// Collects the settings from the flags, the environment and the configuration file.
     fn layers(&self) -> Result<Layers, ConfigError> {
         let variable = |name: &str| Some(std::env::var_os(name)?.to_string_lossy().into_owned());
         Layers::new(&self.flags, variable, self.file.as_deref())
@@ -93,6 +96,8 @@ impl SettingsArguments {
         self.layers()?.config()
     }
 
+    /// Warns if the archive settings differ when environment variables are ignored.
+    ///
     /// `jangada cluster env` exports the archive's key for clients. A service will not inherit that
     /// variable, so a check in the operator's shell could pass although the server cannot start.
     fn warn_if_dependent_on_shell(&self, checked: &config::Config) {
@@ -127,8 +132,8 @@ pub(crate) fn serve(Arguments { check, given }: Arguments) -> Outcome {
             log::warn!("{warning}");
         }
         warn_of_misspelled_variables();
-        if ["MINIO_DEFAULT_BUCKETS", "JANGADA_BUCKETS"].map(|it| std::env::var_os(it).is_some())
-            == [true, false]
+        if std::env::var_os("MINIO_DEFAULT_BUCKETS").is_some()
+            && std::env::var_os("JANGADA_BUCKETS").is_none()
         {
             log::warn!("MINIO_DEFAULT_BUCKETS is ignored: list the buckets in JANGADA_BUCKETS");
         }
@@ -142,8 +147,12 @@ pub(crate) fn serve(Arguments { check, given }: Arguments) -> Outcome {
             log::info!("{note}");
         }
         // A pipe can be read only once, so a reload reuses the settings that came from it.
-        let for_good = given.file.as_deref().is_some_and(is_stream).then(|| config.clone());
-        config.serve(move || for_good.clone().map_or_else(|| given.config(), Ok))
+        let is_piped = given.file.as_deref().is_some_and(is_stream);
+        let piped_config = if is_piped { Some(config.clone()) } else { None };
+        config.serve(move || match &piped_config {
+            Some(config) => Ok(config.clone()),
+            None => given.config(),
+        })
     });
 
     // Flush the log first, so that an error is the last thing printed.
@@ -156,8 +165,8 @@ pub(crate) fn serve(Arguments { check, given }: Arguments) -> Outcome {
     Ok(ExitCode::from(error.exit_code()))
 }
 
-/// Returns another message for an error that advises the server to join its cluster again, which a
-/// standalone server cannot do.
+/// Returns the message for a standalone server that has lost data, or `None` for any other error.
+/// The error's own message advises rejoining the cluster, which a standalone server cannot do.
 fn describe_standalone_loss(error: &ServerError, has_archive: bool) -> Option<String> {
     let (data, error) = match error {
         ServerError::Directory(DataDirError::Storage { path, error, .. }) => {
@@ -193,13 +202,17 @@ fn describe_standalone_loss(error: &ServerError, has_archive: bool) -> Option<St
     ))
 }
 
-/// Other commands and Kubernetes set variables with the same prefix, so only near misses count.
+/// Warns of `JANGADA_*` variables that look like a misspelled setting. Other unknown variables are
+/// ignored, because other commands and Kubernetes set variables with the same prefix.
 fn warn_of_misspelled_variables() {
     for name in std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {
         let Some(key) = name.strip_prefix("JANGADA_") else { continue };
         let key = key.to_ascii_lowercase().replace('_', "-");
         let meant = jangada_script::internal::nearest(&key, KEYS.iter().map(|it| it.name));
-        if let Some(meant) = meant.filter(|it| *it != key && key.len() > 5) {
+        if let Some(meant) = meant
+            && meant != key
+            && key.len() > 5
+        {
             log::warn!(
                 "the environment variable {name} is ignored: did you mean the setting `{meant}`?"
             );

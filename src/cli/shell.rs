@@ -21,8 +21,8 @@ pub(crate) struct Man {
     dir: PathBuf,
 }
 
-/// Makes bash complete an empty word to a file where no command can follow. The generated function
-/// offers only options there.
+/// An addition to the generated bash script. Where no subcommand can follow, that script completes
+/// an empty word only to options. This wrapper makes bash offer file names there instead.
 const BASH_FILES: &str = r#"
 _jangada_or_files() {
     _jangada "$@"

@@ -23,7 +23,7 @@ pub(super) fn create(path: &Path) -> io::Result<BufWriter<Box<dyn Write>>> {
     }))
 }
 
-/// Standard output, whose reader may have seen enough, as `head` does.
+/// Standard output that discards writes after its reader has closed the pipe, as `head` does.
 struct UntilClosed(io::Stdout);
 
 impl Write for UntilClosed {
@@ -36,6 +36,7 @@ impl Write for UntilClosed {
     }
 }
 
+/// Turns a broken-pipe error into a success with the value `instead`.
 fn unless_closed<T>(done: io::Result<T>, instead: T) -> io::Result<T> {
     match done {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(instead),

@@ -42,7 +42,8 @@ struct ForFile {
     file: PathBuf,
 }
 
-/// Leaves out the subcommands if `--file` is given, so that a token can have one of their names.
+/// Removes the subcommands of `jangada token` if `--file` is given, so that a token can have the
+/// same name as a subcommand.
 pub(super) fn with_any_name(program: Command) -> Command {
     if !std::env::args_os()
         .any(|it| it == "--file" || it.as_encoded_bytes().starts_with(b"--file="))
@@ -72,21 +73,32 @@ pub(crate) fn run(Arguments { command, for_file }: Arguments) -> Outcome {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Refuses `token revoke admin --file FILE` and the like, which have the form of a new token with
-/// the name `revoke` and the role `admin`. After `--`, every word is a name.
+/// Rejects arguments that look like a subcommand with `--file`. For example, `token revoke admin
+/// --file FILE` would create a token with the name `revoke` and the role `admin`. A name after `--`
+/// is always accepted.
 fn check_is_no_command(name: &str, roles: &str, file: &Path) -> Result<(), String> {
-    let lines = file.is_file().then(|| jangada_text::read(file, Tokens::MAX_FILE_BYTES).ok());
-    let lines = lines.flatten().unwrap_or_default();
+    // Could the second argument be meant as the name of a token, and not as roles?
+    let lines = if file.is_file() {
+        jangada_text::read(file, Tokens::MAX_FILE_BYTES).unwrap_or_default()
+    } else {
+        String::new()
+    };
     let is_in_file = lines.lines().any(|line| jangada_text::words(line).next() == Some(roles));
     let are_roles = Tokens::parse(&format!("name {roles} {}", hash_token("any"))).is_ok();
     let may_be_name = is_in_file || roles == "admin" || !are_roles;
-    let path = file.display();
+
+    // The first argument `revoke` is always rejected, and other verbs only before a possible name.
     let is_escaped = std::env::args_os().take_while(|it| it != name).any(|it| it == "--");
     let verb = name.to_ascii_lowercase();
+    if is_escaped || (verb != "revoke" && !may_be_name) {
+        return Ok(());
+    }
+
     let is_misspelled = verb.contains('v')
         && jangada_script::internal::nearest(&verb, ["revoke"].into_iter()).is_some();
-    let advice = match if is_misspelled { "revoke" } else { &verb } {
-        _ if is_escaped || verb != "revoke" && !may_be_name => return Ok(()),
+    let meant = if is_misspelled { "revoke" } else { verb.as_str() };
+    let path = file.display();
+    let advice = match meant {
         "list" | "ls" | "show" => "run `jangada token list` without --file".to_owned(),
         "revoke" | "remove" | "delete" | "rm" | "del" | "drop" | "disable" => format!(
             "to revoke `{roles}`, run `jangada token revoke {roles}` without --file, or delete its \
@@ -103,7 +115,8 @@ fn check_is_no_command(name: &str, roles: &str, file: &Path) -> Result<(), Strin
     ))
 }
 
-/// Generates a token, and adds its line to the token file, which must be valid with it.
+/// Generates a token, appends its line to the token file, and returns the token. Fails if the line
+/// would make the file invalid.
 pub(super) fn generate(name: &str, roles: &str, file: &Path) -> Result<String, String> {
     // Servers would parse the line as a comment, or with too many words.
     if name.starts_with('#') || !jangada_text::words(name).eq([name]) {
@@ -119,9 +132,10 @@ pub(super) fn generate(name: &str, roles: &str, file: &Path) -> Result<String, S
         );
     }
     let token = format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple());
-    // A prefix is case-sensitive.
-    let usual = |it: &str| if it.contains('=') { it.to_owned() } else { it.to_ascii_lowercase() };
-    let roles = Vec::from_iter(jangada_text::list(roles).map(usual)).join(",");
+    // Convert roles to lower case, but not an item with `=`: a name prefix is case-sensitive.
+    let normalize =
+        |it: &str| if it.contains('=') { it.to_owned() } else { it.to_ascii_lowercase() };
+    let roles = Vec::from_iter(jangada_text::list(roles).map(normalize)).join(",");
     let line = format!("{name} {roles} {}\n", hash_token(&token));
     // The line is checked first, so that an invalid one does not create the file.
     Tokens::parse(&line)?;
@@ -136,9 +150,12 @@ fn append(path: &Path, line: &str) -> io::Result<()> {
     if !file.metadata()?.is_file() {
         return Err(io::Error::other("it is not a regular file"));
     }
-    // The lock keeps another process from adding the same name. Some network file systems have no
-    // locks.
+
+    // The file lock keeps another process from adding the same name. A failure is ignored, because
+    // some network file systems have no locks.
     let _ = file.lock();
+
+    // Check that the file stays valid with the new line.
     let mut bytes = Vec::new();
     (&file).take(Tokens::MAX_FILE_BYTES + 1).read_to_end(&mut bytes)?;
     let there = jangada_text::read_from(&bytes[..], Tokens::MAX_FILE_BYTES)?;
@@ -148,10 +165,14 @@ fn append(path: &Path, line: &str) -> io::Result<()> {
         ));
     }
     Tokens::parse(&format!("{there}{line}")).map_err(io::Error::other)?;
+
     let begin = if bytes.last().is_none_or(|last| *last == b'\n') { "" } else { "\n" };
     let written = file.write_all(format!("{begin}{line}").as_bytes());
-    // With half a line, servers would refuse the whole file.
-    written.inspect_err(|_| drop(file.set_len(bytes.len() as u64)))?;
+    if let Err(error) = written {
+        // Remove a partial line, because servers would refuse the whole file.
+        let _ = file.set_len(bytes.len() as u64);
+        return Err(error);
+    }
     file.sync_all()?;
     jangada_text::internal::sync_parent(&path.canonicalize()?)
 }

@@ -35,24 +35,25 @@ pub(super) fn name_in_error(program: &clap::Command, mut error: clap::Error) -> 
     error
 }
 
+/// Finds the environment variable for the long option `flag`, in `command` or its subcommands.
 fn variable_for<'a>(command: &'a clap::Command, flag: &str) -> Option<&'a OsStr> {
     let own = command.get_arguments().find(|arg| arg.get_long() == Some(flag));
     own.and_then(clap::Arg::get_env)
         .or_else(|| command.get_subcommands().find_map(|it| variable_for(it, flag)))
 }
 
-/// The lines that set variables in a shell.
+/// Formats variables as `export` lines for a shell.
 pub(super) fn exports(variables: &[(&str, String)]) -> String {
     variables.iter().map(|(name, value)| format!("export {name}={}\n", quote(value))).collect()
 }
 
-/// The variables in which S3 clients look for a key that has just been made.
+/// Returns the environment variables that give S3 clients a newly created access key.
 pub(in crate::cli) fn s3_key_variables(key: &AccessKey) -> [(&'static str, String); 2] {
     let secret = key.secret.clone().unwrap_or_default();
     [("AWS_ACCESS_KEY_ID", key.id.clone()), ("AWS_SECRET_ACCESS_KEY", secret)]
 }
 
-/// Writes a text as one word of a POSIX shell.
+/// Quotes `text`, if necessary, so that a POSIX shell reads it as one word.
 pub(crate) fn quote(text: &str) -> Cow<'_, str> {
     let is_plain = |it: char| it.is_ascii_alphanumeric() || "/.,:_-+@".contains(it);
     if !text.is_empty() && text.chars().all(is_plain) {

@@ -13,7 +13,7 @@ use jangada_web::{Server, Subject};
 
 use super::{Outcome, failed, invalid, print, print_error};
 
-/// A browser remembers solved lessons for each address, so the page comes back to the same port.
+/// The default port. It is fixed because a browser remembers solved lessons per address.
 const USUAL_PORT: u16 = 7238;
 
 #[derive(Args)]
@@ -55,11 +55,15 @@ pub(crate) fn web(arguments: &Arguments) -> Outcome {
     serve(subject(arguments)?, &arguments.serving)
 }
 
+/// Serves the page for `subject` until the process is stopped.
 pub(super) fn serve(subject: Subject, arguments: &Serving) -> Outcome {
     let port = arguments.port.unwrap_or(USUAL_PORT);
     let listen = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
-    let listener =
-        listen(port).or_else(|error| arguments.port.map_or_else(|| listen(0), |_| Err(error)));
+    let listener = match listen(port) {
+        // Without `--port`, fall back to any free port.
+        Err(_) if arguments.port.is_none() => listen(0),
+        listener => listener,
+    };
     let server = listener.and_then(|it| Server::with_listener(subject, it)).map_err(|error| {
         failed(format!("cannot listen on port {port}: {error}; omit `--port` to use a free port"))
     })?;
@@ -72,10 +76,13 @@ pub(super) fn serve(subject: Subject, arguments: &Serving) -> Outcome {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Decides from the arguments what the page shows: a running cluster, an empty sandbox, recordings,
+/// lessons or a scenario.
 fn subject(arguments: &Arguments) -> Result<Subject, super::Failure> {
     let Arguments { subject, connect, cacert, token_file, .. } = arguments;
     if !connect.is_empty() {
-        // If clap read these variables, they would count as flags, which require --connect.
+        // Read the environment variables here. If clap read them, they would count as flags, and
+        // those flags require `--connect`.
         let given = |flag: &Option<PathBuf>, variable| {
             let set = std::env::var_os(variable).filter(|it| !it.is_empty());
             flag.clone().or(set.map(PathBuf::from))
@@ -108,14 +115,16 @@ fn subject(arguments: &Arguments) -> Result<Subject, super::Failure> {
     }
 }
 
-/// Some editors add `.txt` to the name.
+/// Whether `file` is a lesson, by its extension or else by its content. The extension is not
+/// enough, because some editors add `.txt` to the name.
 fn is_lesson(file: &Path) -> bool {
     let text = || jangada_text::read(file, Lesson::MAX_BYTES as u64);
     file.extension().is_some_and(|it| it.eq_ignore_ascii_case("lesson"))
-        || file.is_file() && text().is_ok_and(|text| Lesson::is_in(&text))
+        || (file.is_file() && text().is_ok_and(|text| Lesson::is_in(&text)))
 }
 
-/// Has the desktop open the page. Some browsers return only when they are closed.
+/// Opens `url` in the user's browser. This uses a thread, because some browser commands return only
+/// when the browser is closed.
 #[expect(clippy::disallowed_methods, reason = "waits for another program, and decides nothing")]
 pub(super) fn open_browser(url: String) {
     let opener = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };

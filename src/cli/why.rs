@@ -46,9 +46,10 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     };
     let answer = answer.map_err(invalid)?;
     print(&answer);
-    Ok(ExitCode::from(u8::from(answer.verdict == Verdict::NotTrue)))
+    Ok(if answer.verdict == Verdict::NotTrue { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
+/// Runs the scenario at `path`, and answers the question about that run.
 fn of_scenario(
     path: &Path,
     seed: Option<u64>,
@@ -60,11 +61,13 @@ fn of_scenario(
     let answer = || {
         let end = timeline.finish()?;
         let at = inquiry.at.map_or(end, |at| Time::default() + at);
-        explain_unless(&|| false, &timeline, &[], inquiry, end.max(at))
+        let is_cancelled = || false;
+        explain_unless(&is_cancelled, &timeline, &[], inquiry, end.max(at))
     };
     answer().map_err(|error: io::Error| format!("cannot start the async runtime: {error}"))
 }
 
+/// Answers the question from the trace at `path`.
 fn of_trace(path: &Path, inquiry: &AnyInquiry) -> Result<why::Answer, String> {
     let named = |error: &dyn std::fmt::Display| format!("{}: {error}", jangada_text::name(path));
     let file =

@@ -22,13 +22,14 @@ impl AttributeArguments {
         self.content_type.is_none() && self.meta.is_empty()
     }
 
-    /// Returns `attributes` with those that the user has given.
+    /// Returns `attributes`, overridden by the content type and the metadata from the flags.
     pub(super) fn added_to(&self, mut attributes: Attributes) -> Attributes {
         attributes.content_type = self.content_type.clone().or(attributes.content_type);
         attributes.metadata.extend(self.meta.iter().cloned());
         attributes
     }
 
+    /// Rejects a repeated metadata name, and attributes that the cluster would refuse.
     pub(super) fn check(&self) -> Result<(), Failure> {
         let given = self.added_to(Attributes::default());
         if given.metadata.len() < self.meta.len() {

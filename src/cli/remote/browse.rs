@@ -25,7 +25,8 @@ pub(crate) struct Browse {
 
 impl ClientCommand for Browse {
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
-        // A wrong address or token is reported here, and not in a browser.
+        // Contact the cluster first, so that a wrong address or token is reported in the terminal,
+        // and not in a browser. `tab` is the URL fragment that selects the page's first tab.
         let tab = match client.status().await {
             Err(Error::Unavailable(why)) if self.source.is_given() => {
                 screen.say(format_args!(
@@ -38,7 +39,7 @@ impl ClientCommand for Browse {
         let port = self.port.unwrap_or(0);
         let failed = |error| Error::Local { what: format!("port {port}"), error };
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).map_err(failed)?;
-        let archive = self.source.is_given().then(|| self.source.open(screen)).transpose()?;
+        let archive = if self.source.is_given() { Some(self.source.open(screen)?) } else { None };
         let page = StorePage::new(client.clone(), archive, listener).map_err(failed)?;
         print_result(format!("{}{tab}\n", page.url()).as_bytes())?;
         if !self.no_open {

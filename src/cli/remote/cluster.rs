@@ -89,33 +89,38 @@ impl ClientCommand for List {
     }
 }
 
-/// The table row of a member, as the server `source` reports it.
-fn row(member: &Member, source: u64, last: u64) -> Vec<String> {
-    let or = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
+/// Returns the table row of a member, as reported by the server `source`, whose last log index is
+/// `last_log_index`.
+fn row(member: &Member, source: u64, last_log_index: u64) -> Vec<String> {
+    let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     let membership = match member.membership {
         Membership::Voter => "voter",
         Membership::Joining => "joining",
         Membership::Leaving => "leaving",
         Membership::Learner => "learner",
     };
-    let own = member.id == source;
+
+    // The reporting server tracks no replication progress for itself.
+    let is_source = member.id == source;
     let progress = member.progress.as_ref();
-    let has = if own { Some(last) } else { progress.map(|progress| progress.match_index) };
-    let alive = if own { Some(true) } else { progress.map(|progress| progress.alive) };
-    let round_trip = member.round_trip_micros.filter(|_| member.connected);
+    let match_index =
+        if is_source { Some(last_log_index) } else { progress.map(|it| it.match_index) };
+    let alive = if is_source { Some(true) } else { progress.map(|it| it.alive) };
+    let round_trip = if member.connected { member.round_trip_micros } else { None };
     vec![
         format!("S{}", member.id),
         membership.to_owned(),
-        or(has.map(|index| index.to_string())),
-        or(alive.map(|alive| if alive { "yes" } else { "no" }.to_owned())),
-        or(round_trip.map(|it| format!("{:.1} ms", it as f64 / 1000.0))),
-        or(member.http.clone()),
-        or(member.peer.clone()),
+        or_dash(match_index.map(|index| index.to_string())),
+        or_dash(alive.map(|alive| if alive { "yes" } else { "no" }.to_owned())),
+        or_dash(round_trip.map(|it| format!("{:.1} ms", it as f64 / 1000.0))),
+        or_dash(member.http.clone()),
+        or_dash(member.peer.clone()),
     ]
 }
 
 impl Expected {
-    /// Requests a change of members under this condition.
+    /// Requests a membership change, with `--if` as its precondition. `what` describes it to the
+    /// user.
     async fn change(
         &self,
         client: &Client,
@@ -158,7 +163,7 @@ impl ClientCommand for Set {
         let voters = options::List::join(&self.voters);
         let change = ChangeMembers { voters: Some(voters.clone()), ..Default::default() };
         let before = match client.status().await {
-            // A token may change the members without the right to read.
+            // A token may have permission to change the membership, but not to read the status.
             Err(error) if error.code() == "forbidden" => Vec::new(),
             status => status?.members,
         };
@@ -174,6 +179,8 @@ impl ClientCommand for Set {
     }
 }
 
+/// Records and prints the finding, if there is one, that secrets are exposed on the disk of the
+/// `removed` server.
 async fn warn_of_exposure(client: &Client, removed: u64) {
     if let Some(finding) = record_exposure(client, removed).await {
         print_error(&format!("jangada: warning: {}; {}", finding.problem, finding.remedy));
@@ -202,6 +209,7 @@ impl ClientCommand for Snapshot {
                     let summary = json!({ "endpoint": endpoint.to_string() });
                     screen.show(&summary, format!("{endpoint} takes a snapshot"))?;
                 }
+                // The default endpoints are only guesses, so some of them need not exist.
                 Err(Error::Unavailable(_)) if screen.uses_default_endpoints() => {}
                 Err(error) => {
                     print_error(&format!("jangada: {endpoint}: {error}"));

@@ -37,10 +37,14 @@ impl Cp {
         self.preserve || !self.attributes.is_empty()
     }
 
-    /// The attributes of a copy, unless they are those of its original with a new time.
+    /// Returns the attributes for a copy of a file whose attributes are `own`. Returns `None` if no
+    /// flag affects them: the copy then gets the original's attributes with a new modification
+    /// time.
     fn attributes_of_copy(&self, mut own: Attributes) -> Option<Attributes> {
-        own.modified = own.modified.filter(|_| self.preserve);
-        // The ETag and the checksum follow the content, which may change before the copy is made.
+        if !self.preserve {
+            own.modified = None;
+        }
+        // The ETag and the checksum describe the content, which may change before the copy is made.
         own.etag = None;
         own.checksum = None;
         self.changes_attributes().then(|| self.attributes.added_to(own))
@@ -57,7 +61,8 @@ impl Cp {
         client.copy(&self.from, &self.to, attributes.as_ref(), precondition).await
     }
 
-    /// Links are copied like files: inside the cluster, nothing can follow them.
+    /// Copies a folder. A stored symbolic link is copied like a file, because the cluster cannot
+    /// follow it.
     async fn copy_folder(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let [from, to] = [&self.from, &self.to]
             .map(|prefix| StoredFolder::new(client, prefix, Consistency::Linearizable));

@@ -34,6 +34,8 @@ pub(crate) struct Rm {
 }
 
 impl Rm {
+    /// Implements `rm -r`: deletes all files below the named folders, except locks and bucket
+    /// markers. A marker is the empty file `NAME/` that represents a folder or a bucket.
     async fn delete_folders(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         // List the files into one map, because one of the folders may contain another.
         let mut found = BTreeMap::new();
@@ -84,10 +86,14 @@ impl Rm {
                 screen.say(note);
             }
         }
-        failed.map_or(deleted, |code| Err(Failure::AlreadyReported(code)))
+        match failed {
+            Some(code) => Err(Failure::AlreadyReported(code)),
+            None => deleted,
+        }
     }
 
-    /// Returns those of the folders that S3 clients can use as buckets.
+    /// Returns the named folders that S3 clients can use as buckets: none if the server has no S3
+    /// port.
     async fn emptied_buckets(&self, client: &Client) -> Result<Vec<String>, Failure> {
         let mut buckets = Vec::new();
         for name in &self.names {
@@ -100,25 +106,26 @@ impl Rm {
         Ok(buckets)
     }
 
-    /// Returns the outcomes in the order of the names.
+    /// Deletes the named files, in batches if possible. Returns each name with the log index of its
+    /// deletion or its error, in order. Stops after an error that would affect all remaining files.
     async fn delete_files(&self, client: &Client) -> Vec<(&String, Result<u64, Error>)> {
         let mut outcomes = Vec::new();
         let precondition = self.condition.precondition();
-        let is_plain = self.names.len() > 1
+        let can_batch = self.names.len() > 1
             && precondition == Precondition::Always
             && self.names.iter().all(|name| FileName::extended(name).is_ok());
         for names in self.names.chunks(MAX_DELETIONS) {
-            if is_plain && let Some(step) = in_one_step(client, names).await {
-                outcomes.extend(names.iter().zip(step));
+            if can_batch && let Some(batch) = delete_batch(client, names).await {
+                outcomes.extend(names.iter().zip(batch));
             } else {
                 for name in names {
                     outcomes.push((name, client.delete(name, precondition).await));
-                    if outcomes.last().is_some_and(|(_, outcome)| ends_all(outcome)) {
+                    if outcomes.last().is_some_and(|(_, outcome)| is_fatal(outcome)) {
                         break;
                     }
                 }
             }
-            if outcomes.last().is_some_and(|(_, outcome)| ends_all(outcome)) {
+            if outcomes.last().is_some_and(|(_, outcome)| is_fatal(outcome)) {
                 break;
             }
         }
@@ -163,9 +170,12 @@ impl ClientCommand for Rm {
     }
 }
 
-/// The outcome for each name, or one error for all. `None` if they must be deleted one by one,
-/// because the cluster is too old, or only this request was refused, perhaps for its size.
-async fn in_one_step(client: &Client, names: &[String]) -> Option<Vec<Result<u64, Error>>> {
+/// Deletes `names` with one request. Returns the outcome for each name, or a single error if the
+/// request failed.
+///
+/// Returns `None` if the files must be deleted one by one: the cluster is too old for batches, or
+/// it refused only the batch, perhaps because of its size.
+async fn delete_batch(client: &Client, names: &[String]) -> Option<Vec<Result<u64, Error>>> {
     let done = match client.delete_each(names).await {
         Err(error) if is_only_refused_for_many(&error) => return None,
         Err(error) => return Some(vec![Err(error)]),
@@ -181,6 +191,7 @@ async fn in_one_step(client: &Client, names: &[String]) -> Option<Vec<Result<u64
     Some(names.iter().zip(&done.deleted).map(outcome).collect())
 }
 
-fn ends_all(outcome: &Result<u64, Error>) -> bool {
+/// Whether `outcome` is an error that the remaining deletions would run into as well.
+fn is_fatal(outcome: &Result<u64, Error>) -> bool {
     outcome.as_ref().is_err_and(affects_all_files)
 }

@@ -1,5 +1,5 @@
-//! `jangada du` shows how large a folder and the folders in it are. The servers keep sums, so no
-//! files are listed for that.
+//! `jangada du` shows the size of a folder and of its subfolders. The servers keep running totals,
+//! so the command does not have to list the files.
 
 use std::io;
 
@@ -39,7 +39,7 @@ impl ClientCommand for Du {
         };
         let consistency = self.reads.consistency();
         let total = client.folder_size(&prefix, None, consistency).await?;
-        // An empty folder may still have a marker.
+        // A folder without files still exists if it has a marker, the empty file `NAME/`.
         if total.files == 0
             && !prefix.is_empty()
             && client
@@ -59,7 +59,7 @@ impl ClientCommand for Du {
 }
 
 impl Du {
-    /// Prints the folders in a folder, and then the folder itself.
+    /// Prints the subfolders of `folder`, down to `depth` levels, and then the folder itself.
     async fn print_tree(
         &self,
         client: &Client,
@@ -68,7 +68,8 @@ impl Du {
         depth: u8,
     ) -> Result<(), Failure> {
         let FolderSize { prefix, files, bytes, .. } = folder;
-        let mut after = (depth > 0).then(String::new);
+        // The cursor for the next page of subfolders. The empty string asks for the first page.
+        let mut after = if depth > 0 { Some(String::new()) } else { None };
         while after.is_some() {
             let page =
                 client.folder_size(&prefix, after.as_deref(), self.reads.consistency()).await?;

@@ -16,11 +16,12 @@ pub(crate) enum Failure {
     /// Standard output cannot be written.
     #[error("cannot write to standard output: {0}")]
     Output(io::Error),
-    /// The errors have been printed already. Has the exit code.
+    /// The errors have already been printed. The value is the exit code.
     #[error("the command failed in part; see the errors above")]
     AlreadyReported(u8),
 }
 
+// The exit codes. `UNKNOWN` means that a write may or may not have taken effect.
 pub(super) const FAILED: u8 = 1;
 pub(super) const USAGE: u8 = 2;
 pub(super) const NOT_FOUND: u8 = 3;
@@ -57,6 +58,7 @@ impl Failure {
     }
 }
 
+/// Returns the exit code for an error of the client library.
 pub(super) fn code_of(error: &Error) -> u8 {
     match error {
         Error::Refused(refusal) => match refusal.code.as_str() {

@@ -126,6 +126,7 @@ pub(crate) struct Stat {
     reads: ConsistencyArguments,
 }
 
+/// The column titles of `ls`, before the name. The last three appear only with `--long`.
 const COLUMNS: [&str; 5] = ["SIZE", "REVISION", "MODE", "MODIFIED", "TYPE"];
 
 impl ClientCommand for Ls {
@@ -178,6 +179,7 @@ impl ClientCommand for Ls {
         }
 
         if json {
+            // Close the array. If there were no entries, it has not been opened yet.
             writeln!(out, "{}]", if first { "[" } else { "\n" })?;
         }
         out.flush()?;
@@ -186,6 +188,7 @@ impl ClientCommand for Ls {
 }
 
 impl Ls {
+    /// Formats one line of the table, from the values for [`COLUMNS`] and the name.
     fn row(&self, [size, revision, mode, modified, kind]: [String; 5], name: &str) -> String {
         let more = if self.long {
             format!("{mode:<4}  {modified:<20}  {kind:<24}  ")
@@ -196,7 +199,8 @@ impl Ls {
     }
 }
 
-/// The [`COLUMNS`] of a file, or of a folder. None has a blank.
+/// Returns the values for the [`COLUMNS`] of a file, or of a folder if `details` is `None`. A
+/// missing value is shown as `-`, and no value contains a space.
 fn cells(details: Option<&FileDetails>) -> [String; 5] {
     let cells = details.map(|FileDetails { file, attributes, .. }| {
         let modified = attributes.modified.map(|time| Timestamp::from_seconds(time.seconds()));
@@ -221,7 +225,8 @@ impl ClientCommand for Mv {
         Names { given: Some(&self.new), ..Names::wanted(slice::from_ref(&self.old)) }
     }
 
-    /// Completes the new name of a file if it is only a folder.
+    /// Checks the arguments for renaming a folder. For a file, expands a destination `DIR/` to
+    /// `DIR/BASENAME`.
     fn prepare(&mut self) -> Result<(), Failure> {
         if self.old.ends_with('/') {
             self.old = folder::prefix(&self.old)?;
@@ -261,7 +266,8 @@ impl ClientCommand for Mv {
         };
         let done = match renamed {
             Ok(done) => done,
-            // The server would advise to delete the file that has the new name.
+            // The server's own message would advise deleting the destination, which is the same
+            // file.
             Err(Error::Refused(refusal))
                 if refusal.code == "name_exists" && self.old == self.new =>
             {
@@ -283,17 +289,18 @@ impl ClientCommand for Mv {
     }
 }
 
-/// Renames a folder, unless it contains a lock. The holder would lose that lock, and another client
-/// could acquire it.
+/// Renames a folder, and returns the log index of the change. Refuses if the folder contains a
+/// lock, because the holder would lose the renamed lock, and another client could acquire it.
 async fn rename_folder(client: &Client, old: &str, new: &str) -> Result<u64, Error> {
     let prefix = format!("{old}/");
     let mut files = Vec::new();
     let mut list = client.list(&prefix, Consistency::Linearizable);
-    // The cluster refuses a larger folder anyway.
+    // Look for locks. The listing can stop at `MAX_FOLDER` files, because the cluster refuses to
+    // rename a larger folder anyway.
     while files.len() <= MAX_FOLDER {
         match list.next_page().await {
             Ok(Some(page)) => files.extend(page.files),
-            // A token may write without the right to read.
+            // A token may have permission to write but not to list, so `forbidden` is ignored.
             Err(error) if error.code() != "forbidden" => return Err(error),
             _ => break,
         }
@@ -311,13 +318,15 @@ async fn rename_folder(client: &Client, old: &str, new: &str) -> Result<u64, Err
         renamed => return renamed,
     };
 
-    // The destination is taken. If both folders have a marker, keep that of the destination: delete
-    // the source's marker, and try again.
+    // A name in the destination is taken. The conflict may be only between the folders' markers
+    // (the empty files `OLD/` and `NEW/`). If both exist, keep the destination's marker: delete the
+    // source's marker, and try again.
     let Some(marker) = files.first().filter(|it| it.file.name == prefix && it.file.size == 0)
     else {
         return Err(refusal);
     };
-    if files.len() == 1
+    let has_only_marker = files.len() == 1;
+    if has_only_marker
         || client.stat(&format!("{new}/"), None, Consistency::Linearizable).await.is_err()
     {
         return Err(refusal);
@@ -348,6 +357,7 @@ impl ClientCommand for Stat {
             return Ok(());
         }
 
+        // An expiry date is shown only for the current version of the file.
         let expires = buckets::expiry_of(client, &stat).await.filter(|_| self.at.is_none());
         let file = stat.file;
         let mut out = screen.out();

@@ -7,11 +7,11 @@ use jangada_sync::internal::absent;
 
 use super::Failure;
 
-/// What to do if the name of a directory was given to a command that has `-r`.
+/// The advice for a user who has given a folder to a command that has the flag `-r`.
 pub(super) const USE_RECURSIVE: &str = "use -r for the files in it";
 
-/// Explains why a file was not found, and what to do, if its name is that of a directory. Otherwise
-/// returns the same error.
+/// If `error` says that the file `name` was not found, and `name` is a folder, returns an error
+/// that says so and includes `advice`. Otherwise returns `error` unchanged.
 pub(super) async fn explain_not_found(
     client: &Client,
     name: &str,
@@ -29,7 +29,7 @@ pub(super) async fn explain_not_found(
     }
 }
 
-/// The prefix of the names of all files in a directory.
+/// Validates the name of a folder, and returns it with exactly one trailing `/`.
 pub(super) fn prefix(name: &str) -> Result<String, Failure> {
     let name = name.trim_end_matches('/');
     FileName::extended(name).map_err(|reason| {

@@ -50,10 +50,12 @@ pub(crate) struct Revoke {
 impl ClientCommand for Create {
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let mut wanted = KeyRequest::new(&self.name);
-        [wanted.read, wanted.write, wanted.admin] =
-            [&self.read, &self.write, &self.admin].map(|all| {
-                all.iter().flat_map(|it| jangada_text::list(it)).map(String::from).collect()
-            });
+        let split = |lists: &[String]| -> Vec<String> {
+            lists.iter().flat_map(|list| jangada_text::list(list)).map(String::from).collect()
+        };
+        wanted.read = split(&self.read);
+        wanted.write = split(&self.write);
+        wanted.admin = split(&self.admin);
         wanted.check().map_err(Failure::Usage)?;
         let key = client.create_key(&wanted).await?;
         let printed = if screen.is_json() {
@@ -68,7 +70,8 @@ impl ClientCommand for Create {
                 key.name
             ));
         }
-        // Only `--admin` lets a key create its bucket.
+
+        // Point out missing buckets that the key cannot create itself, which takes `--admin`.
         for bucket in wanted.read.iter().chain(&wanted.write).filter(|it| *it != "*") {
             let details = client.bucket_details(bucket).await;
             if details.is_err_and(|it| it.code() == "no_such_file") && !screen.is_json() {
@@ -102,7 +105,7 @@ impl ClientCommand for List {
 impl ClientCommand for Revoke {
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let mut keys = client.keys().await?;
-        // Two keys have one name if they were made at the same moment.
+        // Several keys can have the same name, if they were created concurrently.
         keys.retain(|key| key.id == self.key || key.name == self.key);
         if keys.is_empty() {
             let key = self.key.escape_debug();

@@ -44,11 +44,15 @@ impl ClientCommand for Limits {
         } else {
             client.set_limits(&new).await?
         };
-        self.file_size.inspect(|it| warn_if_tight("file-size", *it, 0));
-        self.store_size.inspect(|it| warn_if_tight("store-size", *it, limits.used_bytes));
+        if let Some(file_size) = self.file_size {
+            warn_if_tight("file-size", file_size, 0);
+        }
+        if let Some(store_size) = self.store_size {
+            warn_if_tight("store-size", store_size, limits.used_bytes);
+        }
 
         // Find the disk with the least free space. A server of an older version has no checkup.
-        let room = client
+        let fullest_disk = client
             .checkup()
             .await
             .ok()
@@ -56,7 +60,7 @@ impl ClientCommand for Limits {
 
         if screen.is_json() {
             let mut all = json!(limits);
-            all["free_bytes"] = room.map(|(_, bytes)| bytes).into();
+            all["free_bytes"] = fullest_disk.map(|(_, bytes)| bytes).into();
             return Ok(screen.print_json(&all)?);
         }
 
@@ -67,7 +71,7 @@ impl ClientCommand for Limits {
             vec!["files".to_owned(), limits.files.to_string(), limits.used_files.to_string()],
         ];
         screen.print_table(&["LIMIT", "VALUE", "USED"], rows)?;
-        if let Some((id, bytes)) = room {
+        if let Some((id, bytes)) = fullest_disk {
             screen.say(format_args!(
                 "{} of files still fit on the fullest disk, that of S{id}",
                 size(bytes)
@@ -77,7 +81,8 @@ impl ClientCommand for Limits {
     }
 }
 
-/// Warns of a size that makes writes fail from the start, as one without its unit does.
+/// Warns if the `limit` that was set with `--flag` is below the bytes already `used`, or below 1
+/// KiB. So small a limit usually means that the user forgot the unit.
 pub(super) fn warn_if_tight(flag: &str, limit: u64, used: u64) {
     if limit < used.max(1024) {
         super::print_error(&format!(
@@ -91,9 +96,10 @@ impl ClientCommand for Uploads {
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let uploads = client.uploads(&self.prefix).await?;
         if self.abort {
-            // Releases up to 0.1.2 have dismissed findings in this way.
-            if let Some(beginning) = self.prefix.strip_prefix(MARKER_PREFIX) {
-                dismiss_procedures(client, beginning).await?;
+            // With releases up to 0.1.2, users dismiss a finding of `doctor` by aborting the upload
+            // that records it. That command must keep working.
+            if let Some(name_prefix) = self.prefix.strip_prefix(MARKER_PREFIX) {
+                dismiss_procedures(client, name_prefix).await?;
             }
             for upload in &uploads {
                 match client.abort_upload(upload).await {
@@ -114,13 +120,15 @@ impl ClientCommand for Uploads {
     }
 }
 
-/// Dismisses the unfinished procedures whose names have this beginning, if the token may do so.
-async fn dismiss_procedures(client: &Client, beginning: &str) -> Result<(), Error> {
+/// Dismisses the findings of `doctor` about unfinished procedures, such as an interrupted restore,
+/// whose names begin with `name_prefix`. Skips those that the token may not dismiss.
+async fn dismiss_procedures(client: &Client, name_prefix: &str) -> Result<(), Error> {
     for finding in client.diagnose().await? {
         let is_procedure = matches!(finding.code, "unfinished" | "secrets_exposed");
-        if let Some(name) = finding.name.filter(|it| is_procedure && it.starts_with(beginning)) {
+        if let Some(name) = finding.name.filter(|it| is_procedure && it.starts_with(name_prefix)) {
             match client.dismiss(&name).await {
-                // Such a token can still abort the upload that stands for a procedure.
+                // A token without this permission can still abort the upload that records the
+                // procedure.
                 Err(error) if error.code() == "forbidden" => {}
                 dismissed => _ = dismissed?,
             }

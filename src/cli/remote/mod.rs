@@ -144,6 +144,8 @@ pub(crate) enum Member {
     Set(WithOptions<cluster::Set>),
 }
 
+/// A subcommand that runs with a client of the cluster. Only `run` is required. The other methods
+/// tell the shared code in this module how to treat the command.
 pub(crate) trait ClientCommand: Args {
     /// Reads local input, before the client is created. May block.
     fn prepare(&mut self) -> Result<(), Failure> {
@@ -161,17 +163,19 @@ pub(crate) trait ClientCommand: Args {
         false
     }
 
-    /// Whether the command asks a cluster. If not, that and its files may be lost.
+    /// Whether the command contacts a cluster. If not, the connection options are ignored, so that
+    /// the command works even if the cluster, its token file and its CA certificate are lost.
     fn uses_cluster(&self) -> bool {
         true
     }
 
-    /// Says how to go on after an interruption, if the same command will not do.
+    /// Returns advice on how to resume after an interruption, if repeating the command is not
+    /// enough.
     fn resumption(&self) -> Option<String> {
         None
     }
 
-    /// Whether signals are left to the command.
+    /// Whether the shared code must not catch SIGINT and SIGTERM, and leave them to the command.
     fn handles_signals(&self) -> bool {
         self.only_prints()
     }
@@ -182,8 +186,8 @@ pub(crate) trait ClientCommand: Args {
         Names::default()
     }
 
-    /// What the command writes. Afterwards, the user is told if the rules of its bucket publish or
-    /// delete that.
+    /// The file or folder that the command writes. Afterwards, the user is told if the bucket's
+    /// settings make it public or will expire it.
     fn written(&self) -> Option<Written<'_>> {
         None
     }
@@ -236,6 +240,8 @@ impl<T: ClientCommand> WithOptions<T> {
         self.run_fenced(None)
     }
 
+    /// Runs the command, prints its error if it fails, and returns the exit code. With a `fence`,
+    /// every change requires that this lock is still held.
     fn run_fenced(mut self, fence: Option<LockToken>) -> ExitCode {
         let outcome = self.try_run(fence);
         match outcome {
@@ -273,10 +279,10 @@ impl<T: ClientCommand> WithOptions<T> {
 
             let run = async {
                 let done = self.command.run(&client, &screen).await;
-                // A command for many files may have written some, although it has failed.
-                if matches!(done, Ok(()) | Err(Failure::AlreadyReported(FAILED | CONFLICT)))
-                    && let Some(written) = self.command.written()
-                {
+                // A command on many files may have written some of them, even if it has failed.
+                let may_have_written =
+                    matches!(done, Ok(()) | Err(Failure::AlreadyReported(FAILED | CONFLICT)));
+                if may_have_written && let Some(written) = self.command.written() {
                     written.report(&client, &screen).await;
                 }
                 self.command.names().report(&client, done).await

@@ -82,7 +82,7 @@ pub(super) struct Fence {
     pub(super) if_lock: Option<LockToken>,
 }
 
-/// An argument that is a list, with commas or blanks between its items.
+/// An argument that is a list, with commas or whitespace between its items.
 #[derive(Clone)]
 pub(super) struct List<T>(Vec<T>);
 
@@ -92,6 +92,7 @@ impl<T: Clone> List<T> {
         if items.is_empty() { Err("the list is empty".to_owned()) } else { Ok(Self(items)) }
     }
 
+    /// Concatenates the lists of a repeated flag.
     pub(super) fn join(lists: &[Self]) -> Vec<T> {
         lists.iter().flat_map(|list| list.0.clone()).collect()
     }
@@ -131,17 +132,18 @@ impl Options {
         self.timeout.unwrap_or(client::Options::default().timeout)
     }
 
-    /// Whether the user has said how long to keep trying.
+    /// Whether the user has set a timeout.
     pub(super) fn has_timeout(&self) -> bool {
         self.timeout.is_some()
     }
 
-    /// How many of the files are standard input.
+    /// Counts how many of `--cacert` and `--token-file` are `-`, which means standard input.
     pub(super) fn standard_inputs(&self) -> usize {
         let files = self.cacert.iter().chain(&self.token_file);
         files.filter(|path| jangada_text::is_standard(path)).count()
     }
 
+    /// Builds the client's options from the flags. This reads the token.
     pub(super) fn client(&self) -> Result<client::Options, Failure> {
         let endpoints = if self.uses_default_endpoints() {
             default_client().endpoints
@@ -156,25 +158,26 @@ impl Options {
     }
 }
 
-/// Returns the options of a client that was given none.
+/// Returns the client options that apply without any flags.
 pub(super) fn default_client() -> client::Options {
     let endpoints = DEFAULT_ENDPOINTS.split(',').filter_map(|text| text.parse().ok()).collect();
     client::Options { endpoints, ..Default::default() }
 }
 
-/// Waits for a signal that is to end the program, and returns its number. SIGHUP is not caught:
-/// nobody would read a message, and it must stay ignored under `nohup`.
+/// Waits for SIGINT or SIGTERM, and returns the signal's number. SIGHUP is not caught: after a
+/// hangup nobody would read a message, and the signal must stay ignored under `nohup`.
 pub(super) async fn signal() -> io::Result<i32> {
     let mut interrupt = on(SignalKind::interrupt())?;
     let mut terminate = on(SignalKind::terminate())?;
     Ok(tokio::select! {
-        _ = interrupt.recv() => 2,
-        _ = terminate.recv() => 15,
+        _ = interrupt.recv() => libc::SIGINT,
+        _ = terminate.recv() => libc::SIGTERM,
     })
 }
 
-/// Ends the program by a signal that it has caught. A shell aborts an interrupted script only if
-/// the running command was killed by the signal. An exit code does not have that effect.
+/// Ends the program by raising a caught signal again, with its default action. A shell aborts an
+/// interrupted script only if the running command was killed by the signal. An exit code does not
+/// have that effect.
 #[expect(unsafe_code, reason = "signal dispositions are set through libc")]
 pub(super) fn exit_by_signal(signal: i32) -> ! {
     // SAFETY: both functions take plain numbers, and with `SIG_DFL` no handler of this program
@@ -213,6 +216,7 @@ const NO_VERSION: &str = "every put creates a new file, whose revisions begin at
                           alone does not identify the file: give its version, UUID.N, as `jangada \
                           stat NAME` shows it";
 
+/// Parses the precondition of `put`, which does not accept a revision without its UUID.
 pub(super) fn parse_put_precondition(text: &str) -> Result<Precondition, String> {
     match parse_precondition(text)? {
         Precondition::Revision(_) => Err(NO_VERSION.to_owned()),

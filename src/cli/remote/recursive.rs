@@ -20,15 +20,20 @@ pub(super) struct Tree {
     dir: PathBuf,
     /// The prefix of the names under which the files are stored.
     prefix: String,
+    /// The full names under which the files are stored.
     names: Vec<String>,
+    /// The listing of `dir`.
     found: Side,
+    /// Whether modification times and modes are kept.
     preserve: bool,
+    /// Whether symbolic links are stored instead of skipped.
     links: bool,
 }
 
 impl Tree {
-    /// Finds the files below `dir`, and their names below `name`. To `preserve` times and modes,
-    /// folders are stored, too.
+    /// Lists the files below `dir`, to be stored in the folder `name`. With `preserve`, directories
+    /// are stored too, to keep their times and modes. Fails if any name is invalid in the file
+    /// store.
     pub(super) fn read(
         dir: &Path,
         name: &str,
@@ -54,11 +59,12 @@ impl Tree {
         Ok(Self { dir: dir.to_owned(), prefix, names, found, preserve, links })
     }
 
-    /// The common prefix of the names, and the names.
+    /// Returns the destination folder's prefix, and the full names of the files.
     pub(super) fn names(&self) -> (&str, &[String]) {
         (&self.prefix, &self.names)
     }
 
+    /// Uploads the files, and prints the report.
     pub(super) async fn put(
         &self,
         client: &Client,
@@ -77,7 +83,7 @@ impl Tree {
 
         // List the destination. If that fails, no file is tried.
         let dest = match stored.list(self.links, |_| false).await {
-            // A token may write without the right to read.
+            // A token may have permission to write but not to list. Treat the folder as empty.
             Err(error) if error.code() == "forbidden" => {
                 stored.replaces_unseen = !settings.no_replace;
                 Ok(Side::default())
@@ -101,7 +107,8 @@ impl Tree {
     }
 }
 
-/// Fetches all files of a stored folder into a local one, by default one of the same name.
+/// Downloads all files of the stored folder `name` into the directory `dest`, which defaults to the
+/// last component of `name`.
 pub(super) async fn get(
     client: &Client,
     screen: &Screen,

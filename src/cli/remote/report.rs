@@ -17,6 +17,7 @@ use super::failure::{FAILED, USAGE, code_of};
 use super::screen::files;
 use super::{Failure, Screen, print_error, print_result};
 
+/// Collects the outcome of each file while a folder is transferred or deleted.
 pub(super) struct Report<'a> {
     screen: &'a Screen,
     style: Style<'a>,
@@ -26,6 +27,7 @@ pub(super) struct Report<'a> {
     skipped: RefCell<Vec<(String, Reason)>>,
     failures: RefCell<Vec<Failed>>,
     warnings: RefCell<Vec<String>>,
+    /// Set after an error that all remaining files would run into as well.
     is_stopped: Cell<bool>,
 }
 
@@ -51,11 +53,11 @@ struct Failed {
     exit_code: u8,
 }
 
-/// The path of the top folder in results.
+/// How the output names the transferred folder itself, whose relative path is empty.
 const TOP: &str = "./";
 
-/// The reasons for a skip that may apply to thousands of files at once, so that a message only
-/// counts them. The text says what has not happened.
+/// The reasons for skipping a file that may apply to thousands of files at once. One message counts
+/// such files instead of naming each. The text is what that message says about them.
 const COUNTED: [(Reason, &str); 4] = [
     (Reason::AttributesNotKept, "not given all attributes"),
     (Reason::AfterFailure, "not deleted"),
@@ -69,16 +71,24 @@ impl<'a> Report<'a> {
         Self::new(screen, "sync", Style::Changes { dry_run })
     }
 
-    /// A report that counts the files, and says with `verb` what is done to them. Its messages have
-    /// `prefix` before each path.
+    /// Creates a report that only counts the files. `verb` says what happens to them, such as
+    /// "copied". Messages show each path with `prefix` in front.
     pub(super) fn of_count(screen: &'a Screen, verb: &'a str, prefix: &'a str) -> Self {
         Self::new(screen, verb, Style::Count { verb, prefix })
     }
 
     fn new(screen: &'a Screen, title: &str, style: Style<'a>) -> Self {
-        let (changes, bytes, skipped, failures, warnings, is_stopped) = Default::default();
-        let bar = screen.files(title);
-        Self { screen, style, bar, changes, bytes, skipped, failures, warnings, is_stopped }
+        Self {
+            screen,
+            style,
+            bar: screen.files(title),
+            changes: RefCell::default(),
+            bytes: Cell::new(0),
+            skipped: RefCell::default(),
+            failures: RefCell::default(),
+            warnings: RefCell::default(),
+            is_stopped: Cell::new(false),
+        }
     }
 
     fn fail_with(&self, path: &[u8], error: String, exit_code: u8) {
@@ -94,18 +104,22 @@ impl<'a> Report<'a> {
     pub(super) fn finish(self) -> Result<(), Failure> {
         self.bar.finish_and_clear();
         for (reason, what) in &COUNTED {
-            if let count @ 1.. = self.skipped_for(reason) {
+            let count = self.skipped_for(reason);
+            if count > 0 {
                 let why = reason.describe();
                 self.screen.say(format_args!("jangada: {} {what}, because {why}", files(count)));
             }
         }
+
         let (mut summary, mut message) = self.summary();
         let mut skipped = self.skipped.into_inner();
         skipped.sort_by(|a, b| a.0.cmp(&b.0));
         let is_notable = |it: &Reason| !matches!(it, Reason::Excluded | Reason::AttributesNotKept);
-        if let count @ 1.. = skipped.iter().filter(|(_, reason)| is_notable(reason)).count() {
+        let count = skipped.iter().filter(|(_, reason)| is_notable(reason)).count();
+        if count > 0 {
             let _ = write!(message, ", {count} skipped");
         }
+
         let skipped = skipped.iter().map(|(path, it)| json!({ "path": path, "reason": it.code() }));
         let failures = self.failures.into_inner();
         summary["skipped"] = skipped.collect();
@@ -127,7 +141,7 @@ impl<'a> Report<'a> {
         match self.style {
             Style::Count { verb, .. } => {
                 let done = copied + deleted;
-                // The top is not among the files.
+                // A failure of the transferred folder itself does not count as a file.
                 let failed = self.failures.borrow().iter().filter(|it| it.path != TOP).count();
                 let of = done + failed + self.skipped_for(&Reason::NotTried);
                 (json!({ "files": done, "of": of }), format!("{verb} {done} of {}", files(of)))
@@ -152,7 +166,7 @@ impl<'a> Report<'a> {
         self.skipped.borrow().iter().filter(|(_, own)| own == reason).count()
     }
 
-    /// A path as messages have it.
+    /// Formats a relative path for a message, with the prefix and with control characters escaped.
     fn name(&self, path: &[u8]) -> String {
         let prefix = if let Style::Count { prefix, .. } = self.style { prefix } else { "" };
         escape_control(&shown(&[prefix.as_bytes(), path].concat())).replace('\n', "\\n")
@@ -170,7 +184,7 @@ impl Reporter for Report<'_> {
                 Action::Delete => "delete",
             };
             let line = format!("{word:<6}  {}\n", escape_control(&path));
-            // The work goes on even if nobody reads this.
+            // Ignore a write error: the transfer continues even if standard output is closed.
             let _ = self.bar.suspend(|| print_result(line.as_bytes()));
         }
         self.bytes.set(self.bytes.get() + bytes);
@@ -178,7 +192,8 @@ impl Reporter for Report<'_> {
     }
 
     fn skip(&self, path: &[u8], reason: &Reason) {
-        if *reason != Reason::Excluded && COUNTED.iter().all(|(counted, _)| counted != reason) {
+        let is_only_counted = COUNTED.iter().any(|(counted, _)| counted == reason);
+        if *reason != Reason::Excluded && !is_only_counted {
             let message = format!("skipped {}, because {}", self.name(path), reason.describe());
             self.bar.suspend(|| self.screen.say(message));
         }
@@ -209,7 +224,8 @@ impl Reporter for Report<'_> {
         self.warnings.borrow_mut().push(warning);
     }
 
-    /// Prints the effects of a dry run. A real run examines the stored files afterwards.
+    /// In a dry run, prints what the bucket's rules would do to the files. A real run prints
+    /// nothing here, because it examines the stored files afterwards.
     fn foresee(&self, effects: &RuleEffects) {
         if matches!(self.style, Style::Changes { dry_run: true }) {
             self.bar.suspend(|| print_effects(self.screen, effects, false));

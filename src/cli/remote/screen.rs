@@ -22,19 +22,20 @@ use tokio::time::sleep;
 use super::options::{Options, Output};
 use super::{print_error, print_result};
 
+/// Prints results, messages and progress as `--output` and `--quiet` demand.
 pub(crate) struct Screen {
     json: bool,
     quiet: bool,
     default_endpoints: bool,
-    /// For how long the user will wait without any progress.
+    /// How long a command keeps trying without any progress.
     pub(super) timeout: Duration,
-    /// Whether the user has chosen that time.
+    /// Whether the user has set `timeout`, so that it is not the default.
     pub(super) has_timeout: bool,
     /// The latest progress bar, and whether it counts bytes.
     bar: RefCell<Option<(WeakProgressBar, bool)>>,
 }
 
-/// Smaller transfers show no progress bar, in bytes.
+/// A transfer of fewer bytes than this shows no progress bar.
 const SMALL: u64 = 1 << 20;
 /// The size of the buffer for standard output.
 const BUFFER_BYTES: usize = 64 * 1024;
@@ -78,7 +79,8 @@ impl Screen {
         BufWriter::with_capacity(BUFFER_BYTES, io::stdout())
     }
 
-    /// Waits until the reader of standard output closes the pipe. Never returns if it is no pipe.
+    /// Waits until the reader of standard output closes the pipe. Never returns if standard output
+    /// is not a pipe.
     pub(super) async fn reader_closed(&self) {
         if closed_pipe().await.is_err() {
             pending::<()>().await;
@@ -128,8 +130,8 @@ impl Screen {
         pending().await
     }
 
-    /// Prints the state of the progress bar from time to time, if standard error is no terminal.
-    /// Never returns.
+    /// Periodically prints the state of the progress bar as a line, if standard error is not a
+    /// terminal. Never returns.
     pub(super) async fn log_progress<T>(&self) -> T {
         while !self.quiet && !io::stderr().is_terminal() {
             sleep(PROGRESS_INTERVAL).await;
@@ -146,8 +148,8 @@ impl Screen {
         pending().await
     }
 
-    /// Prints who holds a lock that takes long to get, if standard error is a terminal. Never
-    /// returns.
+    /// After a long wait for the lock `name`, prints its holder, if standard error is a terminal.
+    /// Never returns.
     pub(super) async fn report_holder<T>(&self, client: &Client, name: &str) -> T {
         if !self.quiet && io::stderr().is_terminal() {
             sleep(LONG).await;
@@ -184,8 +186,8 @@ impl Screen {
         if self.quiet || total < SMALL {
             return ProgressBar::hidden();
         }
-        let words = "{msg} [{bar:30}] {bytes}/{total_bytes} {bytes_per_sec} {eta}";
-        self.bar(what, Some(total), words)
+        let template = "{msg} [{bar:30}] {bytes}/{total_bytes} {bytes_per_sec} {eta}";
+        self.bar(what, Some(total), template)
     }
 
     /// A progress bar for files, whose number is set later.
@@ -196,8 +198,10 @@ impl Screen {
         self.bar(what, None, "{msg} [{bar:30}] {pos}/{len}")
     }
 
-    fn bar(&self, what: &str, bytes: Option<u64>, words: &str) -> ProgressBar {
-        let style = ProgressStyle::with_template(words);
+    /// Creates a progress bar, and remembers it for `log_progress`. `bytes` is the total if the bar
+    /// counts bytes, and `None` if it counts files.
+    fn bar(&self, what: &str, bytes: Option<u64>, template: &str) -> ProgressBar {
+        let style = ProgressStyle::with_template(template);
         let style = style.unwrap_or_else(|_| ProgressStyle::default_bar()).progress_chars("=> ");
         let bar = ProgressBar::new(bytes.unwrap_or(0)).with_style(style);
         let bar = bar.with_message(escape_control(what).into_owned());
@@ -209,7 +213,7 @@ impl Screen {
 /// Waits until the pipe on standard output has no reader.
 ///
 /// # Errors
-/// If standard output is no pipe, or cannot be watched.
+/// If standard output is not a pipe, or cannot be watched.
 async fn closed_pipe() -> io::Result<()> {
     // Check the type first: opening a socket again fails with the same error as a pipe without a
     // reader.

@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 use super::failure::{Failure, UNAVAILABLE, code_of};
 use super::{ClientCommand, Screen, buckets, print_error, print_result};
 
-/// After this time, a server that was restarted is connected to the others again: an attempt takes
-/// up to 3 s.
+/// The uptime after which a restarted server should have reconnected to its peers. One connection
+/// attempt takes up to 3 s.
 const SETTLING_SECONDS: u64 = 10;
 
 #[derive(Args)]
@@ -25,7 +25,8 @@ struct Details {
     /// The warning of a server that has started without its data.
     missing_data: Option<String>,
     has_archive: bool,
-    /// The status of the archive, and the time of the leader that has reported it.
+    /// The status of the archive, and the clock reading in milliseconds of the leader that reported
+    /// it.
     archive: Option<(ArchiveStatus, i64)>,
     /// The free space of each server.
     free_bytes: BTreeMap<u64, u64>,
@@ -37,7 +38,7 @@ struct Details {
 #[derive(Default)]
 struct Overview {
     rows: Vec<Vec<String>>,
-    /// The same as JSON.
+    /// The same information as `rows`, for JSON output.
     entries: Vec<Value>,
     /// Whether some server runs a custom state machine.
     has_machines: bool,
@@ -55,17 +56,19 @@ impl ClientCommand for Status {
         let answers: Vec<_> = all.iter().filter_map(|(_, status)| status.as_ref().ok()).collect();
         let levels: Vec<_> = levels.into_iter().map(|(_, level)| level.ok()).collect();
         let checkups: Vec<_> = checkups.into_iter().filter_map(|(_, it)| it.ok()).collect();
-        let is_led = answers.iter().any(|it| it.leader.is_some());
-        let details = Details::gather(client, &checkups, &levels, is_led).await;
+        let has_leader = answers.iter().any(|it| it.leader.is_some());
+        let details = Details::gather(client, &checkups, &levels, has_leader).await;
         let current = current_members(&answers);
 
-        // A default endpoint may have no server, or belong to another program.
+        // A default endpoint may have no server, or belong to another program. So its error is
+        // reported only if it is a member's address, or if it refuses the token and no server
+        // answers.
         let is_worth_reporting = |address: &str, error: &Error| {
             let mut members = answers.iter().flat_map(|it| &it.members);
             let refuses_token = matches!(error.code(), "unauthorized" | "forbidden");
             !screen.uses_default_endpoints()
                 || members.any(|member| is_at(member, address))
-                || refuses_token && answers.is_empty()
+                || (refuses_token && answers.is_empty())
         };
         let mut overview = Overview::default();
         for ((endpoint, status), level) in all.iter().zip(levels) {
@@ -116,12 +119,13 @@ impl ClientCommand for Status {
 }
 
 impl Details {
-    /// Takes the details from the checkups, and asks the cluster for the rest.
+    /// Takes the details from the checkups (the servers' diagnostic reports), and asks the cluster
+    /// for the rest.
     async fn gather(
         client: &Client,
         checkups: &[Checkup],
         levels: &[Option<ClusterLevel>],
-        is_led: bool,
+        has_leader: bool,
     ) -> Self {
         let mut warnings = checkups.iter().flat_map(|it| &it.warnings);
         let missing_data = warnings.find(|it| it.starts_with(DATA_MISSING)).cloned();
@@ -144,7 +148,7 @@ impl Details {
             .iter()
             .flatten()
             .any(|it| it.machine.is_none() && it.level >= FeatureLevel::BUCKET_SETTINGS.get());
-        let consistency = if is_led { Consistency::Linearizable } else { Consistency::Stale };
+        let consistency = if has_leader { Consistency::Linearizable } else { Consistency::Stale };
         let public = if has_settings && missing_data.is_none() {
             buckets::public_buckets(client, consistency).await
         } else {
@@ -174,9 +178,9 @@ impl Overview {
         }
 
         // Feature levels do not apply to a custom state machine, so show its name.
-        let mut runs = number.map(|number| number.to_string());
+        let mut level_or_machine = number.map(|number| number.to_string());
         if let Some(name) = level.and_then(|it| it.machine) {
-            runs = Some(name.escape_debug().to_string());
+            level_or_machine = Some(name.escape_debug().to_string());
             entry["machine"] = name.into();
             self.has_machines = true;
         }
@@ -186,7 +190,7 @@ impl Overview {
         if let Some((archive, _)) = &details.archive {
             entry["archive"] = json!(archive);
         }
-        self.rows.push(status_row(status, current, runs, free, address));
+        self.rows.push(status_row(status, current, level_or_machine, free, address));
         self.entries.push(entry);
     }
 
@@ -216,8 +220,8 @@ impl Overview {
         }
 
         let titles = ["SERVER", "ROLE", "TERM", "LEADER", "COMMITTED", "APPLIED", "SNAPSHOT"];
-        let runs = if self.has_machines { "MACHINE" } else { "LEVEL" };
-        let titles = [&titles[..], &[runs, "UP", "FREE", "ADDRESS"]].concat();
+        let level_or_machine = if self.has_machines { "MACHINE" } else { "LEVEL" };
+        let titles = [&titles[..], &[level_or_machine, "UP", "FREE", "ADDRESS"]].concat();
         screen.print_table(&titles, self.rows.clone())?;
 
         if let Some((archive, clock_ms)) = &details.archive {
@@ -240,9 +244,11 @@ impl Overview {
     }
 }
 
-/// Returns the members of the cluster. A server that was removed while it was down still believes
-/// that it is a member, and knows no leader. So this prefers the configuration of the latest term,
-/// with a leader, from the leader itself.
+/// Returns the members of the cluster, according to the most reliable answer.
+///
+/// A server that was removed while it was down still believes that it is a member, and knows no
+/// leader. So the answer with the highest term wins. Within a term, a server that knows a leader is
+/// preferred, and the leader itself most of all.
 fn current_members<'a>(answers: &[&'a jangada::client::Status]) -> &'a [Member] {
     let latest =
         answers.iter().max_by_key(|it| (it.term, it.leader.is_some(), it.leader == Some(it.id)));
@@ -254,11 +260,12 @@ fn is_at(member: &Member, url: &str) -> bool {
     member.http.as_ref().is_some_and(|http| url.ends_with(&format!("//{http}")))
 }
 
-/// The table row of a server that answers. It `runs` this machine, or files at this level.
+/// Returns the table row of a server that has answered. `level_or_machine` is its feature level, or
+/// the name of its custom state machine.
 fn status_row(
     status: &jangada::client::Status,
     current: &[Member],
-    runs: Option<String>,
+    level_or_machine: Option<String>,
     free: Option<u64>,
     address: String,
 ) -> Vec<String> {
@@ -269,7 +276,7 @@ fn status_row(
     let mut row = vec![format!("S{}", status.id), role.to_owned()];
     row.extend([status.term.to_string(), leader]);
     row.extend(numbers.map(|number| number.to_string()));
-    row.push(runs.unwrap_or_else(|| "-".to_owned()));
+    row.push(level_or_machine.unwrap_or_else(|| "-".to_owned()));
     let free = free.map_or_else(|| "-".to_owned(), |free| ByteSize(free).to_string());
     row.extend([format!("{} s", status.uptime_seconds), free, address]);
     row
@@ -292,7 +299,8 @@ fn troubles(
 ) -> Vec<String> {
     let mut troubles = Vec::new();
 
-    // Usually both servers of a pair report the same refusal: print it once.
+    // Report the servers that refuse to connect to each other. Usually both servers of a pair
+    // report the same refusal, so list it only once.
     let mut pairs = BTreeSet::new();
     for status in answers {
         for member in &status.members {

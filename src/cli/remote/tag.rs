@@ -27,6 +27,7 @@ impl ClientCommand for Tag {
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let pairs = self.tags.iter().filter_map(|tag| tag.split_once('='));
         let tags: Tags = pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+        // An argument without `=` or with a repeated key has not added a tag.
         if tags.len() < self.tags.len() {
             return Err(Failure::Usage(
                 "invalid tags: write each tag as KEY=VALUE, and use each key once".to_owned(),

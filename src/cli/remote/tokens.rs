@@ -59,7 +59,8 @@ impl TokenCommand {
     }
 }
 
-/// Adds the prefixes of a scope to a list of roles.
+/// Appends an entry for each name prefix to the comma-separated list `roles`, which limits a token
+/// to those prefixes. Warns of a prefix that was probably meant as a folder, but lacks the `/`.
 pub(crate) fn with_prefixes(roles: &str, prefixes: &[String]) -> String {
     for prefix in prefixes.iter().filter(|it| !it.is_empty() && !it.ends_with(['/', '*'])) {
         let prefix = prefix.escape_debug();

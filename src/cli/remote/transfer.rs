@@ -116,13 +116,14 @@ pub(crate) struct Cat {
     part: ReadArguments,
 }
 
-/// Stands for standard input or output.
+/// The path that means standard input or standard output.
 const STANDARD: &str = "-";
 /// A hint for users who name the stored file first.
 const APPEND_ORDER: &str = "the local file comes first: jangada append FILE NAME";
 
 impl Source {
-    /// Opens the content. Standard input is read to its end first, so that it can be sent again.
+    /// Opens the content. Standard input is first read to its end, so that a retry can send it
+    /// again.
     fn prepare(&mut self) -> Result<(), Failure> {
         self.content = Some(if self.path == Path::new(STANDARD) {
             Content::from_reader(io::stdin().lock(), "standard input")?
@@ -139,53 +140,59 @@ impl Source {
 
 impl ClientCommand for Put {
     fn written(&self) -> Option<Written<'_>> {
-        let name = self.tree.as_ref().map(|tree| tree.names().0).or(self.name.as_deref())?;
+        let name = match &self.tree {
+            Some(tree) => {
+                let (prefix, _) = tree.names();
+                prefix
+            }
+            None => self.name.as_deref()?,
+        };
         Some(Written { name, was_stored: false })
     }
 
     fn names(&self) -> Names<'_> {
-        let given = self.name.as_deref().filter(|_| !self.recursive);
+        let given = if self.recursive { None } else { self.name.as_deref() };
         Names { given, tree: self.tree.as_ref().map(Tree::names), ..Names::default() }
     }
 
     fn prepare(&mut self) -> Result<(), Failure> {
         let path = &self.source.path;
-        let standard = self.source.path == Path::new(STANDARD);
+        let is_stdin = self.source.path == Path::new(STANDARD);
 
-        if self.recursive && standard {
+        if self.recursive && is_stdin {
             let reason = "-r needs a directory, not standard input: omit -r, or name a directory";
             return Err(Failure::Usage(reason.to_owned()));
         }
-        if self.preserve && standard {
+        if self.preserve && is_stdin {
             let reason = "-p preserves the time and permissions of a file, which standard input \
                  does not have: omit -p";
             return Err(Failure::Usage(reason.to_owned()));
         }
         self.attributes.check()?;
-        if !self.recursive && !standard && path.is_dir() {
+        if !self.recursive && !is_stdin && path.is_dir() {
             let reason =
                 format!("{} is a directory: use -r to store the files in it", path.display());
             return Err(Failure::Usage(reason));
         }
 
-        // Without a name, or with that of a folder, append the local file's name. With `-r`, all
-        // files are stored below the given name anyway.
+        // If NAME is missing or is a folder, append the local file's base name. With `-r`, a given
+        // NAME stays as it is, because all files are stored below it anyway.
         let is_folder = |name: &String| name.ends_with('/') && !self.recursive;
         if self.name.as_ref().is_none_or(is_folder) {
             let folder = self.name.as_deref().unwrap_or_default();
-            // Resolve paths without a last part, such as `.`.
+            // A path such as `.` has no base name until it is resolved.
             let full = path.canonicalize().unwrap_or_default();
-            let last = path.file_name().or(full.file_name()).filter(|_| !standard);
-            let last = last.ok_or_else(|| {
+            let base_name = if is_stdin { None } else { path.file_name().or(full.file_name()) };
+            let base_name = base_name.ok_or_else(|| {
                 Failure::Usage(format!(
                     "cannot derive a file name from this input; give a name to store it under: \
                      jangada put FILE {folder}NAME"
                 ))
             })?;
-            let text = last.to_str().ok_or_else(|| {
+            let text = base_name.to_str().ok_or_else(|| {
                 Failure::Usage(format!(
                     "the file name {} is not UTF-8: give a NAME to store it under",
-                    last.display()
+                    base_name.display()
                 ))
             })?;
             self.name = Some(format!("{folder}{text}"));
@@ -314,7 +321,8 @@ impl ClientCommand for Get {
         }
 
         if self.name.ends_with('/') && !self.only_prints() {
-            // The folder's marker may exist as a file, but is not what the user means.
+            // `NAME/` may exist as the folder's marker, an empty file, but the user means the
+            // folder.
             let absent = nothing_below(&self.name);
             return Err(folder::explain_not_found(
                 client,
@@ -326,10 +334,11 @@ impl ClientCommand for Get {
             .into());
         }
 
-        // Choose the local path. In a directory, the file gets the last part of its name.
+        // Choose the local path. In a directory, the file keeps its base name. A destination that
+        // ends in `/` is a directory even if it does not exist yet.
         let last = self.name.rsplit('/').next().unwrap_or(&self.name);
-        let is_folder = |dest: &&Path| dest.as_os_str().as_bytes().ends_with(b"/");
-        let into = self.dest.as_deref().filter(is_folder);
+        let ends_in_slash = |dest: &&Path| dest.as_os_str().as_bytes().ends_with(b"/");
+        let into = self.dest.as_deref().filter(ends_in_slash);
         let dest = match &self.dest {
             Some(dest) if is_standard_output(dest) => {
                 return print(client, screen, &self.name, self.part.reading()).await;
@@ -389,7 +398,7 @@ impl ClientCommand for Cat {
     }
 }
 
-/// Writes a content to standard output.
+/// Writes the stored file `name` to standard output.
 async fn print(
     client: &Client,
     screen: &Screen,
@@ -403,8 +412,9 @@ async fn print(
     Ok(())
 }
 
-/// Writes a download to a file, which appears only when it is complete, and may `preserve` the
-/// stored time and mode. Calls `progress` with the size of each piece.
+/// Writes a download to the file `dest`, which appears only when it is complete. With `preserve`,
+/// the file gets the stored modification time and mode. Calls `progress` with the size of each
+/// write.
 async fn save(
     download: &mut Download<'_>,
     dest: &Path,
@@ -422,15 +432,19 @@ async fn save(
     destination.commit(time_and_mode).map_err(failed)
 }
 
-/// Whether a download to this path goes to standard output. If that is redirected to a file,
-/// `/dev/stdout` is a link to it: the file would be replaced, with all that the shell has written
+/// Whether `dest` names standard output.
+///
+/// `/dev/stdout` must not be treated as an ordinary path. If standard output is redirected to a
+/// file, it is a link to that file, and a download would replace all that the shell has written
 /// there.
 pub(super) fn is_standard_output(dest: &Path) -> bool {
     [STANDARD, "/dev/stdout", "/dev/fd/1"].map(Path::new).contains(&dest)
 }
 
+/// Whether `path` exists, and is neither a regular file nor a directory: a pipe or a device, for
+/// example.
 pub(super) fn is_stream(path: &Path) -> bool {
-    fs::metadata(path).is_ok_and(|there| !there.is_file() && !there.is_dir())
+    fs::metadata(path).is_ok_and(|metadata| !metadata.is_file() && !metadata.is_dir())
 }
 
 fn parse_range(text: &str) -> Result<Range<u64>, String> {

@@ -13,14 +13,14 @@ use jangada_text::twins;
 use super::failure::{Failure, NOT_FOUND};
 use super::print_error;
 
-/// The names that a command is about.
+/// The stored file names that a command uses, which are checked for Unicode variants.
 #[derive(Default)]
 pub(crate) struct Names<'a> {
     /// The files or folders that must exist.
     pub(super) wanted: &'a [String],
-    /// The name that it gives to a file.
+    /// The name under which the command writes a single file.
     pub(super) given: Option<&'a str>,
-    /// The prefix of the names that it gives to many files, and these names.
+    /// For a command that writes many files: their common prefix, and their full names.
     pub(super) tree: Option<(&'a str, &'a [String])>,
 }
 
@@ -29,7 +29,9 @@ impl<'a> Names<'a> {
         Self { wanted, ..Self::default() }
     }
 
-    /// Prints the variants of the names that were not found, or of those that were given.
+    /// Passes on the command's outcome `done`, with hints. After a success, warns of variants of
+    /// the written names. After a "not found" error, prints the error, and then variants of the
+    /// wanted names.
     pub(super) async fn report(
         &self,
         client: &Client,
@@ -55,6 +57,7 @@ impl<'a> Names<'a> {
         }
     }
 
+    /// Warns of stored files whose names are variants of the names that the command has written.
     async fn warn(&self, client: &Client) {
         let warn =
             |variant: &str| print_error(&format!("jangada: warning: {}", twins::describe(variant)));
@@ -63,13 +66,17 @@ impl<'a> Names<'a> {
         {
             warn(&variant);
         }
+
+        // Only names with more than one Unicode form can have variants.
         let Some((prefix, names)) = self.tree else { return };
         let names = names.iter().filter(|name| !twins::spellings(name).is_empty());
         let given: BTreeMap<_, _> = names.map(|name| (twins::composed(name), name)).collect();
         if given.is_empty() {
             return;
         }
-        // A list takes one request for a page of names.
+
+        // List the folder under each form of its name. That takes one request for a whole page of
+        // names, instead of one for each file.
         for prefix in twins::spellings(prefix).into_iter().chain([prefix.to_owned()]) {
             let mut list = client.list(&prefix, Consistency::Stale);
             while let Some(files) = list.next().await.ok().filter(|files| !files.is_empty()) {
@@ -84,17 +91,17 @@ impl<'a> Names<'a> {
     }
 }
 
-/// Finds a file that has the variant of this name or, with `or_below`, that is in such a folder.
+/// Returns the name of a stored file that is a Unicode variant of `name`. With `or_below`, or if
+/// `name` ends in `/`, a file in a folder whose name is such a variant counts too.
 async fn find(client: &Client, name: &str, or_below: bool) -> Option<String> {
+    let accepts_folder = or_below || name.ends_with('/');
     for variant in twins::spellings(name) {
         let files = client.list(&variant, Consistency::Stale).next().await.ok()?;
-        let is_it = |found: &String| match found.strip_prefix(variant.trim_end_matches('/')) {
-            Some(rest) => {
-                rest.is_empty() || rest.starts_with('/') && (or_below || name.ends_with('/'))
-            }
+        let is_match = |found: &String| match found.strip_prefix(variant.trim_end_matches('/')) {
+            Some(rest) => rest.is_empty() || (accepts_folder && rest.starts_with('/')),
             None => false,
         };
-        if let Some(found) = files.into_iter().map(|file| file.name).find(is_it) {
+        if let Some(found) = files.into_iter().map(|file| file.name).find(is_match) {
             return Some(found);
         }
     }

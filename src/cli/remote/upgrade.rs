@@ -26,7 +26,8 @@ impl ClientCommand for Upgrade {
         let cluster = client.level().await?;
         if cluster.machine.is_some() {
             match client.machine_versions().await {
-                // Nodes of release 0.1.0 (2026-12-26) have only their feature level to show.
+                // Nodes of release 0.1.0 (2026-12-26) cannot report versions, so show their feature
+                // level.
                 Err(error) if error.code() == "needs_upgrade" && !self.raise => {}
                 versions => {
                     return self.run_for_machine(client, screen, &cluster, &versions?).await;
@@ -52,6 +53,7 @@ impl ClientCommand for Upgrade {
 }
 
 impl Upgrade {
+    /// Shows or raises the active version of a custom state machine.
     async fn run_for_machine(
         &self,
         client: &Client,
@@ -62,7 +64,8 @@ impl Upgrade {
         let MachineVersions { machine, in_force, members, .. } = versions;
         let newest = members.iter().filter_map(|it| it.version).fold(*in_force, u32::max);
 
-        // Raise the version. That should also raise an outdated edition, so check that it has.
+        // Raise the version. That should also raise an outdated edition (the rules by which a
+        // SQLite database applies entries), so check afterwards that it did.
         if self.raise {
             if self.to.is_none() && members.iter().all(|it| it.version.is_none()) {
                 let why = "no node reports the version of its binary, so nothing was raised. The \
@@ -105,10 +108,13 @@ impl Upgrade {
             None => Some(format!("S{id} does not serve")),
             Some(own) => (*own < newest).then(|| format!("S{id} runs version {own}")),
         };
-        let outlook = match members.iter().filter_map(obstacle).collect::<Vec<_>>().join(", ") {
-            _ if *in_force == newest => ", the newest that a member is known to run".to_owned(),
-            none if none.is_empty() => format!("; `jangada upgrade --raise` takes it to {newest}"),
-            obstacles => format!(", and cannot rise to {newest} yet: {obstacles}"),
+        let obstacles = members.iter().filter_map(obstacle).collect::<Vec<_>>().join(", ");
+        let outlook = if *in_force == newest {
+            ", the newest that a member is known to run".to_owned()
+        } else if obstacles.is_empty() {
+            format!("; `jangada upgrade --raise` takes it to {newest}")
+        } else {
+            format!(", and cannot rise to {newest} yet: {obstacles}")
         };
         screen.say(format!("version {in_force} of `{machine}` is active{outlook}"));
         if let Some(edition) = versions.outdated_edition {
@@ -127,11 +133,15 @@ fn row(member: &MemberLevel) -> Vec<String> {
     vec![format!("S{}", member.id), understands, connected.to_owned()]
 }
 
+/// Describes the cluster's feature level, and whether it can be raised to `newest`.
 fn summary(cluster: &ClusterLevel, newest: u32) -> String {
-    let outlook = match cluster.obstacles(newest).join(", ") {
-        _ if cluster.level == newest => ", the newest".to_owned(),
-        none if none.is_empty() => format!("; `jangada upgrade --raise` takes it to {newest}"),
-        obstacles => format!(", and cannot rise to {newest} yet: {obstacles}"),
+    let obstacles = cluster.obstacles(newest).join(", ");
+    let outlook = if cluster.level == newest {
+        ", the newest".to_owned()
+    } else if obstacles.is_empty() {
+        format!("; `jangada upgrade --raise` takes it to {newest}")
+    } else {
+        format!(", and cannot rise to {newest} yet: {obstacles}")
     };
     format!("the cluster is at feature level {}{outlook}", cluster.level)
 }

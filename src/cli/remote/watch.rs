@@ -46,8 +46,8 @@ impl ClientCommand for Watch {
         true
     }
 
-    /// Ends when the reader closes standard output, without waiting for the next change to notice
-    /// it.
+    /// Ends as soon as the reader closes standard output, instead of noticing that only when the
+    /// next change is printed.
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         tokio::select! {
             done = self.print_changes(client, screen) => done,
@@ -57,12 +57,14 @@ impl ClientCommand for Watch {
 }
 
 impl Watch {
-    /// Prints every change at once, one per line.
+    /// Prints each change as soon as it arrives, one per line.
     async fn print_changes(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let client = self.founding.map_or_else(|| client.clone(), |id| client.of_founding(id));
         let mut watch = client.watch(self.from, &self.prefix).await?;
         let mut out = screen.out();
         let mut count = 0;
+        // Beyond `--limit`, still finish the current log entry, so that `--from` can resume after
+        // it.
         while self.limit.is_none_or(|limit| count < limit) || watch.is_within_entry() {
             let change = watch.next().await?;
             if screen.is_json() {
@@ -71,13 +73,13 @@ impl Watch {
                 serde_json::to_writer(&mut out, &line).map_err(io::Error::from)?;
                 writeln!(out)?;
             } else {
-                let author =
-                    watch.author().filter(|_| self.long).map(|author| format!(" by {author}"));
-                writeln!(
-                    out,
-                    "{}",
-                    escape_control(&(line(&change) + &author.unwrap_or_default()))
-                )?;
+                let mut text = line(&change);
+                if self.long
+                    && let Some(author) = watch.author()
+                {
+                    text += &format!(" by {author}");
+                }
+                writeln!(out, "{}", escape_control(&text))?;
             }
             out.flush()?;
             count += 1;

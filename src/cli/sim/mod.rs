@@ -20,7 +20,7 @@ use serde_json::json;
 
 use super::{Outcome, escape_control, failed, invalid, print_error, stopwatch, streams};
 
-/// The most runs for shrinking a scenario.
+/// The most simulation runs that are spent on shrinking a failed scenario.
 const RUNS: u64 = 600;
 
 /// What is not left to the seed.
@@ -86,7 +86,7 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
                 let world = World::expand(seed, options);
                 format!("# {world}\n{}", world.scenario)
             };
-            if !is_read(&text) {
+            if !print_to_reader(&text) {
                 break;
             }
         }
@@ -101,7 +101,7 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
 
     // If a file is written to standard output, messages must stay out of it.
     let say = |text: String| match arguments.piped_files() {
-        0 => _ = is_read(&text),
+        0 => _ = print_to_reader(&text),
         _ => print_error(&text.trim_end()),
     };
     let processors = std::thread::available_parallelism().map_or(1, usize::from);
@@ -140,12 +140,13 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
              {first}"
         ));
     }
-    let well = report.violations == 0 && missing.is_empty();
-    Ok(if well { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    let has_passed = report.violations == 0 && missing.is_empty();
+    Ok(if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Prints a text, and returns whether anybody still reads. Any other error ends the program.
-fn is_read(text: &str) -> bool {
+/// Prints `text` on standard output. Returns `false` if the reader has closed the pipe. Any other
+/// error ends the program.
+fn print_to_reader(text: &str) -> bool {
     match write!(io::stdout(), "{}", escape_control(text)) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
             print_error(&format!("jangada: cannot write to standard output: {error}"));
@@ -169,7 +170,7 @@ fn shortest(report: &Report) -> Option<Shrunk> {
     }
 }
 
-/// Writes a scenario to a file, or else prints it.
+/// Writes a shrunk scenario to `file`. Prints it instead if there is no file, or writing fails.
 fn show(shrunk: &Shrunk, file: Option<&Path>, say: impl Fn(String)) {
     let text = as_file(shrunk);
     match file.map(|path| (path, write(path, &text))) {
@@ -221,7 +222,8 @@ fn try_to_write(path: &Path) -> io::Result<()> {
         Err(_) if path.is_file() || path.is_dir() => {
             OpenOptions::new().append(true).open(path).map(drop)
         }
-        // A link to a file that is not there yet; or a pipe, whose reader would see its end.
+        // The path is a dangling symbolic link or a pipe. Do not open it as a test: closing a pipe
+        // again would give its reader an end of file.
         Err(_) => Ok(()),
     }
 }
@@ -230,6 +232,7 @@ fn cannot_write(what: &str, path: &Path, error: &io::Error) -> String {
     format!("cannot write the {what} to {}: {error}", path.display())
 }
 
+/// Runs the seeds with a progress bar. Returns the report, and the elapsed real time.
 fn run_seeds(batch: &Batch) -> io::Result<(Report, Duration)> {
     let took = stopwatch();
     let bar = ProgressBar::new(batch.seeds.end - batch.seeds.start);
@@ -260,6 +263,7 @@ fn line(report: &Report, wall: Duration) -> String {
     )
 }
 
+/// Lists how many faults have happened in each category.
 fn faults_by_profile(report: &Report) -> String {
     use Profile::{Clock, Disk, Network, Operator, Process};
     let parts = [Network, Process, Disk, Clock, Operator];
@@ -270,6 +274,7 @@ fn faults_by_profile(report: &Report) -> String {
     parts.map(|part| format!("{part} {}", sum(part))).join(", ")
 }
 
+/// Formats the statistics and the verdict that are printed at the end of a run.
 fn summary(report: &Report, wall: Duration, jobs: usize) -> String {
     let tally = &report.tally;
     let list = |counts: &mut dyn Iterator<Item = (&str, &u64)>| {
@@ -277,17 +282,17 @@ fn summary(report: &Report, wall: Duration, jobs: usize) -> String {
     };
     let faults = list(&mut tally.faults.iter().map(|(what, count)| (*what, count)));
     let messages = list(&mut tally.messages.iter().map(|(what, count)| (*what, count)));
-    let locks = match list(&mut report.locks.iter().map(|(what, count)| (*what, count))) {
-        none if none.is_empty() => none,
-        locks => format!("locks: {locks}\n"),
-    };
+    let mut locks = list(&mut report.locks.iter().map(|(what, count)| (*what, count)));
+    if !locks.is_empty() {
+        locks = format!("locks: {locks}\n");
+    }
     let commands = report.commands.iter();
     let commands =
         commands.map(|(kind, run)| format!("{kind} {}/{run}", report.commands_done[kind]));
-    let commands = match commands.collect::<Vec<_>>().join(", ") {
-        none if none.is_empty() => none,
-        commands => format!("commands, done/run: {commands}\n"),
-    };
+    let mut commands = commands.collect::<Vec<_>>().join(", ");
+    if !commands.is_empty() {
+        commands = format!("commands, done/run: {commands}\n");
+    }
 
     let unchecked = match tally.unchecked {
         0 => String::new(),
@@ -336,7 +341,8 @@ fn describe(failed: &FailedWorld) -> String {
     )
 }
 
-/// The flags of `jangada sim` and `jangada replay` for the same worlds.
+/// Returns the flags that make `jangada sim` and `jangada replay` generate worlds with these
+/// options.
 fn world_flags(options: &WorldOptions) -> String {
     let mut text = format!(" --profile {}", options.profile);
     if let Some(servers) = options.servers {

@@ -20,9 +20,10 @@ use crate::cli::{Outcome, failed, invalid, stopwatch};
 
 /// How long one seed may take, in real time.
 const SEED_TIMEOUT: Duration = Duration::from_secs(300);
-/// No further seed is begun while so many outcomes wait for that of a seed that seems to hang.
+/// The most outcomes that may be buffered while an earlier seed is still running, perhaps because
+/// it hangs. At this limit, no further seed is started.
 const MAX_EARLY: usize = 100_000;
-/// The exit code that a shell shows for a program whose reader has gone.
+/// The exit code that a shell shows for a program that was killed by SIGPIPE.
 const BROKEN_PIPE: i32 = 141;
 
 #[derive(Args, Clone)]
@@ -49,7 +50,7 @@ pub(super) struct WholeArguments {
     bug: Option<Bug>,
 }
 
-/// The sum of all runs.
+/// The combined results of all seeds so far.
 #[derive(Default)]
 struct Totals {
     seeds: u64,
@@ -62,20 +63,26 @@ struct Totals {
 }
 
 impl WholeArguments {
+    /// Generates the plan of a seed, which is its list of steps, and applies the flags to it.
     pub(super) fn plan(&self, seed: u64) -> Plan {
         let mut plan = Plan::new(seed);
         plan.retain(|number, _| self.steps.is_empty() || self.steps.contains(&number));
         plan.retain(|_, name| self.only.is_empty() || self.only.iter().any(|it| it == name));
         plan.bug = self.bug.or_else(enabled_bug);
-        plan.trace = self.trace.then_some(|line| {
-            if !super::is_read(&line) {
-                std::process::exit(BROKEN_PIPE);
-            }
-        });
+        if self.trace {
+            plan.trace = Some(|line| {
+                if !super::print_to_reader(&line) {
+                    std::process::exit(BROKEN_PIPE);
+                }
+            });
+        } else {
+            plan.trace = None;
+        }
         plan
     }
 
-    /// Refuses a choice of steps that the seeds do not have, whose run would seem to be clean.
+    /// Rejects a `--steps` or `--only` that selects steps which the seeds do not have, because such
+    /// a run would pass without testing them. Only the first 1,000 seeds are examined.
     pub(super) fn check_selection(&self, seeds: &Range<u64>) -> Result<(), String> {
         let mut sample = seeds.clone().take(1000);
         let last = self.steps.iter().max().copied();
@@ -121,7 +128,8 @@ impl WholeArguments {
         };
 
         // Count the outcomes in the order of their seeds, so that the report does not depend on the
-        // threads. `take` returns whether more seeds should be started.
+        // threads. `early` buffers the outcomes that arrive out of order. `take` returns whether
+        // more seeds should be started.
         let mut early = BTreeMap::new();
         let mut take = |seed, outcome: whole::Outcome| {
             early.insert(seed, outcome);

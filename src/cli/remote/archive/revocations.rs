@@ -7,9 +7,11 @@ use jangada_client::internal::{LaterState, StoreSettings};
 use super::super::backup::RestoreRules;
 use super::print_error;
 
-/// Removes from a restore point's `settings` the access that has since been revoked, according to
-/// the last point of its series or of a later series. As in the original cluster, `--replace`
-/// brings back everything but tokens.
+/// Removes from `settings`, which belong to the restore point `chosen`, the access that was revoked
+/// afterwards. The evidence is the last restore point of each series, if it is later than `chosen`.
+///
+/// With `--replace`, revoked access keys and public access are restored anyway, as in a restore
+/// into the original cluster. Revoked tokens are never restored.
 pub(super) async fn keep_later_revocations(
     settings: &mut StoreSettings,
     points: &Points,
@@ -22,6 +24,7 @@ pub(super) async fn keep_later_revocations(
         } else {
             (LaterState::Successor, last.summary.time_ms > chosen.summary.time_ms)
         };
+        // A restore point of a custom state machine has no store settings to compare with.
         if !is_later || last.machine().is_some() {
             continue;
         }

@@ -13,15 +13,18 @@ use super::super::{Failure, Screen};
 
 /// A file or a pipe with a backup, either of the file store or of another state machine.
 pub(super) struct Input {
-    /// What was read from a pipe, to see which kind it is.
+    /// The bytes that were read from a pipe to detect the kind of backup. Empty for a regular file,
+    /// which is rewound instead.
     pub(super) consumed: Vec<u8>,
     pub(super) file: File,
-    /// Its name in messages.
+    /// The input's name in messages.
     pub(super) what: String,
+    /// Whether this is the backup of a custom state machine.
     pub(super) is_of_machine: bool,
 }
 
 impl Input {
+    /// Reads the first bytes of `file` to detect the kind of backup.
     pub(super) fn new(mut file: File, what: String) -> Result<Self, Error> {
         let mut consumed = Vec::new();
         let length = MachineBackup::BEGINNING.len();
@@ -29,12 +32,13 @@ impl Input {
         (&file).take(length as u64).read_to_end(&mut consumed).map_err(failed)?;
         let is_of_machine = consumed == MachineBackup::BEGINNING;
         if file.metadata().map_err(failed)?.is_file() {
-            file.seek_relative(-(std::mem::take(&mut consumed).len() as i64)).map_err(failed)?;
+            let consumed_length = std::mem::take(&mut consumed).len();
+            file.seek_relative(-(consumed_length as i64)).map_err(failed)?;
         }
         Ok(Self { consumed, file, what, is_of_machine })
     }
 
-    /// Opens the backup of a machine in a folder, if that has one.
+    /// Opens the backup of a custom state machine in the directory `folder`, if there is one.
     pub(super) fn in_folder(folder: &Path) -> Result<Option<Self>, Error> {
         let path = MachineBackup::file_at(folder);
         if !path.is_file() {
@@ -45,19 +49,20 @@ impl Input {
         Ok(Some(Self { consumed: Vec::new(), file, what, is_of_machine: true }))
     }
 
-    /// Returns all of its bytes, and its name.
+    /// Returns a reader of the whole input, including the consumed bytes, and the input's name.
     pub(super) fn into_reader(self) -> (impl Read, String) {
         (Cursor::new(self.consumed).chain(self.file), self.what)
     }
 }
 
-/// Says what a backup has.
+/// Describes the contents of a backup, for use in a message.
 pub(super) fn contents(backup: &MachineBackup) -> String {
     let MachineBackup { machine, index, version, bytes, .. } = backup;
     let machine = machine.escape_debug();
     format!("the state of `{machine}` at version {version}, as of index {index}: {bytes} bytes")
 }
 
+/// Reports that the backup named `what` has passed verification.
 pub(super) fn report_sound(
     screen: &Screen,
     what: &str,
@@ -68,7 +73,8 @@ pub(super) fn report_sound(
     Ok(screen.show(&summary, format!("{what} is intact, and has {}", contents(backup)))?)
 }
 
-/// Says what [`restore`] would do. Only the nodes can tell whether they can read the state.
+/// Prints what [`restore`] would do, for `--dry-run`. This does not check that the nodes can read
+/// the saved state, which only they can tell.
 pub(super) async fn describe_restore(
     client: &Client,
     screen: &Screen,
@@ -85,6 +91,7 @@ pub(super) async fn describe_restore(
     Ok(screen.show(&json!({ "dry_run": true, "backup": source.backup() }), message)?)
 }
 
+/// Restores the state of a custom state machine, with a progress bar, and reports the result.
 pub(super) async fn restore(
     client: &Client,
     screen: &Screen,

@@ -90,16 +90,17 @@ pub(super) struct RestoreRules {
     pub(super) dry_run: bool,
 }
 
-/// What is known of a restore point besides its files and settings. A backup has the defaults.
+/// Where the data of a restore comes from, if that is a restore point in the archive. The restore
+/// of a backup uses the default values.
 #[derive(Default)]
 pub(super) struct Origin<'a> {
-    /// Its ID.
+    /// The ID of the restore point.
     pub(super) point: Option<&'a str>,
-    /// Whether it is known to come from the cluster that is to get it.
+    /// Whether the restore point is known to come from the destination cluster.
     pub(super) is_same_cluster: bool,
-    /// Whether it is later than the data from which that cluster was salvaged.
+    /// Whether the restore point is later than the data from which the destination was salvaged.
     pub(super) is_after_salvage: bool,
-    /// Whether it has lost files together with their names.
+    /// Whether the restore point lacks files whose names were lost too.
     pub(super) has_lost_files: bool,
 }
 
@@ -112,11 +113,12 @@ enum ExpiredFlag {
 }
 
 impl RestoreRules {
-    /// Leaves out of a backup the settings that are not wanted.
+    /// Removes the bucket settings from `source` if `--no-settings` was given.
     pub(super) fn select(&self, source: BackupSource) -> BackupSource {
         if self.no_settings { source.without_settings() } else { source }
     }
 
+    /// Restores the backup of a custom state machine, or only describes that with `--dry-run`.
     pub(super) async fn restore_machine(
         &self,
         client: &Client,
@@ -137,7 +139,8 @@ impl RestoreRules {
     }
 
     /// Restores a backup whose settings have been [selected](Self::select), and reports the result.
-    /// `fetched` is the progress bar of a source that reports the bytes which it fetches.
+    /// `what` names the backup in messages. If the source reports the bytes that it downloads,
+    /// `fetched` is the progress bar that it reports to.
     pub(super) async fn restore_files(
         &self,
         (client, screen): (&Client, &Screen),
@@ -195,24 +198,26 @@ impl RestoreRules {
         fetched.unwrap_or(&bar).finish_and_clear();
         let (mut done, credentials) = done?;
 
-        // The restore stays on record as unfinished if it has failed to bring something back.
+        // The cluster keeps the restore on record as unfinished if anything was not restored.
         let refused = credentials.as_ref().map_or(0, |it| it.refused.len());
         let is_incomplete = source.backup().corruption().is_some() || origin.has_lost_files;
         procedure.end_restore(&done, refused + usize::from(is_incomplete)).await;
+        // With `--credentials`, the report must not list the access keys as left out.
         if credentials.is_some() {
             done.left_out.keys = Some(Vec::new());
         }
-        let credentials = credentials.map_or(Ok(()), |it| report::credentials(&it));
+        let credentials_outcome = credentials.map_or(Ok(()), |it| report::credentials(&it));
         report::restore(screen, &done)
-            .and(credentials)
+            .and(credentials_outcome)
             .and(report::require_complete(source.backup()))
     }
 }
 
-/// The code with which a node refuses a request about files.
+/// The error code with which a node of a custom state machine refuses a request about files.
 const OTHER_MACHINE: &str = "other_machine";
 
 impl Backup {
+    /// Backs up the file store: to the output stream as a tar file, or else to the directory.
     async fn write(&self, client: &Client, bar: &ProgressBar) -> Result<client::Backup, Error> {
         let consistency = self.reads.consistency();
         let progress = progress_on(bar);
@@ -227,6 +232,7 @@ impl Backup {
         }
     }
 
+    /// Backs up a custom state machine, and reports the result.
     async fn run_for_machine(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let consistency = self.reads.consistency();
         let bar = screen.bytes("backup", 0);
@@ -257,7 +263,8 @@ impl Backup {
         self.show(screen, &json!(backup), format!("{place} has {}", machine::contents(&backup)))
     }
 
-    /// Says what was saved, but not on standard output if the backup is there.
+    /// Reports what was saved. If the backup itself is on standard output, a JSON summary goes to
+    /// standard error instead.
     fn show(&self, screen: &Screen, summary: &Value, message: String) -> Result<(), Failure> {
         if is_standard_output(&self.dir) && screen.is_json() {
             screen.say(summary);
@@ -268,21 +275,22 @@ impl Backup {
     }
 }
 
-/// Writes a backup to a stream. If that is a file, makes it private and durable.
+/// Calls `write` to write a backup to a stream. If the stream is a regular file, the file is first
+/// made private to its owner, and is flushed with fsync afterwards.
 async fn write_to<T>(
     file: &File,
     what: &str,
     write: impl AsyncFnOnce(File) -> Result<T, Error>,
 ) -> Result<T, Error> {
     let failed = |error| Error::Local { what: what.to_owned(), error };
-    let there = file.metadata().map_err(failed)?;
-    if there.is_file() {
-        // A shell has created the file for everybody to read. Changing that fails if it is another
-        // user's.
-        let _ = file.set_permissions(Permissions::from_mode(there.mode() & 0o700));
+    let metadata = file.metadata().map_err(failed)?;
+    if metadata.is_file() {
+        // A shell redirection creates a world-readable file. The chmod fails if the file belongs to
+        // another user, which is not worth failing the backup for.
+        let _ = file.set_permissions(Permissions::from_mode(metadata.mode() & 0o700));
     }
     let backup = write(file.try_clone().map_err(failed)?).await?;
-    if there.is_file() {
+    if metadata.is_file() {
         file.sync_all().map_err(failed)?;
     }
     Ok(backup)
@@ -296,14 +304,17 @@ impl ClientCommand for Backup {
     fn prepare(&mut self) -> Result<(), Failure> {
         if self.verify {
             let Some(input) = open_input(&self.dir)? else { return Ok(()) };
-            match (input.is_of_machine, input.into_reader()) {
-                (true, (all, what)) => {
-                    self.verified_machine = Some(MachineBackup::verify(all, &what)?);
-                }
-                (false, (all, what)) => self.verified = Some(Verification::of_archive(all, &what)?),
+            let is_of_machine = input.is_of_machine;
+            let (reader, what) = input.into_reader();
+            if is_of_machine {
+                self.verified_machine = Some(MachineBackup::verify(reader, &what)?);
+            } else {
+                self.verified = Some(Verification::of_archive(reader, &what)?);
             }
             return Ok(());
         }
+
+        // Open the destination now if it is a stream. `run` takes care of a directory.
         let (file, what) = if is_standard_output(&self.dir) {
             (io::stdout().as_fd().try_clone_to_owned().map(File::from), "standard output".into())
         } else if is_stream(&self.dir) {
@@ -398,6 +409,7 @@ impl ClientCommand for Restore {
                 self.archive =
                     Some(self.rules.select(BackupSource::archive_after(&consumed, file, &what)?));
             }
+            // The backup of a custom state machine, from a stream that cannot be opened again.
             Some(pipe) if !pipe.consumed.is_empty() || self.reads_standard_input() => {
                 let (all, what) = pipe.into_reader();
                 self.machine = Some(MachineSource::new(Content::from_reader(all, what)?)?);
@@ -431,11 +443,12 @@ impl ClientCommand for Restore {
     }
 }
 
-/// Opens the backup that a path names. Returns `None` if the path is to be a folder of the file store.
+/// Opens the backup at `path`. Returns `None` if `path` must be treated as a directory with a
+/// backup of the file store.
 fn open_input(path: &Path) -> Result<Option<Input>, Failure> {
     let file = if jangada_text::is_standard(path) {
         io::stdin().as_fd().try_clone_to_owned().map(File::from)
-    } else if path.metadata().is_ok_and(|there| !there.is_dir()) {
+    } else if path.metadata().is_ok_and(|metadata| !metadata.is_dir()) {
         File::open(path)
     } else {
         return Ok(Input::in_folder(path)?);
@@ -444,6 +457,7 @@ fn open_input(path: &Path) -> Result<Option<Input>, Failure> {
     Ok(Some(Input::new(no_terminal(file, &what)?, what)?))
 }
 
+/// Returns the opened `file`, or an error if opening has failed or the file is a terminal.
 fn no_terminal(file: io::Result<File>, what: &str) -> Result<File, Failure> {
     match file.map_err(|error| Error::Local { what: what.to_owned(), error })? {
         file if file.is_terminal() => Err(Failure::Usage(format!(
@@ -453,7 +467,7 @@ fn no_terminal(file: io::Result<File>, what: &str) -> Result<File, Failure> {
     }
 }
 
-/// Shows on this bar how many files are done, of how many.
+/// Returns a callback that shows on `bar` the number of finished files and the total.
 pub(super) fn progress_on(bar: &ProgressBar) -> impl Fn(usize, usize) {
     move |done, of| {
         bar.set_length(of as u64);

@@ -17,9 +17,11 @@ use super::super::failure::{FAILED, UNAVAILABLE, code_of};
 use super::super::{Failure, Screen, print_error};
 use crate::cli::remote::screen::files;
 
-/// How many names a message has. JSON has all of them.
+/// The most names that one message lists. JSON output lists all of them.
 const EXAMPLES: usize = 3;
 
+/// Prints the result of `backup --verify` for the backup named `what`. Fails if the backup is
+/// corrupted or incomplete.
 pub(super) fn verification(
     screen: &Screen,
     what: &str,
@@ -65,7 +67,8 @@ pub(super) fn verification(
     if is_sound { Ok(()) } else { Err(Failure::AlreadyReported(FAILED)) }
 }
 
-/// Fails the restore of a backup that lacks corrupted files. Its report has named them.
+/// Fails the restore if the backup lacks files that were corrupted when it was taken. The restore's
+/// report has already named those files.
 pub(super) fn require_complete(backup: &Backup) -> Result<(), Failure> {
     if backup.corruption().is_none() {
         return Ok(());
@@ -74,8 +77,7 @@ pub(super) fn require_complete(backup: &Backup) -> Result<(), Failure> {
     Err(Failure::AlreadyReported(FAILED))
 }
 
-/// Reports what a restore has done to keys, tokens and limits, and returns the failure with which
-/// to end.
+/// Reports what a restore has done to keys, tokens and limits. Fails if the cluster refused any.
 pub(super) fn credentials(done: &RestoredCredentials) -> Result<(), Failure> {
     for effect in &done.effects {
         print_error(effect);
@@ -83,14 +85,15 @@ pub(super) fn credentials(done: &RestoredCredentials) -> Result<(), Failure> {
     for FailedFile { name, error, .. } in &done.refused {
         warn(format!("not restored: the key or token `{name}`: {error}"));
     }
-    done.refused
-        .first()
-        .map_or(Ok(()), |first| Err(Failure::AlreadyReported(code_of(&first.error))))
+    match done.refused.first() {
+        Some(first) => Err(Failure::AlreadyReported(code_of(&first.error))),
+        None => Ok(()),
+    }
 }
 
-/// Prints what the operator must know of a plan, whether or not it is carried out.
+/// Prints the warnings about a plan, both in a dry run and before a real restore.
 pub(super) fn warnings(screen: &Screen, plan: &RestorePlan<'_>) {
-    // None of this happens if the plan is refused.
+    // A plan that will be refused has no effects to warn about.
     if plan.require_no_obstacle().is_err() {
         return;
     }
@@ -148,8 +151,11 @@ pub(super) fn plan(screen: &Screen, plan: &RestorePlan<'_>) -> Result<(), Failur
     Err(Failure::AlreadyReported(FAILED))
 }
 
-/// Prints the files that a dry run would write, each with whether it would replace another, and then
-/// `more` of the plan: as lines, or as the members of a JSON object.
+/// Prints the result of a dry run.
+///
+/// `written` has the name of each file that would be written, and whether it would replace an
+/// existing file. `present` counts the files that are already there. The rest of the plan is given
+/// twice: as `lines` for text output, and as the object `more` for JSON output.
 pub(in crate::cli) fn dry_run(
     screen: &Screen,
     written: &[(&str, bool)],
@@ -178,6 +184,7 @@ pub(in crate::cli) fn dry_run(
     Ok(())
 }
 
+/// Prints the final report of a restore. Fails if anything was not restored.
 pub(super) fn restore(screen: &Screen, report: &RestoreReport) -> Result<(), Failure> {
     let RestoreReport { stored, present, failed, not_tried, skipped_markers, .. } = report;
     for doubt in &report.doubts {
@@ -248,20 +255,22 @@ fn print_unconfigured(buckets: &[FailedFile]) {
     }
 }
 
-/// Returns the failure with which a restore ends, if anything was not restored.
+/// Returns an error if anything was not restored. Its exit code is that of the individual failures
+/// if they all agree, and otherwise the general `FAILED`.
 fn outcome(report: &RestoreReport) -> Result<(), Failure> {
     let mut codes =
         report.failed.iter().chain(&report.unconfigured_buckets).map(|file| code_of(&file.error));
     match codes.next() {
         None if !report.is_altered => Ok(()),
-        // That code tells a script that nothing was changed.
+        // `UNAVAILABLE` would tell a script that nothing was changed, but some files were stored.
         Some(UNAVAILABLE) if report.stored > 0 => Err(Failure::AlreadyReported(FAILED)),
         Some(first) if codes.all(|code| code == first) => Err(Failure::AlreadyReported(first)),
         _ => Err(Failure::AlreadyReported(FAILED)),
     }
 }
 
-/// Describes each kind of thing that the saved cluster had, or may have had.
+/// Describes what the saved cluster had and the restore leaves out, one line for each kind. A
+/// `None` in `found` means that the backup does not record whether the cluster had any.
 fn left_out(found: &LeftOut) -> impl Iterator<Item = String> {
     let named = |kind: &str, names: &Option<Vec<String>>| match names {
         None => Some(format!("{kind}, if there were any")),
@@ -272,8 +281,12 @@ fn left_out(found: &LeftOut) -> impl Iterator<Item = String> {
         Some(NewLimits { file_bytes, store_bytes, files, .. }) => {
             let all = [("file-size", file_bytes), ("store-size", store_bytes), ("files", files)];
             let flags = all.into_iter().filter_map(|(flag, it)| Some(format!(" --{flag} {}", it?)));
-            let flags = Some(flags.collect::<String>()).filter(|flags| !flags.is_empty());
-            flags.map(|flags| format!("the limits, which `jangada limits{flags}` sets again"))
+            let flags: String = flags.collect();
+            if flags.is_empty() {
+                None
+            } else {
+                Some(format!("the limits, which `jangada limits{flags}` sets again"))
+            }
         }
     };
     let all = [
@@ -300,6 +313,7 @@ fn warn(message: impl std::fmt::Display) {
     print_error(&format!("jangada: {message}"));
 }
 
+/// Lists the first few `names` for a message, and counts the rest.
 pub(in crate::cli) fn some_of(names: &[impl AsRef<str>]) -> String {
     let first: Vec<_> =
         names.iter().take(EXAMPLES).map(|it| format!("`{}`", it.as_ref())).collect();

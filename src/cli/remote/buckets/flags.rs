@@ -6,7 +6,7 @@ use std::path::Path;
 use jangada::files::{BucketChange, ExpiryRule};
 use serde_json::Value;
 
-/// The largest file with settings, in bytes.
+/// The size limit of the settings file for `--from`, in bytes.
 const MAX_FILE: u64 = 1 << 20;
 
 pub(super) fn parse_name(text: &str) -> Result<String, String> {
@@ -18,6 +18,8 @@ pub(super) fn parse_name(text: &str) -> Result<String, String> {
     }
 }
 
+/// Parses a name prefix. A trailing `*` is dropped, so `*` alone selects all files. It also
+/// confirms that text which looks like a list is meant as one prefix.
 pub(super) fn parse_prefix(text: &str) -> Result<String, String> {
     let prefix = text.strip_suffix('*').unwrap_or(text);
     if prefix == text && has_several_folders(text) {
@@ -34,7 +36,7 @@ pub(super) fn parse_prefix(text: &str) -> Result<String, String> {
     }
 }
 
-/// Returns an origin as browsers send it: in lower case, without a path or the usual port.
+/// Returns an origin as browsers send it: in lower case, without a path or the default port.
 pub(super) fn parse_origin(text: &str) -> Result<String, String> {
     let origin = text.trim_end_matches('/').to_ascii_lowercase();
     match origin.split_once("://") {
@@ -49,10 +51,11 @@ pub(super) fn parse_origin(text: &str) -> Result<String, String> {
     }
 }
 
-/// Parses `[PREFIX=]DAYS`, the rule at this place among those given.
+/// Parses an expiry rule of the form `[PREFIX=]DAYS`. `place` is the rule's position among the
+/// `--expire` flags, from 1, and becomes part of its ID.
 pub(super) fn parse_rule(place: usize, text: &str) -> Result<ExpiryRule, String> {
     let (prefix, days) = text.rsplit_once('=').unwrap_or(("*", text));
-    // Otherwise `a/=1,b/=2` would be one rule, for the prefix `a/=1,b/`.
+    // Reject a list of rules. Otherwise `a/=1,b/=2` would be one rule, for the prefix `a/=1,b/`.
     let ends_rule = |rest: &str| rest.split_once([',', ';']).and_then(|it| parse_days(it.0));
     let is_list =
         has_several_folders(prefix) || prefix.split('=').any(|it| ends_rule(it).is_some());
@@ -76,6 +79,7 @@ pub(super) fn parse_rule(place: usize, text: &str) -> Result<ExpiryRule, String>
     Ok(rule)
 }
 
+/// Whether `text` looks like a list of folders, such as `a/,b/`.
 fn has_several_folders(text: &str) -> bool {
     ["/,", "/;", "/ "].iter().any(|it| text.contains(it))
 }
@@ -85,6 +89,7 @@ fn parse_days(text: &str) -> Option<u32> {
     text.strip_suffix('d').unwrap_or(text).parse().ok()
 }
 
+/// Parses a quota in bytes. The word `none` becomes 0, which means no quota.
 pub(super) fn parse_quota(text: &str) -> Result<u64, String> {
     match jangada_text::size(text) {
         _ if is_none(text) => Ok(0),
@@ -95,7 +100,7 @@ pub(super) fn parse_quota(text: &str) -> Result<u64, String> {
     }
 }
 
-/// Returns the values of a flag; none if the only one is the word `none`.
+/// Returns the values of a flag, or an empty slice if the only value is the word `none`.
 pub(super) fn unless_none(values: &[String]) -> &[String] {
     if matches!(values, [only] if is_none(only)) { &[] } else { values }
 }
@@ -104,7 +109,8 @@ fn is_none(text: &str) -> bool {
     jangada_text::trim(text).eq_ignore_ascii_case("none")
 }
 
-/// Reads settings, which may be within the description of a bucket.
+/// Reads bucket settings from a JSON file. The file has either the settings alone, or a whole
+/// bucket description with a member `settings`.
 pub(super) fn read_settings(path: &Path) -> Result<BucketChange, String> {
     let text = jangada_text::read(path, MAX_FILE).map_err(|error| error.to_string())?;
     let json = serde_json::from_str(&text)
@@ -112,7 +118,9 @@ pub(super) fn read_settings(path: &Path) -> Result<BucketChange, String> {
     let settings = json.map(|json: Value| json.get("settings").cloned().unwrap_or(json));
     let change: BucketChange =
         settings.and_then(serde_json::from_value).map_err(|error| error.to_string())?;
-    // A rule from S3 may only be about earlier versions, of which there are none.
+
+    // Reject a rule that never deletes anything, unless it came from an S3 lifecycle configuration.
+    // Such a rule may apply only to noncurrent object versions, which the file store does not keep.
     let is_idle =
         |rule: &ExpiryRule| rule.days.or(rule.upload_days).is_none() && rule.date.is_none();
     if change.expiry.iter().flatten().any(is_idle) && !change.s3_wording.contains_key("lifecycle") {

@@ -25,7 +25,8 @@ use self::report::{describe, effects_of_change, public, quota};
 use super::limits::warn_if_tight;
 use super::{ClientCommand, Failure, Screen, WithOptions, print_result};
 
-/// Returns the rule for `--cors`. A page that posts a form finds the file's address in `Location`.
+/// Returns the rule for `--cors`. It exposes `Location`, because a web page that uploads a file
+/// with a form finds the file's URL in that header.
 fn cors_rule(origins: Vec<String>) -> CorsRule {
     let mut rule = CorsRule::for_origins(origins);
     rule.expose_headers.push("Location".to_owned());
@@ -162,8 +163,8 @@ impl Set {
         Ok(())
     }
 
-    /// Makes the change, and names the files that its expiry rules delete. They are looked up first,
-    /// because they may be gone at once.
+    /// Awaits `change`, and names the files that the new expiry rules delete. Those files are
+    /// looked up before the change, because the rules may delete them immediately.
     async fn apply(
         &self,
         client: &Client,
@@ -177,6 +178,7 @@ impl Set {
         change.await?;
         match effects {
             Ok(effects) => print_effects(screen, &effects, false),
+            // The bucket did not exist before, so it has no files to expire.
             Err(error) if error.code() == "no_such_file" => {}
             Err(_) => screen
                 .say("files that have already expired under the new rules will be deleted now"),
@@ -184,7 +186,7 @@ impl Set {
         self.report(client, screen).await
     }
 
-    /// Returns the change that the file and the flags ask for together.
+    /// Combines the settings from the `--from` file and from the flags into one change.
     fn read_change(&self) -> Result<BucketChange, String> {
         let mut change = BucketChange::default();
         if let Some(path) = &self.from {
@@ -207,8 +209,9 @@ impl Set {
         if let Some(lists) = &self.cors {
             let origins = unless_none(lists).iter().flat_map(|list| jangada_text::list(list));
             let origins: Vec<_> = origins.map(parse_origin).collect::<Result<_, _>>()?;
-            change.cors =
-                Some(Vec::from_iter((!unless_none(lists).is_empty()).then(|| cors_rule(origins))));
+            let rules =
+                if unless_none(lists).is_empty() { Vec::new() } else { vec![cors_rule(origins)] };
+            change.cors = Some(rules);
         }
         if let Some(rules) = &self.expire {
             change.expiry = Some(
@@ -290,7 +293,9 @@ impl ClientCommand for List {
                     match client.bucket_details(name).await {
                         // A token's scope may cover only a part of a bucket.
                         Err(error) if matches!(error.code(), "no_such_file" | "forbidden") => {}
-                        found => drop(all.insert(name.to_owned(), found?)),
+                        found => {
+                            all.insert(name.to_owned(), found?);
+                        }
                     }
                 }
             }

@@ -16,10 +16,10 @@ use jangada_client::internal::{BucketEffects, RuleEffects, apply_rules, planned}
 use super::Screen;
 use crate::cli::print_error;
 
-/// How long a command waits for settings that it only mentions.
+/// The timeout for reading bucket settings that a command needs only for a note or a warning.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns what is public in each bucket in which anything is.
+/// Maps the name of each bucket with public access to a description of that access.
 pub(in crate::cli) async fn public_buckets(
     client: &Client,
     consistency: Consistency,
@@ -34,15 +34,16 @@ pub(in crate::cli) fn now() -> Timestamp {
 
 /// The file or the folder that a command has written.
 pub(in crate::cli) struct Written<'a> {
-    /// The name of the file, or that of the folder with its `/`.
+    /// The name of the file, or the name of the folder with a trailing `/`.
     pub(in crate::cli) name: &'a str,
     /// Whether the content comes from the cluster, where it may have been private.
     pub(in crate::cli) was_stored: bool,
 }
 
 impl Written<'_> {
-    /// Says what the rules of the bucket do to these files.
+    /// Prints a note if the bucket's settings make the written files public, or will expire them.
     pub(in crate::cli) async fn report(&self, client: &Client, screen: &Screen) {
+        // A top-level file is in no bucket.
         if !self.name.contains('/') {
             return;
         }
@@ -61,7 +62,8 @@ impl Written<'_> {
     }
 }
 
-/// Says which buckets have ended, because a command has deleted or moved these, their last files.
+/// Names the buckets that no longer exist because a command has deleted or moved their last files.
+/// `names` are the files that the command removed. Prints nothing if the server has no S3 port.
 pub(in crate::cli) async fn report_ended_buckets(client: &Client, screen: &Screen, names: &[&str]) {
     if screen.is_json() || screen.is_quiet() {
         return;
@@ -102,8 +104,10 @@ pub(super) async fn effects_of_change(
     Ok(effects)
 }
 
-/// Says which files the buckets' rules make public or delete. Even with `--quiet`, it reports an
-/// immediate deletion, and the publication of content that `may_have_been_private`.
+/// Says which files the buckets' rules make public or delete.
+///
+/// Two notes are printed even with `--quiet`: that files have already expired, and, if
+/// `may_have_been_private` is set, that files become public.
 pub(in crate::cli) fn print_effects(
     screen: &Screen,
     effects: &RuleEffects,
@@ -153,7 +157,8 @@ async fn warn_of_expiry(client: &Client, prefix: &str) {
     }
 }
 
-/// Returns when the rules of its bucket delete a file, if they do and can be read.
+/// Returns when the bucket's lifecycle rules will delete a file. Returns `None` for a lock, if no
+/// rule applies, or if the rules cannot be read.
 pub(in crate::cli) async fn expiry_of(client: &Client, details: &FileDetails) -> Option<Timestamp> {
     let FileDetails { file, attributes, ttl_ms: None, .. } = details else { return None };
     let tags = attributes.tags();
@@ -163,7 +168,8 @@ pub(in crate::cli) async fn expiry_of(client: &Client, details: &FileDetails) ->
     rules.iter().filter_map(expiry).min()
 }
 
-/// Returns the lifecycle rules in the bucket of a file or a folder, as far as the token may know them.
+/// Returns the lifecycle rules of the bucket that contains the file or folder `name`. Returns no
+/// rules if they cannot be read.
 async fn expiry_rules(client: &Client, name: &str) -> Vec<ExpiryRule> {
     let Some((bucket, _)) = name.split_once('/') else { return Vec::new() };
     let client = client.with_timeout(TIMEOUT);
@@ -172,6 +178,7 @@ async fn expiry_rules(client: &Client, name: &str) -> Vec<ExpiryRule> {
         found => return found.unwrap_or_default().settings.expiry,
     }
 
+    // The token may not read the whole bucket. A plan request still reveals the rules for `name`.
     let request = PlanRequest { stored: Some(name.to_owned()), ..PlanRequest::default() };
     let mut plan = client.plan(&request, now()).await.unwrap_or_default();
     plan.rules.remove(bucket).unwrap_or_default().expiry
@@ -206,7 +213,7 @@ pub(super) fn quota(settings: &BucketSettings) -> String {
     if settings.quota == 0 { "none".to_owned() } else { ByteSize(settings.quota).to_string() }
 }
 
-/// Says what everybody can get from a bucket.
+/// Describes what anonymous clients can read or list in a bucket.
 pub(super) fn public(settings: &BucketSettings) -> String {
     let mut all =
         Vec::from_iter(settings.public_read.iter().map(|prefix| selection("files", prefix)));
@@ -219,18 +226,23 @@ pub(super) fn public(settings: &BucketSettings) -> String {
     if all.is_empty() { "nothing".to_owned() } else { all.join(", ") }
 }
 
+/// Describes the `things` whose names begin with `prefix`, such as "the files tmp/*".
 fn selection(things: &str, prefix: &str) -> String {
     if prefix.is_empty() { format!("all {things}") } else { format!("the {things} {prefix}*") }
 }
 
+/// Describes what an expiry rule deletes and when, such as "the files tmp/* after 7 days".
 fn expiry(rule: &ExpiryRule) -> String {
     let after = |days| format!("after {days} day{}", if days == 1 { "" } else { "s" });
-    let mut files = vec![selection("files", &rule.prefix)];
-    files.extend(rule.tags.iter().map(|(key, value)| format!("tagged {key}={value}")));
-    files.extend(rule.larger_than.map(|size| format!("above {}", ByteSize(size))));
-    files.extend(rule.smaller_than.map(|size| format!("below {}", ByteSize(size))));
+
+    let mut filters = vec![selection("files", &rule.prefix)];
+    filters.extend(rule.tags.iter().map(|(key, value)| format!("tagged {key}={value}")));
+    filters.extend(rule.larger_than.map(|size| format!("above {}", ByteSize(size))));
+    filters.extend(rule.smaller_than.map(|size| format!("below {}", ByteSize(size))));
+
     let date = rule.date.map(|date| format!("from {}", format_time(Timestamp::from_seconds(date))));
-    let files = rule.days.map(after).or(date).map(|when| format!("{} {when}", files.join(" ")));
+    let when = rule.days.map(after).or(date);
+    let files = when.map(|when| format!("{} {when}", filters.join(" ")));
     let uploads = rule
         .upload_days
         .map(|days| format!("{} {}", selection("unfinished uploads", &rule.prefix), after(days)));

@@ -1,5 +1,6 @@
-//! Carries the messages between the process that holds a lock (the wrapper) and the one that runs
-//! its command (the watchdog), as lines of JSON on a pair of sockets.
+//! Carries the messages between the two processes of `jangada lock`, as lines of JSON on a socket
+//! pair. The *wrapper* holds the lock. The *watchdog* runs the *job*, which is the user's command
+//! and all processes that it starts.
 
 use std::ffi::OsString;
 use std::io;
@@ -41,8 +42,8 @@ pub(super) enum Exit {
     Signal(i32),
 }
 
-/// When a job is killed, by the system's monotonic clock. Unlike an [`Instant`], it means the same
-/// to another process.
+/// The time at which a job is killed, as a reading of the system's monotonic clock. Unlike an
+/// [`Instant`], it can be sent to another process.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Deadline(Duration);
 
@@ -60,8 +61,8 @@ impl From<Deadline> for Instant {
     }
 }
 
-/// One end of the connection. A message to a process that has ended is dropped; the sender learns
-/// of that end when it receives.
+/// One end of the connection. A message to a process that has exited is silently dropped. The
+/// sender notices the exit when `receive` returns `None`.
 pub(super) struct Channel(Lines<BufReader<UnixStream>>);
 
 impl Channel {
@@ -70,7 +71,7 @@ impl Channel {
         Ok(Self(BufReader::new(UnixStream::from_std(socket)?).lines()))
     }
 
-    /// Sends a message of any length.
+    /// Sends a message of any length, waiting for space in the socket if necessary.
     pub(super) async fn send(&mut self, message: &impl Serialize) {
         let _ = self.0.get_mut().write_all(&line(message)).await;
     }
@@ -81,10 +82,11 @@ impl Channel {
         let _ = rustix::io::write(self.0.get_ref().get_ref(), &line(message));
     }
 
-    /// Returns the next message, or `None` if the other process has ended. The future may be
-    /// dropped.
+    /// Returns the next message, or `None` if the other process has exited. This method is cancel
+    /// safe.
     pub(super) async fn receive<T: DeserializeOwned>(&mut self) -> Option<T> {
-        serde_json::from_str(&self.0.next_line().await.ok()??).ok()
+        let line = self.0.next_line().await.ok().flatten()?;
+        serde_json::from_str(&line).ok()
     }
 }
 
@@ -94,6 +96,7 @@ fn line(message: &impl Serialize) -> Vec<u8> {
     line
 }
 
+/// Reads `CLOCK_MONOTONIC`.
 #[expect(unsafe_code, reason = "std does not show the value of this clock")]
 fn system_clock() -> Duration {
     // SAFETY: a `timespec` is plain numbers, and the pointer is valid for the call.

@@ -24,19 +24,20 @@ use super::processes::{self, Process};
 use super::signals::{self, Signals};
 use super::watchdog;
 
-/// How often a wrapper that has lost its watchdog kills what is left of the job.
+/// How often the wrapper sends SIGKILL to the rest of the job, after the watchdog was killed.
 const KILL_INTERVAL: Duration = Duration::from_millis(20);
-/// How often a watchdog is continued while the wrapper waits for the start of the command.
+/// How often the wrapper sends SIGCONT to the watchdog while it waits for the command to start.
 const RESUME_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A watchdog that waits for its command. It ends when this is dropped.
+/// The wrapper's handle to the watchdog process. Dropping the handle ends the watchdog.
 pub(super) struct Watchdog {
     process: Child,
     channel: Channel,
-    /// The descendants that the wrapper had before, such as the `tee` of a shell's `> >(tee log)`.
-    /// They are no part of the job.
+    /// The descendants that the wrapper had before it started the watchdog, such as the `tee` of a
+    /// shell's `> >(tee log)`. They are not part of the job.
     earlier: Vec<Pid>,
-    /// Whether the watchdog may have started the command. It then has to outlive the job.
+    /// Whether the watchdog may have started the command. If so, it must not be killed before the
+    /// job has ended.
     has_job: bool,
 }
 
@@ -48,7 +49,7 @@ pub(super) enum StartError {
 
 /// A command that has been started. Its watchdog kills it when this is dropped.
 pub(super) struct Job {
-    /// The command, which leads a process group.
+    /// The ID of the command's process, which is also the ID of its process group.
     group: Pid,
     /// When the watchdog kills the job.
     deadline: Instant,
@@ -56,22 +57,26 @@ pub(super) struct Job {
 }
 
 impl Watchdog {
+    /// Starts the watchdog process, which then waits for a command to run.
     pub(super) fn start() -> io::Result<Self> {
         let earlier = processes::descendants(&[]).into_iter().flatten().map(|it| it.id).collect();
-        // If the watchdog is killed, the processes of the job pass to the wrapper.
+        // If the watchdog is killed, the job's processes are reparented to the wrapper.
         processes::adopt_orphans();
+
+        // The watchdog inherits its end of the socket pair, so clear that end's close-on-exec flag.
         let (ours, theirs) = UnixStream::pair()?;
         fcntl_setfd(&theirs, FdFlags::empty())?;
         let mut command = Command::new(std::env::current_exe()?);
         command.arg0(OsStr::from_bytes(watchdog::NAME.to_bytes()));
-        // In a group of its own, the watchdog is not reached by what stops or kills the wrapper's
-        // group.
+        // The watchdog gets its own process group, so that a signal which stops or kills the
+        // wrapper's group does not reach it.
         command.arg(theirs.as_raw_fd().to_string()).process_group(0);
         let channel = Channel::new(ours)?;
         Ok(Self { process: command.spawn()?, channel, earlier, has_job: false })
     }
 
-    /// Starts the command, to be killed at `deadline`.
+    /// Makes the watchdog start the command. The job is killed at `deadline`, unless that is
+    /// extended.
     pub(super) async fn run(
         mut self,
         command: &[OsString],
@@ -93,11 +98,15 @@ impl Watchdog {
                     return Err(StartError::Command { is_missing, reason });
                 }
                 Ok(_) => break None,
+                // No report yet: the watchdog may have been stopped.
                 Err(_) => _ = self.resume(),
             }
         };
-        // A watchdog that was killed before its report may have started the command. That job is
-        // ended like any other that has lost its watchdog, whose empty group stands in for its own.
+
+        // If the watchdog was killed before it reported, it may still have started the command. The
+        // wrapper then cleans up as for any job whose watchdog was killed. The command's process
+        // group is unknown, so the watchdog's own group, which is empty by now, serves as a
+        // placeholder.
         let group = group.unwrap_or(Pid::from_child(&self.process));
         Ok(Job { group, deadline, watchdog: self })
     }
@@ -107,7 +116,7 @@ impl Watchdog {
         self.resume();
     }
 
-    /// Continues the watchdog, in case that somebody has stopped it. Returns whether it exists.
+    /// Sends SIGCONT to the watchdog, in case it was stopped. Returns whether it is still alive.
     fn resume(&mut self) -> bool {
         matches!(self.process.try_wait(), Ok(None))
             && kill_process(Pid::from_child(&self.process), Signal::CONT).is_ok()
@@ -115,7 +124,8 @@ impl Watchdog {
 }
 
 impl Drop for Watchdog {
-    /// Leaves no zombie to an `init` that reaps none, as in many containers.
+    /// Kills and reaps a watchdog that has no job. It would otherwise stay a zombie under an `init`
+    /// that does not reap orphans, as in many containers.
     fn drop(&mut self) {
         if !self.has_job {
             let _ = self.process.kill().and_then(|()| self.process.wait());
@@ -133,8 +143,8 @@ impl Job {
         self.watchdog.order(&Order::Extend(deadline.into()));
     }
 
-    /// Passes signals on to the command's process group until the command has ended. The future may
-    /// be dropped.
+    /// Forwards signals to the command's process group until the command has ended. This method is
+    /// cancel safe.
     pub(super) async fn wait(&mut self, signals: &mut Signals) -> Exit {
         loop {
             tokio::select! {
@@ -151,7 +161,8 @@ impl Job {
         }
     }
 
-    /// Sends SIGTERM to what is left of the job, and waits for its end, at most for `grace`.
+    /// Sends SIGTERM to the job's remaining processes, and waits for them to exit. Waits at most
+    /// for `grace`, and not beyond the job's deadline.
     pub(super) async fn terminate(&mut self, grace: Duration) {
         self.watchdog.order(&Order::Terminate);
         let _ = timeout_at(self.deadline.min(Instant::now() + grace), self.ended()).await;
@@ -163,13 +174,13 @@ impl Job {
         signals::take_terminal(self.group);
     }
 
-    /// Waits until no process of the job is left. The future may be dropped.
+    /// Waits until no process of the job is left. This method is cancel safe.
     pub(super) async fn ended(&mut self) {
         while self.watchdog.channel.receive::<Report>().await.is_some() {}
         if self.watchdog.process.wait().is_ok_and(|status| status.success()) {
             return;
         }
-        // The watchdog was killed, so the wrapper does its work.
+        // The watchdog was killed, so the wrapper has to kill and reap the job's processes itself.
         loop {
             processes::signal_all(self.group, &self.watchdog.earlier, Signal::KILL);
             sleep(KILL_INTERVAL).await;
@@ -187,10 +198,19 @@ impl Job {
         all.filter(|process| process.id != watchdog && !process.is_zombie).collect()
     }
 
-    /// Gives a stopped command the terminal, or stops the wrapper, too, so that its shell notices.
+    /// Reacts after `signal` has stopped the command. If the command wanted the terminal and the
+    /// wrapper has it, the command gets it. Otherwise the wrapper stops too, so that its shell
+    /// notices.
+    ///
+    /// Afterwards the command is continued, unless the job's deadline has passed meanwhile.
     fn follow_stop(&self, signal: i32) {
         match signal {
-            libc::SIGTSTP => signals::suspend(signals::take_terminal(self.group)),
+            libc::SIGTSTP => {
+                // If the command had the terminal, Ctrl+Z has not reached the wrapper's process
+                // group.
+                let command_had_terminal = signals::take_terminal(self.group);
+                signals::suspend(command_had_terminal);
+            }
             libc::SIGTTIN | libc::SIGTTOU if signals::give_terminal(self.group) => {}
             // The wrapper is in the background.
             libc::SIGTTIN | libc::SIGTTOU => kill_process(getpid(), Signal::STOP).unwrap_or(()),

@@ -30,7 +30,8 @@ use super::failure::{USAGE, code_of};
 use super::options::exit_by_signal;
 use super::{ClientCommand, Failure, Screen, print_error, print_result};
 
-/// Like those of `timeout` and `env`, these exit codes avoid the ones that most commands use.
+/// The help text about exit codes. Like `timeout` and `env`, `jangada lock` uses high codes for its
+/// own failures, to avoid those that most commands use.
 pub(super) const EXIT_CODES: &str = "\
 Exit codes: the command's exit code, or 128 plus the signal that killed it; 2 the arguments are
 invalid; 123 the lock was lost, and the command was killed; 124 another client held the lock until
@@ -42,10 +43,10 @@ const NOT_TAKEN: u8 = 125;
 const CANNOT_RUN: u8 = 126;
 const NOT_FOUND: u8 = 127;
 
-/// The pause before a cluster that was not available is tried again.
+/// The pause between two attempts while the cluster is unavailable.
 const OUTAGE_PAUSE: Duration = Duration::from_millis(500);
-/// The time after which killed processes that still exist are reported. Such a process may be
-/// inside a slow write, or belong to another user.
+/// How long killed processes get to disappear before they are reported. A process can survive
+/// SIGKILL while it is in a slow write, or if it belongs to another user.
 const KILLED_WITHIN: Duration = Duration::from_secs(1);
 
 #[derive(Args)]
@@ -126,7 +127,10 @@ struct Life {
 
 impl ClientCommand for Run {
     fn prepare(&mut self) -> Result<(), Failure> {
-        self.terms.wait = self.terms.wait.or(self.min_hold.map(|_| Duration::ZERO));
+        // With `--min-hold`, the default is not to wait for the lock.
+        if self.min_hold.is_some() && self.terms.wait.is_none() {
+            self.terms.wait = Some(Duration::ZERO);
+        }
         Ok(())
     }
 
@@ -143,6 +147,8 @@ impl ClientCommand for Run {
                 .hold(client, screen, name, &value, &self.command, self.min_hold)
                 .await;
         }
+
+        // With `--detach`, print the fencing token, and leave the lock held.
         let lock = self.terms.take(client, screen, name, &value, &mut catch_signals()?).await?;
         if let Err(error) = print_token(screen, &lock, &value) {
             lock.release().await?;
@@ -183,7 +189,8 @@ impl ClientCommand for Announce {
         true
     }
 
-    /// Announces again whenever the file is lost, but does not take it back from another program.
+    /// Announces the file again whenever it is lost. Only the first announcement replaces an
+    /// existing file: later ones wait until no other client holds the name.
     async fn run(&self, client: &Client, screen: &Screen) -> Result<(), Failure> {
         let Self { name, value, life: Life { ttl } } = self;
         let mut signals = catch_signals()?;
@@ -202,7 +209,8 @@ impl ClientCommand for Announce {
 }
 
 impl Terms {
-    /// Returns the time that a job gets to end. It must leave time for renewals before it.
+    /// Returns the time that a job gets between SIGTERM and SIGKILL. It is at most a third of the
+    /// TTL, so that the rest of the TTL is left for renewing the lock.
     fn grace(&self) -> Result<Duration, Failure> {
         match self.grace.unwrap_or(self.life.ttl / 10) {
             grace if grace <= self.life.ttl / 3 => Ok(grace),
@@ -213,7 +221,8 @@ impl Terms {
         }
     }
 
-    /// Waits for a lock, and takes it.
+    /// Acquires a lock, waiting for at most `--wait`. On failure, prints the error and chooses the
+    /// exit code.
     async fn take(
         &self,
         client: &Client,
@@ -236,7 +245,8 @@ impl Terms {
         })
     }
 
-    /// Takes a lock, and holds it while the command runs, or else until a signal comes.
+    /// Acquires a lock, and holds it while the command runs. Without a command, holds it until a
+    /// signal arrives or the lock is lost.
     async fn hold(
         &self,
         client: &Client,
@@ -251,7 +261,7 @@ impl Terms {
 
         // The watchdog is started before the wait for the lock, during which an upgrade may replace
         // this program's file.
-        let watchdog = (!command.is_empty()).then(Watchdog::start).transpose();
+        let watchdog = if command.is_empty() { Ok(None) } else { Watchdog::start().map(Some) };
         let watchdog = watchdog.map_err(|error| {
             fail(
                 NOT_TAKEN,
@@ -317,15 +327,18 @@ impl Terms {
 
         // Release the lock, or leave it held for the rest of `--min-hold`. Then remove the marker,
         // unless the lock was lost or could not be left held.
-        let mut marker = marker.filter(|_| lock.is_held());
-        match min_hold.and_then(|it| it.checked_sub(began.elapsed())).filter(|_| outcome.is_ok()) {
-            Some(rest) => {
-                let is_held =
-                    unless_signalled(&mut signals, leave_held(client, screen, lock, value, rest))
-                        .await;
-                marker = marker.filter(|_| is_held);
+        let mut marker = if lock.is_held() { marker } else { None };
+        let remaining_hold = min_hold.and_then(|it| it.checked_sub(began.elapsed()));
+        if let Some(rest) = remaining_hold
+            && outcome.is_ok()
+        {
+            let is_held =
+                unless_signalled(&mut signals, leave_held(client, screen, lock, value, rest)).await;
+            if !is_held {
+                marker = None;
             }
-            None => release(lock, screen, &mut signals).await,
+        } else {
+            release(lock, screen, &mut signals).await;
         }
         if let Some(marker) = marker {
             // A failure does not matter: the marker has expired already, or will expire.
@@ -336,8 +349,8 @@ impl Terms {
     }
 }
 
-/// Repeats a request for at most `wait` while the cluster is down, and says so once. The request
-/// is given the time that is left.
+/// Retries `request` for at most `wait` while the cluster is unavailable, and tells the user once.
+/// Each attempt is passed the remaining time.
 async fn despite_outage<T, F: Future<Output = Result<T, Error>>>(
     screen: &Screen,
     wait: Duration,
@@ -349,7 +362,8 @@ async fn despite_outage<T, F: Future<Output = Result<T, Error>>>(
     loop {
         match request(left()).await {
             Err(error) if error.is_outage() && !left().is_zero() => {
-                if !std::mem::replace(&mut has_said, true) {
+                if !has_said {
+                    has_said = true;
                     screen.say(format_args!("jangada: {error}; waiting for the cluster"));
                 }
                 sleep(OUTAGE_PAUSE.min(left())).await;
@@ -400,8 +414,8 @@ async fn supervise(
     outcome
 }
 
-/// Waits until the killed processes of a job are gone. For those that survive, the lock is kept.
-/// Returns `false` if that ends first, because the lock is lost or a signal has come.
+/// Waits until the killed processes of a job are gone, while the lock continues to be renewed.
+/// Returns `false` if the lock is lost or a fatal signal arrives while some of them still run.
 async fn has_ended(job: &mut Job, lock: &Lock, screen: &Screen, signals: &mut Signals) -> bool {
     if timeout(KILLED_WITHIN, job.ended()).await.is_ok() {
         return true;
@@ -420,7 +434,7 @@ async fn has_ended(job: &mut Job, lock: &Lock, screen: &Screen, signals: &mut Si
     }
 }
 
-/// Holds a lock until it is lost. A signal releases it, and ends the program.
+/// Holds a lock until it is lost. A fatal signal releases the lock and ends the program.
 async fn hold_until_lost(lock: Lock, screen: &Screen, signals: &mut Signals) -> Loss {
     tokio::select! {
         loss = lock.lost() => loss,
@@ -431,7 +445,8 @@ async fn hold_until_lost(lock: Lock, screen: &Screen, signals: &mut Signals) -> 
     }
 }
 
-/// Releases a lock, unless it is lost. Failure only makes the next holder wait.
+/// Releases a lock, unless it is already lost. A failure is only a warning: the next holder then
+/// has to wait for the TTL.
 async fn release(lock: Lock, screen: &Screen, signals: &mut Signals) {
     if !lock.is_held() {
         return lock.abandon();
@@ -444,7 +459,8 @@ async fn release(lock: Lock, screen: &Screen, signals: &mut Signals) {
     }
 }
 
-/// Replaces a lock, in one step, with one that expires after this time. Returns whether it has.
+/// Atomically replaces `lock` with a lock that nobody renews, and that expires after `time`.
+/// Returns whether that succeeded.
 async fn leave_held(
     client: &Client,
     screen: &Screen,
@@ -473,7 +489,7 @@ fn print_token(screen: &Screen, lock: &Lock, value: &str) -> io::Result<()> {
     print_line(screen, &held, &lock.token().to_string())
 }
 
-/// Prints the value of each master.
+/// Implements `elect --observe`: prints the value of the current master, and then of each new one.
 async fn observe(client: &Client, screen: &Screen, name: &str) -> Result<(), Failure> {
     let mut known = None;
     loop {
@@ -492,6 +508,7 @@ fn print_line(screen: &Screen, data: &impl serde::Serialize, text: &str) -> io::
     }
 }
 
+/// Awaits `work`. If a fatal signal arrives first, ends the program by that signal.
 async fn unless_signalled<T>(signals: &mut Signals, work: impl Future<Output = T>) -> T {
     tokio::select! {
         biased;
@@ -505,7 +522,8 @@ fn catch_signals() -> Result<Signals, Failure> {
         .map_err(|error| fail(NOT_TAKEN, format!("cannot install signal handlers: {error}")))
 }
 
-/// Ends as the command has.
+/// Passes on the command's exit status. If SIGINT killed the command, this process dies of SIGINT
+/// too, so that a calling shell script is aborted.
 fn exit_like(exit: Exit) -> Result<(), Failure> {
     match exit {
         Exit::Code(0) => Ok(()),
@@ -515,12 +533,13 @@ fn exit_like(exit: Exit) -> Result<(), Failure> {
     }
 }
 
+/// Prints `reason`, and returns a failure with the exit code `code`.
 fn fail(code: u8, reason: impl std::fmt::Display) -> Failure {
     print_error(&format!("jangada: {reason}"));
     Failure::AlreadyReported(code)
 }
 
-/// Describes this process to those who wait for its lock.
+/// Returns this process's ID and host name, which clients that wait for the lock see as its value.
 #[expect(unsafe_code, reason = "std does not know the name of the host")]
 fn this_process() -> String {
     let mut host = [0_u8; 256];

@@ -17,7 +17,7 @@ use rustix::process::{
 pub(super) struct Process {
     pub(super) id: Pid,
     pub(super) name: String,
-    /// It has ended, and its parent has not collected its status yet.
+    /// Whether the process has exited, but its parent has not reaped it yet.
     pub(super) is_zombie: bool,
     parent: i32,
     group: i32,
@@ -34,8 +34,14 @@ pub(super) fn adopt_orphans() {
 /// their descendants. Returns `None` if the system does not list its processes.
 pub(super) fn descendants(spared: &[Pid]) -> Option<Vec<Process>> {
     let this = getpid().as_raw_pid();
-    // The `/proc` of another PID namespace has the same numbers for other processes.
-    (fs::read_link("/proc/self").ok()?.to_str()?.parse() == Ok(this)).then_some(())?;
+
+    // If `/proc` belongs to another PID namespace, its process IDs mean different processes here.
+    let own_entry = fs::read_link("/proc/self").ok()?;
+    if own_entry.to_str()?.parse() != Ok(this) {
+        return None;
+    }
+
+    // Group all processes by their parent.
     let mut children = BTreeMap::<i32, Vec<Process>>::new();
     for entry in fs::read_dir("/proc").ok()?.flatten() {
         let id = entry.file_name().to_str().and_then(|name| Pid::from_raw(name.parse().ok()?));
@@ -46,6 +52,8 @@ pub(super) fn descendants(spared: &[Pid]) -> Option<Vec<Process>> {
             children.entry(process.parent).or_default().push(process);
         }
     }
+
+    // Walk the tree breadth first, starting with the children of this process.
     let mut found = children.remove(&this).unwrap_or_default();
     let mut visited = 0;
     while let Some(parent) = found.get(visited) {
@@ -59,8 +67,8 @@ pub(super) fn descendants(spared: &[Pid]) -> Option<Vec<Process>> {
 pub(super) fn signal_all(group: Pid, spared: &[Pid], signal: Signal) {
     let is_in_group = |process: &Process| process.group == group.as_raw_pid();
     let job = descendants(spared);
-    // A signal to a group also reaches a process that has been started since the listing. But the
-    // number of an empty group may have passed to an unrelated process.
+    // Signalling the group also reaches processes that were started after the listing. But an empty
+    // group is skipped, because its ID may have been reused by an unrelated process.
     if job.as_ref().is_none_or(|job| job.iter().any(is_in_group)) {
         let _ = kill_process_group(group, signal);
     }
@@ -70,8 +78,8 @@ pub(super) fn signal_all(group: Pid, spared: &[Pid], signal: Signal) {
     }
 }
 
-/// Whether a process group has processes that are not descendants of this process, which has no
-/// children any more. That happens only without a subreaper.
+/// Whether `group` still has processes, when this process has no children left. That can happen
+/// only without a subreaper, where orphans do not become children of this process.
 pub(super) fn is_group_left(group: Pid) -> bool {
     !cfg!(target_os = "linux") && test_kill_process_group(group).is_ok()
 }

@@ -11,7 +11,7 @@ use std::{io, mem, ptr};
 use rustix::process::{Pid, Signal, getpid, kill_current_process_group, kill_process};
 use tokio::signal::unix::{self, SignalKind};
 
-/// The signals that a wrapper catches, to pass them on.
+/// The signals that `jangada lock` catches, each with the stream that receives it.
 pub(super) struct Signals(Vec<(Signal, unix::Signal)>);
 
 const CAUGHT: [Signal; 8] = [
@@ -34,11 +34,15 @@ impl Signals {
         caught.map(listen).collect::<io::Result<_>>().map(Self)
     }
 
+    /// Waits for any of the caught signals.
     pub(super) async fn next(&mut self) -> Signal {
         poll_fn(|context| {
-            let mut all = self.0.iter_mut();
-            let came = all.find_map(|(it, from)| from.poll_recv(context).is_ready().then_some(*it));
-            came.map_or(Poll::Pending, Poll::Ready)
+            for (signal, stream) in &mut self.0 {
+                if stream.poll_recv(context).is_ready() {
+                    return Poll::Ready(*signal);
+                }
+            }
+            Poll::Pending
         })
         .await
     }
@@ -56,11 +60,11 @@ impl Signals {
     }
 }
 
-/// Stops this process, or its whole job, as Ctrl+Z does. Returns when it is continued, or at once
-/// if no shell could do that.
-pub(super) fn suspend(whole_job: bool) {
+/// Stops this process, or its whole process group, as Ctrl+Z does. Returns when the process is
+/// continued. Returns immediately if the group is orphaned, so that no shell could continue it.
+pub(super) fn suspend(whole_group: bool) {
     with_disposition(Signal::TSTP, libc::SIG_DFL, || {
-        if whole_job {
+        if whole_group {
             kill_current_process_group(Signal::TSTP)
         } else {
             kill_process(getpid(), Signal::TSTP)
@@ -69,11 +73,12 @@ pub(super) fn suspend(whole_job: bool) {
     .expect("invariant: a process may signal itself");
 }
 
-/// Makes `to` the foreground group of the terminal if `from` is. Returns whether it has.
+/// Makes `to` the terminal's foreground process group, provided that `from` is the foreground group
+/// now. Returns whether the terminal was passed.
 fn pass_terminal(from: Pid, to: Pid) -> bool {
     let Ok(terminal) = File::open("/dev/tty") else { return false };
     let descriptor = terminal.as_raw_fd();
-    // Otherwise a process in the background is stopped for this.
+    // Ignore SIGTTOU, which would stop a background process that calls `tcsetpgrp`.
     with_disposition(Signal::TTOU, libc::SIG_IGN, || {
         // SAFETY: both functions take plain numbers.
         unsafe {
@@ -83,7 +88,7 @@ fn pass_terminal(from: Pid, to: Pid) -> bool {
     })
 }
 
-/// Takes the terminal back from a group. Returns whether that had it.
+/// Takes the terminal back from the process group `from`. Returns whether that group had it.
 pub(super) fn take_terminal(from: Pid) -> bool {
     own_group().is_some_and(|own| pass_terminal(from, own))
 }
@@ -93,8 +98,9 @@ pub(super) fn give_terminal(to: Pid) -> bool {
     own_group().is_some_and(|own| pass_terminal(own, to))
 }
 
-/// Returns the group of this process. It has no number if its leader is outside of this PID
-/// namespace, which `rustix::process::getpgrp` takes for impossible.
+/// Returns the process group of this process, or `None` if the group's leader is outside this PID
+/// namespace. `rustix::process::getpgrp` cannot be used, because it assumes that this never
+/// happens.
 fn own_group() -> Option<Pid> {
     // SAFETY: the function has no arguments, and cannot fail.
     Pid::from_raw(unsafe { libc::getpgrp() })
@@ -111,6 +117,7 @@ fn with_disposition<T>(signal: Signal, plain: libc::sighandler_t, work: impl FnO
     done
 }
 
+/// Returns the current disposition of `signal`.
 fn action(signal: Signal) -> libc::sigaction {
     // SAFETY: zeros are a valid `sigaction`, and without a new action nothing is changed.
     unsafe {

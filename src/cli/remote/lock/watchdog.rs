@@ -22,28 +22,33 @@ use super::channel::{Channel, Exit, Order, Report};
 use super::processes;
 use super::signals::Signals;
 
-/// The name under which this program is the watchdog. `pkill jangada` must not match it.
+/// The `argv[0]` that makes this program act as the watchdog. `pkill jangada` must not match it.
 pub(super) const NAME: &CStr = c"lock-watchdog";
 /// The variable in which a command gets its fencing token.
 const TOKEN_VARIABLE: &str = "JANGADA_LOCK";
-/// The pause before a job is killed again, which doubles up to the longest one. A process may have
-/// been started just when its parent was killed.
+/// The pause between two rounds of SIGKILL, which doubles from the shortest to the longest. One
+/// round may not be enough, because a process can fork just before it is killed.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
-/// Runs the watchdog if this process was started as one. Its argument is the number of its socket.
+/// Runs the watchdog if this process was started as one, and otherwise returns `None`. The
+/// watchdog's only argument is the file descriptor of its socket to the wrapper.
 pub(crate) fn run_if_asked() -> Option<ExitCode> {
     let mut arguments = std::env::args_os();
-    (arguments.next()?.as_encoded_bytes() == NAME.to_bytes()).then_some(())?;
+    if arguments.next()?.as_encoded_bytes() != NAME.to_bytes() {
+        return None;
+    }
     let socket = arguments.next()?.to_str()?.parse().ok()?;
     let watched = jangada::client::run(watch(socket));
     Some(if watched.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
+/// Waits for the wrapper's command, runs it, and returns when no process of the job is left.
 async fn watch(socket: RawFd) -> io::Result<()> {
     let mut wrapper = connect(socket)?;
-    // A service manager signals all processes, and the command may take its time to end. Signals
-    // that are caught, unlike ignored ones, have their usual effect on the command.
+    // A service manager signals all processes at once, and the watchdog must survive that until the
+    // command has ended. The signals are caught, not ignored, because the command would inherit an
+    // ignored disposition.
     let _caught = Signals::catch()?;
     let children = unix::signal(SignalKind::child())?;
     processes::adopt_orphans();
@@ -65,7 +70,7 @@ async fn watch(socket: RawFd) -> io::Result<()> {
     Ok(())
 }
 
-/// Takes the socket that the wrapper has passed on, and the name by which `ps` shows a watchdog.
+/// Opens the socket inherited from the wrapper, and sets the process name that `ps` shows.
 #[expect(unsafe_code, reason = "a descriptor is inherited by its number")]
 fn connect(socket: RawFd) -> io::Result<Channel> {
     // SAFETY: it reads a string that ends with a zero.
@@ -100,9 +105,10 @@ fn start(command: &[OsString], token: &str, deadline: Instant) -> io::Result<Pid
 
 /// A job that has been started.
 struct Watched {
-    /// The command, which leads a process group.
+    /// The ID of the command's process, which is also the ID of its process group.
     group: Pid,
     wrapper: Channel,
+    /// The stream of SIGCHLD signals.
     children: unix::Signal,
 }
 
@@ -123,7 +129,7 @@ impl Watched {
                 },
                 () = sleep_until(deadline) => return,
                 _ = self.children.recv() => {}
-                // Without a subreaper, no signal tells of the end of a grandchild.
+                // Without a subreaper, no SIGCHLD reports the exit of a grandchild, so poll.
                 () = tokio::time::sleep(Duration::from_millis(50)), if !cfg!(target_os = "linux") => {}
             }
         }

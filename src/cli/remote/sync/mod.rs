@@ -55,6 +55,7 @@ pub(crate) struct Synchronize {
 }
 
 impl Synchronize {
+    /// Returns the local directory, which is the source or the destination.
     fn dir(&self) -> &Path {
         if self.down { &self.dest } else { &self.source }
     }
@@ -62,7 +63,10 @@ impl Synchronize {
 
 impl ClientCommand for Synchronize {
     fn written(&self) -> Option<Written<'_>> {
-        (!self.down && !self.dry_run).then(|| Written { name: &self.job.prefix, was_stored: false })
+        if self.down || self.dry_run {
+            return None;
+        }
+        Some(Written { name: &self.job.prefix, was_stored: false })
     }
 
     fn reads_standard_input(&self) -> bool {
@@ -113,6 +117,8 @@ impl ClientCommand for Synchronize {
         let stored = self.job.list_stored(client).await?;
         let report = Report::of_changes(screen, self.dry_run);
         self.job.run((&RealFileSystem, &self.local), (client, stored), &report).await;
+
+        // A dry run writes nothing, so check separately that the download could write its changes.
         if self.down
             && self.dry_run
             && report.has_changes()
@@ -134,7 +140,7 @@ fn check_writable(dir: &Path) -> io::Result<()> {
     }
 
     match rustix::fs::access(existing, Access::WRITE_OK) {
-        // A sync gives itself access to a destination that its user owns.
+        // A real run grants itself write permission on a destination that the user owns.
         Err(Errno::ACCESS) if existing == dir && metadata.uid() == geteuid().as_raw() => Ok(()),
         outcome => Ok(outcome?),
     }

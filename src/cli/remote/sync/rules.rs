@@ -18,7 +18,8 @@ struct Flags {
     exclude_from: Vec<PathBuf>,
 }
 
-/// The values of the [`Flags`] in the order of the command line, on which their meaning depends.
+/// The values of the [`Flags`], merged in the order of the command line. The order of the rules
+/// matters, and clap's derive would keep a separate list for each flag.
 pub(super) struct RuleArguments(Vec<Argument>);
 
 enum Argument {
@@ -51,11 +52,11 @@ impl RuleArguments {
 impl FromArgMatches for RuleArguments {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let Flags { exclude, exclude_from } = Flags::from_arg_matches(matches)?;
-        let places = |flag| matches.indices_of(flag).into_iter().flatten();
-        let rules = places("exclude").zip(exclude.into_iter().map(Argument::Rule));
-        let files = places("exclude_from").zip(exclude_from.into_iter().map(Argument::File));
+        let positions = |flag| matches.indices_of(flag).into_iter().flatten();
+        let rules = positions("exclude").zip(exclude.into_iter().map(Argument::Rule));
+        let files = positions("exclude_from").zip(exclude_from.into_iter().map(Argument::File));
         let mut all: Vec<_> = rules.chain(files).collect();
-        all.sort_by_key(|(place, _)| *place);
+        all.sort_by_key(|(position, _)| *position);
         Ok(Self(all.into_iter().map(|(_, argument)| argument).collect()))
     }
 
