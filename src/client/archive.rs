@@ -10,7 +10,8 @@ use crate::call::Client;
 use crate::call::request::Request;
 use crate::error::Error;
 
-/// The pause between two questions. The leader answers at once if the client's timeout is short.
+/// The pause between two polls. It avoids a busy loop: the leader answers at once if the client's
+/// timeout is short.
 const POLL_PAUSE: Duration = Duration::from_millis(20);
 
 impl Client {
@@ -37,13 +38,15 @@ impl Client {
 /// The methods of [`Client`] that are for the other crates, and not for programs.
 #[ext(ClientArchiveExt)]
 pub impl Client {
-    /// Does what [`archive_now`](Client::archive_now) does, but the point does not use these
-    /// corrupted objects. Returns the status that has the point.
+    /// Like [`archive_now`](Client::archive_now), but the restore point does not use the corrupted
+    /// objects named in `resend`, and uploads their chunks again. Returns the archive's status
+    /// afterwards.
     async fn archive_now_without(
         &self,
         resend: Vec<String>,
         progress: impl Fn(u64, u64),
     ) -> Result<ArchiveStatus, Error> {
+        // Poll with the ticket from each answer. An answer without a ticket ends the attempt.
         let mut request = PointRequest { ticket: None, resend };
         loop {
             let answer =

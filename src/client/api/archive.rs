@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The path at which a point is asked for.
+/// The URL path for requesting a restore point.
 pub const ARCHIVE: &str = "/v1/cluster/archive";
 
 /// A state that an archive has.
@@ -69,7 +69,8 @@ pub struct PointProgress {
 }
 
 impl ArchiveStatus {
-    /// Whether the archive is further behind than a few slow points explain.
+    /// Whether the archive lags by over 15 minutes more than its interval, which a few slow restore
+    /// points would not explain.
     pub fn is_late(&self) -> bool {
         self.lag_seconds > self.interval_seconds + 15 * 60
     }

@@ -16,17 +16,19 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use super::encode;
 
-/// The time of a file in a response, with its fraction of a second.
+/// The response header with a file's modification time, including fractions of a second.
 pub const MODIFIED: &str = "x-jangada-modified";
-/// The mode of a file in a response, in octal.
+/// The response header with a file's mode, in octal.
 pub const MODE: &str = "x-jangada-mode";
-/// Begins the name of each header with user metadata.
+/// The prefix of the response headers with user metadata.
 pub const META: &str = "x-jangada-meta-";
-/// The number of parts of a file that was uploaded in parts. A file without a hash always has this
-/// header, by which clients know that no proxy has removed the hash; after an append, it is 0.
+/// The response header with the number of parts of a file from a multipart upload. It is 0 after an
+/// append to such a file. A file without a hash always has this header, so a client can tell that
+/// the hash is really unknown, and was not removed by a proxy.
 pub const PARTS: &str = "x-jangada-parts";
-/// The longest query with one parameter for each attribute. With the longest names and the headers,
-/// a request then stays below the 32 KiB that a server reads.
+/// The longest query, in bytes, that still has a separate parameter for each attribute. Even with
+/// the longest file names and the headers, such a request stays below the 32 KiB that a server
+/// reads.
 const MAX_QUERY: usize = 24 << 10;
 
 /// What a file has besides its name and its content.
@@ -88,7 +90,8 @@ pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Attributes, D::
     Ok(attributes)
 }
 
-/// The query parameters that give a file these attributes, not yet encoded.
+/// Returns the query parameters that give a file these attributes, not yet percent-encoded. If
+/// separate parameters would be too long, all attributes go into the single parameter `packed`.
 pub fn to_parameters(attributes: &Attributes) -> Vec<(String, String)> {
     let separate = separate_parameters(attributes);
     if fit_into_a_url(&separate) {
@@ -98,7 +101,8 @@ pub fn to_parameters(attributes: &Attributes) -> Vec<(String, String)> {
     vec![("packed".to_owned(), BASE64.encode(packed))]
 }
 
-/// What is left of attributes for a server that knows neither `raw_type` nor `packed`.
+/// Returns the part of `attributes` that can be sent to a server which knows neither `raw_type` nor
+/// `packed`. That drops a malformed content type, and the S3 headers if the URL would be too long.
 pub(crate) fn for_older_server(attributes: &Attributes) -> Attributes {
     let mut left = attributes.clone();
     left.content_type = left.content_type.filter(|kind| is_well_formed(kind));
@@ -113,7 +117,8 @@ fn fit_into_a_url(parameters: &[(String, String)]) -> bool {
     parameters.iter().map(length).sum::<usize>() <= MAX_QUERY
 }
 
-/// Whether the parameter `type` takes this type as it is. S3 and native clients can store any text.
+/// Whether the parameter `type` accepts this content type unchanged. S3 and native clients can
+/// store any text as a content type, and such a text must be sent as `raw_type`.
 fn is_well_formed(kind: &str) -> bool {
     if is_on(Bug::RestoreRefusesOddType) {
         return true;
@@ -138,7 +143,8 @@ fn separate_parameters(attributes: &Attributes) -> Vec<(String, String)> {
     single.chain(entries).collect()
 }
 
-/// Adds a query parameter to attributes. Returns whether it is one for attributes.
+/// Applies a query parameter to the attributes `to`. Returns `false` if the parameter is not an
+/// attribute.
 ///
 /// # Errors
 /// If it is invalid or repeated.
@@ -159,6 +165,7 @@ pub fn add_parameter(to: &mut Attributes, name: &str, value: &str) -> Result<boo
     if is_repeated { Err("it is given twice".to_owned()) } else { Ok(true) }
 }
 
+/// Decodes the value of the parameter `packed`: attributes in postcard format, in base64.
 fn unpack(text: &str) -> Result<Attributes, String> {
     let bytes = BASE64.decode(text).unwrap_or_default();
     match postcard::take_from_bytes(&bytes) {
@@ -176,7 +183,7 @@ pub fn format_time(time: Timestamp) -> String {
 /// Parses a time by RFC 3339.
 ///
 /// # Errors
-/// How to write it.
+/// If the text is not such a time. The message shows the expected format.
 pub(crate) fn parse_time(text: &str) -> Result<Timestamp, String> {
     let time = text.parse::<jiff::Timestamp>().ok();
     let nanos = time.and_then(|time| time.as_nanosecond().try_into().ok());
@@ -194,16 +201,17 @@ pub fn format_mode(mode: u32) -> String {
 /// Parses permissions in octal.
 ///
 /// # Errors
-/// How to write them.
+/// If the text is not such a mode. The message shows the expected format.
 pub fn parse_mode(text: &str) -> Result<u32, String> {
     let mode = u32::from_str_radix(text, 8).ok().filter(|mode| *mode <= 0o7777);
     mode.ok_or_else(|| format!("`{}` is not a mode in octal, such as 644", text.escape_debug()))
 }
 
-/// Checks that a text begins like a media type.
+/// Checks that a text is a media type, and returns it trimmed. Parameters after a `;` are not
+/// checked.
 ///
 /// # Errors
-/// How to write it.
+/// If the text is not a media type. The message shows the expected format.
 pub fn parse_type(text: &str) -> Result<String, String> {
     let text = jangada_text::trim(text);
     let essence = text.split(';').next().unwrap_or_default().trim_end();

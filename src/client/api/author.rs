@@ -43,7 +43,9 @@ impl fmt::Display for Author {
             (Via::Certificate, name, None) => write!(f, "certificate {name}"),
             (_, name, None) => write!(f, "token {name}"),
         }?;
-        self.address.iter().try_for_each(|address| write!(f, " from {address}"))?;
+        if let Some(address) = self.address {
+            write!(f, " from {address}")?;
+        }
         write!(f, " at {}", self.time)
     }
 }

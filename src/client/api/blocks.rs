@@ -1,37 +1,38 @@
-//! The format in which a server sends a content as blocks with hashes, so that a client can verify
-//! each block as it arrives.
+//! The response format in which a server sends a file's content as blocks with hashes, so that a
+//! client can verify each block as it arrives.
 //!
-//! A server knows the hash of a whole file, but not that of a range, of an earlier version, or of
-//! some files from multipart uploads. To send it in a header, it would have to read all of the
-//! bytes first. Instead, each block of the body is followed by the BLAKE3 hash of all of its blocks
-//! so far.
+//! A server knows the hash of a whole file, but not the hash of a range, of an earlier version, or
+//! of some files from multipart uploads. To send such a hash in a header, the server would have to
+//! read all of the bytes first. Instead, each block of the body is followed by the BLAKE3 hash of
+//! all blocks up to and including that one.
 
 use std::fmt;
 use std::ops::Range;
 
 /// The media type of such a body. A client asks for it with `Accept`.
 pub const MEDIA_TYPE: &str = "application/vnd.jangada.blocks";
-/// The size of every block but the last, which is not empty.
+/// The size of a block. The last block may be shorter, but is never empty.
 pub const BLOCK_BYTES: u64 = 64 << 10;
-/// The size of the hash behind each block.
+/// The size of the hash that follows each block.
 pub(crate) const HASH_BYTES: usize = blake3::OUT_LEN;
 
-/// Which bytes of a file a body has. It is written as its `Content-Type`.
+/// Describes which bytes of a file a response body contains. It is sent as the `Content-Type`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Blocks {
-    /// Their offsets in the file.
+    /// The range of the body's bytes in the file.
     pub range: Range<u64>,
     /// The size of the file.
     pub size: u64,
 }
 
 impl Blocks {
-    /// Parses a `Content-Type`. Returns `None` if it is another one, or is malformed.
+    /// Parses a `Content-Type`. Returns `None` if it is a different media type, or is malformed.
     pub fn parse(content_type: &str) -> Option<Self> {
         let parameters = content_type.strip_prefix(MEDIA_TYPE)?;
         let number = |name: &str| -> Option<u64> {
             let mut all = parameters.split(';').filter_map(|it| it.trim().split_once('='));
-            all.find(|(found, _)| *found == name)?.1.parse().ok()
+            let (_, value) = all.find(|(found, _)| *found == name)?;
+            value.parse().ok()
         };
         let offset = number("offset")?;
         let length = number("length")?;

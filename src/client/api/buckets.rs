@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 /// The path that lists the buckets.
 pub const BUCKETS: &str = "/v1/buckets";
+/// The prefix of the path of a file's tags.
 pub(crate) const TAGS: &str = "/v1/tags/";
 
 /// A page of the buckets that have settings.

@@ -8,7 +8,8 @@ use super::{ArchivePoint, ArchiveStatus, Incident, Status};
 
 /// The path of a server's checkup.
 pub const CHECKUP: &str = "/v1/cluster/checkup";
-/// The header with which a client asks for the HTTP addresses of all members, and gets them.
+/// A client sends this header to ask for the HTTP addresses of all members. The response lists them
+/// in the same header.
 pub const SERVERS: &str = "x-jangada-servers";
 
 /// What one server knows of its own health.

@@ -61,7 +61,7 @@ pub struct Stat {
     pub corrupted: bool,
 }
 
-/// How many bytes one request with the parameter `verify` has the server read.
+/// How many bytes of a file the server reads for one request with the parameter `verify`.
 pub const VERIFIED_BYTES: u64 = 64 << 20;
 
 /// One of the parts that a file was joined from.
@@ -159,7 +159,7 @@ pub struct Page {
 }
 
 impl File {
-    /// Its version, as its ETag names it.
+    /// Returns the file's version as `UUID.REVISION`, which is its ETag without the quotes.
     pub fn version(&self) -> String {
         format!("{}.{}", self.uuid, self.revision)
     }
@@ -206,7 +206,7 @@ impl From<JoinedPart> for FilePart {
 /// The methods of [`Deleted`] that are for the other crates, and not for programs.
 #[ext(DeletedExt)]
 pub impl Deleted {
-    /// Says which of the names the entry at `index` has deleted.
+    /// Creates the result of the log entry at `index`. `deleted` has one flag for each name.
     fn new(deleted: Vec<bool>, index: u64) -> Self {
         Self { deleted, index }
     }
@@ -299,41 +299,46 @@ pub fn etag((uuid, revision): Version) -> String {
     .concat()
 }
 
-/// The beginning of the path of every file.
+/// The prefix of the URL path of every file.
 pub const FILES: &str = "/v1/files/";
-/// The beginning of the path that copies a file to a name.
+/// The prefix of the URL path for copying a file. The name of the copy follows.
 pub const COPY: &str = "/v1/copy/";
-/// The beginning of the path of a file's attributes.
+/// The prefix of the URL path of a file's attributes.
 pub const ATTRIBUTES: &str = "/v1/attributes/";
 /// The path that deletes many files.
 pub const DELETE: &str = "/v1/delete";
+/// The query that tells a server to take the whole path as a file name, even if it ends in `/` or
+/// in the name of an action, such as `/stat`.
 const VERBATIM: &str = "?verbatim=true";
 
-/// Returns the path of a file, or of an `action` on it such as `/stat`, with a query if that is
-/// needed. It has no `%2F`, which some proxies decode and others refuse.
+/// Returns the request target for a file, or for an `action` on it such as `/stat`. It includes
+/// `?verbatim=true` if the name needs that. It never contains `%2F`, which some proxies decode and
+/// others refuse.
 pub fn file_target(name: &str, action: &str) -> String {
     let end = if action.is_empty() { verbatim(name) } else { action };
     format!("{FILES}{}{end}", encode_path(name))
 }
 
-/// Encodes a name, except its slashes.
+/// Percent-encodes a name, except for its slashes.
 pub fn encode_path(name: &str) -> String {
     name.split('/').map(encode).collect::<Vec<_>>().join("/")
 }
 
-/// Returns the `Location` of a file. It means the same if `%2F` is decoded.
+/// Returns the `Location` header for a file. It names the same file even if a proxy decodes `%2F`.
 pub fn file_location(name: &str) -> String {
     format!("{FILES}{}{}", encode(name), verbatim(name))
 }
 
-/// Rewrites a target for a server that does not know `verbatim`; `None` if it needs no change.
+/// Rewrites a request target for an older server that does not know `verbatim`, by encoding the
+/// last slash of the name as `%2F` instead. Returns `None` if the target needs no change.
 pub(crate) fn without_verbatim(target: &str) -> Option<String> {
     let (path, more) = target.split_once(VERBATIM)?;
     let (front, last) = path.rsplit_once('/')?;
     Some(format!("{front}%2F{last}{}", more.replacen('&', "?", 1)))
 }
 
-/// The query that keeps the end of a name from being taken for an action or a mistake, if needed.
+/// Returns [`VERBATIM`] if a server would misread the end of `name`: as an action, or as a stray
+/// trailing slash. Otherwise returns an empty string.
 fn verbatim(name: &str) -> &'static str {
     match name.rsplit_once('/') {
         Some((_, "" | "append" | "rename" | "stat")) => VERBATIM,
@@ -341,13 +346,14 @@ fn verbatim(name: &str) -> &'static str {
     }
 }
 
-/// A change with its author, as watches and the audit log have it.
+/// A change with its author, in the form in which watches and the audit log report it.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct AttributedChange {
     /// What has changed.
     #[serde(flatten)]
     pub change: ChangeEvent,
-    /// An expiry has no author, and neither has a change below feature level 4.
+    /// Who made the change. An expiry has no author, and neither has a change below feature level
+    /// 4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub author: Option<Author>,
 }
@@ -355,10 +361,10 @@ pub struct AttributedChange {
 impl AttributedChange {
     /// Finds the author of a change among attributions that are sorted by index.
     pub fn new(change: &Change, attributions: &[Attribution]) -> Self {
-        let place = attributions.binary_search_by_key(&change.index, |it| it.index).ok();
+        let found = attributions.binary_search_by_key(&change.index, |it| it.index).ok();
         Self {
             change: change.into(),
-            author: place.map(|place| attributions[place].clone().into()),
+            author: found.map(|position| attributions[position].clone().into()),
         }
     }
 }

@@ -1,5 +1,6 @@
-//! The JSON types of incidents. An incident is an event that has endangered data or access, and that
-//! has left no state from which a server could tell it later.
+//! The JSON types of incidents. An *incident* is an event that has endangered data or access, such
+//! as a disk that lost data. It leaves no trace in a server's state, so it is recorded, and
+//! `jangada doctor` reports it until an administrator dismisses it.
 
 use jangada_files::Procedure;
 use serde::{Deserialize, Serialize};
@@ -55,7 +56,8 @@ pub struct Dismissal {
     pub name: String,
 }
 
-/// The kinds of incidents that must outlast the disk of the server that has noticed them.
+/// The kinds of incidents that the whole cluster records, because the record must survive the loss
+/// of the disk of the server that noticed them.
 const OF_THE_CLUSTER: [IncidentKind; 6] = [
     IncidentKind::RolledBack,
     IncidentKind::DuplicateServer,
@@ -66,7 +68,8 @@ const OF_THE_CLUSTER: [IncidentKind; 6] = [
 ];
 
 impl Incident {
-    /// Returns the record of what the operator has yet to do, if the whole cluster is to keep one.
+    /// Returns the unfinished procedure as which the cluster stores this incident until an operator
+    /// has dealt with it. Returns `None` for a kind of incident that only one server records.
     pub fn record(&self) -> Option<Procedure> {
         let mut procedure = Procedure::new(self.name());
         if self.kind == IncidentKind::ArchiveIsNewer {
@@ -75,20 +78,21 @@ impl Incident {
         OF_THE_CLUSTER.contains(&self.kind).then_some(procedure)
     }
 
-    /// Returns the incident that a [`record`](Self::record) stands for, if the procedure is one.
+    /// The inverse of [`record`](Self::record). Returns `None` if the procedure is not an incident.
     pub fn of_record(procedure: &Procedure) -> Option<Self> {
+        // The only digits in the name of an incident are the server's ID.
         let digits = String::from_iter(procedure.name.chars().filter(char::is_ascii_digit));
         let server = digits.parse().unwrap_or(0);
         let incident = |kind| Self { kind, server, detail: procedure.point.clone() };
         OF_THE_CLUSTER.into_iter().map(incident).find(|it| it.name() == procedure.name)
     }
 
-    /// Returns an incident without particulars.
+    /// Creates an incident with an empty `detail`.
     pub fn new(kind: IncidentKind, server: u64) -> Self {
         Self { kind, server, detail: String::new() }
     }
 
-    /// Returns the name by which it is dismissed. A repetition has the same name.
+    /// Returns the name by which the incident is dismissed. A repeated incident has the same name.
     pub fn name(&self) -> String {
         let id = self.server;
         match self.kind {

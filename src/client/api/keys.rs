@@ -86,7 +86,8 @@ pub impl KeyRequest {
         grants
     }
 
-    /// Says why no such key can be made. A right that no bucket can match is a mistake, too.
+    /// Checks the key's name and rights. A right for an invalid bucket name is an error too,
+    /// because it could never apply.
     fn check(&self) -> Result<(), String> {
         check_credential_name("key", &self.name)?;
         let grants = self.grants();
@@ -106,7 +107,7 @@ pub impl KeyRequest {
     }
 }
 
-/// Says why a name does not suit this `kind` of credential.
+/// Checks the name of a credential. `kind` is the word for it in the error, such as "key".
 pub fn check_credential_name(kind: &str, name: &str) -> Result<(), String> {
     let fits = |it: u8| it.is_ascii_alphanumeric() || b"-._@".contains(&it);
     if (1..=MAX_NAME_BYTES).contains(&name.len()) && name.bytes().all(fits) {
@@ -128,7 +129,8 @@ pub fn is_bucket(name: &str) -> bool {
 /// The methods of [`AccessKey`] that are for the other crates, and not for programs.
 #[ext(AccessKeyExt)]
 pub impl AccessKey {
-    /// Describes a stored key. Only a new one comes with its secret.
+    /// Converts a stored key for a response. `secret` is given only for a key that was just
+    /// created.
     fn new(key: &jangada_files::AccessKey, secret: Option<String>) -> Self {
         let [read, write, admin] = [Access::Read, Access::Write, Access::Admin].map(|access| {
             let granted = key.grants.iter().filter(|(_, it)| **it == access);
@@ -175,10 +177,11 @@ pub struct Link {
 impl LinkRequest {
     /// Returns the bucket of the file, or why there can be no such link.
     pub fn bucket(&self) -> Result<&str, &'static str> {
+        const WEEK_SECONDS: u32 = 7 * 24 * 60 * 60;
+        if !(1..=WEEK_SECONDS).contains(&self.seconds) {
+            return Err("a link must be valid for at least one second and at most one week");
+        }
         match self.name.split_once('/') {
-            _ if !(1..=7 * 24 * 60 * 60).contains(&self.seconds) => {
-                Err("a link must be valid for at least one second and at most one week")
-            }
             Some((bucket, key)) if is_bucket(bucket) && !key.is_empty() => Ok(bucket),
             _ => Err("only a file in a bucket can have a link: move the file into a bucket first"),
         }

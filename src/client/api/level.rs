@@ -54,7 +54,7 @@ pub impl ClusterLevel {
     /// Returns a reason for each member that keeps the cluster from rising to this level.
     fn obstacles(&self, level: u32) -> Vec<String> {
         let obstacle = |&MemberLevel { id, understands, connected }| match understands {
-            // It may have been downgraded since it was reached.
+            // A disconnected member may have been downgraded since it last reported its level.
             _ if !connected => Some(format!("S{id} is unreachable")),
             Some(own) if own >= level => None,
             Some(own) => Some(format!("S{id} understands only level {own}")),

@@ -6,13 +6,13 @@ use easy_ext::ext;
 use jangada_files::LockToken;
 use serde::{Deserialize, Serialize};
 
-/// The beginning of the path of every lock.
+/// The prefix of the URL path of every lock.
 pub const LOCKS: &str = "/v1/locks/";
 /// The path that renews a lock.
 pub const RENEW: &str = "/v1/lock/renew";
 /// The path that releases a lock.
 pub(crate) const RELEASE: &str = "/v1/lock/release";
-/// The header with the token of a lock.
+/// The request header with the fencing token of a lock.
 pub const IF_LOCK: &str = "if-lock";
 /// The longest value of a lock, in bytes.
 pub const MAX_VALUE_BYTES: usize = 4096;

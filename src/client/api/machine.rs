@@ -4,11 +4,11 @@
 use easy_ext::ext;
 use serde::{Deserialize, Serialize};
 
-/// The path of the versions.
+/// The path that reports the active version, and the version of each member.
 pub const MACHINE: &str = "/v1/machine";
-/// The path that raises the version in force.
+/// The path that raises the active version.
 pub(crate) const MACHINE_UPGRADE: &str = "/v1/machine/upgrade";
-/// The path of a backup.
+/// The path that downloads a backup.
 pub(crate) const MACHINE_BACKUP: &str = "/v1/machine/backup";
 /// The path that restores a backup.
 pub(crate) const MACHINE_RESTORE: &str = "/v1/machine/restore";
@@ -80,7 +80,7 @@ pub impl MachineVersions {
 /// The methods of [`Restored`] that are for the other crates, and not for programs.
 #[ext(RestoredExt)]
 pub impl Restored {
-    /// Says at which entry a backup of this version has taken effect.
+    /// Describes a restore that took effect at the log entry `index`, with `version` active.
     fn new(index: u64, version: u32) -> Self {
         Self { index, version }
     }

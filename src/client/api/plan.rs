@@ -8,9 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use super::NewLimits;
 
-/// The path of the plan.
+/// The path to which a [`PlanRequest`] is sent.
 pub const PLAN: &str = "/v1/plan";
-/// The most bytes of a [`PlanRequest`], as JSON.
+/// The size limit of a [`PlanRequest`], in bytes of JSON.
 pub const MAX_PLAN_BYTES: usize = 1 << 20;
 
 /// The writes that a server is to judge. It changes nothing.

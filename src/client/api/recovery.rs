@@ -1,18 +1,23 @@
-//! The JSON types of the records that a recovery depends on: unfinished procedures, and revocations.
+//! The JSON types of the two kinds of records that a recovery depends on.
+//!
+//! A *procedure* is an operation with several steps, such as a restore. The cluster keeps a record
+//! of it until it has finished. A *revocation* records that an access key or public access was
+//! removed, so that a restore does not bring it back.
 
 use jangada_files::{Procedure, Revocation};
 use serde::{Deserialize, Serialize};
 
 /// The path of all unfinished procedures.
 pub const PROCEDURES: &str = "/v1/procedures";
-/// The path at which a restore, which needs no administrator, records its procedure.
+/// The path at which a restore records its procedure. It does not require the role `admin`.
 pub const RESTORES: &str = "/v1/restores";
 /// The path of the revocations.
 pub const REVOCATIONS: &str = "/v1/revocations";
 
-/// The name of each restore's procedure begins with this.
+/// The name prefix of the procedure of a restore.
 pub const RESTORE_PROCEDURE: &str = "restore";
-/// If a restore does not run as an administrator, this and its token's name follow its own name.
+/// The separator in `NAME.by-TOKEN`. A server appends it and the token's name to the name of a
+/// restore's procedure, if the token lacks the role `admin`.
 pub const OWNER: &str = ".by-";
 
 /// The unfinished procedures.
@@ -55,7 +60,7 @@ impl Revocations {
         self.records().next().is_none()
     }
 
-    /// Returns the revocations in the form in which the store has them.
+    /// Returns the revocations in the form in which the file store keeps them.
     pub fn records(&self) -> impl Iterator<Item = Revocation> {
         let keys = self.access_keys.iter().cloned().map(Revocation::AccessKey);
         let buckets = self.buckets.iter().cloned().map(Revocation::PublicAccess);

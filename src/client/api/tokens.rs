@@ -24,10 +24,11 @@ pub struct NewToken {
     pub rate: Option<u32>,
 }
 
-/// The word before the `=` of a role that is a prefix.
+/// The key of the entries `prefix=PREFIX` in a token's list of roles. Together, those entries are
+/// the token's *scope*: the name prefixes that it is limited to.
 pub const PREFIX_ROLE: &str = "prefix";
 
-/// Returns the role that adds a prefix to the scope of a token.
+/// Returns the entry for a token's list of roles that adds `prefix` to its scope.
 pub fn prefix_role(prefix: &str) -> String {
     format!("{PREFIX_ROLE}={}", super::files::encode_path(prefix))
 }

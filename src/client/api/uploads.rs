@@ -9,9 +9,9 @@ use super::attributes::{self, format_time};
 
 /// The path of the list of uploads.
 pub const UPLOADS: &str = "/v1/uploads";
-/// The beginning of the path that begins an upload. The name follows.
+/// The prefix of the path that starts an upload. The file name follows.
 pub(crate) const BEGIN: &str = "/v1/uploads/";
-/// The beginning of the path of an upload. Its id, a `/` and its name follow.
+/// The prefix of the path of an existing upload. The upload's ID, a `/` and the file name follow.
 pub const UPLOAD: &str = "/v1/upload/";
 
 /// An upload in parts that has begun, and is neither complete nor aborted.
@@ -68,27 +68,29 @@ pub struct UploadPage {
     pub more: bool,
 }
 
-/// A number that the id of an upload carries, and so the uuid of its file. A client that was
-/// interrupted knows its work by it.
+/// A number that a client has embedded in the ID of an upload, which later becomes the UUID of the
+/// file. After an interruption, the client recognizes its own uploads and files by it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
 #[serde(transparent)]
 pub struct Mark(pub(crate) u32);
 
 impl Mark {
-    /// The mark of the work that these words describe.
+    /// Derives a mark from the hash of `words`, which describe the upload.
     pub(crate) fn of(words: &[&str]) -> Self {
         let [a, b, c, d, ..] = *blake3::hash(words.join("\0").as_bytes()).as_bytes();
         Self(u32::from_be_bytes([a, b, c, d]))
     }
 
-    /// Puts it at the end of a random uuid, which keeps 90 random bits. The result is of version 8,
-    /// so that no id without a mark, such as that of an S3 upload, equals it by chance.
+    /// Overwrites the last four bytes of a random UUID with the mark, which leaves 90 random bits.
+    /// The result is a version 8 UUID, so an unmarked ID, such as that of an S3 upload, never
+    /// matches by chance.
     pub fn put_on(self, random: Uuid) -> Uuid {
         let mut bytes = random.into_bytes();
         bytes[12..].copy_from_slice(&self.0.to_be_bytes());
         Builder::from_custom_bytes(bytes).into_uuid()
     }
 
+    /// Whether `id` carries this mark.
     pub(crate) fn is_on(self, id: Uuid) -> bool {
         self.put_on(id) == id
     }

@@ -2,13 +2,17 @@
 //! or delete them.
 //!
 //! A bucket without settings may never have had any, or may have been made private. So without
-//! `replace`, settings that publish or delete go only to a bucket that has neither settings nor
-//! files. Such a bucket gets its settings before its files, so that an interrupted restore leaves
-//! no bucket in an ambiguous state. Only the quota comes last, because the saved bucket may have
-//! been above it.
+//! `replace`, settings that publish or delete files are restored only into a bucket that has
+//! neither settings nor files. Such a bucket gets its settings before its files, so that an
+//! interrupted restore leaves no bucket in an ambiguous state. Only the quota comes last, because
+//! the saved bucket may have exceeded it.
 //!
 //! With `replace`, the restore first removes the settings that a bucket must not keep, then
 //! restores the files, and then applies the saved settings.
+//!
+//! A bucket's *rules* are its public access and its expiry rules. Its *private mark* is a record in
+//! its settings that its public access was removed. A bucket is *declared public* if the servers'
+//! setting `buckets` has made it public.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,13 +35,15 @@ const MADE_PRIVATE: &str = "the bucket's public access has been removed since th
 /// What a restore does to the settings of buckets.
 #[derive(Default)]
 pub(super) struct BucketPlan {
-    /// The settings that buckets have. The plan keeps them current while it is carried out.
+    /// The current settings of the cluster's buckets. They are updated while the plan is carried
+    /// out.
     present: BTreeMap<String, BucketSettings>,
-    /// The settings that buckets are to have in the end, including those that have them already.
+    /// The final settings of each bucket that the restore configures, even if it already has them.
     wanted: BTreeMap<String, BucketSettings>,
-    /// The buckets whose public access a command had limited, but that the setting `buckets` has made public.
+    /// The buckets whose public access was limited in the backup, but that are declared public
+    /// here.
     declared_public: BTreeSet<String>,
-    /// The buckets in which `replace` undoes a command that has made them private.
+    /// The buckets that were made private, and that `replace` makes public again.
     pub(super) republished: Vec<String>,
     replace: bool,
 }
@@ -53,15 +59,16 @@ impl BucketPlan {
         changed.map(|(name, _)| name.as_str())
     }
 
-    /// Returns the settings that a bucket is to have while its files are stored.
+    /// Returns the settings that a bucket has while its files are being restored. They have no
+    /// quota, unless the bucket is left unchanged.
     fn interim(&self, bucket: &str) -> BucketSettings {
         let mut settings = self.present(bucket);
         let wanted = &self.wanted[bucket];
-        if !self.replace && settings == *wanted {
-            return settings;
-        } else if !self.replace {
-            return without_quota(wanted);
+        if !self.replace {
+            return if settings == *wanted { settings } else { without_quota(wanted) };
         }
+
+        // With `replace`, keep only those current rules that the final settings have too.
         settings.public_read.retain(|prefix| wanted.lets_everybody_read(prefix));
         settings.public_list.retain(|prefix| wanted.lets_everybody_list(prefix));
         settings.public_acls &= wanted.public_acls;
@@ -74,12 +81,12 @@ impl BucketPlan {
         [self.present(bucket), self.wanted[bucket].clone()]
     }
 
-    /// Returns the quotas that the restore changes before it stores the files.
+    /// Returns the quota of each bucket while the files are being restored; 0 means none.
     pub(super) fn interim_quotas(&self) -> BTreeMap<String, u64> {
         self.wanted.keys().map(|name| (name.clone(), self.interim(name).quota)).collect()
     }
 
-    /// Whether a bucket is going to have the saved rules, so that its present ones do not count.
+    /// Whether the restore gives `bucket` its saved rules, so that its current rules do not matter.
     pub(super) fn decides_rules_of(&self, bucket: &str) -> bool {
         self.wanted.contains_key(bucket)
     }
@@ -89,7 +96,8 @@ impl BucketPlan {
         self.replace && self.interim(bucket) != without_quota(&self.present(bucket))
     }
 
-    /// Fails if the plan relies on the removal of rules. The caller knows that it may not remove any.
+    /// Fails if the plan relies on removing a bucket's rules. Call it when the client is not
+    /// allowed to change bucket settings.
     pub(super) fn require_no_loss_of_rules(&self) -> Result<(), Error> {
         let Some(name) = self.changed().find(|it| self.must_lose_rules(it)) else { return Ok(()) };
         Err(Error::Conflict(format!(
@@ -98,8 +106,9 @@ impl BucketPlan {
         )))
     }
 
-    /// Gives up all changes of settings, because the cluster would refuse them. Returns the obstacle,
-    /// if the backup has settings to restore.
+    /// Drops all changes of settings from the plan, because the cluster would refuse them, and adds
+    /// those buckets to the report. Returns a message about that, if the backup has settings to
+    /// restore.
     pub(super) fn leave_unchanged(
         &mut self,
         refusal: &PlannedRefusal,
@@ -107,7 +116,8 @@ impl BucketPlan {
     ) -> Option<String> {
         let mut first = None;
         for name in Vec::from_iter(self.changed().map(str::to_owned)) {
-            // The mark alone must not make a restore need the role `admin`, or a feature level.
+            // A private mark alone is not worth making a restore need the role `admin` or a higher
+            // feature level, so it is dropped silently.
             if self.wanted.remove(&name).is_some_and(is_only_marked) {
                 continue;
             }
@@ -125,7 +135,8 @@ impl BucketPlan {
         })
     }
 
-    /// Returns the obstacle if a bucket that was made private would get these files while it is public.
+    /// Returns a warning if one of the `stored` files would become public, because its bucket was
+    /// made private in the backup, but is declared public here.
     pub(super) fn exposure_of(&self, stored: &[&BackupEntry]) -> Option<String> {
         let mut buckets = stored.iter().filter_map(|entry| bucket_of(&entry.name));
         let name = buckets.find(|name| self.declared_public.contains(*name))?;
@@ -136,7 +147,8 @@ impl BucketPlan {
         ))
     }
 
-    /// Adds a file to the effects, if its bucket is going to have the saved rules.
+    /// Adds to `to` what the saved rules do to `file`, if its bucket gets those rules. With
+    /// `Expired::Keep`, this first disables the planned rules that would delete the file at once.
     fn examine(&mut self, file: &PlannedFile, expiry: (Timestamp, Expired), to: &mut RuleEffects) {
         let (now, expired) = expiry;
         let Some(bucket) = bucket_of(&file.name) else { return };
@@ -150,6 +162,7 @@ impl BucketPlan {
 
 impl Client {
     /// Decides which buckets get their saved settings, and adds the others to the report.
+    /// `is_origin` says whether this is the cluster that the backup was taken from.
     pub(super) async fn plan_buckets(
         &self,
         manifest: &Manifest,
@@ -163,10 +176,12 @@ impl Client {
             manifest.disable_due_rules_in(&mut saved, now);
         }
 
-        // Stop here if the settings that the cluster has cannot matter.
+        // Without saved settings, the cluster's settings matter only if files go into a bucket, and
+        // the restore either replaces settings or checks expiry rules.
         let with_files: BTreeSet<_> =
             manifest.sound_files().filter_map(|file| Some(file.name.split_once('/')?.0)).collect();
-        if saved.is_empty() && (with_files.is_empty() || !replace && expiry.is_none()) {
+        let looks_at_settings = replace || expiry.is_some();
+        if saved.is_empty() && (with_files.is_empty() || !looks_at_settings) {
             return Ok(plan);
         }
 
@@ -186,15 +201,18 @@ impl Client {
         }
 
         // Find the buckets that were made private. Only `replace` may publish them again.
-        let mut made_private: BTreeSet<_> = (plan.present.iter_mut())
-            .filter_map(|(name, it)| it.take_private_mark().then(|| name.clone()))
-            .collect();
+        let mut made_private = BTreeSet::new();
+        for (name, settings) in &mut plan.present {
+            if settings.take_private_mark() {
+                made_private.insert(name.clone());
+            }
+        }
         if manifest.has_public_bucket() {
             made_private.extend(self.revocations().await?.buckets);
         }
 
         // The private mark is restored only into a bucket without settings, so it never causes a
-        // conflict.
+        // conflict. If nothing but the mark was saved, only `replace` still configures the bucket.
         saved.retain(|name, it| {
             let loses_mark = plan.present.contains_key(name) && it.take_private_mark();
             !loses_mark || replace || *it != BucketSettings::default()
@@ -218,7 +236,9 @@ impl Client {
                 None => self.obstacle(&name, &plan.present(&name), &settings, is_origin).await?,
             };
             match obstacle {
-                None => drop(plan.wanted.insert(name, settings)),
+                None => {
+                    plan.wanted.insert(name, settings);
+                }
                 Some(why) => {
                     let error = Error::Conflict(format!(
                         "{why}; use --replace to restore the saved settings anyway"
@@ -230,7 +250,8 @@ impl Client {
         Ok(plan)
     }
 
-    /// Says why a bucket must not get its saved settings without `replace`, if it must not.
+    /// Returns the reason why the bucket `name` must not get its `saved` settings without
+    /// `replace`, or `None` if it may.
     async fn obstacle(
         &self,
         name: &str,
@@ -246,6 +267,8 @@ impl Client {
         } else if !saved.is_public() && saved.cors.is_empty() && saved.expiry.is_empty() {
             return Ok(None);
         }
+
+        // The bucket has no settings now, and the saved ones could publish or delete files.
         match self.bucket_details(name).await {
             Ok(_) if is_origin && saved.is_public() => Ok(Some(MADE_PRIVATE)),
             Ok(Bucket { files: 1.., .. }) => Ok(Some(
@@ -256,9 +279,9 @@ impl Client {
         }
     }
 
-    /// Adds the effects of the saved rules to `effects`, which has those of the present rules. They
-    /// cover the files that are to be `stored`, and all other files in buckets that get new
-    /// settings.
+    /// Adds the effects of the saved rules to `effects`, which already has those of the current
+    /// rules. This covers the `stored` files, which the restore will write, and all other files in
+    /// buckets that get new settings.
     ///
     /// # Errors
     /// [`Error::InvalidRequest`] if the rules would delete files at once, unless that is allowed.
@@ -293,8 +316,11 @@ impl Client {
         }
 
         // Refuse the restore if any file would expire at once, unless the user allows that.
-        let deleting = effects.0.iter().find(|(_, it)| it.expired.count > 0);
-        let Some((bucket, it)) = deleting.filter(|_| expiry.1 != Expired::Delete) else {
+        let (_, if_expired) = expiry;
+        if if_expired == Expired::Delete {
+            return Ok(());
+        }
+        let Some((bucket, deleting)) = effects.0.iter().find(|(_, it)| it.expired.count > 0) else {
             return Ok(());
         };
         let (whose, remedy) = if changed.contains(bucket) {
@@ -305,20 +331,24 @@ impl Client {
         Err(Error::InvalidRequest(format!(
             "nothing was restored, because the {whose} expiry rules of `{bucket}` would delete {} at \
              once: {remedy}, or add `--expired delete`",
-            it.expired
+            deleting.expired
         )))
     }
 
-    /// Gives buckets the settings that they need while files are stored. A harmless refusal is met
-    /// again after the files, and is reported then.
+    /// Gives buckets the settings that they need while files are restored. A refusal is ignored
+    /// unless the bucket must lose rules first: `finish_buckets` will get the same refusal, and
+    /// report it.
     ///
     /// # Errors
-    /// If the cluster does not answer. No file may be stored before these settings are in force.
+    /// If the cluster does not answer. No file may be stored before these settings have taken
+    /// effect.
     pub(super) async fn prepare_buckets(&self, plan: &mut BucketPlan) -> Result<(), Error> {
         for name in Vec::from_iter(plan.wanted.keys().cloned()) {
             let interim = plan.interim(&name);
             match self.change_settings(&name, plan.present(&name), &interim).await {
-                Ok(()) => drop(plan.present.insert(name, interim)),
+                Ok(()) => {
+                    plan.present.insert(name, interim);
+                }
                 Err(Error::Refused(_)) if !plan.must_lose_rules(&name) => {}
                 Err(error) => return Err(error),
             }
@@ -331,7 +361,8 @@ impl Client {
         for (name, wanted) in &plan.wanted {
             match self.change_settings(name, plan.present(name), wanted).await {
                 Ok(()) => report.configured_buckets.push(name.clone()),
-                // A server that is too old to judge a plan may refuse the mark only now.
+                // An older server cannot predict its refusals, so it may refuse the private mark
+                // only now.
                 Err(Error::Refused(_)) if is_only_marked(wanted.clone()) => {}
                 Err(error) => {
                     report.unconfigured_buckets.push(FailedFile { name: name.clone(), error });
@@ -341,6 +372,7 @@ impl Client {
         report.unconfigured_buckets.sort_by(|one, other| one.name.cmp(&other.name));
     }
 
+    /// Replaces the `present` settings of a bucket with the `wanted` ones, if they differ.
     async fn change_settings(
         &self,
         name: &str,
@@ -351,6 +383,7 @@ impl Client {
             return Ok(());
         }
         let mut change = BucketChange::from(wanted.clone());
+        // An empty wording removes one that the bucket has, but that the wanted settings lack.
         for subresource in present.s3_wording.into_keys() {
             change.s3_wording.entry(subresource).or_default();
         }
@@ -358,6 +391,7 @@ impl Client {
     }
 }
 
+/// Whether the settings consist of nothing but the private mark.
 fn is_only_marked(mut settings: BucketSettings) -> bool {
     settings.take_private_mark() && settings == BucketSettings::default()
 }

@@ -1,4 +1,5 @@
-//! Adds up what a restore writes, so that a server can judge whether that fits.
+//! Adds up the files and bytes that a restore will write, so that a server can check whether they
+//! fit.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,12 +10,13 @@ use super::BackupEntry;
 use crate::api::Growth;
 use crate::rules::judge::bucket_of;
 
-/// A request has a size limit, so it names only the top folders that grow the most. The others count
-/// towards the limits of the store, but not towards their quotas.
+/// The most buckets that a request names, because its size is limited. The buckets that grow most
+/// are named. The others count towards the limits of the store, but are not checked against their
+/// quotas.
 const MAX_BUCKETS: usize = 2000;
 
-/// Returns by how much the store grows with these files. `replaced` has the sizes of the files that
-/// the cluster has under their names.
+/// Returns how much the store grows when the `stored` files are written. `replaced` has the sizes
+/// of the existing files that they overwrite, by name.
 pub(super) fn growth_by(stored: &[&BackupEntry], replaced: &BTreeMap<&str, u64>) -> Growth {
     let mut growth = Growth::default();
     let mut bytes = BTreeMap::<&str, i128>::new();
@@ -23,6 +25,7 @@ pub(super) fn growth_by(stored: &[&BackupEntry], replaced: &BTreeMap<&str, u64>)
         let old_size = replaced.get(file.name.as_str()).copied();
         growth.files += u64::from(old_size.is_none());
         growth.largest = growth.largest.max(file.size);
+        // Equal contents take disk space only once.
         if contents.insert(&file.hash) {
             growth.disk_bytes = growth.disk_bytes.saturating_add(file.size);
         }
@@ -33,9 +36,11 @@ pub(super) fn growth_by(stored: &[&BackupEntry], replaced: &BTreeMap<&str, u64>)
 
     let mut bytes = Vec::from_iter(bytes);
     bytes.sort_by_key(|(_, added)| Reverse(*added));
-    for (place, (bucket, added)) in bytes.into_iter().enumerate() {
-        let is_named = place < MAX_BUCKETS && bucket.len() <= FileName::MAX_BUCKET_BYTES;
-        let sum = growth.bytes.entry(if is_named { bucket } else { "" }.to_owned()).or_default();
+    for (rank, (bucket, added)) in bytes.into_iter().enumerate() {
+        // The empty name collects the growth of all buckets that the request does not name.
+        let is_named = rank < MAX_BUCKETS && bucket.len() <= FileName::MAX_BUCKET_BYTES;
+        let name = if is_named { bucket } else { "" };
+        let sum = growth.bytes.entry(name.to_owned()).or_default();
         *sum = sum.saturating_add(added.clamp(0, u64::MAX.into()) as u64);
     }
     growth

@@ -1,5 +1,6 @@
-//! Handles the files whose content no server can read. A backup says that it lacks them, and a
-//! restore stores them again although the cluster lists them with the saved content.
+//! Handles files that are corrupted in the cluster, so that no server can read their content. A
+//! backup records that it lacks such files. A restore overwrites them, even though the cluster's
+//! listing shows the same hash as the backup.
 
 use std::sync::{Arc, Mutex};
 
@@ -43,7 +44,8 @@ pub impl Backup {
         Some(&why[why.find(LACKS_FILES)?..])
     }
 
-    /// Returns the other part, which says why the server of a stale backup may have been behind.
+    /// Returns the rest of [`Backup::incomplete`], which says why the server of a stale backup may
+    /// have been behind.
     fn staleness(&self) -> Option<&str> {
         let why = self.incomplete.as_deref()?;
         match why.split_once(LACKS_FILES) {
@@ -53,17 +55,19 @@ pub impl Backup {
     }
 }
 
-/// A file that was written with the content of a backup's entry.
+/// A file in the cluster that, by its metadata, already has the content of a backup's entry.
 pub(super) struct PresentFile<'a> {
     pub(super) entry: &'a BackupEntry,
+    /// The file as the cluster has listed it.
     pub(super) listed: FileDetails,
     /// The saved attributes that the file does not have.
     pub(super) lacks: Vec<&'static str>,
 }
 
 impl Client {
-    /// Has the cluster verify these files. Returns a step for each corrupted one that can be
-    /// replaced without a loss, and adds all others to the report.
+    /// Asks the cluster to verify the `present` files. Returns a step that overwrites each
+    /// corrupted file, unless that would lose changed attributes. All other files are added to the
+    /// report.
     pub(super) async fn plan_repairs<'a>(
         &self,
         present: Vec<PresentFile<'a>>,
@@ -103,7 +107,7 @@ impl Client {
     }
 }
 
-/// Whether somebody sets this attribute. The others follow from how and when a file was stored.
+/// Whether a user chooses this attribute. The others follow from how and when a file was stored.
 pub(super) fn is_chosen(attribute: &str) -> bool {
     !["modified", "layout", "s3_etag", "s3_checksum"].contains(&attribute)
 }

@@ -14,7 +14,8 @@ use crate::members::ClientMembersExt;
 use crate::rules::judge::needs_level;
 use crate::tokens::ClientScopeExt;
 
-/// Stands for what a server adds to the name of a restored key or token, if that name is taken.
+/// A placeholder for the suffix that a server adds to the name of a restored key or token, if that
+/// name is taken.
 const RENAMED: &str = "-restored-XXXX";
 
 /// What [`Client::restore_credentials`] has done.
@@ -30,27 +31,31 @@ pub struct RestoredCredentials {
 
 /// What a restore does to credentials and limits.
 pub(super) struct CredentialPlan {
-    /// The keys and tokens to send, and those that the cluster has.
+    /// The keys and tokens from the backup that will be sent.
     saved: Credentials,
+    /// The keys and tokens that the cluster has before the restore.
     before: Credentials,
+    /// The limits to set, if the backup has any that differ from the defaults.
     pub(super) limits: Option<NewLimits>,
-    /// What the saved cluster had revoked, and what this one has.
+    /// What the saved cluster had revoked.
     saved_revocations: Revocations,
+    /// What this cluster has revoked.
     revocations: Revocations,
     cluster: Capabilities,
-    /// The sentences about limits, and about keys that are not sent.
+    /// Messages about changed limits, and about keys that are not sent.
     notes: Vec<String>,
-    /// What [`RestoredCredentials::effects`] is going to say, unless the cluster refuses something.
+    /// The prediction of [`RestoredCredentials::effects`], if the cluster refuses nothing
+    /// unexpected.
     pub(super) effects: Vec<String>,
-    /// Whether the cluster has one of the very keys or tokens.
+    /// Whether this is the saved cluster, as shown by a key or token that is identical in both.
     pub(super) is_origin: bool,
 }
 
-/// What decides whether a cluster takes a key or a token.
+/// The properties of a cluster that decide whether it accepts a key or a token.
 struct Capabilities {
     level: FeatureLevel,
-    /// The fingerprints of the servers' current and previous `s3-secret`, if they tell them. There are
-    /// none without an S3 port.
+    /// The fingerprints of the servers' current and previous `s3-secret`. The list is empty without
+    /// an S3 port, and is `None` if the servers do not report their settings.
     secrets: Option<Vec<String>>,
     has_authentication: bool,
     /// The hash of the token with which the restore runs.
@@ -58,14 +63,17 @@ struct Capabilities {
 }
 
 impl Capabilities {
-    /// Says why the cluster is going to refuse a key, if it is.
+    /// Returns why the cluster would refuse `key`, or `None` if it would accept it.
     fn refusal_of_key(&self, key: &AccessKey) -> Option<String> {
+        if self.level < FeatureLevel::ATTRIBUTES {
+            return Some(needs_level("an access key", FeatureLevel::ATTRIBUTES).detail);
+        }
+
+        // A key works only with the `s3-secret` that it was derived from. That secret's fingerprint
+        // ends in the first two bytes of the key's check value.
         let [a, b, ..] = key.check;
         let fits = |secret: &String| secret.ends_with(&format!("{a:02x}{b:02x}"));
         match &self.secrets {
-            _ if self.level < FeatureLevel::ATTRIBUTES => {
-                Some(needs_level("an access key", FeatureLevel::ATTRIBUTES).detail)
-            }
             Some(secrets) if secrets.is_empty() => Some(
                 "give the servers an S3 port, with the settings `s3` and the old `s3-secret`"
                     .into(),
@@ -80,7 +88,7 @@ impl Capabilities {
         }
     }
 
-    /// Says why the cluster is going to refuse to add or to revoke a token, if it is.
+    /// Returns why the cluster would refuse to add or revoke `token`, or `None` if it would not.
     fn refusal_of_token(&self, token: &BearerToken) -> Option<String> {
         let has_scope = token.roles.split(',').any(|role| role.starts_with(PREFIX_ROLE));
         if !self.has_authentication {
@@ -98,12 +106,13 @@ impl Capabilities {
 }
 
 impl CredentialPlan {
-    /// Leaves out the keys that this cluster has revoked. If it is the saved cluster, then it has
-    /// revoked all keys that it lacks, even without a record of that.
+    /// Removes from the plan the keys that this cluster has revoked. If this is the saved cluster
+    /// (`is_origin`), every saved key that it lacks counts as revoked, even without a record of
+    /// that.
     pub(super) fn keep_keys_revoked(&mut self, is_origin: bool) {
         let is_revoked = |key: &mut AccessKey| {
             self.revocations.access_keys.contains(&key.id)
-                || is_origin && self.before.keys.iter().all(|it| it.id != key.id)
+                || (is_origin && self.before.keys.iter().all(|it| it.id != key.id))
         };
         self.notes.extend(self.saved.keys.extract_if(.., is_revoked).map(|key| {
             format!("the access key `{}` stays revoked; use --replace to restore it", key.label)
@@ -111,7 +120,8 @@ impl CredentialPlan {
         self.predict();
     }
 
-    /// Says why the cluster is going to refuse a saved key, a token or the limits, if it is.
+    /// Returns why the cluster would refuse saved keys, tokens or limits: one message at most for
+    /// each.
     pub(super) fn obstacles(&self) -> Vec<String> {
         let key = self.saved.keys.iter().find_map(|key| {
             let why = self.cluster.refusal_of_key(key)?;
@@ -137,12 +147,14 @@ impl CredentialPlan {
         self.saved.tokens.iter().filter(|token| {
             match self.before.tokens.iter().find(|it| it.hash == token.hash) {
                 Some(present) => token.is_revoked && !present.is_revoked,
-                // The cluster may get the token file of the saved one later.
+                // A revoked token from a token file (it has no creation time) is sent too, because
+                // this cluster may get that token file later.
                 None => !token.is_revoked || token.created.is_none(),
             }
         })
     }
 
+    /// Sets `effects`, by simulating what the cluster will do with the saved keys and tokens.
     fn predict(&mut self) {
         let before = &self.before;
         let mut after = self.saved.clone();
@@ -167,7 +179,8 @@ impl CredentialPlan {
 }
 
 impl Client {
-    /// Returns the credentials for a backup; `None` if this client may not have them.
+    /// Reads the credentials for a backup. Returns `None` if this client may not read them, the
+    /// cluster is too old, or the reads are stale.
     pub(super) async fn credentials(
         &self,
         consistency: Consistency,
@@ -197,6 +210,7 @@ impl Client {
         }
     }
 
+    /// Asks the cluster for its capabilities. `present` are the credentials that it has now.
     async fn capabilities(&self, present: &Credentials) -> Result<Capabilities, Error> {
         let settings = if_available(self.checkup().await)?.map(|it| it.shared_settings);
         let secrets = settings.as_ref().map(|settings| {
@@ -216,10 +230,9 @@ impl Client {
         })
     }
 
-    /// Brings back the limits, access keys and tokens of a backup, which takes the role `admin`. It
-    /// can be repeated, and removes nothing. A key or token that the cluster remembers as revoked
-    /// stays revoked. If a name is taken by now, the
-    /// restored key or token gets a longer one.
+    /// Restores the limits, access keys and tokens of a backup. This requires the role `admin`, can
+    /// be repeated, and removes nothing. A key or token that the cluster remembers as revoked stays
+    /// revoked. If a name is now taken, the restored key or token gets a suffix.
     ///
     /// # Errors
     /// See [`Error`]. [`Error::Conflict`] if the backup was made without the role `admin`, or is
@@ -229,7 +242,8 @@ impl Client {
         source: &BackupSource,
     ) -> Result<RestoredCredentials, Error> {
         let mut plan = self.plan_credentials(&source.manifest).await?;
-        plan.keep_keys_revoked(false);
+        let is_origin = false;
+        plan.keep_keys_revoked(is_origin);
         self.apply_credentials(plan).await
     }
 
@@ -251,7 +265,7 @@ impl Client {
         // Read what the cluster has now, and describe each limit that is going to change.
         let before: Credentials =
             self.call_recent_route(Request::get(CREDENTIALS)).await?.json()?;
-        let mut of_limits = Vec::new();
+        let mut limit_notes = Vec::new();
         let mut limits = manifest.left_out().limits;
         limits.take_if(|it| *it == Default::default());
         if let Some(limits) = limits {
@@ -261,10 +275,11 @@ impl Client {
                 ("store-size", old.store_bytes, limits.store_bytes),
                 ("files", old.files, limits.files),
             ] {
-                of_limits.extend(
-                    new.filter(|new| *new != old)
-                        .map(|new| format!("the limit `{name}` is {new}, and was {old}")),
-                );
+                if let Some(new) = new
+                    && new != old
+                {
+                    limit_notes.push(format!("the limit `{name}` is {new}, and was {old}"));
+                }
             }
         }
 
@@ -282,7 +297,7 @@ impl Client {
             limits,
             saved_revocations: manifest.revocations().clone(),
             revocations: self.revocations().await?,
-            notes: of_limits,
+            notes: limit_notes,
             effects: Vec::new(),
             is_origin,
         };
@@ -290,6 +305,7 @@ impl Client {
         Ok(plan)
     }
 
+    /// Carries out a plan: sends the revocations, then the limits, and then the keys and tokens.
     pub(super) async fn apply_credentials(
         &self,
         plan: CredentialPlan,
@@ -309,11 +325,13 @@ impl Client {
         Ok(RestoredCredentials { effects, refused })
     }
 
+    /// Sends each key and token in a request of its own. Returns those that the cluster has
+    /// refused.
     async fn send_credentials(
         &self,
         Credentials { keys, mut tokens }: Credentials,
     ) -> Result<Vec<FailedFile>, Error> {
-        // An administrator can be revoked only when its successor is there.
+        // Send revocations last: an admin token can be revoked only once another one exists.
         tokens.sort_by_key(|token| token.is_revoked);
         let keys = keys
             .into_iter()
@@ -339,12 +357,15 @@ impl Client {
     }
 }
 
+/// Describes what a restore of `saved` has changed between `before` and `after`, and names the
+/// saved tokens that stay revoked.
 fn differences(saved: &Credentials, before: &Credentials, after: &Credentials) -> Vec<String> {
     let keys = after.keys.iter().filter(|key| before.keys.iter().all(|it| it.id != key.id));
     let tokens = after.tokens.iter().filter_map(|token| {
         let is_revoked_in = |all: &Credentials| {
             all.tokens.iter().find(|it| it.hash == token.hash).map(|it| it.is_revoked)
         };
+        // Whether the token is revoked in the backup, before the restore (if it existed), and now.
         let effect = match (is_revoked_in(saved)?, is_revoked_in(before), token.is_revoked) {
             (_, None, false) => "is accepted again",
             (_, Some(false), true) => "is revoked, as in the backup",

@@ -20,7 +20,10 @@ use super::{CONTENTS, MANIFEST, MAX_MANIFEST_BYTES};
 use crate::content::Content;
 use crate::error::Error;
 
-/// A folder from which a backup is read.
+/// A directory from which a backup is read. The simulation has its own implementation.
+///
+/// A *content* is the data of a saved file. It is stored in the subdirectory `contents`, under its
+/// hash.
 pub trait ReadFolder: Debug + Send + Sync + RefUnwindSafe {
     /// Its path, for messages.
     fn path(&self) -> &Path;
@@ -28,17 +31,17 @@ pub trait ReadFolder: Debug + Send + Sync + RefUnwindSafe {
     /// Reads the manifest of a finished backup.
     fn manifest(&self) -> io::Result<String>;
 
-    /// Whether a backup has been begun in it, and not finished.
+    /// Whether a backup was started here, and has not finished.
     fn is_unfinished(&self) -> bool;
 
-    /// Opens a file among the contents.
+    /// Opens a file in the subdirectory `contents`.
     fn open(&self, name: &OsStr) -> io::Result<Box<dyn Read + Send + Sync>>;
 
     /// Opens a content for an upload.
     fn content(&self, hash: &str) -> Result<Content, Error>;
 }
 
-/// A folder to which a backup is written.
+/// A directory to which a backup is written.
 pub trait WriteFolder: ReadFolder {
     /// Keeps other processes from writing a backup to the folder.
     type Lock;
@@ -48,19 +51,20 @@ pub trait WriteFolder: ReadFolder {
     /// Begins a backup, or continues an unfinished one.
     fn begin(&self) -> Result<Self::Lock, Error>;
 
-    /// Lists the files among the contents, with all that an interrupted backup has left.
+    /// Lists the files in the subdirectory `contents`, including leftovers of an interrupted
+    /// backup.
     fn names(&self) -> io::Result<Names>;
 
-    /// Whether a content has this name.
+    /// Whether the content with this hash is already stored.
     fn has(&self, hash: &str) -> bool;
 
-    /// Creates a content that has no name yet.
+    /// Creates a temporary file for a content whose hash is not known yet.
     fn create(&self) -> io::Result<Self::Draft>;
 
-    /// Gives a content its name. That does not make it durable.
+    /// Renames a finished draft to its hash. It is not durable until `sync` is called.
     fn keep(&self, draft: Self::Draft, hash: &str) -> io::Result<()>;
 
-    /// Removes a file among the contents.
+    /// Removes a file from the subdirectory `contents`.
     fn remove(&self, name: &OsStr) -> io::Result<()>;
 
     /// Makes all contents durable.
@@ -77,13 +81,15 @@ pub trait WriteFolder: ReadFolder {
 /// The names of the files in a folder.
 pub type Names = Box<dyn Iterator<Item = io::Result<OsString>> + Send + Sync>;
 
-/// The directory with this path.
+/// A backup directory on the real file system.
 #[derive(Debug)]
 pub(super) struct Directory(pub(super) PathBuf);
 
-/// The manifest until the backup is finished. It is locked by the process that writes the backup.
+/// The name of the manifest until the backup is finished. The process that writes the backup holds
+/// a file lock on it.
 pub(super) const UNFINISHED_MANIFEST: &str = "manifest.new";
-/// A new volume of ext4, NetApp or ZFS has these, and is empty all the same.
+/// The entries that a new ext4, NetApp or ZFS volume has. A directory with only these counts as
+/// empty.
 const OF_A_VOLUME: [&str; 3] = ["lost+found", ".snapshot", ".zfs"];
 
 impl Directory {
@@ -99,6 +105,7 @@ impl ReadFolder for Directory {
 
     fn manifest(&self) -> io::Result<String> {
         let path = self.0.join(MANIFEST);
+        // Only checks that the manifest is a regular file.
         open_regular(&path)?;
         Ok(jangada_text::read(&path, MAX_MANIFEST_BYTES)?)
     }
@@ -123,7 +130,8 @@ impl WriteFolder for Directory {
     fn begin(&self) -> Result<fs::File, Error> {
         let manifest = open_manifest(&self.0)?;
         create_private(&self.contents()).map_err(|error| Error::local(&self.0, error))?;
-        // An earlier version may have begun the backup. Some file systems have fixed modes.
+        // An earlier version of jangada may have begun the backup with wider permissions. Errors
+        // are ignored, because some file systems have fixed modes.
         let _ = fs::set_permissions(self.contents(), Permissions::from_mode(0o700));
         let _ = manifest.set_permissions(Permissions::from_mode(0o600));
         Ok(manifest)
@@ -157,7 +165,7 @@ impl WriteFolder for Directory {
         #[cfg(target_os = "linux")]
         rustix::fs::syncfs(&directory)?;
         for entry in fs::read_dir(self.contents())? {
-            // On Linux, nothing is left to write, but this returns the error if that failed.
+            // On Linux, `syncfs` has left nothing to write, but this call reports a failed write.
             fs::File::open(entry?.path())?.sync_all()?;
             yield_now().await;
         }
@@ -224,8 +232,8 @@ pub(super) fn open_manifest(folder: &Path) -> Result<fs::File, Error> {
     if folder.join(MANIFEST).exists() { Err(not_empty()) } else { Ok(manifest) }
 }
 
-/// Opens a regular file. To open a pipe would block this thread, which could then not be
-/// interrupted, and a device may have no end.
+/// Opens `path`, but only if it is a regular file. Opening a pipe would block this thread, which
+/// could then not be interrupted, and reading a device may never end.
 fn open_regular(path: &Path) -> io::Result<fs::File> {
     if fs::metadata(path)?.is_file() {
         fs::File::open(path)

@@ -21,10 +21,11 @@ use crate::call::Client;
 use crate::download::Download;
 use crate::error::Error;
 
-/// The contents in a folder.
+/// Makes the subdirectory `contents` of a backup directory a [`Target`] for downloads.
 struct Contents<'a, F>(&'a F);
 
-/// How much of a local file is hashed before anything else may run, such as the handling of Ctrl+C.
+/// How many bytes of a local file are hashed before yielding to other tasks, such as the Ctrl+C
+/// handler.
 const HASHED_AT_ONCE: usize = 64 << 10;
 
 impl Client {
@@ -132,6 +133,7 @@ pub impl Verification {
 }
 
 impl Manifest {
+    /// Reads the manifest in `folder`, and verifies every content that it lists.
     async fn open(folder: &impl ReadFolder) -> Result<Self, Error> {
         let path = folder.path().join(MANIFEST);
         let wrong = |reason: String| Error::local(&path, io::Error::other(reason));
@@ -151,14 +153,16 @@ impl Manifest {
         let mut manifest = Self::parse(&text).map_err(wrong)?;
         drop(text);
 
-        // Hash each content once. One that is unreadable or corrupted affects only the files that
-        // have it, but a missing permission fails the whole backup.
+        // Hash each content once. A corrupted or unreadable content affects only the files that
+        // have it, but a permission error fails the whole backup.
         let path_of = |hash: &str| folder.path().join(CONTENTS).join(hash);
         let hashes: BTreeSet<_> = manifest.sound_files().map(|entry| entry.hash.clone()).collect();
         let mut sizes = BTreeMap::new();
         for hash in hashes {
             match hash_file(folder, hash.as_ref()).await {
-                Ok((size, found)) if *found.to_hex() == *hash => drop(sizes.insert(hash, size)),
+                Ok((size, found)) if *found.to_hex() == *hash => {
+                    sizes.insert(hash, size);
+                }
                 Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
                     return Err(Error::local(&path_of(&hash), error));
                 }
@@ -171,6 +175,7 @@ impl Manifest {
     }
 }
 
+/// Returns the size and the hash of a file in the subdirectory `contents`.
 async fn hash_file(folder: &impl ReadFolder, name: &OsStr) -> io::Result<(u64, blake3::Hash)> {
     let mut file = folder.open(name)?;
     let mut hasher = blake3::Hasher::new();

@@ -36,33 +36,38 @@ use crate::tokens::ClientScopeExt;
 use crate::watch::WatchEvent;
 use crate::{FileDetails, FileInfo};
 
-/// One list of the files, and the passes over it.
+/// One attempt at a backup: a listing of the files, and the passes that download them.
 struct Gathering<'a, T, P> {
     client: &'a Client,
     target: &'a T,
     consistency: Consistency,
-    /// With the mutex, a closure that is `Send` need not be `Sync`.
+    /// The progress callback. The mutex lets it be shared even if it is only `Send`, and not
+    /// `Sync`.
     progress: &'a Mutex<P>,
-    /// The number of passes and lists that have failed.
+    /// The number of passes and listings that have failed, in all attempts together.
     failures: &'a AtomicU32,
     mirror: Mutex<Mirror>,
-    /// Why the changes could not be followed lately. It matters only to whoever waits for them: a
-    /// cluster without a leader refuses to be watched, and has no changes.
+    /// The latest error of the watch that feeds the mirror. It matters only to a task that waits
+    /// for changes: a cluster without a leader refuses watches, but has no changes either.
     trouble: Mutex<Option<Error>>,
-    /// Tells that the mirror or the trouble has changed.
+    /// Notified when `mirror` or `trouble` has changed.
     news: Notify,
-    /// Whether the user was told that a server does not report layouts.
+    /// Whether the user was warned that a server does not report layouts (the part sizes of a
+    /// file).
     has_warned: AtomicBool,
 }
 
-/// How many files are fetched at a time. As many more are fetched if they have changed.
+/// How many files are fetched at a time. A second set of as many workers fetches only changed
+/// files.
 const WORKERS: usize = 8;
-/// A watch says only now and then that entries have made no changes, but a new one says so at once.
-/// Whoever has waited this long for an index opens a second one.
+/// How long to wait for the mirror to reach an index before opening a second watch. An open watch
+/// reports only occasionally that the log has advanced without changes, but a new watch reports
+/// that at once.
 const QUIET: Duration = Duration::from_millis(200);
 /// The pause after a watch has failed.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The refusals of a read that the history may still answer.
+/// The error codes which mean that a file has changed. Its old version may still be in the servers'
+/// history.
 const CHANGED: [&str; 3] = ["precondition_failed", "no_such_file", "changed"];
 
 impl Client {
@@ -137,7 +142,7 @@ impl Client {
             }
         }
         let reasons = Vec::from_iter(incomplete.into_iter().chain(describe_corrupted(&corrupted)));
-        let incomplete = (!reasons.is_empty()).then(|| reasons.join("; "));
+        let incomplete = if reasons.is_empty() { None } else { Some(reasons.join("; ")) };
 
         // Read the rest of the store's state.
         let left_out = client.left_out(locks, consistency).await;
@@ -165,7 +170,8 @@ impl Client {
 }
 
 impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
-    /// Keeps the mirror up to date.
+    /// Keeps the mirror up to date, and restarts the watch after a failure. Stops following for
+    /// good once the servers no longer have the changes that it needs.
     async fn follow(&self) -> Infallible {
         loop {
             let Err(error) = self.read_changes().await;
@@ -179,6 +185,7 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
         }
     }
 
+    /// Watches the cluster from the mirror's position, and feeds the mirror until the watch fails.
     async fn read_changes(&self) -> Result<Infallible, Error> {
         let position = locked(&self.mirror).position();
         let mut watch = self.client.watch(Some(position), "").await?;
@@ -187,7 +194,7 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
             if let WatchEvent::Change(change) = watch.next_event().await? {
                 changes.push(*change);
             }
-            // The mirror never has a part of an entry.
+            // Apply the changes of a log entry together, so that the mirror never has half of them.
             if !watch.is_within_entry() {
                 locked(&self.mirror).follow(changes.drain(..), watch.last_index);
                 self.news.notify_waiters();
@@ -197,7 +204,7 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
 
     /// Waits until the mirror has the changes up to an index.
     async fn catch_up(&self, index: u64) -> Result<(), Error> {
-        // An earlier failure may be over.
+        // Forget an earlier error, which may have been temporary. Lost history is permanent.
         locked(&self.trouble).take_if(|error| !error.is_history_gone());
         let reached = async {
             loop {
@@ -205,13 +212,16 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
                 if locked(&self.mirror).position() >= index {
                     return Ok(());
                 }
-                locked(&self.trouble).take().map_or(Ok(()), Err)?;
+                let trouble = locked(&self.trouble).take();
+                if let Some(error) = trouble {
+                    return Err(error);
+                }
                 news.await;
             }
         };
         let second_watch = async {
             sleep(QUIET).await;
-            // If it fails, the first one may still have the changes.
+            // Ignore a failure, because the first watch may still deliver the changes.
             let _ = self.read_changes().await;
             pending().await
         };
@@ -222,7 +232,8 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
         }
     }
 
-    /// Reads the rest of a list, and makes passes until one has saved all files.
+    /// Reads the rest of a listing that begins with `page`, and then makes passes until one has
+    /// saved all files. `earlier` has the files that previous attempts have found.
     async fn list_and_save(
         &self,
         mut list: FileList<'static>,
@@ -238,7 +249,11 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
                 return Err(Error::Gone { first });
             }
             if page.is_some() {
-                locked(&self.trouble).take_if(|it| it.is_history_gone()).map_or(Ok(()), Err)?;
+                // Give up early if the watch has lost changes that the listing needs.
+                let lost_history = locked(&self.trouble).take_if(|it| it.is_history_gone());
+                if let Some(error) = lost_history {
+                    return Err(error);
+                }
             }
         }
         earlier.clear();
@@ -251,6 +266,7 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
         Ok(())
     }
 
+    /// Counts a failed pass or listing, and fails the backup once there have been `PASSES` of them.
     fn count_failure(&self) -> Result<(), Error> {
         if self.failures.fetch_add(1, Relaxed) + 1 < PASSES {
             return Ok(());
@@ -276,6 +292,8 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
                         *locked(&version.known) = known;
                         done.fetch_add(1, Relaxed);
                     }
+                    // This version is no longer available. It stays unsaved, so another pass
+                    // follows.
                     Err(error) if error.is_history_gone() || error.code() == "changed" => {}
                     Err(error) => {
                         locked(&self.mirror).abandon_pass();
@@ -297,8 +315,8 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
         all.and(urgent).map(|()| done.load(Relaxed) == count)
     }
 
-    /// Waits for the next file of the pass, or for one that has changed. Returns `None` when all
-    /// were handed out.
+    /// Waits for the next file of the pass. With `only_urgent`, waits for one that has changed
+    /// since the pass began. Returns `None` when all files have been handed out.
     async fn next_file(&self, only_urgent: bool) -> Option<(Arc<str>, Version)> {
         loop {
             let news = self.news.notified();
@@ -350,7 +368,8 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
         Ok(Known::Saved(Box::new(Saved { size, hash, attributes, layout })))
     }
 
-    /// Asks for all about a version. The history is asked only if the file has changed again.
+    /// Fetches the metadata of one version of a file. Asks for the current version first, and reads
+    /// the history only if the file has changed again.
     async fn describe(
         &self,
         name: &str,
@@ -370,6 +389,7 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
         }
     }
 
+    /// Fetches the metadata of a file: the current one, or the one at the log index `at`.
     async fn stat(
         &self,
         name: &str,
@@ -382,19 +402,22 @@ impl<T: Target, P: Fn(usize, usize)> Gathering<'_, T, P> {
             consistency_parameter(self.consistency),
         ];
         let target = with_query(&target(name, "/stat")?, &parameters);
-        let mut others = self.client.endpoints().len() - 1;
+        let mut other_servers = self.client.endpoints().len() - 1;
         loop {
             match self.client.call_recent_route(Request::get(&target)).await {
-                // The server that has listed the file knows of layouts.
-                Err(error) if error.code() == "needs_upgrade" && others > 0 => others -= 1,
+                // This server is too old. Try the others: the one that listed the file knows
+                // layouts.
+                Err(error) if error.code() == "needs_upgrade" && other_servers > 0 => {
+                    other_servers -= 1;
+                }
                 answer => return answer?.json(),
             }
             self.client.skip_server();
         }
     }
 
-    /// Downloads the content of a version, which is said to have this many parts, and keeps it
-    /// under its hash. Returns its size and hash.
+    /// Downloads the content of a version, and stores it in the target under its hash. Returns its
+    /// size and hash. `parts` is the number of parts that the server has reported for the file.
     async fn fetch(
         &self,
         name: &str,
@@ -434,7 +457,8 @@ struct Described {
     layout: Vec<FilePart>,
 }
 
-/// The log index of the latest page of a list.
+/// Returns the log index of the latest page of a listing.
 fn index_of(list: &FileList<'_>) -> u64 {
-    list.indices().unwrap_or_default().1
+    let (_, latest) = list.indices().unwrap_or_default();
+    latest
 }

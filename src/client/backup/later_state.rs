@@ -1,16 +1,18 @@
-//! A restore point cannot know what was revoked after it, but a later one does. This module takes
-//! that access out of the earlier point before it is restored into a new cluster.
+//! Removes revoked access from a restore point before it is restored into a new cluster.
+//!
+//! A restore point cannot know what was revoked after it was taken, but a later restore point does.
+//! Each method here compares the two, and returns a description of each access that it has removed.
 
 use jangada_files::internal::prelude::*;
 
 use super::remote::StoreSettings;
 
-/// Which cluster has had a later state.
+/// Which cluster the later restore point comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum LaterState {
-    /// The same cluster. It has revoked every access key that it lacks.
+    /// The same cluster. An access key that it no longer has was revoked.
     SameCluster,
-    /// Another cluster, which may never have had a key.
+    /// Another cluster. An access key that it lacks may never have existed there.
     Successor,
 }
 
@@ -25,7 +27,8 @@ impl StoreSettings {
                     own.is_revoked = true;
                     revoked.push(format!("the token `{}`", own.name));
                 }
-                // The new cluster may have this token in its token file.
+                // Record the revocation anyway: the new cluster may have this token in its token
+                // file.
                 None => self.credentials.tokens.push(token.clone()),
             }
         }
@@ -37,7 +40,7 @@ impl StoreSettings {
         let has_all_keys = whose == LaterState::SameCluster && later.is_complete;
         let is_revoked = |id: &String| {
             later.revocations.access_keys.contains(id)
-                || has_all_keys && later.credentials.keys.iter().all(|key| key.id != *id)
+                || (has_all_keys && later.credentials.keys.iter().all(|key| key.id != *id))
         };
 
         let mut revoked = Vec::new();
@@ -48,8 +51,8 @@ impl StoreSettings {
         revoked
     }
 
-    /// Removes the public access that a command has removed in a later state. A bucket that was only
-    /// deleted keeps its access, because the restore may be meant to undo that.
+    /// Removes the public access that was explicitly removed in a later state. A bucket that was
+    /// only deleted keeps its public access, because the restore may be meant to undo the deletion.
     pub fn limit_public_access_as_in(&mut self, later: &Self, whose: LaterState) -> Vec<String> {
         let private = Default::default();
         let mut revoked = Vec::new();

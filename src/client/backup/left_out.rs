@@ -9,13 +9,15 @@ use crate::call::Client;
 use crate::error::Error;
 use crate::{NewLimits, StoreLimits};
 
-/// What a cluster had when it was saved, and a restore does not bring back. Nobody would renew the
-/// locks or finish the uploads. And a restore takes only the right to write files: it must neither
-/// bring back a revoked key nor set limits that were made for other disks.
-/// [`Client::restore_credentials`] does that on request.
+/// What a cluster had when it was saved, and a restore does not bring back.
 ///
-/// A field is `None` if the backup does not say: an older version has written it, its reads were
-/// stale, or the token did not have the right to ask.
+/// Locks and uploads are left out because nobody would renew or finish them. Access keys and limits
+/// are left out because a restore requires only the right to write files: it must neither bring
+/// back a revoked key nor set limits that were made for other disks.
+/// [`Client::restore_credentials`] restores those on request.
+///
+/// A field is `None` if the backup does not record it: an older version wrote the backup, its reads
+/// were stale, or its token lacked the permission to ask.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct LeftOut {
@@ -47,7 +49,7 @@ impl Client {
 }
 
 impl LeftOut {
-    /// Forgets the limits that a cluster has already.
+    /// Removes the limits that the cluster already has, because they need not be reported.
     pub(super) fn without_limits_of(&mut self, cluster: StoreLimits) {
         let Some(NewLimits { file_bytes, store_bytes, files }) = &mut self.limits else { return };
         file_bytes.take_if(|limit| *limit == cluster.file_bytes);
@@ -56,7 +58,8 @@ impl LeftOut {
     }
 }
 
-/// A cluster that is too old for something has none of it.
+/// Returns the answer, or `None` if the request has failed. A cluster that is too old for the
+/// request cannot have any such items, so it gets the empty default.
 fn known<T: Default>(answer: Result<T, Error>) -> Option<T> {
     match answer {
         Err(error) if matches!(error.code(), "needs_upgrade" | "no_such_route") => {
@@ -66,7 +69,8 @@ fn known<T: Default>(answer: Result<T, Error>) -> Option<T> {
     }
 }
 
-/// The limits that are neither the defaults of feature level 3, nor those below it.
+/// Returns the limits that an operator has changed: those that equal neither the default from
+/// feature level 3 on, nor the older default.
 pub(super) fn changed_limits(file_bytes: u64, store_bytes: u64, files: u64) -> NewLimits {
     let new = Capacity::default();
     let old = Limits::default();

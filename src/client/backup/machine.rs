@@ -19,7 +19,7 @@ use crate::transport::body::Meter;
 
 impl Client {
     /// Saves the state of a cluster of nodes, as it was at one log index, in a folder that is new
-    /// or empty. `progress` is called with the bytes so far.
+    /// or empty. `progress` is called with the number of bytes received so far.
     ///
     /// # Errors
     /// See [`Error`]. Refused if the cluster is a file store. An interrupted backup can be
@@ -35,7 +35,7 @@ impl Client {
         let to = file.set_len(0).and_then(|()| file.try_clone()).map_err(failed)?;
         let backup =
             self.backup_machine_to(to, &folder.to_string_lossy(), consistency, progress).await?;
-        // An attempt at a backup of files may have left this folder behind, empty.
+        // An earlier attempt to back up a file store may have left an empty `contents` directory.
         let _ = fs::remove_dir(folder.join(CONTENTS));
         replace_durably(&file, &folder.join(UNFINISHED_MANIFEST), &folder.join(FILE))
             .map_err(failed)?;
@@ -46,8 +46,8 @@ impl Client {
     /// `to`, on a thread of its own. `what` names the destination in errors.
     ///
     /// # Errors
-    /// Fails for the same reasons as [`backup_machine`](Self::backup_machine). What has been
-    /// written then is no backup.
+    /// Fails for the same reasons as [`backup_machine`](Self::backup_machine). After a failure, the
+    /// data that was written to `to` is not a valid backup.
     pub async fn backup_machine_to(
         &self,
         to: impl Write + Send + 'static,
@@ -64,7 +64,7 @@ impl Client {
         let name = what.to_owned();
         let failed = |error| Error::Local { what: what.to_owned(), error };
         let write = move || {
-            // Nobody listens if the download has failed.
+            // The receiver is gone if the download has failed.
             let _ =
                 done.send(MachineBackup::copy(iter::from_fn(|| queue.blocking_recv()), to, &name));
         };
@@ -91,12 +91,13 @@ impl Client {
         written.await.unwrap_or_else(|panicked| Err(failed(io::Error::other(panicked))))
     }
 
-    /// Makes a backup the state of a cluster of nodes, at one place in its log. Unless it is to
-    /// `replace` the state, the machine must never have been given a command. `progress` is called
-    /// with the bytes that were sent.
+    /// Replaces the state of a cluster of nodes with a backup, at a single entry of its log.
+    /// Without `replace`, the state machine must never have applied a command. `progress` is called
+    /// with the number of bytes sent so far.
     ///
     /// # Errors
-    /// See [`Error`]. Refused, with the reason, unless every member runs and can read the backup.
+    /// See [`Error`]. Refused, with the reason, unless every member is running and can read the
+    /// backup.
     pub async fn restore_machine(
         &self,
         source: &MachineSource,

@@ -30,7 +30,7 @@ const LENGTH_BYTES: usize = size_of::<u32>();
 /// How much of a file is read at a time.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// What a backup of a program's own state machine has.
+/// The description of a backup of a custom state machine.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct MachineBackup {
@@ -38,37 +38,39 @@ pub struct MachineBackup {
     pub machine: String,
     /// The last log entry that the state includes.
     pub index: u64,
-    /// The version of the machine that was in force.
+    /// The version of the state machine that was active.
     pub version: u32,
     /// The size of the backup.
     #[serde(default)]
     pub bytes: u64,
 }
 
-/// A backup of a state machine, all of which has been read and found sound.
+/// A backup of a custom state machine that has been read completely and verified.
 #[derive(Debug)]
 pub struct MachineSource {
     pub(super) content: Content,
     backup: MachineBackup,
 }
 
-/// Makes the frames of a backup.
+/// Encodes the frames of a backup. It keeps the running hash of all bytes written so far.
 #[derive(Debug, Default)]
 pub struct FrameWriter(blake3::Hasher);
 
-/// Takes a backup in pieces of any size, and returns its frames once they are checked. An error
-/// says what is wrong with "it".
+/// Decodes a backup that arrives in pieces of any size, and returns each frame once it is verified.
+/// Errors are messages for the user.
 #[derive(Debug, Default)]
 pub struct FrameReader {
     unread: BytesMut,
     /// The hash of all bytes before `unread`.
     hasher: blake3::Hasher,
+    /// The description, once the first frame has been read.
     backup: Option<MachineBackup>,
     has_ended: bool,
 }
 
 impl FrameWriter {
-    /// Returns the next frame, and before the first one the first line. An empty frame is the last.
+    /// Encodes `bytes` as the next frame. The first call also emits the file's first line. An empty
+    /// frame ends the backup.
     pub fn frame(&mut self, bytes: &[u8]) -> Bytes {
         let mut frame = Vec::with_capacity(bytes.len() + 64);
         if self.0.count() == 0 {
@@ -139,21 +141,23 @@ impl FrameReader {
     /// frames.
     pub fn finish(&self) -> Result<MachineBackup, String> {
         let bytes = self.hasher.count() + self.unread.len() as u64;
-        let backup = self.backup.clone().filter(|_| self.has_ended);
-        let cut_short = || {
-            format!("the backup is cut short or corrupted: it ends too early, after {bytes} bytes")
-        };
-        backup.map(|backup| MachineBackup { bytes, ..backup }).ok_or_else(cut_short)
+        if self.has_ended
+            && let Some(backup) = &self.backup
+        {
+            return Ok(MachineBackup { bytes, ..backup.clone() });
+        }
+        Err(format!("the backup is cut short or corrupted: it ends too early, after {bytes} bytes"))
     }
 }
 
+/// Checks the first bytes of a backup. If they are wrong, the error says what the file seems to be.
 fn check_first_line(line: &[u8]) -> Result<(), &'static str> {
     match line {
         FIRST_LINE => Ok(()),
         _ if line.starts_with(MachineBackup::BEGINNING) => {
             Err("the backup is corrupted, or was written by a later release of jangada")
         }
-        // The first entry of its archive.
+        // A tar backup of the file store begins with an entry named `format`.
         _ if line.starts_with(b"format\0") => Err(OF_FILES),
         _ if line.starts_with(b"SQLite format 3") => {
             Err("this is a SQLite database, not a backup: import it with `Node::import_database`")
@@ -183,7 +187,8 @@ impl MachineBackup {
         Self::copy(pieces, io::sink(), what)
     }
 
-    /// Writes the pieces of a backup, and checks them on their way. It blocks.
+    /// Copies the pieces of a backup to `to`, and verifies them on the way. Blocks until that is
+    /// done.
     pub(super) fn copy(
         pieces: impl Iterator<Item = Result<Bytes, Error>>,
         mut to: impl Write,
@@ -206,10 +211,10 @@ impl MachineBackup {
 /// The methods of [`MachineBackup`] that are for the other crates, and not for programs.
 #[ext(MachineBackupExt)]
 pub impl MachineBackup {
-    /// How such a backup begins, in any format.
+    /// The first bytes of such a backup, in every version of the format.
     const BEGINNING: &[u8] = b"jangada-machine-backup-";
 
-    /// Returns the file that a path stands for: itself, or the backup in that folder.
+    /// Returns the backup's file inside `path` if that is a directory, and otherwise `path` itself.
     fn file_at(path: &Path) -> PathBuf {
         if path.is_dir() { Self::file_in(path) } else { path.to_owned() }
     }
@@ -219,7 +224,8 @@ pub impl MachineBackup {
         folder.join(FILE)
     }
 
-    /// Writes the pieces of a backup to a file, which is replaced only by a whole one. It blocks.
+    /// Writes the pieces of a backup to a file. An existing file is replaced only once the new
+    /// backup is complete and verified. Blocks until that is done.
     fn save(
         pieces: impl Iterator<Item = Result<Bytes, Error>>,
         path: &Path,

@@ -7,8 +7,11 @@
 //! A minor version adds fields that a reader may ignore, so that older releases still restore the
 //! files. Minor version 1 adds `layouts`, by name, `left_out` and `checksum` to either format.
 //! Minor version 2 adds the settings of `buckets`, by name, and `credentials`. It is used only if
-//! the backup has one of those two. A backup by a token with a scope has these fields, but minor
-//! version 0: every release then knows that the settings of a bucket may be missing from it.
+//! the backup has one of those two.
+//!
+//! A token with a *scope* can read only names with certain prefixes. Its backup has these fields
+//! too, but is marked as minor version 0, so that every release knows that bucket settings may be
+//! missing from it.
 //!
 //! A manifest with access keys or public buckets also has its cluster's bootstrap ID, in
 //! `founding`. A backup by a token with a scope has the prefixes in `scope`. `revocations` has the
@@ -64,20 +67,21 @@ pub(super) struct Saved {
     pub(super) size: u64,
     pub(super) hash: String,
     pub(super) attributes: Attributes,
+    /// The parts of a file from a multipart upload. Empty for any other file.
     pub(super) layout: Vec<FilePart>,
 }
 
-/// All of a manifest, and what was found to be wrong with the backup when it was read.
+/// A whole manifest, together with the faults that were found when the backup was read.
 #[derive(PartialEq, Eq, Debug, Serialize)]
 pub(super) struct Manifest {
     #[serde(flatten)]
     pub(super) backup: Backup,
     #[serde(flatten)]
     additions: Additions,
-    /// Why files cannot be restored, by their places in the list.
+    /// The reason why a file cannot be restored, by the file's position in `backup.files`.
     #[serde(skip)]
     faults: BTreeMap<usize, String>,
-    /// Why the manifest may not be what was written.
+    /// Why the manifest cannot be trusted, such as a wrong checksum or a corrupted tar file.
     #[serde(skip)]
     pub(super) doubt: Option<String>,
     /// Whether the settings of some buckets are lost, or are not to be restored.
@@ -85,8 +89,8 @@ pub(super) struct Manifest {
     pub(super) lacks_settings: bool,
 }
 
-/// What came after format 1. It is parsed on its own: `flatten` would hold all of the JSON in
-/// memory.
+/// The fields that were added after format 1. They are parsed in a separate pass, because
+/// deserializing with `flatten` would buffer all of the JSON in memory.
 #[derive(PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Additions {
@@ -100,8 +104,8 @@ struct Additions {
     buckets: BTreeMap<String, BucketSettings>,
     #[serde(skip_serializing_if = "Option::is_none")]
     credentials: Option<Credentials>,
-    /// The BLAKE3 hash of the fields before it, as compact JSON: it does not depend on blanks or on the
-    /// encoding of the file.
+    /// The BLAKE3 hash of the fields before it, as compact JSON. So it does not depend on
+    /// whitespace or on the encoding of the file.
     #[serde(skip_serializing_if = "Option::is_none")]
     checksum: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -112,10 +116,12 @@ struct Additions {
     revocations: Revocations,
 }
 
+/// The attributes of a file, in the JSON form of the HTTP API.
 #[derive(PartialEq, Eq, Debug, Serialize, Deserialize)]
 struct Fields(#[serde(with = "attributes")] Attributes);
 
-/// Switches off the rules by which a file has expired at the time `now`. Returns whether there are any.
+/// Disables the expiry rules under which `file` has already expired at `now`. Returns whether there
+/// were any.
 pub(super) fn disable_due_rules(
     settings: &mut BucketSettings,
     file: &PlannedFile,
@@ -163,14 +169,15 @@ impl Manifest {
             files.push(BackupEntry { name, size, hash, uuid, revision });
         }
         let has_new_names = files.iter().any(|entry| FileName::new(&entry.name).is_err());
-        let format = FORMATS[usize::from(has_new_names || !additions.attributes.is_empty())].into();
+        let needs_format_2 = has_new_names || !additions.attributes.is_empty();
+        let format = if needs_format_2 { FORMATS[1] } else { FORMATS[0] }.into();
         let backup = Backup { format, index, files, incomplete };
         let mut manifest = Self::from_parts(backup, additions);
         manifest.additions.checksum = Some(manifest.checksum());
         manifest
     }
 
-    /// Records the prefixes of the token that has made the backup, if it has any.
+    /// Records the scope of the token that has made the backup, if it has one.
     pub(super) fn with_scope(mut self, scope: Vec<String>) -> Self {
         if !scope.is_empty() {
             // A restore must not remove the settings of a bucket that the token could not read.
@@ -184,7 +191,8 @@ impl Manifest {
     }
 
     fn warn_of_scope(&self) {
-        if let scope @ [_, ..] = &self.additions.scope[..] {
+        let scope = &self.additions.scope;
+        if !scope.is_empty() {
             log::warn!(
                 "the backup has only the names that begin with `{}`, the scope of its token",
                 scope.join("`, `").escape_debug()
@@ -192,11 +200,13 @@ impl Manifest {
         }
     }
 
-    /// Records which cluster was saved, so that a restore can tell that it has revoked access since.
+    /// Records which cluster was saved, if the backup grants any access. A restore into that same
+    /// cluster can then tell which access was revoked after the backup.
     pub(super) fn with_bootstrap_id(mut self, founding: Option<Uuid>) -> Self {
         let grants_access =
             self.credentials().is_some_and(|it| !it.keys.is_empty()) || self.has_public_bucket();
-        self.additions.founding = founding.filter(|_| grants_access).map(|it| it.to_string());
+        self.additions.founding =
+            if grants_access { founding.map(|it| it.to_string()) } else { None };
         self
     }
 
@@ -210,7 +220,7 @@ impl Manifest {
         &self.additions.revocations
     }
 
-    /// Returns what the rules of a bucket look at in one of its files.
+    /// Returns the properties of a saved file that a bucket's rules depend on.
     pub(super) fn planned(&self, entry: &BackupEntry) -> PlannedFile {
         let attributes = self.attributes(&entry.name);
         PlannedFile::new(&entry.name, entry.size, attributes.unwrap_or(&Attributes::default()))
@@ -224,7 +234,8 @@ impl Manifest {
         self.additions.founding.as_ref()?.parse().ok()
     }
 
-    /// The hash of a manifest that does not have its checksum.
+    /// Computes the checksum. The fields `checksum`, `founding`, `scope` and `revocations` must be
+    /// empty during the call, because the checksum does not cover them.
     fn checksum(&self) -> String {
         let mut hasher = blake3::Hasher::new();
         serde_json::to_writer(io::BufWriter::new(&mut hasher), self)
@@ -240,7 +251,7 @@ impl Manifest {
         self.additions.layouts.get(name).map_or(&[], Vec::as_slice)
     }
 
-    /// Whether it says which files were joined from parts.
+    /// Whether the manifest records which files were joined from parts.
     pub(super) fn has_layouts(&self) -> bool {
         self.additions.minor_version > 0
     }
@@ -249,17 +260,19 @@ impl Manifest {
         &self.additions.buckets
     }
 
+    /// Drops the saved bucket settings, so that a restore leaves the cluster's settings alone.
     pub(super) fn forget_buckets(&mut self) {
         self.additions.buckets.clear();
         self.lacks_settings = true;
     }
 
-    /// Whether a bucket that it has no settings for is known to have had none.
+    /// Whether the saved settings are complete, so that a bucket without an entry had no settings.
     pub(super) fn has_all_settings(&self) -> bool {
         self.additions.minor_version > 0 && !self.lacks_settings
     }
 
-    /// Switches off the expiry rules that delete saved files at this time. Returns their buckets.
+    /// Disables the saved expiry rules under which saved files have already expired at `now`.
+    /// Returns the names of the affected buckets.
     pub(super) fn disable_due_rules(&mut self, now: Timestamp) -> BTreeSet<String> {
         let mut buckets = std::mem::take(&mut self.additions.buckets);
         let changed = self.disable_due_rules_in(&mut buckets, now);
@@ -267,7 +280,7 @@ impl Manifest {
         changed
     }
 
-    /// Does the same to any settings of buckets.
+    /// Like `disable_due_rules`, but changes the given `buckets` instead of the manifest's own.
     pub(super) fn disable_due_rules_in(
         &self,
         buckets: &mut BTreeMap<String, BucketSettings>,
@@ -300,7 +313,8 @@ impl Manifest {
         writer.flush()
     }
 
-    /// Parses and checks a manifest. A fault in the entry of one file concerns only that file.
+    /// Parses and checks a manifest. An invalid entry does not fail the call: it is recorded as a
+    /// fault of that file.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let read = |text: &str| -> serde_json::Result<(Backup, Additions)> {
             Ok((serde_json::from_str(text)?, serde_json::from_str(text)?))
@@ -338,7 +352,9 @@ impl Manifest {
         Ok(Self { faults, ..manifest })
     }
 
+    /// Verifies the checksum. Only minor version 0 may lack one.
     fn check_checksum(&mut self) -> Result<(), String> {
+        // Take out the fields that the checksum does not cover, and put them back afterwards.
         let found = self.additions.checksum.take();
         let founding = self.additions.founding.take();
         let scope = std::mem::take(&mut self.additions.scope);
@@ -348,6 +364,7 @@ impl Manifest {
         self.additions.founding = founding;
         self.additions.scope = scope;
         self.additions.revocations = revocations;
+
         match (self.additions.minor_version, is_right) {
             (_, Some(true)) | (0, None) => Ok(()),
             (0..=MINOR_VERSION, _) => {
@@ -362,6 +379,7 @@ impl Manifest {
         }
     }
 
+    /// Checks the name, the hash, the attributes and the layout of one file.
     fn check_entry(
         &self,
         BackupEntry { name, size, hash, .. }: &BackupEntry,
@@ -379,8 +397,9 @@ impl Manifest {
         }
     }
 
-    /// Marks the files whose contents are corrupted or missing. `size_of` returns the size of the
-    /// sound content with a hash, and `place_of` says where that should be.
+    /// Marks the files whose contents are corrupted or missing. Given a hash, `size_of` returns the
+    /// size of that content if it is intact, and `place_of` returns its location, for the error
+    /// message.
     pub(super) fn check_contents(
         &mut self,
         size_of: impl Fn(&str) -> Option<u64>,
@@ -394,7 +413,8 @@ impl Manifest {
         }
     }
 
-    /// Adds a file of which only the name is left.
+    /// Adds a file whose content is lost, so that a restore reports it as failed for the reason
+    /// `why`.
     pub(super) fn add_lost(&mut self, name: String, (uuid, revision): (Uuid, u64), why: &str) {
         self.faults.insert(self.backup.files.len(), format!("`{name}` cannot be restored: {why}"));
         self.backup.files.push(BackupEntry { name, size: 0, hash: String::new(), uuid, revision });
@@ -406,6 +426,7 @@ impl Manifest {
         files.filter(|(place, _)| !self.faults.contains_key(place)).map(|(_, entry)| entry)
     }
 
+    /// The files that have a fault.
     pub(super) fn damaged_files(&self) -> impl Iterator<Item = &BackupEntry> {
         self.faults.keys().map(|place| &self.backup.files[*place])
     }

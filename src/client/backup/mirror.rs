@@ -1,6 +1,11 @@
 //! Tracks the files of a cluster during a backup: their versions at one log index, and which of
 //! them have changed since. The memory use depends on the number of files, not on the number of
 //! changes.
+//!
+//! The backup first adds the pages of a listing, while a watch adds the changes. It then makes one
+//! or more *passes*. A pass fixes the state at one log index, and hands out each file that is not
+//! saved yet. A file that changes during the pass becomes *urgent*, because the servers keep its
+//! old version only for a while.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
@@ -22,16 +27,18 @@ pub(super) struct Version {
     pub(super) revision: u64,
     /// The log index at which the file became this version.
     index: u64,
-    /// It is shared with the versions that differ from this one only by a rename.
+    /// The backup's progress with this version. Versions that differ only by a rename share it.
     pub(super) known: Arc<Mutex<Known>>,
 }
 
-/// How far a backup has come with a version.
+/// What the backup knows about a version, or has done with it.
 #[derive(Clone)]
 pub(super) enum Known {
     /// The version is known only from a change event, which lacks its hash and its attributes.
     Nothing,
+    /// The listing has provided the metadata, but the content is not saved yet.
     Listed(Box<FileDetails>),
+    /// The content is saved.
     Saved(Box<Saved>),
     /// It has a time to live, and is left out.
     Lock,
@@ -39,22 +46,25 @@ pub(super) enum Known {
     Corrupted,
 }
 
-/// What has become of a name since the index of the mirror.
+/// What has happened to a name after the mirror's `index`.
 struct Later {
-    /// The log index of its first change.
+    /// The log index of the first such change.
     since: u64,
-    /// The version that has the name now.
+    /// The version that has the name now, or `None` if the file was deleted or renamed.
     version: Option<Version>,
 }
 
+/// The client's copy of the cluster's file list.
 pub(super) struct Mirror {
-    /// The state at `index`. While the list is read, each page is of an index of its own.
+    /// The files at the log index `index`. During the listing, each page may reflect a different
+    /// index.
     files: Files,
     index: u64,
     /// The changes after `index`, up to `position`.
     later: BTreeMap<Arc<str>, Later>,
     position: u64,
-    /// Whether a page may still bring a file that has been deleted since.
+    /// Whether the listing is still running, so that a later page may contain a file that was
+    /// deleted.
     is_listing: bool,
     /// The files that are still to be saved in this pass, by the index of their last change.
     waiting: BTreeSet<(u64, Arc<str>)>,
@@ -67,26 +77,35 @@ impl Version {
         matches!(*locked(&self.known), Known::Saved(_) | Known::Lock | Known::Corrupted)
     }
 
-    /// What is known of this version, if it is that revision of that file.
+    /// Returns the shared progress of this version, if it has the given UUID and revision.
     fn known_as(&self, uuid: Uuid, revision: u64) -> Option<Arc<Mutex<Known>>> {
         ((self.uuid, self.revision) == (uuid, revision)).then(|| Arc::clone(&self.known))
     }
 }
 
 impl Mirror {
-    /// Creates an empty mirror, for a list whose first page is of this log index.
+    /// Creates an empty mirror, for a listing whose first page reflects the log index `index`.
     pub(super) fn new(index: u64) -> Self {
-        let (files, later, waiting, urgent) = Default::default();
-        Self { files, index, later, position: index, is_listing: true, waiting, urgent }
+        Self {
+            files: Files::new(),
+            index,
+            later: BTreeMap::new(),
+            position: index,
+            is_listing: true,
+            waiting: BTreeSet::new(),
+            urgent: VecDeque::new(),
+        }
     }
 
-    /// The log index up to which it has the changes.
+    /// Returns the log index up to which the mirror has received all changes.
     pub(super) fn position(&self) -> u64 {
         self.position
     }
 
-    /// Adds a page of the list. The page must not be older than the position was when the page
-    /// before it was added. What an `earlier` mirror has saved is kept.
+    /// Adds a page of the listing. Versions that an `earlier` mirror has already saved stay saved.
+    ///
+    /// The page must be at least as recent as the mirror's position was when the previous page was
+    /// added.
     pub(super) fn add_page(&mut self, page: Vec<FileDetails>, earlier: &mut Files) {
         for details in page {
             let uuid = details.file.uuid;
@@ -98,15 +117,18 @@ impl Mirror {
             let known = known.unwrap_or_else(|| Arc::new(Known::Listed(Box::new(details)).into()));
             self.files.insert(name, Version { uuid, revision, index, known });
         }
-        // Where they are older than the page, the changes that follow make up for that.
+        // The merged changes may be older than the page. The changes that arrive later correct
+        // that.
         self.merge_changes();
     }
 
-    /// Adds the changes of whole entries, up to a position. Those that it has already are ignored.
+    /// Adds the changes of whole log entries, up to the index `position`. Changes that the mirror
+    /// already has are ignored.
     pub(super) fn follow(&mut self, changes: impl IntoIterator<Item = Change>, position: u64) {
         let known_up_to = self.position;
         let news = changes.into_iter().filter(|change| change.index > known_up_to);
         for Change { name, from, kind, uuid, revision, index, .. } in news {
+            // Keep the progress if this is a version that is already known, or a rename of one.
             let known_as = |name: &str, revision| self.current(name)?.known_as(uuid, revision);
             let known = known_as(&name, revision)
                 .or_else(|| known_as(from.as_deref()?, revision.checked_sub(1)?))
@@ -120,16 +142,24 @@ impl Mirror {
         self.position = position.max(known_up_to);
     }
 
+    /// Returns the version that has `name` at the mirror's position.
     fn current(&self, name: &str) -> Option<&Version> {
         self.later.get(name).map_or_else(|| self.files.get(name), |later| later.version.as_ref())
     }
 
+    /// Records that `name` has `version` from the log index `index` on. `None` means no file.
     fn change(&mut self, name: &str, version: Option<Version>, index: u64) {
+        // If the current pass has yet to save the old version, that file is now urgent.
         let old = self.files.get_key_value(name);
-        if let Some((name, old)) = old {
-            self.urgent.extend(self.waiting.take(&(old.index, Arc::clone(name))).map(|it| it.1));
+        if let Some((name, old)) = old
+            && let Some((_, name)) = self.waiting.take(&(old.index, Arc::clone(name)))
+        {
+            self.urgent.push_back(name);
         }
+
         if version.is_none() && old.is_none() && !self.is_listing {
+            // The file was created and removed after the pass's index, so nothing need be
+            // remembered.
             self.later.remove(name);
         } else if let Some(later) = self.later.get_mut(name) {
             later.version = version;
@@ -138,6 +168,7 @@ impl Mirror {
         }
     }
 
+    /// Applies the recorded changes to `files`, which moves `index` up to `position`.
     fn merge_changes(&mut self) {
         for (name, later) in mem::take(&mut self.later) {
             match later.version {
@@ -148,8 +179,8 @@ impl Mirror {
         self.index = self.position;
     }
 
-    /// Begins a pass over the state at the position, which must have reached the index of the last
-    /// page. Returns how many files are saved already, and how many there are.
+    /// Begins a pass over the state at the current position, which must have reached the index of
+    /// the listing's last page. Returns the number of files that are already saved, and the total.
     pub(super) fn begin_pass(&mut self) -> (usize, usize) {
         self.merge_changes();
         self.is_listing = false;
@@ -159,13 +190,17 @@ impl Mirror {
         (self.files.len() - self.waiting.len(), self.files.len())
     }
 
-    /// Returns the next file of the pass. Urgent files, which have changed, come first, and with
-    /// `only_urgent` no others. The rest follow with the latest change first, because such a file
+    /// Returns the next file of the pass. Urgent files come first, and with `only_urgent` no other
+    /// file is returned. The rest follow with the most recently changed first, because such a file
     /// is likely to change again.
     pub(super) fn next_file(&mut self, only_urgent: bool) -> Option<(Arc<str>, Version)> {
         let name = match self.urgent.pop_front() {
-            None if !only_urgent => self.waiting.pop_last()?.1,
-            urgent => urgent?,
+            Some(name) => name,
+            None if only_urgent => return None,
+            None => {
+                let (_, name) = self.waiting.pop_last()?;
+                name
+            }
         };
         let version = self.files[&name].clone();
         Some((name, version))
@@ -176,12 +211,15 @@ impl Mirror {
         !self.waiting.is_empty() || !self.urgent.is_empty()
     }
 
+    /// Drops the files that were not handed out yet, so that the pass ends.
     pub(super) fn abandon_pass(&mut self) {
-        (self.waiting, self.urgent) = Default::default();
+        self.waiting.clear();
+        self.urgent.clear();
     }
 
-    /// The latest log index at which a file of the pass is known to have had its version. The
-    /// history reaches back to it long after it has lost the index of the pass.
+    /// Returns the latest log index at which the file `name` is known to have had its version of
+    /// this pass. The servers' history still covers that index long after it has lost the pass's
+    /// own index.
     pub(super) fn last_seen(&self, name: &str) -> u64 {
         self.later.get(name).map_or(self.position, |later| later.since.saturating_sub(1))
     }

@@ -47,6 +47,7 @@ use super::error::Error;
 
 /// Where a backup puts the contents.
 trait Target: Sync {
+    /// Whether the content with this hash is already saved.
     fn has(&self, hash: &str) -> bool;
 
     /// Reads a download to its end, and keeps it under its hash.
@@ -54,8 +55,9 @@ trait Target: Sync {
 }
 
 const MANIFEST: &str = "manifest.json";
-/// The largest manifest. Ten million files take some 4 GiB.
+/// The size limit of a manifest. Ten million files take about 4 GiB.
 const MAX_MANIFEST_BYTES: u64 = 16 << 30;
 const CONTENTS: &str = "contents";
-/// The most passes before a backup gives up.
+/// How many passes over the files may fail, because files change too fast, before a backup gives
+/// up.
 const PASSES: u32 = 20;

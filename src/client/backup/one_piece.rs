@@ -1,11 +1,16 @@
 //! Removes the part layout from a restored file that was sent as a multipart upload only because it
 //! is large.
 //!
-//! The upload gives the file a layout and an ETag that it never had. An empty append drops both,
-//! but also the modification time, the original ETag and the checksum, which a last write sets
-//! again. The revision of the file tells how many of these three writes were made, and the mark in
-//! its uuid tells that a restore has made the first. So the next restore can continue after any of
-//! them.
+//! A multipart upload gives the file a *layout* (its list of parts) and an ETag that the original
+//! never had. So the restore makes three writes:
+//!
+//! 1. The upload stores the content.
+//! 2. An empty append drops the layout and the ETag, but also the saved modification time and
+//!    checksum.
+//! 3. Setting the attributes brings back the original time, ETag and checksum.
+//!
+//! The file's revision tells how many of these writes were made, and a [`Mark`] in its UUID tells
+//! that a restore made the first. So an interrupted restore can continue after any of them.
 
 use jangada_engine::Consistency;
 use jangada_files::Attributes;
@@ -28,13 +33,13 @@ pub(super) fn mark(entry: &BackupEntry, layout: &[FilePart]) -> Mark {
     Mark::of(&["restore", &entry.name, &entry.hash, &layout.len().to_string()])
 }
 
-/// Whether an entry with this layout is sent in parts that the file is not to keep.
+/// Whether the saved file has no parts, but is so large that it will be uploaded in parts.
 pub(super) fn is_needed(entry: &BackupEntry, layout: &[FilePart]) -> bool {
     layout.is_empty() && entry.size > PutOptions::default().part_bytes
 }
 
-/// Whether a restore of this entry has left a file, which has this many `parts`, between two of the
-/// writes, and nobody has changed it since.
+/// Whether an interrupted restore of `entry` has left `file` between two of the three writes, and
+/// nobody has changed the file since. `parts` is the file's current number of parts.
 pub(super) fn is_unfinished(
     file: &FileInfo,
     parts: u32,
@@ -56,7 +61,8 @@ pub(super) async fn finish(
     let name = &file.name;
     let mut version = Precondition::Version(file.uuid, file.revision);
     if file.revision == UPLOADED {
-        // Every file from parts gets an ETag. Below feature level 3, it was sent in one request.
+        // Every multipart upload gives the file an ETag. Without one, the cluster is below feature
+        // level 3, so the file was sent in one request, and is already finished.
         if client.details(name, None, Consistency::Linearizable).await?.attributes.etag.is_none() {
             return Ok(());
         }

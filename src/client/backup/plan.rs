@@ -1,7 +1,9 @@
-//! A restore first makes one plan of all its effects: on files, on the settings of buckets, and on
-//! credentials. Planning only reads, so a restore that is refused has changed nothing, and a dry run
-//! is a plan that is not carried out. A server judges the plan, because the token may not read the
-//! rules and the limits that apply to its files.
+//! Plans a restore: all its effects on files, on the settings of buckets, and on credentials.
+//!
+//! Planning only reads, so a restore that is refused has changed nothing, and a dry run is a plan
+//! that is not carried out. A server checks the plan, because the client's token may not be allowed
+//! to read the bucket rules and the limits that apply to its files. An *obstacle* is a reason why
+//! the cluster would refuse part of the plan.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,23 +39,24 @@ pub struct RestoreOptions {
     pub credentials: bool,
     /// Whether the caller knows that this is the cluster that was saved.
     pub is_origin: bool,
-    /// Whether the cluster was salvaged from older data. Then it need not have revoked what it lacks.
+    /// Whether the cluster was salvaged from older data. If so, a key or public access that it
+    /// lacks was not necessarily revoked.
     pub is_after_salvage: bool,
-    /// Whether it goes ahead although the cluster is going to refuse a part.
+    /// Whether the restore goes ahead even if the cluster will refuse part of it.
     pub partial: bool,
-    /// The client's time, and what to do with files that have expired. Without it, expiry is not
-    /// checked. The time of the server counts, unless that is too old to tell it.
+    /// The client's time, and what to do with files that have already expired. With `None`, expiry
+    /// is not checked. The client's time is used only if the server is too old to report its own.
     pub expiry: Option<(Timestamp, Expired)>,
 }
 
 /// What a restore does if the rules of a bucket would delete files at once.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Expired {
-    /// It is refused.
+    /// The restore is refused.
     Refuse,
-    /// It restores such rules switched off. It is still refused if the rules are not from the backup.
+    /// The restore disables such rules. It is still refused if the rules are not from the backup.
     Keep,
-    /// It lets the rules delete the files.
+    /// The restore lets the rules delete the files.
     Delete,
 }
 
@@ -63,7 +66,7 @@ pub struct RestorePlan<'a> {
     files: Vec<(&'a BackupEntry, Step)>,
     buckets: BucketPlan,
     credentials: Option<CredentialPlan>,
-    /// What is known already: the files that are there, and all that cannot be restored.
+    /// The report so far: the files that the cluster already has, and all that cannot be restored.
     pub report: RestoreReport,
     /// What the rules of buckets are going to do to the restored files, and to other files in buckets
     /// that get new settings.
@@ -71,6 +74,7 @@ pub struct RestorePlan<'a> {
     /// Why the cluster is going to refuse some files, settings or credentials, and what to do.
     pub obstacles: Vec<String>,
     partial: bool,
+    /// Whether this is the cluster that the backup was taken from.
     is_origin: bool,
 }
 
@@ -78,17 +82,18 @@ pub struct RestorePlan<'a> {
 struct MissingFiles<'a> {
     /// Each file with its step: the largest first, and equal contents together.
     steps: Vec<(&'a BackupEntry, Step)>,
-    /// The sizes of the files that the cluster has under saved names.
+    /// The sizes of the cluster's files that have the same name as a saved file.
     present_sizes: BTreeMap<&'a str, u64>,
-    /// Whether the cluster has any of the very files that were saved, with their uuids.
+    /// Whether the cluster has a file with the same name and UUID as a saved file.
     has_originals: bool,
 }
 
 /// What a restore has to do for a file.
 pub(super) enum Step {
-    /// To store it, in place of what the precondition describes.
+    /// Store the file. The precondition names the version to replace, or requires that there is
+    /// none.
     Store(Precondition),
-    /// To finish the file that an interrupted restore has left with all of its content.
+    /// Finish a file whose content an interrupted restore has already uploaded; see `one_piece`.
     Finish(Box<FileInfo>),
 }
 
@@ -99,10 +104,11 @@ impl<'a> RestorePlan<'a> {
         self.files.iter().map(move |(entry, step)| (*entry, replaces(step)))
     }
 
-    /// Moves the files that a known fault of the archive has cost to the failed ones, for a dry run.
+    /// For a dry run: moves the files whose contents the archive is known to have lost from the
+    /// plan to the report's failures.
     ///
     /// # Errors
-    /// If the store of the archive fails.
+    /// If the archive's object store fails.
     pub async fn probe_contents(&mut self) -> Result<(), Error> {
         let Place::Remote(contents) = &self.source.place else { return Ok(()) };
         for (entry, step) in std::mem::take(&mut self.files) {
@@ -111,13 +117,15 @@ impl<'a> RestorePlan<'a> {
                     let error = with_name_and_advice(&entry.name, error);
                     self.report.failed.push(FailedFile { name: entry.name.clone(), error });
                 }
-                probed => probed.map(|()| self.files.push((entry, step)))?,
+                Err(error) => return Err(error),
+                Ok(()) => self.files.push((entry, step)),
             }
         }
         Ok(())
     }
 
-    /// Fails if the restore is refused for its obstacles. A dry run and the restore both call this.
+    /// Fails if the plan has obstacles, unless a partial restore is allowed. A dry run and the
+    /// restore both call this.
     pub fn require_no_obstacle(&self) -> Result<(), Error> {
         if self.partial || self.obstacles.is_empty() {
             return Ok(());
@@ -140,7 +148,7 @@ impl<'a> RestorePlan<'a> {
         self.credentials.iter().flat_map(CredentialPlan::obstacles).collect()
     }
 
-    /// Returns the buckets that get public access back which a command has removed.
+    /// Returns the buckets that were made private, and that the restore makes public again.
     pub fn republished_buckets(&self) -> &[String] {
         &self.buckets.republished
     }
@@ -187,11 +195,14 @@ pub impl Client {
             is_origin |= plan.is_origin;
         }
         is_origin &= !options.is_after_salvage;
-        if let Some(plan) = credentials.as_mut().filter(|_| !options.replace) {
+        if !options.replace
+            && let Some(plan) = &mut credentials
+        {
             plan.keep_keys_revoked(is_origin);
         }
 
-        // Decide the settings of the buckets, by the server's clock and the token's rights.
+        // Plan the settings of the buckets. An empty plan request returns the server's time, and
+        // whether the token may change settings.
         let own_time = options.expiry.map_or(Timestamp::from_seconds(0), |(now, _)| now);
         let rights = restorer.plan(&PlanRequest::default(), own_time).await?;
         let now = Timestamp::from_seconds(rights.now);
@@ -252,7 +263,7 @@ pub impl Client {
         plan.require_no_obstacle()?;
         let RestorePlan { source, files, mut buckets, credentials, mut report, .. } = plan;
         let restorer = self.for_restore();
-        // The limits come before the files, which may need them.
+        // Restore the credentials and limits first, because the files may need the higher limits.
         let credentials = match credentials {
             Some(plan) => Some(restorer.apply_credentials(plan).await?),
             None => None,
@@ -265,7 +276,10 @@ pub impl Client {
         if has_given_up {
             return Ok((report, credentials));
         }
+
         restorer.finish_buckets(buckets, &mut report).await;
+
+        // Do not report a saved limit as left out if the cluster has the same limit.
         if report.left_out.limits.is_some_and(|limits| limits != Default::default())
             && let Ok(limits) = self.limits().await
         {
@@ -276,8 +290,8 @@ pub impl Client {
 }
 
 impl Client {
-    /// Asks a server about each file of a plan. The files that it would refuse become failed ones, so
-    /// that they cannot keep a partial restore from the others.
+    /// Asks a server whether it would accept each file of a plan. A file that it would refuse is
+    /// moved to the report's failures, so that it cannot stop a partial restore of the others.
     async fn judge_files(&self, plan: &mut RestorePlan<'_>, now: Timestamp) -> Result<(), Error> {
         let manifest = &plan.source.manifest;
         let mut refused = BTreeMap::new();
@@ -293,6 +307,8 @@ impl Client {
             }
         }
         plan.files.retain(|(entry, _)| !refused.contains_key(&entry.name));
+
+        // Add one obstacle for each distinct reason.
 
         let mut by_reason = BTreeMap::<String, FileSample>::new();
         for (name, refusal) in refused {
@@ -332,11 +348,14 @@ impl Client {
         let mut list = self.list(folder, Consistency::Linearizable);
         let mut steps = Vec::new();
 
-        // An undo, which is a restore from the archive without `replace`, expects that the store
-        // has changed since. It reports the changed files and restores the rest.
+        // An undo is a restore from the archive without `replace`. It expects that the store has
+        // changed since, so it reports the changed files and restores the rest. Changed attributes
+        // count only if the cluster's feature level can store all attributes.
         let is_undo = !replace && matches!(place, Place::Remote(_));
-        let keeps_all = is_undo && self.level().await?.level >= FeatureLevel::BUCKET_SETTINGS.get();
+        let reports_attributes =
+            is_undo && self.level().await?.level >= FeatureLevel::BUCKET_SETTINGS.get();
         let mut has_originals = false;
+        // The files that the archive has lost, but that the cluster still has intact.
         let mut survivors = BTreeSet::new();
         let mut present_sizes = BTreeMap::new();
         while let Some(page) = list.next_page().await? {
@@ -378,11 +397,11 @@ impl Client {
                 if manifest.has_layouts() && parts as usize != manifest.layout(&entry.name).len() {
                     lacks.push("layout");
                 }
-                let is_other =
+                let must_overwrite =
                     (replace && !lacks.is_empty()) || !self.has_content(&file, entry).await?;
-                let changes = if is_other {
+                let changes = if must_overwrite {
                     vec!["content"]
-                } else if keeps_all {
+                } else if reports_attributes {
                     changed_attributes(&file.name, &lacks, &attributes)
                 } else {
                     Vec::new()
@@ -396,7 +415,7 @@ impl Client {
                     report.failed.push(FailedFile { name: file.name, error: Error::Conflict(why) });
                     continue;
                 }
-                if is_other {
+                if must_overwrite {
                     let seen = Precondition::Version(file.uuid, file.revision);
                     missing.insert(&entry.name, (entry, seen));
                     continue;
@@ -416,8 +435,9 @@ impl Client {
             )
         }));
 
+        // Without `replace`, refuse the whole restore if it would have to overwrite any file.
         let mut others = missing.values().filter(|(_, replaced)| *replaced != Precondition::Absent);
-        if let Some((first, _)) = others.next().filter(|_| !replace) {
+        if !replace && let Some((first, _)) = others.next() {
             let first = &first.name;
             let count = 1 + others.count();
             return Err(Error::Conflict(format!(
@@ -427,13 +447,15 @@ impl Client {
         }
 
         steps.extend(missing.into_values().map(|(entry, over)| (entry, Step::Store(over))));
-        // The sort is stable, so an unfinished file comes before its copies, and is their original.
+        // The sort is stable, so an unfinished file comes before the files with the same content,
+        // which can then be copied from it.
         steps.sort_by_key(|(entry, _)| (Reverse(entry.size), &entry.hash));
         Ok(MissingFiles { steps, present_sizes, has_originals })
     }
 
-    /// Whether a file has the content of an entry. One without a hash has to be read. If that
-    /// one is corrupted, only the very version that was saved counts.
+    /// Whether `file` has the same content as `entry`. A file without a hash is downloaded to
+    /// compute one. If it turns out to be corrupted, it matches only if it is exactly the saved
+    /// version.
     async fn has_content(&self, file: &FileInfo, entry: &BackupEntry) -> Result<bool, Error> {
         if file.hash.is_some() || file.size != entry.size {
             return Ok(file.hash.as_ref() == Some(&entry.hash));
@@ -453,9 +475,14 @@ impl Client {
     }
 }
 
-/// Returns those of the attributes that a file `lacks` which somebody has changed. A folder
-/// or a bucket that was only made again has no changes.
+/// Returns those of the saved attributes that a file `lacks` because a user has changed them.
+/// `found` are the file's current attributes.
 fn changed_attributes(name: &str, lacks: &[&'static str], found: &Attributes) -> Vec<&'static str> {
+    // A folder or bucket that was merely created again has a marker without user-chosen attributes.
+    // That does not count as a change.
     let is_bare = !differences(&Attributes::default(), found).into_iter().any(is_chosen);
-    lacks.iter().copied().filter(|it| is_chosen(it) && !(is_bare && name.ends_with('/'))).collect()
+    if is_bare && name.ends_with('/') {
+        return Vec::new();
+    }
+    lacks.iter().copied().filter(|it| is_chosen(it)).collect()
 }

@@ -16,7 +16,7 @@ use super::{BackupSource, LeftOut, Manifest};
 use crate::Content;
 use crate::api::{Credentials, FilePart, Revocations};
 
-/// What a store has besides its files.
+/// The state of a file store other than its files.
 pub struct StoreSettings {
     /// The settings of its buckets, by name.
     pub buckets: BTreeMap<String, BucketSettings>,
@@ -30,7 +30,8 @@ pub struct StoreSettings {
     pub locks: Vec<String>,
     /// The names of its unfinished uploads.
     pub uploads: Vec<String>,
-    /// Whether nothing of all this is lost. Only then has a bucket without settings had none.
+    /// Whether none of this state was lost. Only then is a bucket without an entry known to have
+    /// had no settings.
     pub is_complete: bool,
 }
 
@@ -76,8 +77,12 @@ pub fn remote_backup(
         is_complete,
     }) = settings
     else {
-        let [locks, uploads, keys] = [(); 3].map(|()| Some(Vec::new()));
-        let nothing = LeftOut { locks, uploads, keys, limits: Some(Default::default()) };
+        let nothing = LeftOut {
+            locks: Some(Vec::new()),
+            uploads: Some(Vec::new()),
+            keys: Some(Vec::new()),
+            limits: Some(Default::default()),
+        };
         return source(BTreeMap::new(), None, nothing).without_settings();
     };
 
@@ -90,7 +95,7 @@ pub fn remote_backup(
     source
 }
 
-/// Returns the content in a temporary file, which has this size.
+/// Wraps a temporary file of `size` bytes as a content for an upload. `what` names it in errors.
 pub fn spooled_content(file: File, size: u64, what: &str) -> Content {
     Content::from_part(Arc::new(file), 0, size, what.to_owned())
 }

@@ -45,18 +45,19 @@ pub struct RestoreReport {
     pub present: usize,
     /// The files that are corrupted in the backup, or could not be stored, by name.
     pub failed: Vec<FailedFile>,
-    /// The number of files that were not tried, because the cluster had stopped taking any.
+    /// The number of files that were not tried, because the restore gave up after repeated
+    /// failures.
     pub not_tried: usize,
-    /// The files that have their saved content, but not all else that was saved, by name. The
-    /// cluster is too old to keep it, or the file existed already.
+    /// The files that have their saved content, but lack some saved attributes, by name. Either the
+    /// cluster is too old to keep those attributes, or the file existed already.
     pub losses: Vec<Loss>,
     /// The empty files that mark folders and buckets, if the cluster is too old to have them.
     pub skipped_markers: Vec<String>,
     /// The buckets that have their saved settings.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub configured_buckets: Vec<String>,
-    /// The buckets that do not have them, each with the reason. Restoring them takes the role
-    /// `admin`, and feature level 4.
+    /// The buckets that did not get their saved settings, each with the reason. Restoring settings
+    /// requires the role `admin`, and feature level 4.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unconfigured_buckets: Vec<FailedFile>,
     /// What the saved cluster had besides its files.
@@ -68,7 +69,7 @@ pub struct RestoreReport {
     pub is_altered: bool,
 }
 
-/// What a restored file does not have as it was saved.
+/// The saved attributes that a restored file lacks.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 #[non_exhaustive]
 pub struct Loss {
@@ -82,7 +83,7 @@ pub struct Loss {
     pub was_present: bool,
 }
 
-/// What a file has besides its name and its content.
+/// The attributes of a file, and its layout: the parts of the multipart upload that created it.
 #[derive(Clone, PartialEq, Default)]
 struct Shape {
     attributes: Attributes,
@@ -93,7 +94,8 @@ struct Shape {
 struct Restoring<'a> {
     client: &'a Client,
     source: &'a BackupSource,
-    /// For the hash of each content that several files have, the first of them that was stored.
+    /// For each hash that several files share: the first of those files that was restored with all
+    /// its attributes. The others are copied from it.
     originals: BTreeMap<&'a str, AsyncMutex<Option<&'a BackupEntry>>>,
     /// Whether the cluster has turned out to be below feature level 3.
     keeps_only_contents: AtomicBool,
@@ -103,21 +105,24 @@ struct Restoring<'a> {
     large_turn: AsyncMutex<()>,
 }
 
+/// A content of an archive counts as large above this size.
 const LARGE_BYTES: u64 = 128 << 20;
 
-/// A restore ends after this many failures in a row that are not about the file: twice as many as
-/// there are files under way.
+/// A restore gives up after this many consecutive failures that are not specific to a file. That is
+/// twice the number of files that are restored concurrently.
 const MAX_FAILURES_IN_A_ROW: usize = 16;
 
 impl Client {
     /// Stores all files of a backup in the cluster. Stores nothing if the backup is corrupted, or
     /// if files of the same names have other contents and `replace` is not set. `progress` is
     /// called before each file with the number of files done and their total.
-    /// [`restore_from`](Self::restore_from) also takes a corrupted backup, and tells more.
+    /// [`restore_from`](Self::restore_from) also accepts a corrupted backup, and returns a full
+    /// report.
     ///
     /// # Errors
-    /// [`Error::Conflict`] if there are such files. Otherwise that of the first file that could not
-    /// be stored. An interrupted restore can be repeated: it skips files that are there.
+    /// [`Error::Conflict`] if such files exist. Otherwise the error of the first file that could
+    /// not be stored. An interrupted restore can be repeated: it skips files that are already
+    /// there.
     pub async fn restore(
         &self,
         folder: &Path,
@@ -128,7 +133,7 @@ impl Client {
         self.restore_from(&source, replace, progress).await?.summary()
     }
 
-    /// Does what [`restore`](Self::restore) does, with a backup in an archive.
+    /// Does what [`restore`](Self::restore) does, with a backup in a tar file.
     ///
     /// # Errors
     /// Fails for the same reasons as [`restore`](Self::restore).
@@ -141,10 +146,10 @@ impl Client {
         self.restore_from(&archive.0, replace, progress).await?.summary()
     }
 
-    /// Stores as much of a backup as the cluster takes. A file that is corrupted or refused does
-    /// not keep the others from being stored, and an older cluster gets the files without what it
-    /// cannot keep. The report names all of that. `progress` is called before each file with the
-    /// number of files done and their total.
+    /// Restores as much of a backup as the cluster accepts. A corrupted or refused file does not
+    /// stop the others, and an older cluster gets the files without the attributes that it cannot
+    /// keep. The report lists all such cases. `progress` is called before each file with the number
+    /// of files done and their total.
     ///
     /// # Errors
     /// If the cluster cannot be examined. [`Error::Conflict`] if files of the same names
@@ -157,11 +162,12 @@ impl Client {
     ) -> Result<RestoreReport, Error> {
         let options = RestoreOptions { replace, partial: true, ..RestoreOptions::default() };
         let plan = self.plan_restore(source, options).await?;
-        Ok(self.carry_out(plan, progress).await?.0)
+        let (report, _credentials) = self.carry_out(plan, progress).await?;
+        Ok(report)
     }
 
-    /// Stores the `missing` files of a backup, and adds the outcomes to the report. Also returns
-    /// whether it has given up, because the cluster had stopped taking files.
+    /// Stores the `missing` files of a backup, and adds the outcomes to the report. The returned
+    /// flag is `true` if the restore gave up after too many consecutive failures.
     pub(super) async fn store_files(
         &self,
         source: &BackupSource,
@@ -184,7 +190,7 @@ impl Client {
         let count = source.manifest.backup.files.len();
         let in_a_row = AtomicUsize::new(0);
         report.not_tried = missing.len();
-        // With the mutex, a closure that is `Send` need not be `Sync`.
+        // The mutex lets the callback be shared even if it is only `Send`, and not `Sync`.
         let progress = Mutex::new(progress);
         let shared = Mutex::new(report);
 
@@ -218,7 +224,9 @@ impl Client {
         report.failed.sort_by(|one, other| one.name.cmp(&other.name));
         report.losses.sort_by(|one, other| one.name.cmp(&other.name));
         report.skipped_markers.sort();
-        if let Some(contents) = source.remote().filter(|_| report.failed.is_empty()) {
+        if let Some(contents) = source.remote()
+            && report.failed.is_empty()
+        {
             contents.finish();
         }
         (report, has_given_up)
@@ -226,45 +234,55 @@ impl Client {
 }
 
 impl<'a> Restoring<'a> {
-    /// Whether the other files are going to fail in the same way.
+    /// Whether the other files will fail with the same error.
     fn is_general(&self, error: &Error) -> bool {
         let is_refusal = matches!(error, Error::InvalidRequest(_));
-        !is_about_the_file(error) || is_refusal && self.is_source_refused.load(Relaxed)
+        !is_about_the_file(error) || (is_refusal && self.is_source_refused.load(Relaxed))
     }
 
+    /// Fetches the saved content of `entry`, and notes if the object store refuses all reads.
     async fn content(&self, entry: &BackupEntry) -> Result<Content, Error> {
         let content = self.source.content(entry).await;
-        // The refusal of a single object would be `Error::Damaged`.
+        // `InvalidRequest` means that all reads are refused. A single bad object is
+        // `Error::Damaged`.
         if self.source.remote().is_some() && matches!(content, Err(Error::InvalidRequest(_))) {
             self.is_source_refused.store(true, Relaxed);
         }
         content
     }
 
-    /// Does what [`take`](Self::take) does, but sends each content only once if the cluster can
-    /// copy it. Copies then share their bytes, as they did in the saved cluster.
+    /// Like [`run_step`](Self::run_step), but uploads each content only once if the cluster can
+    /// copy it. The copies then share their stored bytes, as they did in the saved cluster.
     async fn restore_file(
         &self,
         entry: &'a BackupEntry,
         step: &Step,
     ) -> Result<Option<Vec<&'static str>>, Error> {
+        // An empty or unique content is simply uploaded.
         let Some(original) = self.originals.get(&*entry.hash).filter(|_| entry.size > 0) else {
-            return self.take(entry, step).await;
+            return self.run_step(entry, step).await;
         };
+
+        // The first file with this content is uploaded while the others wait for the lock. It
+        // becomes their original only if it was restored with all its attributes.
         let original = {
             let mut original = original.lock().await;
             let Some(original) = *original else {
-                let lacks = self.take(entry, step).await?;
-                *original = lacks.as_ref().is_some_and(Vec::is_empty).then_some(entry);
+                let lacks = self.run_step(entry, step).await?;
+                let is_complete = lacks.as_ref().is_some_and(Vec::is_empty);
+                *original = is_complete.then_some(entry);
                 return Ok(lacks);
             };
             original
         };
-        let Step::Store(mut precondition) = *step else { return self.take(entry, step).await };
+
+        // Copy the original, and fall back to an upload if that does not work.
+        let Step::Store(mut precondition) = *step else { return self.run_step(entry, step).await };
         if let Some(copy) = self.copy(original, entry, precondition).await? {
-            // An older server copies whatever has the name of the original by then.
+            // Check the hash: an older server copies whichever file has the original's name by
+            // then.
             if copy.hash.as_ref() == Some(&entry.hash) {
-                // If this fails, the uploads expire.
+                // A failure does not matter, because abandoned uploads expire.
                 let _ = self.abort_own_uploads(entry).await;
                 return Ok(Some(Vec::new()));
             }
@@ -273,8 +291,8 @@ impl<'a> Restoring<'a> {
         self.send(entry, precondition).await
     }
 
-    /// Takes the step of an entry. Returns what [`send`](Self::send) returns.
-    async fn take(
+    /// Carries out the planned step for `entry`. Returns the same as [`send`](Self::send).
+    async fn run_step(
         &self,
         entry: &BackupEntry,
         step: &Step,
@@ -289,8 +307,8 @@ impl<'a> Restoring<'a> {
         }
     }
 
-    /// Aborts the uploads that earlier restores have begun for an entry that has been copied
-    /// instead. None of them can be completed, because each was to replace what the copy has.
+    /// Aborts the uploads that earlier restores began for `entry`, which has now been copied
+    /// instead. They could never complete, because the copy has invalidated their preconditions.
     async fn abort_own_uploads(&self, entry: &BackupEntry) -> Result<(), Error> {
         let layout = self.source.manifest.layout(&entry.name);
         if layout.is_empty() && !one_piece::is_needed(entry, layout) {
@@ -317,8 +335,9 @@ impl<'a> Restoring<'a> {
             return Ok(None);
         }
 
-        // Somebody may have changed the original since it was restored. Its new content must not
-        // get another name even for a moment, because the restore may be interrupted then.
+        // Check that nobody has changed the original since it was restored. A wrong content must
+        // not appear under the entry's name even briefly, because the restore could be interrupted
+        // at that moment.
         let found = match self.client.details(&original.name, None, Consistency::Linearizable).await
         {
             Err(Error::Refused(_)) => return Ok(None),
@@ -402,6 +421,8 @@ impl<'a> Restoring<'a> {
         Err(Refusal::predicted(409, "needs_upgrade", detail))
     }
 
+    /// Uploads `content` as the file `entry`, with the given attributes and layout, and verifies
+    /// its hash.
     async fn store(
         &self,
         entry: &BackupEntry,
@@ -416,7 +437,8 @@ impl<'a> Restoring<'a> {
         let stored = self.client.put_with(&entry.name, content, &options, |_| {}).await?;
         let hash = match stored.hash.clone() {
             Some(hash) => hash,
-            // Its parts have been verified, but are of sizes whose hashes cannot be joined.
+            // The server has verified each part, but cannot combine the hashes of parts of these
+            // sizes.
             None => content.hash().await?.to_string(),
         };
         if hash != entry.hash {
@@ -437,17 +459,19 @@ impl Shape {
         Self { attributes, layout: manifest.layout(&entry.name).to_vec() }
     }
 
-    /// What a copy has from its source, whatever attributes it is given.
+    /// Returns what a copy always inherits from its original: the layout, the ETag and the
+    /// checksum.
     fn inherited(&self) -> (&[FilePart], [Option<&str>; 2]) {
         (&self.layout, [self.attributes.etag.as_deref(), self.attributes.checksum.as_deref()])
     }
 
-    /// What the servers of the first release with feature level 3 take of it.
+    /// Returns the part of this shape that the first release with feature level 3 accepts.
     fn for_older_server(&self) -> Self {
         let layout = self.layout.iter().map(|part| FilePart { size: part.size, s3_checksum: None });
         Self { attributes: for_older_server(&self.attributes), layout: layout.collect() }
     }
 
+    /// Names what this shape has, and the `stored` shape lacks.
     fn lacking_in(&self, stored: &Self) -> Vec<&'static str> {
         let mut lacks = differences(&self.attributes, &stored.attributes);
         if self.layout != stored.layout {
@@ -458,7 +482,7 @@ impl Shape {
 }
 
 impl RestoreReport {
-    /// What can be told of a backup before anything is restored.
+    /// Creates a report with what the manifest alone shows, before anything is restored.
     pub(super) fn about(manifest: &Manifest) -> Self {
         let Manifest { backup, doubt, .. } = manifest;
         let doubts = [
@@ -482,6 +506,7 @@ impl RestoreReport {
         failed.filter(|it| !matches!(it.error, Error::Conflict(_))).count() + self.not_tried
     }
 
+    /// Adds the outcome of one file, as returned by `Restoring::send`.
     fn record(&mut self, name: &str, outcome: Result<Option<Vec<&'static str>>, Error>) {
         let name = name.to_owned();
         self.not_tried -= 1;
@@ -499,6 +524,8 @@ impl RestoreReport {
         }
     }
 
+    /// Returns the first failure as an error. Without one, logs the warnings and returns the
+    /// counts.
     fn summary(self) -> Result<RestoreSummary, Error> {
         if let Some(FailedFile { error, .. }) =
             self.failed.into_iter().chain(self.unconfigured_buckets).next()
@@ -519,7 +546,8 @@ impl RestoreReport {
     }
 }
 
-/// Names the saved attributes that a file does not have. A cluster may give it a time and an ETag.
+/// Names the attributes in which `found` differs from `saved`. A time or an ETag that was not saved
+/// is no difference, because the cluster may assign those itself.
 pub(super) fn differences(saved: &Attributes, found: &Attributes) -> Vec<&'static str> {
     let all = [
         ("modified", saved.modified.is_some() && saved.modified != found.modified),
@@ -543,8 +571,8 @@ fn other_headers(attributes: &Attributes) -> BTreeMap<String, String> {
     rest.headers
 }
 
-/// Whether other files may fare better. They do not if no server answers or accepts the client, or
-/// if its lock is lost.
+/// Whether `error` concerns only one file, so that other files may still succeed. That is not the
+/// case if no server answers, if the client is not accepted, or if the client's lock is lost.
 fn is_about_the_file(error: &Error) -> bool {
     match error {
         // A proxy may have limits for bodies and URLs.
