@@ -22,13 +22,15 @@ const PURGE_DELAY: mi_option_t = 15;
 const PURGE_DELAY_MS: c_long = 100;
 /// How long a server keeps freed memory while it is streaming large contents.
 const SERVER_DELAY_MS: c_long = 10_000;
-/// How often a server that is not streaming returns its freed memory.
+/// The length of a *tick*: the interval at which a server returns its freed memory, unless it is
+/// streaming.
 const TICK: Duration = Duration::from_millis(100);
-/// A server is streaming if it allocates so many chunks in a tick, and for so many ticks after that.
+/// A server counts as streaming once it allocates this many chunks within one tick.
 const STREAMING_CHUNKS: usize = 8;
+/// For how many ticks the server then keeps counting as streaming.
 const STREAMING_TICKS: u32 = 5;
 
-/// For how many chunks large blocks were allocated in this tick.
+/// The total size of the large allocations of the current tick, in units of `CHUNK_BYTES`.
 static NEW_CHUNKS: AtomicUsize = AtomicUsize::new(0);
 
 /// mimalloc, with a count of the chunks that are allocated.
@@ -73,18 +75,20 @@ unsafe impl GlobalAlloc for Allocator {
     }
 }
 
+/// Adds an allocation to `NEW_CHUNKS` if it is at least as large as a chunk.
 fn count_chunks(bytes: usize) {
     if bytes >= CHUNK_BYTES {
         NEW_CHUNKS.fetch_add(bytes / CHUNK_BYTES, Ordering::Relaxed);
     }
 }
 
-/// Only a program that is built to find bugs counts its blocks, for the simulation of whole servers.
+/// Does nothing. Allocations are counted only with the feature `museum`, for the simulation of
+/// whole servers.
 #[cfg(not(feature = "museum"))]
 fn count_block(_: Layout, _change: i64) {}
 
-/// Sets how long the allocator keeps freed memory, unless `MIMALLOC_PURGE_DELAY` does. A server
-/// also gets a thread that returns it sooner.
+/// Sets how long the allocator keeps freed memory, unless `MIMALLOC_PURGE_DELAY` is set. For a
+/// server, also starts a thread that returns freed memory before that delay has passed.
 ///
 /// # Safety
 /// The process must have no other thread: mimalloc reads its options without a lock.
@@ -101,23 +105,24 @@ pub unsafe fn configure(is_server: bool) {
 
 /// Returns freed memory to the system at each tick, except while the server is streaming.
 ///
-/// The allocator itself purges only when it is used, so an idle server would keep what it has
-/// freed. A streaming server should keep it: each snapshot frees what the next chunks need again,
-/// and getting that back from the system, page by page, takes a fifth of the time of an upload.
+/// The allocator purges only during calls to it, so an idle server would never return its freed
+/// memory. A streaming server should keep freed memory: each snapshot frees the memory that the
+/// next chunks need, and getting it back from the system, page by page, takes a fifth of the time
+/// of an upload.
 #[expect(clippy::disallowed_methods, reason = "it has no part in what servers do")]
 #[expect(unsafe_code, reason = "the allocator is written in C")]
 fn purge_unless_streaming() {
     // SAFETY: it has no preconditions. Without it, `mi_collect` does nothing on this thread.
     unsafe { mi_thread_init() };
-    let mut streaming = 0_u32;
+    let mut streaming_ticks_left = 0_u32;
     loop {
         std::thread::sleep(TICK);
-        streaming = match NEW_CHUNKS.swap(0, Ordering::Relaxed) {
+        streaming_ticks_left = match NEW_CHUNKS.swap(0, Ordering::Relaxed) {
             STREAMING_CHUNKS.. => STREAMING_TICKS,
-            _ => streaming.saturating_sub(1),
+            _ => streaming_ticks_left.saturating_sub(1),
         };
-        if streaming == 0 {
-            // SAFETY: any thread may return what no thread uses.
+        if streaming_ticks_left == 0 {
+            // SAFETY: any thread may call `mi_collect`, which releases only unused memory.
             unsafe { mi_collect(true) };
         }
     }
