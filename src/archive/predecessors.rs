@@ -1,5 +1,6 @@
-//! Tells an empty cluster whether other clusters have written to its archive. If they have, the
-//! cluster has probably taken their place, and their data is missing.
+//! Finds a cluster's *predecessors*: other clusters that have written to the same archive. If an
+//! empty cluster has predecessors, it has probably replaced them, and their data has not been
+//! restored yet.
 
 use std::time::Duration;
 
@@ -9,8 +10,8 @@ use crate::Result;
 use crate::format::Archive;
 use crate::read::Point;
 
-/// A cluster that has been in use for this long is taken to be as small as it should be. Its larger
-/// restore points may have expired, too.
+/// Once a cluster has been in use for this long, its small size no longer suggests that a restore
+/// is missing. Its larger restore points may also have expired by then.
 const SETTLING_TIME: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// What other clusters of file servers have left in an archive.
@@ -57,8 +58,9 @@ impl Archive {
         Ok(points.iter().rfind(is_wanted).cloned())
     }
 
-    /// Returns the last restore point of an earlier cluster whose files, by the sizes of all later
-    /// points, have not reached the cluster with this `identity`.
+    /// Returns the last restore point of an earlier cluster if its files do not seem to have been
+    /// restored into the cluster with this `identity`. The decision is based on the sizes of all
+    /// later restore points.
     pub async fn unrestored_point(&self, identity: &str) -> Result<Option<ArchivePoint>> {
         let mut others = Vec::from_iter(self.all_series().await?.into_keys());
         others.retain(|name| !self.is_series_of(name, identity));
@@ -71,8 +73,9 @@ impl Archive {
         let own = Vec::from_iter(points.iter().filter(|point| !is_other(point)));
         let began = own.iter().map(|point| point.summary.time_ms).min().unwrap_or(i64::MAX);
 
-        // A cluster that never got its predecessor's files does not take that one's place. One that
-        // has run at the same time as this cluster is no predecessor.
+        // Find the predecessor whose files this cluster should have. A cluster that ran at the same
+        // time as this one is not a predecessor. A later cluster replaces the candidate only if it
+        // received the candidate's files.
         let mut wanted = None;
         for series in &points.series {
             let Some(last) = series.last() else { continue };
@@ -83,19 +86,24 @@ impl Archive {
                 wanted = Some(last);
             }
         }
-        wanted.take_if(|it| own.iter().any(|point| succeeds(point, it)));
+
+        // Nothing is missing if this cluster has received those files.
+        if wanted.is_some_and(|earlier| own.iter().any(|point| succeeds(point, earlier))) {
+            return Ok(None);
+        }
         Ok(wanted.map(|point| point.summary.clone()))
     }
 }
 
-/// Returns whether so many files and bytes are more than half of a restore point. A complete restore
-/// may be smaller than its point, because it leaves out locks and expired files.
+/// Returns whether `files` and `bytes` both exceed half of the restore point's totals. A complete
+/// restore may be smaller than its point, because it leaves out locks and expired files.
 pub fn is_most_of(point: &ArchivePoint, files: u64, bytes: u64) -> bool {
     let is_most = |part: u64, all: u64| all == 0 || part > all / 2;
     is_most(files, point.files) && is_most(bytes, point.bytes)
 }
 
-/// Returns whether a point shows that its cluster has taken the place of an `earlier` one.
+/// Returns whether `point` shows that its cluster has taken over from the cluster that wrote
+/// `earlier`: it holds most of that data, or has been in use for `SETTLING_TIME`.
 fn succeeds(point: &Point, earlier: &Point) -> bool {
     point.age_of_series() >= SETTLING_TIME
         || is_most_of(&earlier.summary, point.summary.files, point.summary.bytes)

@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::pack_id::PackId;
 
-/// The digits of a series that people see and type.
+/// How many leading digits of a series' name appear in the ID of a restore point.
 pub(crate) const SHORT_DIGITS: usize = 8;
 
 /// The state of a series. It is encoded by postcard.
@@ -16,43 +16,49 @@ pub(crate) const SHORT_DIGITS: usize = 8;
 pub(crate) struct Catalogue {
     /// The name of the state machine, unless it is the file store.
     pub(crate) machine: Option<String>,
-    /// For how many milliseconds leaders have kept the series. Ages are measured by this, so that a
-    /// wrong date deletes nothing.
+    /// The total time for which leaders have maintained the series, in milliseconds. Ages are
+    /// measured on this clock, so that a wrong wall clock cannot cause a deletion.
     pub(crate) elapsed: u64,
     /// The checksum of the last point's state, unless that point is known to be corrupted.
     pub(crate) checksum: Option<u64>,
+    /// The retained restore points, oldest first.
     pub(crate) points: Vec<PointRecord>,
     #[serde(serialize_with = "to_runs", deserialize_with = "from_runs")]
     pub(crate) packs: BTreeMap<PackId, Lifetime>,
 }
 
+/// The catalogue's entry for one restore point.
 #[derive(Clone, Copy, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct PointRecord {
     pub(crate) number: u64,
     /// The date, in milliseconds of Unix time.
     pub(crate) time: u64,
-    /// The value of [`Catalogue::elapsed`] at that time.
+    /// The value of [`Catalogue::elapsed`] when the point was taken.
     pub(crate) elapsed: u64,
+    /// The log index of the snapshot.
     pub(crate) index: u64,
     pub(crate) files: u64,
     pub(crate) bytes: u64,
-    /// The list at the top of its tree.
+    /// The ID of the list at the root of the snapshot's tree of chunks.
     pub(crate) root: [u8; 32],
 }
 
-/// The points that need a pack. They follow each other, because a point uses only packs of the one
-/// before it, and new ones.
+/// The range of restore points that need a pack. The range has no gaps, because a point uses only
+/// new packs and the packs of the previous point.
 #[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) struct Lifetime {
+    /// The number of the first point that needs the pack.
     pub(crate) first: u64,
-    /// The first point that does without it. Once this is set, no new point may use the pack.
+    /// The number of the first point that no longer needs the pack. Once this is set, no new point
+    /// may use the pack.
     pub(crate) end: Option<u64>,
-    /// Since when no kept point needs it, by [`Catalogue::elapsed`].
+    /// The value of [`Catalogue::elapsed`] since which no retained point has needed the pack.
     pub(crate) unneeded_since: Option<u64>,
 }
 
 impl Catalogue {
-    /// Returns the number of the next point. The last one is always kept.
+    /// Returns the number of the next point. Numbers never repeat, because the last point is always
+    /// retained.
     pub(crate) fn next_number(&self) -> u64 {
         self.points.last().map_or(1, |last| last.number + 1)
     }
@@ -62,7 +68,7 @@ impl Catalogue {
         self.packs.iter().filter(|(_, life)| life.includes(number)).map(|(id, _)| *id).collect()
     }
 
-    /// Returns the packs that any of its points needs, or may use.
+    /// Returns the *kept packs*: the packs that a retained point needs, or may use.
     pub(crate) fn kept_packs(&self) -> Vec<PackId> {
         let kept = self.packs.iter().filter(|(_, life)| life.serves_any(&self.points));
         kept.map(|(id, _)| *id).collect()
@@ -73,6 +79,7 @@ impl Lifetime {
     /// The lifetime of a pack that no point needs or may use.
     pub(crate) const OVER: Self = Self { first: 0, end: Some(0), unneeded_since: None };
 
+    /// Whether any of `points`, which are sorted by number, falls within this lifetime.
     pub(crate) fn serves_any(&self, points: &[PointRecord]) -> bool {
         let first = points.get(points.partition_point(|it| it.number < self.first));
         first.is_some_and(|it| self.includes(it.number))
@@ -95,14 +102,17 @@ impl PointRecord {
     }
 }
 
-/// The first of some packs with consecutive numbers and one lifetime, and their count.
+/// A run-length encoding of packs that have consecutive numbers and the same lifetime: the first
+/// pack, the number of packs, and the lifetime.
 type Run = (PackId, u32, Lifetime);
 
 fn to_runs<S: Serializer>(packs: &BTreeMap<PackId, Lifetime>, to: S) -> Result<S::Ok, S::Error> {
     let mut runs: Vec<Run> = Vec::new();
     for (&id, &life) in packs {
         match runs.last_mut() {
-            Some((first, count, same)) if (nth(*first, *count), *same) == (id, life) => *count += 1,
+            Some((first, count, run_life)) if nth(*first, *count) == id && *run_life == life => {
+                *count += 1;
+            }
             _ => runs.push((id, 1, life)),
         }
     }
@@ -114,6 +124,7 @@ fn from_runs<'de, D: Deserializer<'de>>(from: D) -> Result<BTreeMap<PackId, Life
     Ok(Vec::deserialize(from)?.into_iter().flat_map(packs).collect())
 }
 
+/// Returns the ID of the pack at position `place`, from 0, in the run that begins with `first`.
 fn nth(first: PackId, place: u32) -> PackId {
     PackId { number: first.number.wrapping_add(place), ..first }
 }

@@ -8,19 +8,20 @@ use jangada_files::FileName;
 use jangada_files::internal::files_of_block;
 use serde::{Deserialize, Serialize};
 
-/// A block with more names and folders than this is read by everyone.
+/// The most marks in a hint. A block with more files and folders gets no marks, so no reader skips
+/// it.
 const MAX_MARKS: usize = 1024;
 
 /// The short hash of the name of a file or a folder.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub(crate) struct Mark([u8; 2]);
 
-/// What a block of files has.
+/// Summarizes which files a block contains.
 #[derive(PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) struct Hint {
-    /// How many chunks with the contents of its files follow it.
+    /// How many chunks with the contents of the block's files follow the block in the snapshot.
     pub(crate) chunks: u64,
-    /// The marks of its files, and of all folders above them; empty if there are too many.
+    /// The marks of the block's files and of all their parent folders; empty if there are too many.
     marks: Box<[Mark]>,
 }
 
@@ -48,12 +49,13 @@ impl Hint {
         Some(Self { chunks, marks: marks.into_iter().collect() })
     }
 
-    /// Whether the block may have the file with this mark, or one in that folder.
+    /// Whether the block may contain the file with this mark, or a file in the folder with this
+    /// mark. False positives are possible.
     pub(crate) fn may_have(&self, mark: Mark) -> bool {
         self.marks.is_empty() || self.marks.contains(&mark)
     }
 
-    /// Returns the most bytes that it takes in the index of a pack.
+    /// Returns an upper bound on the hint's encoded size in the index of a pack.
     pub(crate) fn size_in_index(&self) -> usize {
         2 * size_of::<u64>() + size_of_val(&*self.marks)
     }

@@ -1,6 +1,7 @@
 //! Encrypts objects with AES-256-GCM. Each object has a key of its own, which HKDF-SHA256 derives
-//! from the archive's key, a random salt and the object's name. The nonce of each part is its
-//! number, so no part can be moved to another place or object.
+//! from the archive's key, a random salt and the object's name. An object consists of separately
+//! encrypted *parts*, such as the index and the chunks of a pack. The nonce of each part is its
+//! number, so no part can be moved to another position or object.
 
 use std::str::FromStr;
 
@@ -23,7 +24,7 @@ pub struct Key(Prk);
 /// The key of one object.
 pub(crate) struct Cipher(LessSafeKey);
 
-/// Reads the text of a key's file. Comment lines, blanks and quotes make no difference.
+/// Parses the content of a key file. Comment lines, whitespace and quotes are ignored.
 impl FromStr for Key {
     type Err = String;
 
@@ -45,7 +46,7 @@ impl FromStr for Key {
 }
 
 impl Key {
-    /// Returns 16 hexadecimal digits that follow from this key and a text, and reveal neither.
+    /// Returns an HMAC of `text` as 16 hexadecimal digits. It reveals neither the key nor the text.
     pub fn mark(&self, text: &str) -> String {
         let key = self.0.expand(&[b"marks"], hmac::HMAC_SHA256).expect("invariant: it is short");
         let tag = hmac::sign(&key.into(), text.as_bytes());
@@ -62,6 +63,7 @@ impl Key {
         self.for_hashes(b"salts")
     }
 
+    /// Derives a key for keyed BLAKE3 hashes. Each `purpose` gets a different key.
     fn for_hashes(&self, purpose: &[u8]) -> [u8; blake3::KEY_LEN] {
         let mut key = [0; blake3::KEY_LEN];
         let derived = self.0.expand(&[purpose], HKDF_SHA256).and_then(|it| it.fill(&mut key));
@@ -69,6 +71,7 @@ impl Key {
         key
     }
 
+    /// Derives the key of the object with this salt and name.
     pub(crate) fn cipher(&self, salt: &[u8], name: &str) -> Cipher {
         let info = [salt, name.as_bytes()];
         let key = self.0.expand(&info, &AES_256_GCM).expect("invariant: it is short");
@@ -77,7 +80,8 @@ impl Key {
 }
 
 impl Cipher {
-    /// Appends the part with this number to an object.
+    /// Encrypts `plain` as the part with this number, and appends the result and its tag to
+    /// `object`.
     pub(crate) fn seal(&self, number: u32, plain: &[u8], object: &mut Vec<u8>) {
         let start = object.len();
         object.extend_from_slice(plain);
@@ -86,7 +90,7 @@ impl Cipher {
         object.extend_from_slice(tag.expect("invariant: a part is below 64 GiB").as_ref());
     }
 
-    /// Decrypts the part with this number, unless it has been altered.
+    /// Decrypts the part with this number. Returns `None` if authentication fails.
     pub(crate) fn open(&self, number: u32, sealed: &[u8]) -> Option<Bytes> {
         let mut part = sealed.to_vec();
         let length = self.0.open_in_place(nonce(number), Aad::empty(), &mut part).ok()?.len();

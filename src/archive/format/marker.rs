@@ -20,10 +20,10 @@ const FIRST: &str = "jangada-archive-1\n";
 #[derive(PartialEq, Debug)]
 pub(crate) enum Marker {
     Current,
-    /// It names the first format, which a writer has to raise.
+    /// The object names format 1. A writer has to upgrade it to the current format.
     Earlier,
     Missing,
-    /// It is altered or unreadable, as the message says.
+    /// The object is altered or unreadable. The string is the error message.
     Corrupted(String),
 }
 
@@ -33,9 +33,11 @@ pub(crate) fn test_object_name(unique: Uuid) -> String {
 }
 
 impl Archive {
-    /// Checks that the bucket can be listed and written, that it returns what was written, and that
-    /// what it has fits the key. No object is written twice, because some stores forbid or throttle
-    /// that. `unique` goes into the name of a test object.
+    /// Checks that the bucket can be listed and written, that reads return the written bytes, and
+    /// that the key matches the existing archive.
+    ///
+    /// No object is written twice, because some stores forbid or throttle overwrites. `unique` goes
+    /// into the name of a test object.
     pub async fn check(&self, unique: Uuid) -> Result {
         self.all_series().await?;
         if matches!(self.marker().await?, Marker::Missing | Marker::Earlier) {
@@ -47,7 +49,7 @@ impl Archive {
         let content = "a test of the archive\n";
         self.bucket.put(&name, content.into()).await?;
         let checked = self.check_reads(&name, content).await;
-        // A write-once bucket keeps the object.
+        // Ignore a failure, because a write-once bucket does not allow deletion.
         let _ = self.bucket.delete(&name).await;
         checked
     }
@@ -61,7 +63,8 @@ impl Archive {
         Err(Error::Unavailable(self.bucket.last_retried_error().unwrap_or_else(silence)))
     }
 
-    /// Reads an object that has just been written, in each of the ways in which a restore reads.
+    /// Checks that a newly written object can be read in each way that a restore uses: as a whole,
+    /// by an inner range, and by a range that extends past its end.
     async fn check_reads(&self, name: &str, content: &str) -> Result {
         let size = content.len() as u64;
         for range in [WHOLE, 3..size - 3, 0..size + 4096] {
@@ -97,9 +100,10 @@ impl Archive {
             Err(error) => return Err(error),
         };
         let number = text.trim_ascii().strip_prefix(b"jangada-archive-");
-        // One flipped bit turns a 2 into a 3, so a later format has a second object.
-        if let Some(later @ 3..) =
-            number.and_then(|it| str::from_utf8(it).ok()?.parse::<u32>().ok())
+        let number = number.and_then(|digits| str::from_utf8(digits).ok()?.parse::<u32>().ok());
+        // One flipped bit turns a 2 into a 3. So a later format counts only if a second object,
+        // such as `format-3`, confirms it.
+        if let Some(later @ 3..) = number
             && self.bucket.get(&format!("{MARKER_NAME}-{later}"), 0..1).await?.is_some()
         {
             return Err(Error::InvalidRequest(format!(
@@ -110,7 +114,8 @@ impl Archive {
         Ok(Marker::Corrupted(altered(MARKER_NAME).to_string()))
     }
 
-    /// Writes the object `format`. It also succeeds if another server has been faster.
+    /// Writes the object `format`. A failed write counts as a success if another server has already
+    /// written the object.
     pub(crate) async fn write_marker(&self) -> Result {
         match self.bucket.put(MARKER_NAME, CURRENT.into()).await {
             Err(_) if self.marker().await.is_ok_and(|it| it == Marker::Current) => Ok(()),

@@ -1,6 +1,6 @@
-//! Each pack has a *metadata copy*: a second object with the index of the pack, and with all that
-//! it holds besides file contents. Many restore points share one list or block, so without the copy
-//! one flipped bit could make all of them unreadable.
+//! Each pack has a *metadata copy*: a second object with the pack's index, lists and blocks, but
+//! without file contents. Many restore points share one list or block, so without the copy one
+//! flipped bit could make all of those points unreadable.
 //!
 //! A copy lives exactly as long as its pack, and is read only if the pack cannot be read.
 
@@ -38,10 +38,15 @@ impl MetadataCopy {
         front: &[u8],
         chunks: impl IntoIterator<Item = (&'a ChunkId, &'a Bytes)>,
     ) -> Self {
-        let metadata_in = |(id, chunk): (&ChunkId, &Bytes)| match id {
-            _ if is_blob(id) => None,
-            _ if is_list(id) => Some((id.0, chunk.to_vec())),
-            _ => Some((id.0, block_without_contents(chunk)?)),
+        let metadata_in = |(id, chunk): (&ChunkId, &Bytes)| {
+            if is_blob(id) {
+                None
+            } else if is_list(id) {
+                Some((id.0, chunk.to_vec()))
+            } else {
+                // This is `None` for a chunk that is not a block.
+                block_without_contents(chunk).map(|stripped| (id.0, stripped))
+            }
         };
         let chunks = chunks.into_iter().filter_map(metadata_in).collect();
         Self { version: VERSION, front: front.to_vec(), chunks }
@@ -63,8 +68,8 @@ impl Archive {
     /// Stores the metadata copy of a pack.
     pub(crate) async fn put_metadata_copy(&self, name: &str, copy: &MetadataCopy) -> Result {
         let plain = postcard::to_stdvec(copy).expect("invariant: a copy serializes");
-        // Any leader may write a missing copy. With a salt that follows from the content, all write
-        // the same bytes, and different contents never share a key.
+        // Any leader may write a missing copy. The salt is derived from the content, so all leaders
+        // write the same bytes, and different contents never share a key.
         let hash = blake3::Hasher::new_keyed(&self.key.for_salts()).update(&plain).finalize();
         let salt =
             hash.as_bytes().first_chunk::<SALT_BYTES>().expect("invariant: a hash is longer");

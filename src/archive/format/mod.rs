@@ -1,4 +1,10 @@
-//! Names the objects of an archive, and finds the latest catalogue of a series.
+//! The objects of an archive, as `src/archive/FORMAT.md` specifies them. This file names series and
+//! catalogues, and finds the latest catalogue of a series.
+//!
+//! An object store's listing may be stale, so the search for the latest catalogue probes names with
+//! GET requests. The catalogues of a term are numbered 1, 2, 3 and so on, which allows an
+//! exponential search and then a binary search. For example, to find catalogue 6, the search probes
+//! 1, 2, 4, 8 (missing), 6 and 7 (missing).
 
 pub(crate) mod catalogue;
 pub(crate) mod hint;
@@ -29,11 +35,12 @@ use crate::store::{Bucket, WHOLE};
 
 /// The size limit of an object that is read as a whole.
 pub(crate) const MAX_OBJECT_BYTES: u64 = WHOLE.end;
-/// A catalogue is stored under two numbers before it is confirmed. Nothing else refers to the last
-/// one, so its loss would take a point away unnoticed.
+/// A catalogue is stored under this many consecutive sequence numbers before it is confirmed. No
+/// other object refers to the latest catalogue, so without a copy its loss would remove a restore
+/// point unnoticed.
 pub(crate) const COPIES: usize = 2;
 
-/// A bucket, and the key of what is in it.
+/// A handle to an archive: its bucket, and the key that encrypts its objects.
 #[derive(Clone)]
 pub struct Archive {
     pub(crate) bucket: Arc<dyn Bucket>,
@@ -49,8 +56,8 @@ pub(crate) struct Version {
 }
 
 impl Version {
-    /// Names the object with which a leader announces that it continues a series. It is no
-    /// catalogue.
+    /// Returns the version of a *claim*: the object with which the leader of `term` announces that
+    /// it continues a series. A claim is not a catalogue.
     pub(crate) fn claim(term: u64) -> Self {
         Self { term, sequence: 0 }
     }
@@ -66,8 +73,11 @@ impl Version {
 
     /// Whether [`Archive::last_sequence`] needs this catalogue to find `target` or a later one.
     pub(crate) fn leads_to(self, target: u64) -> bool {
+        // The exponential search probes the powers of two. The binary search probes the numbers
+        // that result from clearing the low bits of the last sequence number.
         let lowest_bit = self.sequence & self.sequence.wrapping_neg();
-        self.sequence == lowest_bit || self.sequence.saturating_add(lowest_bit) > target
+        let is_power_of_two = self.sequence == lowest_bit;
+        is_power_of_two || self.sequence.saturating_add(lowest_bit) > target
     }
 }
 
@@ -80,34 +90,39 @@ pub(crate) fn altered(name: &str) -> Error {
 }
 
 impl Archive {
-    /// Contacts nobody.
+    /// Creates the handle without sending any request.
     pub fn new(bucket: Arc<dyn Bucket>, key: Key) -> Self {
         Self { bucket, key }
     }
 
-    /// Returns the whole name of a series. It shows who has begun it, and with which key.
+    /// Returns the full name of the series that begins with the digits `short`. The name contains
+    /// two HMACs: the first identifies `owner`, the cluster that began the series, and the second
+    /// identifies the key.
     pub(crate) fn series_name(&self, short: &str, owner: &str) -> String {
         let id = format!("{short}{:.8}", self.key.mark(&format!("{short} {owner}")));
         format!("{id}-{}", self.key.mark(&id))
     }
 
-    /// Whether a series that has this key was begun by this `owner`.
+    /// Whether the series `name`, which was written with this archive's key, was begun by `owner`.
     pub(crate) fn is_series_of(&self, name: &str, owner: &str) -> bool {
         name == self.series_name(&name[..SHORT_DIGITS], owner)
     }
 
-    /// Lists the catalogues of each series that has this key.
+    /// Lists the catalogues of each series that was written with this archive's key.
     pub(crate) async fn all_series(&self) -> Result<BTreeMap<String, BTreeSet<Version>>> {
         self.marker().await?;
         let mut all = BTreeMap::<_, BTreeSet<_>>::new();
         for name in self.bucket.list("catalogues").await?.keys() {
-            if let Some((series, Some(version))) =
-                name.split_once('/').map(|it| (it.0, Version::parse(it.1)))
+            if let Some((series, version)) = name.split_once('/')
+                && let Some(version) = Version::parse(version)
                 && version != Version::claim(version.term)
             {
                 all.entry(series.to_owned()).or_default().insert(version);
             }
         }
+
+        // Ignore the series that were written with another key, but fail if there are only such
+        // series.
         let is_used = !all.is_empty();
         all.retain(|series, _| {
             series.split_once('-').is_some_and(|(id, mark)| self.key.mark(id) == mark)
@@ -121,8 +136,8 @@ impl Archive {
         Ok(all)
     }
 
-    /// Returns the latest catalogue up to this term. That is the `known` one or a later one, because
-    /// leaders delete a catalogue only if there is a later one.
+    /// Returns the version of the latest catalogue whose term is at most `term`. The result is
+    /// never older than `known`, because leaders delete a catalogue only if a later one exists.
     pub(crate) async fn latest(&self, series: &str, term: u64, known: Version) -> Result<Version> {
         if is_on(Bug::TrustsStaleListing) {
             return Ok(known);
@@ -136,13 +151,17 @@ impl Archive {
         Ok(known)
     }
 
-    /// Finds the last catalogue of a term by doubling, and then by halving. Returns 0 for none.
+    /// Returns the highest sequence number among the catalogues of `term`, or 0 if there are none.
     async fn last_sequence(&self, series: &str, term: u64) -> Result<u64> {
         let name = |sequence| Version { term, sequence }.name_in(series);
+
+        // Exponential search: find the first power of two that is missing.
         let mut bits = 0;
         while bits < u64::BITS - 1 && self.has(&name(1 << bits)).await? {
             bits += 1;
         }
+
+        // Binary search: decide each lower bit, from the highest to the lowest.
         let mut last = (1 << bits) / 2;
         for bit in (0..bits.saturating_sub(1)).rev() {
             if self.has(&name(last | 1 << bit)).await? {
@@ -169,7 +188,8 @@ impl Archive {
         matches!(self.bucket.get(name, size - 1..size).await, Ok(Some(end)) if end.is_empty())
     }
 
-    /// Whether the store fails to return an object. Unlike an alteration, that may pass.
+    /// Whether the store fails to return an object. Unlike an alteration, such a failure may be
+    /// temporary.
     pub(crate) async fn is_unreadable(&self, name: &str) -> bool {
         self.bucket.get(name, WHOLE).await.is_err()
     }
@@ -187,8 +207,10 @@ impl Archive {
             let (salt, sealed) = object.split_at_checked(SALT_BYTES)?;
             postcard::from_bytes(&self.key.cipher(salt, name).open(0, sealed)?).ok()
         };
-        let object = self.bucket.get(name, WHOLE).await?;
-        object.map(|it| open(it).ok_or_else(|| altered(name))).transpose()
+        match self.bucket.get(name, WHOLE).await? {
+            Some(object) => open(object).map(Some).ok_or_else(|| altered(name)),
+            None => Ok(None),
+        }
     }
 
     pub(crate) fn seal_catalogue(&self, name: &str, salt: Uuid, catalogue: &Catalogue) -> Bytes {
@@ -205,7 +227,8 @@ impl Archive {
     pub(crate) async fn catalogue_at(&self, series: &str, version: Version) -> Result<Catalogue> {
         let name = version.name_in(series);
         match self.catalogue(&name).await {
-            // The corrupted one is a copy of the one before it, or was never confirmed.
+            // Fall back to the previous catalogue. A corrupted latest catalogue is either a copy of
+            // that one, or was never confirmed.
             Err(corruption @ Error::Damaged(_)) if version.sequence > 1 => {
                 let before = Version { sequence: version.sequence - 1, ..version };
                 self.catalogue(&before.name_in(series)).await?.ok_or(corruption)
@@ -224,7 +247,8 @@ impl Archive {
         }
     }
 
-    /// Reads the latest catalogue of the last term that is `listed`.
+    /// Reads the latest catalogue of the highest term in `listed`. The catalogue itself may be too
+    /// new to be listed.
     pub(crate) async fn listed_catalogue(
         &self,
         series: &str,

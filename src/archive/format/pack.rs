@@ -18,18 +18,19 @@ use crate::Result;
 
 /// A pack begins with its salt and the number of entries in its index.
 const HEADER_BYTES: usize = SALT_BYTES + 4;
-/// The index has the ID and the length of each chunk.
+/// The size of an entry of the index, which holds the ID and the length of one chunk.
 const ENTRY_BYTES: usize = 36;
-/// The first request for an index reads this much, which is enough for large chunks.
+/// The size of the first request for an index. It covers the whole index if the pack consists of a
+/// few large chunks.
 const FIRST_READ: u64 = 4096;
 /// A pack is full when its index has this many bytes, however small its chunks are.
 const FULL_INDEX: usize = 2 << 20;
-/// No index has more entries.
+/// The most entries that an index can have.
 const MAX_ENTRIES: usize = 1 << 16;
 /// After this entry, the rest of the index is the spliced chunks and the hints, in postcard.
 const SPLICED_FOLLOW: [u8; ENTRY_BYTES] = [0; ENTRY_BYTES];
 
-/// What is in a pack.
+/// The decrypted index of a stored pack.
 #[derive(Default, PartialEq, Debug)]
 pub(crate) struct PackIndex {
     pub(crate) salt: [u8; SALT_BYTES],
@@ -38,11 +39,11 @@ pub(crate) struct PackIndex {
     /// The ID and the length of each chunk or blob.
     pub(crate) chunks: Vec<(ChunkId, u32)>,
     pub(crate) spliced: Vec<(ChunkId, Splice)>,
-    /// The hints, each after the number of its chunk. They ascend, and count from 1.
+    /// The hints, as pairs of a chunk's number in the pack (from 1) and its hint, sorted by number.
     pub(crate) hints: Vec<(u32, Hint)>,
 }
 
-/// What will be in a pack.
+/// A pack that is still being filled in memory.
 #[derive(Default)]
 pub(crate) struct OpenPack {
     chunks: Vec<(ChunkId, Bytes)>,
@@ -55,7 +56,9 @@ pub(crate) struct OpenPack {
 impl PackIndex {
     /// Returns the size of the stored object.
     pub(crate) fn object_size(&self) -> u64 {
-        self.chunks.iter().fold(self.start, |end, it| end + it.1 as usize + TAG_BYTES) as u64
+        let sealed_bytes: usize =
+            self.chunks.iter().map(|(_, length)| *length as usize + TAG_BYTES).sum();
+        (self.start + sealed_bytes) as u64
     }
 }
 
@@ -92,7 +95,8 @@ fn end_of_index(entries: usize) -> usize {
 /// Returns the salt of a pack, and the offset at which its index ends.
 fn parse_header(front: &[u8]) -> Option<([u8; SALT_BYTES], usize)> {
     let [salt @ .., a, b, c, d] = *front.first_chunk::<HEADER_BYTES>()?;
-    Some((salt, end_of_index(MAX_ENTRIES.min(u32::from_le_bytes([a, b, c, d]) as usize))))
+    let entries = u32::from_le_bytes([a, b, c, d]) as usize;
+    Some((salt, end_of_index(entries.min(MAX_ENTRIES))))
 }
 
 impl Archive {
@@ -121,6 +125,8 @@ impl Archive {
     fn seal_pack(&self, name: &str, salt: Uuid, open: &OpenPack) -> (Bytes, PackIndex) {
         let salt = salt.into_bytes();
         let OpenPack { chunks, spliced, hints, bytes, .. } = open;
+
+        // Encode the index, and pad it to a whole number of entries.
         let lengths = Vec::from_iter(chunks.iter().map(|(id, it)| (*id, it.len() as u32)));
         let entry = |(id, length): &(ChunkId, u32)| id.0.into_iter().chain(length.to_le_bytes());
         let mut index = Vec::from_iter(lengths.iter().flat_map(entry));
@@ -130,6 +136,9 @@ impl Archive {
                 postcard::to_extend(&(spliced, hints), index).expect("invariant: lists serialize");
             index.resize(index.len().next_multiple_of(ENTRY_BYTES), 0);
         }
+
+        // Write the header, the encrypted index as part 0, and the encrypted chunks as parts 1 and
+        // up.
         let entries = index.len() / ENTRY_BYTES;
         let start = end_of_index(entries);
         let cipher = self.key.cipher(&salt, name);
@@ -166,13 +175,17 @@ impl Archive {
         let index = front.get(HEADER_BYTES..end);
         let index = index.and_then(|it| self.key.cipher(&salt, name).open(0, it));
         let index = index.ok_or_else(|| altered(name))?;
+
         let entries = index.as_chunks().0.iter().take_while(|it| **it != SPLICED_FOLLOW);
         let entry = |&[id @ .., a, b, c, d]: &[u8; ENTRY_BYTES]| {
             (ChunkId(id), u32::from_le_bytes([a, b, c, d]))
         };
         let chunks = Vec::from_iter(entries.map(entry));
-        // Each list is empty if the index ends before it.
-        let rest = [index.get((chunks.len() + 1) * ENTRY_BYTES..).unwrap_or_default(), &[0, 0]];
+
+        // The spliced chunks and the hints follow the separator entry. The index may end before
+        // either list, so append two zero bytes, each of which postcard decodes as an empty list.
+        let after_separator = (chunks.len() + 1) * ENTRY_BYTES;
+        let rest = [index.get(after_separator..).unwrap_or_default(), &[0, 0]];
         let (spliced, hints) = postcard::from_bytes(&rest.concat()).map_err(|_| altered(name))?;
         Ok(PackIndex { salt, start: end, chunks, spliced, hints })
     }

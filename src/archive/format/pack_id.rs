@@ -9,8 +9,9 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct PackId {
     /// The term of the leader that has written it.
     pub(crate) term: u64,
-    /// A random number of that leader.
+    /// A random number that the leader chose for itself.
     pub(crate) writer: u32,
+    /// Counts the packs of that writer.
     pub(crate) number: u32,
 }
 

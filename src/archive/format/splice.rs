@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Key;
 
-/// The ID of a blob ends with this.
+/// The suffix that distinguishes the ID of a blob from the ID of a chunk.
 const TAG: &[u8; 12] = b"jangada blob";
 
 /// Some consecutive bytes of a blob.
@@ -28,7 +28,7 @@ impl Slice {
     }
 }
 
-/// Returns the most bytes that a spliced chunk takes in the index of a pack.
+/// Returns an upper bound on the encoded size of a spliced chunk in the index of a pack.
 pub(crate) fn size_in_index(splice: &[Slice]) -> usize {
     size_of::<ChunkId>() + size_of::<u32>() + size_of_val(splice)
 }
@@ -38,8 +38,8 @@ pub(crate) fn is_blob(id: &ChunkId) -> bool {
 }
 
 impl Key {
-    /// Returns the ID of a blob. The tag leaves it 160 bits, so the hash has a key, without which
-    /// nobody can search for a collision.
+    /// Returns the ID of a blob. The suffix `TAG` leaves only 160 bits for the hash, so the hash is
+    /// keyed: nobody can search for a collision without the archive's key.
     pub(crate) fn blob_id(&self, blob: &[u8]) -> ChunkId {
         let mut id = *blake3::keyed_hash(&self.for_blobs(), blob).as_bytes();
         id[blake3::OUT_LEN - TAG.len()..].copy_from_slice(TAG);

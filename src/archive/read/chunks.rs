@@ -1,4 +1,9 @@
 //! Locates chunks in a set of packs, using the indexes of those packs.
+//!
+//! A chunk is either stored verbatim at a *place* in a pack, or is *spliced*: joined from slices of
+//! *blobs*, which are themselves stored verbatim. A *fault* is a message that says why a pack is
+//! missing, unreadable or altered. The *leaves* of a snapshot are its chunks in order, without the
+//! lists.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +27,8 @@ use crate::format::splice::Splice;
 use crate::format::{Archive, altered};
 use crate::store::PARALLEL;
 
-/// So many bytes of the chunks with small files are kept after their names have been read.
+/// The size limit of the cache. Blocks are cached after their file names have been read, because
+/// they also hold the contents of small files.
 const MAX_CACHED: usize = 256 << 20;
 
 /// The chunks of some packs of one series.
@@ -30,15 +36,20 @@ pub struct Chunks {
     pub(super) archive: Archive,
     pub(super) series: String,
     pub(super) packs: Vec<Pack>,
-    /// The chunks and blobs that are stored as they are. Several packs may have the same one.
+    /// The locations of the chunks and blobs that are stored verbatim. Several packs may store the
+    /// same one.
     pub(super) places: BTreeSet<(ChunkId, Place)>,
-    /// The ways in which chunks are spliced. The blobs of an outdated one may be in no pack.
+    /// The splices of each spliced chunk. An outdated splice may refer to blobs that no pack has.
     pub(super) splices: BTreeMap<ChunkId, Vec<Splice>>,
     /// The faults of the packs whose chunks are unknown, because no copy of their index is intact.
     pub(super) unknown_packs: Vec<String>,
+    /// The cached chunks, and their total size in bytes.
     pub(super) cache: (BTreeMap<ChunkId, Bytes>, usize),
-    /// All packs that the series keeps, unless these are not to be searched. They are opened when the
-    /// first chunk turns out to be lost, and are `None` if there are no further ones.
+    /// The fallback for lost chunks: all packs that the series currently keeps. They are opened
+    /// when the first chunk turns out to be lost.
+    ///
+    /// The outer `None` disables the fallback. The inner `None` means that the series keeps exactly
+    /// the packs in `packs`.
     pub(super) later: Option<OnceCell<Option<Box<Chunks>>>>,
 }
 
@@ -46,25 +57,28 @@ pub(super) struct Pack {
     pub(super) id: PackId,
     pub(super) salt: [u8; SALT_BYTES],
     hints: Vec<(u32, Hint)>,
-    /// The first thing that was found to be wrong with the pack.
+    /// The first fault that was found in the pack.
     pub(super) fault: OnceLock<String>,
-    /// Its metadata copy, once that was needed; `None` if it is lost, too.
+    /// The pack's metadata copy, which is read on first use; `None` if the copy is missing or
+    /// corrupted.
     copy: OnceCell<Option<MetadataCopy>>,
 }
 
+/// The location of a chunk or blob in a pack.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(super) struct Place {
     /// The position of its pack in [`Chunks::packs`].
     pub(super) pack: u32,
     /// Its number in the pack, from 1.
     pub(super) number: u32,
+    /// The byte offset in the pack at which the encrypted chunk begins.
     pub(super) start: u32,
     pub(super) end: u32,
 }
 
 impl Archive {
-    /// Reads the index of a pack, from its metadata copy if need be. Also returns the fault of the
-    /// pack in that case.
+    /// Reads the index of a pack. If the pack is missing or corrupted, reads the index from the
+    /// metadata copy instead, and also returns the pack's fault.
     pub(crate) async fn index_or_copy(
         &self,
         series: &str,
@@ -80,6 +94,7 @@ impl Archive {
         }
     }
 
+    /// Reads the metadata copy of a pack; `None` if the copy is missing or corrupted.
     async fn intact_copy(&self, series: &str, id: PackId) -> Result<Option<MetadataCopy>> {
         match self.metadata_copy(&id.copy_name_in(series)).await {
             Err(Error::Damaged(_)) => Ok(None),
@@ -97,18 +112,18 @@ impl Point {
 }
 
 impl Chunks {
-    /// Reads the indexes of some packs. It fails only if the store does.
+    /// Reads the indexes of some packs. A corrupted pack is only recorded; the call fails only if
+    /// the object store fails.
     pub(crate) async fn open(archive: &Archive, series: &str, ids: &[PackId]) -> Result<Self> {
-        let (packs, places, splices, unknown_packs, cache, later) = Default::default();
         let mut chunks = Self {
             archive: archive.clone(),
             series: series.to_owned(),
-            packs,
-            places,
-            splices,
-            unknown_packs,
-            cache,
-            later,
+            packs: Vec::new(),
+            places: BTreeSet::new(),
+            splices: BTreeMap::new(),
+            unknown_packs: Vec::new(),
+            cache: (BTreeMap::new(), 0),
+            later: None,
         };
         let read = |id| async move { (id, archive.index_or_copy(series, id).await) };
         let mut indexes = stream::iter(ids.to_vec()).map(read).buffered(PARALLEL);
@@ -122,8 +137,8 @@ impl Chunks {
         Ok(chunks)
     }
 
-    /// Makes a fetch look for lost chunks in the other packs of the series. A leader may have sent
-    /// them again, or may have rewritten their pack since the catalogue was read.
+    /// Makes fetches look for lost chunks in the other packs of the series. Since the catalogue was
+    /// read, a leader may have uploaded those chunks again, or rewritten their pack.
     pub(super) fn with_later_packs(self) -> Self {
         Self { later: Some(OnceCell::new()), ..self }
     }
@@ -148,21 +163,22 @@ impl Chunks {
         let id = *id;
         self.places
             .range((id, Place::default())..)
-            .map_while(move |it| (it.0 == id).then_some(it.1))
+            .map_while(move |&(stored, place)| (stored == id).then_some(place))
     }
 
-    /// Returns the ways to join a chunk from blobs that the packs have.
+    /// Returns the splices of a chunk whose blobs are all present in the packs.
     pub(super) fn splices_of(&self, id: &ChunkId) -> impl Iterator<Item = &Splice> + use<'_> {
         let is_whole = |it: &&Splice| it.iter().all(|it| self.stored_length(&it.blob).is_some());
         self.splices.get(id).into_iter().flatten().filter(is_whole)
     }
 
-    /// Returns all that a chunk can be read from: itself, and its blobs.
+    /// Returns the IDs from which a chunk can be read: those of its blobs, followed by its own.
     pub(super) fn sources(&self, id: ChunkId) -> impl Iterator<Item = ChunkId> {
         self.splices_of(&id).flatten().map(|it| it.blob).chain([id])
     }
 
-    /// Whether a chunk is in no pack, or may need one in which a fault was found.
+    /// Whether a chunk may be unreadable: no pack has it, or a pack that stores it or one of its
+    /// blobs has a known fault.
     pub(super) fn is_in_doubt(&self, id: ChunkId) -> bool {
         let mut places = self.sources(id).flat_map(|it| self.places_of(&it));
         self.length(&id).is_none()
@@ -175,7 +191,7 @@ impl Chunks {
         self.stored_length(id).or_else(spliced)
     }
 
-    /// Returns the length of a chunk that is stored as it is.
+    /// Returns the length of a chunk that is stored verbatim.
     pub(crate) fn stored_length(&self, id: &ChunkId) -> Option<usize> {
         self.places_of(id).next().map(|it| (it.end - it.start) as usize - TAG_BYTES)
     }
@@ -197,7 +213,9 @@ impl Chunks {
     pub(super) fn hint_of(&self, id: &ChunkId) -> Option<&Hint> {
         let place = self.places_of(id).next()?;
         let hints = &self.packs[place.pack as usize].hints;
-        Some(&hints[hints.binary_search_by_key(&place.number, |it| it.0).ok()?].1)
+        let position = hints.binary_search_by_key(&place.number, |(number, _)| *number).ok()?;
+        let (_, hint) = &hints[position];
+        Some(hint)
     }
 
     /// Returns the blocks of files whose hints are selected, those of the newest packs first.
@@ -208,15 +226,21 @@ impl Chunks {
         blocks.into_iter().map(|(id, _)| *id).collect()
     }
 
-    /// Returns the chunks of a snapshot without those that the hints show to have nothing of a file
-    /// or a folder. Returns `None` if there are no such chunks, or a list is lost.
+    /// Returns the `leaves` that are needed to read the file or folder `name`. A block whose hint
+    /// rules out that name is left out, together with the contents of its files.
+    ///
+    /// Returns `None` if nothing can be left out, or if a list is lost.
     pub(super) fn only_for(&self, name: &str, leaves: &[ChunkId]) -> Option<Vec<ChunkId>> {
-        let (header, mut rest) = leaves.split_first().filter(|_| !leaves.iter().any(is_list))?;
+        // A list appears among the leaves only if it could not be read.
+        if leaves.iter().any(is_list) {
+            return None;
+        }
+        let (header, mut rest) = leaves.split_first()?;
         let mark = Mark::of(name);
         let mut needed = vec![*header];
         while let Some(hint) = self.hint_of(rest.first()?) {
-            let with_contents =
-                rest.split_off(..usize::try_from(hint.chunks).ok()?.checked_add(1)?)?;
+            let content_chunks = usize::try_from(hint.chunks).ok()?;
+            let with_contents = rest.split_off(..content_chunks.checked_add(1)?)?;
             if hint.may_have(mark) {
                 needed.extend(with_contents);
             }
@@ -238,9 +262,10 @@ impl Chunks {
 
     /// Keeps a chunk for later fetches, if there is room.
     pub(super) fn remember(&mut self, id: ChunkId, bytes: Bytes) {
-        if self.cache.1 + bytes.len() <= MAX_CACHED {
-            self.cache.1 += bytes.len();
-            self.cache.0.insert(id, bytes);
+        let (cached, cached_bytes) = &mut self.cache;
+        if *cached_bytes + bytes.len() <= MAX_CACHED {
+            *cached_bytes += bytes.len();
+            cached.insert(id, bytes);
         }
     }
 

@@ -2,6 +2,9 @@
 //!
 //! If a chunk cannot be read from its pack, the reader looks in other packs and in the metadata
 //! copy. A fetch fails only if the whole object store fails.
+//!
+//! An *extent* is a byte range within a chunk; the content of a file is a sequence of extents. A
+//! *spliced* chunk is not stored verbatim, but is joined from slices of *blobs*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -19,12 +22,13 @@ use crate::format::splice::{Splice, is_blob};
 use crate::format::{altered, missing};
 use crate::store::PARALLEL;
 
-/// About so many bytes are fetched in one step, and at most so many with one request.
+/// The approximate size of a batch, and of the largest range that one request reads.
 pub(super) const BATCH_BYTES: usize = 8 << 20;
 /// An unreadable range is tried again in ranges of this size, because a store may have lost only a
 /// part of it.
 const SMALL_READ_BYTES: usize = 512 << 10;
-/// It is cheaper to read so many unwanted bytes than to make another request.
+/// The largest gap between two wanted chunks that is cheaper to read than to skip with another
+/// request.
 const MAX_GAP: u32 = 128 << 10;
 /// How many batches of one content are fetched at a time.
 const BATCHES_AHEAD: usize = 4;
@@ -33,7 +37,7 @@ const BATCHES_AHEAD: usize = 4;
 pub(super) const CORRUPTED_ON_SERVER: &str =
     "the file was corrupted on the server when the restore point was written";
 
-/// The intact ones of some chunks that were asked for.
+/// The result of a fetch: those of the requested chunks that were found intact.
 pub struct Fetched<'a> {
     chunks: &'a Chunks,
     pub(crate) found: BTreeMap<ChunkId, Bytes>,
@@ -67,7 +71,8 @@ impl Chunks {
     pub(crate) async fn fetch(&self, mut ids: Vec<ChunkId>) -> Result<Fetched<'_>> {
         let mut found = self.fetch_from_own_packs(&ids).await?;
         ids.retain(|id| !found.contains_key(id));
-        if let Some(later) = self.later.as_ref().filter(|_| !ids.is_empty())
+        if !ids.is_empty()
+            && let Some(later) = &self.later
             && let Some(later) = later.get_or_try_init(|| self.open_later_packs()).await?
         {
             found.extend(later.fetch_from_own_packs(&ids).await?);
@@ -75,8 +80,8 @@ impl Chunks {
         Ok(Fetched { chunks: self, found })
     }
 
-    /// Whether the indexes of all packs are known, and none has this chunk. A leader leaves out
-    /// only the contents that it cannot read.
+    /// Whether the leader left this chunk out of the archive: all pack indexes are known, and none
+    /// lists the chunk. A leader leaves out only contents that it cannot read from its own disk.
     fn was_left_out(&self, id: &ChunkId) -> bool {
         self.unknown_packs.is_empty() && self.length(id).is_none()
     }
@@ -85,7 +90,8 @@ impl Chunks {
     pub(super) async fn lacks(&self, extents: &[(ContentHash, Range<usize>)]) -> Result<bool> {
         let mut ids = Vec::from_iter(extents.iter().map(|(id, _)| ChunkId(id.0)));
         ids.retain(|id| self.was_left_out(id));
-        if let Some(later) = self.later.as_ref().filter(|_| !ids.is_empty())
+        if !ids.is_empty()
+            && let Some(later) = &self.later
             && let Some(later) = later.get_or_try_init(|| self.open_later_packs()).await?
         {
             ids.retain(|id| later.length(id).is_none());
@@ -93,21 +99,27 @@ impl Chunks {
         Ok(!ids.is_empty())
     }
 
+    /// Opens the packs that the latest readable catalogue keeps; `None` if those are the packs that
+    /// are already open.
     async fn open_later_packs(&self) -> Result<Option<Box<Self>>> {
         let listed = self.archive.all_series().await?.remove(&self.series).unwrap_or_default();
-        let kept = self.archive.readable_catalogue(&self.series, &listed).await?.0.kept_packs();
+        let (catalogue, _) = self.archive.readable_catalogue(&self.series, &listed).await?;
+        let kept = catalogue.kept_packs();
         if kept.iter().eq(self.packs.iter().map(|it| &it.id)) {
             return Ok(None);
         }
         Ok(Some(Box::new(Self::open(&self.archive, &self.series, &kept).await?)))
     }
 
+    /// Fetches chunks from the cache and from `self.packs`, without the fallback to later packs.
     async fn fetch_from_own_packs(&self, ids: &[ChunkId]) -> Result<BTreeMap<ChunkId, Bytes>> {
         let cached = |id: &ChunkId| Some((*id, self.cache.0.get(id)?.clone()));
         let mut found = BTreeMap::from_iter(ids.iter().filter_map(cached));
         let uncached = ids.iter().filter(|id| !found.contains_key(id));
         let sources = Vec::from_iter(uncached.flat_map(|id| self.sources(*id)));
         found.extend(self.read_stored(&sources).await?);
+
+        // Join the remaining chunks from their blobs, or else take them from a metadata copy.
         for id in ids {
             if found.contains_key(id) {
                 continue;
@@ -117,16 +129,19 @@ impl Chunks {
                 Some(joined) => Some(joined),
                 None => self.copy_of(id).await?.filter(|copy| matches_id(id, copy)),
             };
-            found.extend(chunk.map(|it| (*id, it)));
+            if let Some(chunk) = chunk {
+                found.insert(*id, chunk);
+            }
         }
         Ok(found)
     }
 
-    /// Reads chunks and blobs from the packs that store them as they are. Returns the intact ones.
+    /// Reads chunks and blobs from the packs that store them verbatim. Returns the intact ones.
     pub(super) async fn read_stored(&self, ids: &[ChunkId]) -> Result<BTreeMap<ChunkId, Bytes>> {
         let places = ids.iter().flat_map(|id| self.places_of(id).map(|place| (place, *id)));
         let mut wanted = BTreeMap::from_iter(places);
         let mut found = BTreeMap::new();
+        // The second pass retries the unreadable runs with smaller requests.
         for limit in [BATCH_BYTES, SMALL_READ_BYTES] {
             let read = |run: Run| async move { (self.read(&run).await, run) };
             let runs = runs_of(std::mem::take(&mut wanted), limit);
@@ -184,7 +199,8 @@ impl Chunks {
         Ok(lists)
     }
 
-    /// Returns the chunks below a list, in order. A list that cannot be read stands for its own.
+    /// Returns the chunks below the list `root`, in order. A list that cannot be read is returned
+    /// in place of its children.
     pub(super) async fn leaves(&self, root: ChunkId) -> Result<Vec<ChunkId>> {
         let lists = self.lists(vec![root]).await?;
         let mut walk = ChunkWalk::new([root].into());
@@ -219,11 +235,11 @@ fn runs_of(wanted: BTreeMap<Place, ChunkId>, limit: usize) -> Vec<Run> {
 /// Joins a spliced chunk from its blobs, and verifies it.
 fn join(id: &ChunkId, splice: &Splice, blobs: &BTreeMap<ChunkId, Bytes>) -> Option<Bytes> {
     let slices = splice.iter().map(|it| blobs.get(&it.blob)?.get(it.range()));
-    Some(slices.collect::<Option<Vec<_>>>()?.concat().into())
-        .filter(|it: &Bytes| matches_id(id, it))
+    let chunk = Bytes::from(slices.collect::<Option<Vec<_>>>()?.concat());
+    matches_id(id, &chunk).then_some(chunk)
 }
 
-/// Cuts items into batches that are worth one fetch each. A larger item is a batch by itself.
+/// Splits items into batches of at most `BATCH_BYTES`. A larger item is a batch by itself.
 pub fn batches<T>(mut items: &[T], bytes: impl Fn(&T) -> usize) -> impl Iterator<Item = &[T]> {
     std::iter::from_fn(move || {
         let mut sum = 0;
@@ -236,6 +252,7 @@ pub fn batches<T>(mut items: &[T], bytes: impl Fn(&T) -> usize) -> impl Iterator
 }
 
 impl Fetched<'_> {
+    /// Returns a fetched chunk, or the reason why it could not be read.
     pub(crate) fn chunk(&self, id: &ChunkId) -> Result<&Bytes> {
         self.found.get(id).ok_or_else(|| {
             let lost = self.chunks.sources(*id).find(|it| !self.found.contains_key(it));
@@ -243,7 +260,7 @@ impl Fetched<'_> {
         })
     }
 
-    /// Returns the bytes of these extents, or why one is lost.
+    /// Returns the bytes of these extents. Fails with the reason if one of them is lost.
     pub fn pieces(&self, extents: &[(ContentHash, Range<usize>)]) -> Result<Vec<Bytes>> {
         let piece = |(id, range): &(ContentHash, Range<usize>)| match self.chunk(&ChunkId(id.0)) {
             Ok(chunk) => Ok(chunk.slice(range.clone())),

@@ -21,28 +21,31 @@ use super::prefetch::Guess;
 use super::{Chunks, Point, batches};
 use crate::Result;
 
-/// So many of the next chunks are considered for a fetch in advance.
+/// How many of the following chunks are considered for prefetching.
 const LOOKAHEAD: usize = 4096;
 
-/// Some files of a point.
+/// The selected files of a restore point, with their attributes but without their contents.
 pub struct Files {
     /// The files, by name. Locks are left out.
     pub files: Vec<ArchivedFile>,
-    /// Where their contents are.
+    /// Locates the contents of the files in the archive.
     pub chunks: Arc<Chunks>,
-    /// What else the store had, if all files were asked for.
+    /// The store's settings and credentials; `None` unless all files were requested.
     pub settings: Option<StoreSettings>,
-    /// Whether the files are those of a bucket that had settings, which they come without.
+    /// Whether the requested name is a bucket with non-default settings. Those settings are not
+    /// returned.
     pub lacks_settings: bool,
     /// Whether the name that was asked for is that of a lock.
     pub is_lock: bool,
     /// The files that cannot be restored because the chunk that describes them is corrupted, by name,
     /// each with the reason.
     pub lost: BTreeMap<String, String>,
-    /// Says what is lost without a name, and why: files, settings or the marks of locks.
+    /// A message about the losses that `lost` cannot list, with their cause: files whose names are
+    /// unknown, settings, or the information that a file is a lock.
     pub loss: Option<String>,
     /// The uuids and revisions of the lost files, where they are known.
     pub(super) lost_versions: BTreeMap<String, (Uuid, u64)>,
+    /// The log index of the restore point.
     pub(super) index: u64,
 }
 
@@ -51,11 +54,20 @@ struct Restored {
     store: FileStore,
     /// See [`Files::lost`]. The store may have a placeholder for such a file.
     lost: BTreeMap<String, String>,
-    /// The first chunk that is lost together with its metadata copy, and what that has cost.
+    /// The error of the first chunk that is lost together with its metadata copy, and the resulting
+    /// losses.
     losses: Option<(Error, Losses)>,
 }
 
-/// Lets a restore skip all contents.
+/// How much of a snapshot is restored.
+#[derive(Clone, Copy, PartialEq)]
+enum Coverage {
+    Whole,
+    /// Some blocks of files are left out on purpose.
+    Partial,
+}
+
+/// A chunk store that claims to have every chunk, so that a restore skips all file contents.
 struct Elsewhere;
 
 impl ChunkStore for Elsewhere {
@@ -82,15 +94,17 @@ impl Point {
 
         // Try to read only the blocks that can contain this name.
         let (mut chunks, leaves) = self.chunks().await?;
-        let part = match chunks.only_for(name, &leaves).filter(|_| !name.is_empty()) {
-            Some(needed) => Some(self.store(&mut chunks, &needed, true, progress).await?),
-            None => None,
+        let part = match chunks.only_for(name, &leaves) {
+            Some(needed) if !name.is_empty() => {
+                Some(self.store(&mut chunks, &needed, Coverage::Partial, progress).await?)
+            }
+            _ => None,
         };
         // If anything is lost, read the whole state, because only that tells how many files are
         // affected.
         let restored = match part {
             Some(part) if part.losses.is_none() => part,
-            _ => self.store(&mut chunks, &leaves, false, progress).await?,
+            _ => self.store(&mut chunks, &leaves, Coverage::Whole, progress).await?,
         };
         let loss = self.describe_loss(&restored, name);
         let has_all_settings = restored.has_settings();
@@ -120,19 +134,18 @@ impl Point {
             .map(|it| (it.name.to_string(), (it.uuid, it.revision)))
             .collect();
         // A loss of other files does not concern the reader of a single file.
-        let loss = loss.filter(|_| !is_file);
+        let loss = if is_file { None } else { loss };
         let is_lock = is_file && !locks.is_empty();
 
         // Settings are returned only with all files. For a single bucket, report that its settings
         // are left out.
         let settings =
-            Some(StoreSettings { is_complete: has_all_settings, ..settings_of(&store, &locks) });
+            StoreSettings { is_complete: has_all_settings, ..settings_of(&store, &locks) };
         let bucket = name.strip_suffix('/').unwrap_or(name);
-        let mut buckets = settings.iter().flat_map(|it| &it.buckets);
         let lacks_settings =
-            buckets.any(|(it, saved)| it == bucket && *saved != Default::default());
+            settings.buckets.get(bucket).is_some_and(|saved| *saved != Default::default());
         let chunks = Arc::new(chunks);
-        let settings = settings.filter(|_| name.is_empty());
+        let settings = name.is_empty().then_some(settings);
         Ok(Files {
             files,
             chunks,
@@ -146,13 +159,15 @@ impl Point {
         })
     }
 
-    /// Finds the point before those that lack a file because it was corrupted on the server, as
-    /// this one does. Returns its name, if it has a version of that file.
+    /// Finds the last restore point from before the file `name` was corrupted on the server. This
+    /// point is assumed to lack the file for that reason. Returns the ID of the earlier point, if
+    /// that point has a version of the file.
     pub async fn with_earlier_version(&self, name: &str) -> Result<Option<String>> {
         let (_, series, catalogue) = &*self.series;
         let earlier = catalogue.points.partition_point(|it| it.number < self.record.number);
 
-        // No point expires while a file is corrupted, so thousands may lack it.
+        // Use a binary search. No point expires while a file is corrupted, so thousands of points
+        // may lack the file.
         let mut candidates = &catalogue.points[..earlier];
         let mut found = None;
         while !candidates.is_empty() {
@@ -172,11 +187,12 @@ impl Point {
 
     /// Reads the credentials and the settings, and as few blocks of files as it can.
     pub async fn settings(&self) -> Result<StoreSettings> {
+        // No file has this name, so the hints rule out nearly all blocks.
         const NO_FILE: &str = "\0";
         let (mut chunks, leaves) = self.chunks().await?;
         let restored = match chunks.only_for(NO_FILE, &leaves) {
-            Some(needed) => self.store(&mut chunks, &needed, true, &|_| {}).await?,
-            None => self.store(&mut chunks, &leaves, false, &|_| {}).await?,
+            Some(needed) => self.store(&mut chunks, &needed, Coverage::Partial, &|_| {}).await?,
+            None => self.store(&mut chunks, &leaves, Coverage::Whole, &|_| {}).await?,
         };
         Ok(StoreSettings {
             is_complete: restored.has_settings(),
@@ -184,7 +200,8 @@ impl Point {
         })
     }
 
-    /// Says what the reader of a file or folder, or with `""` of everything, has lost without a name.
+    /// Builds the message for `Files::loss`. `name` is the requested file or folder, or `""` for
+    /// all files.
     fn describe_loss(&self, restored: &Restored, name: &str) -> Option<String> {
         let (fault, losses) = restored.losses.as_ref()?;
         let missing = losses.files.unwrap_or_else(|| {
@@ -192,30 +209,36 @@ impl Point {
             self.record.files.saturating_sub(found.count() as u64)
         });
         let unnamed = missing.saturating_sub(losses.names.len() as u64);
-        let costs = [
-            (unnamed > 0).then(|| {
-                format!("the restore point has lost {unnamed} of its files, including their names")
-            }),
-            (losses.has_lost_settings && name.is_empty()).then(|| {
-                "some bucket settings, access keys, tokens or limits may be lost".to_owned()
-            }),
-            losses
-                .has_lost_locks
-                .then(|| "locks may come back as ordinary files when they are restored".to_owned()),
-        ];
-        let costs = Vec::from_iter(costs.into_iter().flatten()).join(", and ");
-        (!costs.is_empty()).then(|| format!("{costs}, because {fault}"))
+
+        let mut costs = Vec::new();
+        if unnamed > 0 {
+            costs.push(format!(
+                "the restore point has lost {unnamed} of its files, including their names"
+            ));
+        }
+        if losses.has_lost_settings && name.is_empty() {
+            costs
+                .push("some bucket settings, access keys, tokens or limits may be lost".to_owned());
+        }
+        if losses.has_lost_locks {
+            costs.push("locks may come back as ordinary files when they are restored".to_owned());
+        }
+        if costs.is_empty() {
+            return None;
+        }
+        let costs = costs.join(", and ");
+        Some(format!("{costs}, because {fault}"))
     }
 
-    /// Restores a store, without its contents, from the `leaves` of its snapshot. If `is_partial`
-    /// is set, the leaves lack some blocks of files.
+    /// Restores a file store, without its contents, from the `leaves` of its snapshot.
     async fn store(
         &self,
         chunks: &mut Chunks,
         leaves: &[ChunkId],
-        is_partial: bool,
+        coverage: Coverage,
         progress: &dyn Fn(u64),
     ) -> Result<Restored> {
+        let is_partial = coverage == Coverage::Partial;
         let mut empty = FileStore::default();
         empty.set_chunk_store(Box::new(Elsewhere));
         let mut restore = empty.restore();
@@ -289,7 +312,8 @@ impl Point {
 
         // Find out what the missing chunks have cost.
         let is_whole = !is_partial && fault.is_none() && lost.is_empty();
-        let losses = fault.zip((!is_whole).then(|| restore.accept_any_losses()));
+        let accepted_losses = if is_whole { None } else { Some(restore.accept_any_losses()) };
+        let losses = fault.zip(accepted_losses);
         if let Some((fault, Losses { names, files, .. })) = &losses {
             // Nothing at all is left if the list at the top of the tree is lost.
             if files.is_none() && leaves.len() == 1 {
@@ -310,7 +334,7 @@ impl Restored {
     }
 }
 
-/// Whether a file has this name, or is in the folder with it.
+/// Whether `file` is the file `name`, or is inside the folder `name`.
 fn is_in(file: &str, name: &str) -> bool {
     let is_folder = name.is_empty() || name.ends_with('/');
     file.strip_prefix(name)
@@ -345,11 +369,10 @@ fn settings_of(store: &FileStore, locks: &[ArchivedFile]) -> StoreSettings {
                 settings.uploads.extend(page.uploads.into_iter().map(|it| it.upload.name));
             }
             Ok(Answer::Buckets { buckets, more }) => {
-                queries.extend(
-                    more.then(|| Query::Buckets {
-                        after: buckets.last().map(|it| it.name.clone()),
-                    }),
-                );
+                if more {
+                    queries
+                        .push(Query::Buckets { after: buckets.last().map(|it| it.name.clone()) });
+                }
                 settings.buckets.extend(buckets.into_iter().map(|it| (it.name, it.settings)));
             }
             other => unreachable!("invariant: a store describes what it has, not {other:?}"),
@@ -391,7 +414,8 @@ impl Files {
         Ok(corrupted)
     }
 
-    /// Reads only what a file has in packs with a known fault, and fails if that is lost.
+    /// Checks that a file can still be read. Only chunks that are missing, or that lie in packs
+    /// with a known fault, are fetched.
     pub async fn probe(&self, name: &str) -> Result {
         let mut extents = self.named(name).map(|it| it.extents.clone()).unwrap_or_default();
         extents.retain(|(id, _)| self.chunks.is_in_doubt(ChunkId(id.0)));

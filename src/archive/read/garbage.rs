@@ -13,17 +13,18 @@ use crate::format::Archive;
 use crate::format::catalogue::Catalogue;
 use crate::format::pack_id::PackId;
 
-/// What no point of a catalogue needs.
+/// The stored chunks that no restore point of a catalogue needs.
 #[derive(Default)]
 pub(crate) struct Garbage {
     pub(crate) chunks: BTreeSet<ChunkId>,
-    /// The packs with such chunks, except those in which all are lists. A list has only hashes, so it
-    /// is not worth a rewrite.
+    /// The packs that contain such chunks. Unneeded lists do not count: a list holds only hashes,
+    /// so it is not worth rewriting a pack.
     pub(crate) packs: BTreeSet<PackId>,
 }
 
 impl Archive {
-    /// Reads the indexes of all kept packs, and the lists of all points.
+    /// Finds the garbage of a series. Reads the indexes of all kept packs, and the lists of all
+    /// points.
     ///
     /// # Errors
     /// [`Error::Damaged`] if an index or a list is lost, because any chunk may be needed then.
@@ -32,6 +33,8 @@ impl Archive {
         if let Some(fault) = chunks.unknown_packs.first() {
             return Err(Error::Damaged(fault.clone()));
         }
+
+        // Mark every chunk that a restore point refers to, and the blobs of the spliced chunks.
         let roots = Vec::from_iter(catalogue.points.iter().map(|it| ChunkId(it.root)));
         let lists = chunks.lists(roots.clone()).await?;
         let mut needed = BTreeSet::new();
@@ -40,15 +43,19 @@ impl Archive {
                 return Err(chunks.fault(&id));
             }
             if needed.insert(id) {
-                needed.extend(
-                    chunks.splices.get(&id).into_iter().flatten().flatten().map(|it| it.blob),
-                );
+                for splice in chunks.splices.get(&id).into_iter().flatten() {
+                    needed.extend(splice.iter().map(|slice| slice.blob));
+                }
             }
         }
+
+        // Everything else in the packs is garbage.
         let mut garbage = Garbage::default();
         for (id, place) in chunks.places.iter().filter(|(id, _)| !needed.contains(id)) {
             garbage.chunks.insert(*id);
-            garbage.packs.extend((!is_list(id)).then(|| chunks.packs[place.pack as usize].id));
+            if !is_list(id) {
+                garbage.packs.insert(chunks.packs[place.pack as usize].id);
+            }
         }
         garbage.chunks.extend(chunks.splices.keys().filter(|id| !needed.contains(id)));
         Ok(garbage)

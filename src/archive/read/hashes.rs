@@ -1,8 +1,10 @@
-//! A restore into a cluster needs the hash of each file before it stores any. The store has none for
-//! some files that were joined from parts, so the restore reads those first.
+//! Computes the content hashes of archived files. A restore into a cluster needs the hash of every
+//! file before it stores any file. Some files that were uploaded in parts have no recorded hash, so
+//! the restore first reads and hashes those files.
 //!
-//! That may take hours. So each *segment* of a file is hashed as a subtree of BLAKE3, and a
-//! [spool](super::spool) records the results for the next attempt.
+//! That may take hours, so the work is resumable. A file is divided into fixed-size *segments*, and
+//! each segment is hashed as a BLAKE3 subtree. A [spool](super::spool), which is a local file that
+//! survives an interruption, records the results for the next attempt.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -21,21 +23,22 @@ use super::Chunks;
 use super::spool::open_spool;
 use crate::Result;
 
-/// A record has the numbers of a file and of its segment, the hash of that, and a checksum.
+/// The size of a record in the spool: the file number, the segment number, the segment's hash and a
+/// checksum.
 const RECORD_BYTES: usize = 4 + 4 + 32 + 8;
 
 /// The hashes of the segments of some files.
 pub(crate) struct Hashes {
     /// The size of a segment, which is a power of two, and at least 1 KiB.
     segment_bytes: u64,
-    /// The hashes, by the numbers of the file and the segment. That of a file's only segment is the
-    /// hash of the file.
+    /// The hashes from earlier attempts, by file number and segment number. If a file has only one
+    /// segment, the entry is the hash of the whole file.
     known: BTreeMap<(u32, u32), ChainingValue>,
     spool: Option<File>,
 }
 
 impl Hashes {
-    /// Reads the intact records of an earlier attempt, if there is to be a spool.
+    /// Opens the spool, if a path is given, and loads the intact records of earlier attempts.
     pub(crate) fn open(spool: Option<&Path>, segment_bytes: u64) -> Self {
         let mut hashes = Self { segment_bytes, known: BTreeMap::new(), spool: None };
         let Some(mut spool) = spool.and_then(open_spool) else { return hashes };
@@ -114,9 +117,14 @@ impl Hashes {
         Ok(root.into())
     }
 
+    /// Appends the hash of a segment to the spool.
     fn record(&mut self, place: (u32, u32), hash: ChainingValue) {
-        // The restore can do without the spool.
-        self.spool.take_if(|spool| spool.write_all(&encode(place, hash)).is_err());
+        if let Some(spool) = &mut self.spool
+            && spool.write_all(&encode(place, hash)).is_err()
+        {
+            // The restore can continue without the spool.
+            self.spool = None;
+        }
     }
 }
 
@@ -136,7 +144,8 @@ fn extents_from(
     rest
 }
 
-/// Splits several subtrees as BLAKE3 does: the left half has the largest power of two.
+/// Splits subtrees as BLAKE3 does: the left side gets the largest power of two that is less than
+/// their number. Returns `None` for a single subtree.
 fn halves(subtrees: &[ChainingValue]) -> Option<(&[ChainingValue], &[ChainingValue])> {
     let left = 1 << (subtrees.len() - 1).checked_ilog2()?;
     Some(subtrees.split_at(left))

@@ -1,4 +1,6 @@
-//! Reads the restore point of a custom state machine as the file that `jangada backup` writes.
+//! Converts the restore point of a custom state machine into a backup file, in the format that
+//! `jangada backup` writes. That file has a header line, one *frame* for each chunk of the
+//! snapshot, and an empty frame at the end.
 
 use std::fs::File;
 use std::io;
@@ -16,11 +18,11 @@ use super::spool::open_spool;
 use super::{Chunks, Point, batches};
 use crate::Result;
 
-/// A frame has its length, its content, and a hash.
+/// The bytes that a frame adds to its content: the length before it, and a hash after it.
 const FRAME_OVERHEAD: usize = 4 + blake3::OUT_LEN;
 
 impl Point {
-    /// Passes the point of a custom state machine to `write`, as the file of `jangada backup`.
+    /// Passes the bytes of the backup file to `write`, piece by piece.
     pub async fn write_backup(&self, write: &mut dyn FnMut(&[u8]) -> Result) -> Result {
         let (chunks, leaves) = self.chunks().await?;
         write_frames(&chunks, &leaves, FrameWriter::default(), write).await
@@ -70,7 +72,7 @@ impl Point {
     }
 }
 
-/// Fetches chunks, and passes each to `write` as a frame, followed by the last frame.
+/// Fetches chunks, and passes each to `write` as a frame, followed by the empty final frame.
 async fn write_frames(
     chunks: &Chunks,
     leaves: &[ChunkId],
@@ -86,7 +88,8 @@ async fn write_frames(
     write(&frames.frame(&[]))
 }
 
-/// Opens a spool, or else an ordinary temporary file beside it.
+/// Opens the spool at `path`. If that fails, creates an ordinary temporary file in the same
+/// directory.
 fn open_named_spool(path: &Path) -> io::Result<NamedTempFile> {
     let Some(file) = open_spool(path) else {
         return NamedTempFile::new_in(path.parent().unwrap_or(path));
@@ -96,7 +99,7 @@ fn open_named_spool(path: &Path) -> io::Result<NamedTempFile> {
     Ok(NamedTempFile::from_parts(file, path))
 }
 
-/// Returns the content of the frame at an offset, if that is the chunk with this ID.
+/// Returns the content of the frame at `offset`, if that content is the chunk with this ID.
 fn content_at(file: &File, offset: u64, chunks: &Chunks, id: &ChunkId) -> Option<Vec<u8>> {
     // The first line of the file precedes the first frame.
     let first_line = FrameWriter::default().frame(&[]).len() - FRAME_OVERHEAD;

@@ -31,12 +31,13 @@ use crate::format::catalogue::{Catalogue, PointRecord};
 use crate::format::pack_id::PackId;
 use crate::format::{Archive, Version};
 
-/// A state that an archive has.
+/// A restore point: one snapshot in an archive.
 #[derive(Clone)]
 pub struct Point {
     /// Its name, time and size.
     pub summary: ArchivePoint,
     record: PointRecord,
+    /// The archive, the full name of the point's series, and the catalogue of that series.
     series: Arc<(Archive, String, Catalogue)>,
 }
 
@@ -55,22 +56,25 @@ impl Archive {
         let mut faults = Vec::new();
         for (name, listed) in self.all_series().await? {
             let (catalogue, fault) = self.readable_catalogue(&name, &listed).await?;
-            faults.extend(fault.map(|it| (name.clone(), it)));
+            if let Some(fault) = fault {
+                faults.push((name.clone(), fault));
+            }
             let series = Arc::new((self.clone(), name, catalogue));
+            let (_, name, catalogue) = &*series;
             let point = |&record: &PointRecord| Point {
-                summary: record.describe(&series.1),
+                summary: record.describe(name),
                 record,
                 series: series.clone(),
             };
-            all.push(Vec::from_iter(series.2.points.iter().map(point)));
+            all.push(Vec::from_iter(catalogue.points.iter().map(point)));
         }
         all.retain(|points| !points.is_empty());
         all.sort_by_key(|points| points.last().map(|it| it.record.time));
         Ok(Points { series: all, faults })
     }
 
-    /// Reads the latest catalogue of a series that is not corrupted. If that may lack points, it also
-    /// returns the reason.
+    /// Reads the newest intact catalogue of a series. If the latest catalogue is corrupted, also
+    /// returns that error, because the result may then lack the newest points.
     pub(crate) async fn readable_catalogue(
         &self,
         series: &str,
@@ -110,31 +114,35 @@ impl Point {
 
     /// Returns the name of its state machine, unless that is the file store.
     pub fn machine(&self) -> Option<&str> {
-        self.series.2.machine.as_deref()
+        let (_, _, catalogue) = &*self.series;
+        catalogue.machine.as_deref()
     }
 
-    /// Whether it is the last point of its series, and its writer knew that it lacks something. The
-    /// catalogue does not record that for earlier points.
+    /// Whether this is the last point of its series, and its writer knew that some data was missing
+    /// from it. The catalogue does not record that for earlier points.
     pub fn is_known_incomplete(&self) -> bool {
         let (_, _, catalogue) = &*self.series;
         catalogue.checksum.is_none() && self.record.number + 1 == catalogue.next_number()
     }
 
-    /// Returns for how long leaders had kept its series when it was taken.
+    /// Returns how long leaders had maintained the series when this point was taken.
     pub(crate) fn age_of_series(&self) -> Duration {
         Duration::from_millis(self.record.elapsed)
     }
 
     /// Returns the names of the packs that it needs.
     pub fn packs(&self) -> Vec<String> {
-        self.pack_ids().into_iter().map(|it| it.name_in(&self.series.1)).collect()
+        let (_, series, _) = &*self.series;
+        self.pack_ids().into_iter().map(|it| it.name_in(series)).collect()
     }
 
     fn pack_ids(&self) -> Vec<PackId> {
-        self.series.2.packs_of(self.record.number)
+        let (_, _, catalogue) = &*self.series;
+        catalogue.packs_of(self.record.number)
     }
 
-    /// Reads the indexes of its packs. Also returns its plain chunks, in order.
+    /// Reads the indexes of the point's packs. Also returns the leaves of its snapshot: the chunks
+    /// in order, without the lists.
     async fn chunks(&self) -> Result<(Chunks, Vec<ChunkId>)> {
         let (archive, series, _) = &*self.series;
         let chunks = Chunks::open(archive, series, &self.pack_ids()).await?.with_later_packs();

@@ -1,23 +1,28 @@
-//! Decides which chunks of a snapshot are fetched in advance while its names are read.
+//! Decides which chunks of a snapshot to prefetch while the names and attributes of its files are
+//! read.
+//!
+//! That read needs the chunks that describe files, and skips the chunks that hold file contents. It
+//! learns a chunk's kind only when it reaches the chunk, but one request for each chunk would be
+//! slow. So it guesses the kind from the earlier chunks of a similar length.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use jangada_raft::ChunkId;
 
-/// To wait for a request takes about as long as to read so many bytes.
+/// The latency of one request, expressed as the number of bytes that could be read in that time.
 const COST_OF_WAITING: u64 = 512 << 10;
 
-/// Only a restore tells which chunks describe files, and which are contents. This guesses it from
-/// the chunks so far that had about the same length, so that many can be fetched at a time.
+/// Statistics of the chunks seen so far, which predict whether a later chunk will be needed.
 #[derive(Default)]
 pub(super) struct Guess {
     /// The chunks that hints attribute to the contents of files. Few of them are needed, so they
-    /// are counted apart from the blocks.
+    /// are counted separately from the blocks.
     contents: BTreeSet<ChunkId>,
     /// For each class of chunks, how many were skipped, and how many were needed.
     counts: BTreeMap<(bool, u32), (u64, u64)>,
-    /// How many chunks of any length were skipped, and the bytes of all that were needed.
+    /// How many chunks of any class were skipped.
     skipped: u64,
+    /// The total size of the chunks that were needed.
     needed_bytes: u64,
 }
 
@@ -26,17 +31,20 @@ impl Guess {
         Self { contents, ..Self::default() }
     }
 
-    /// Returns whether a chunk belongs to the contents, and its length as a power of two.
+    /// Returns the class of a chunk: whether it holds file contents, and the binary logarithm of
+    /// its length.
     fn class(&self, id: &ChunkId, length: usize) -> (bool, u32) {
         (self.contents.contains(id), length.max(1).ilog2())
     }
 
+    /// Records whether a chunk was needed or skipped.
     pub(super) fn learn(&mut self, id: &ChunkId, length: usize, was_needed: bool) {
         let (skipped, needed) = self.counts.entry(self.class(id, length)).or_default();
-        *if was_needed { needed } else { skipped } += 1;
         if was_needed {
+            *needed += 1;
             self.needed_bytes += length as u64;
         } else {
+            *skipped += 1;
             self.skipped += 1;
         }
     }
@@ -44,9 +52,12 @@ impl Guess {
     /// Whether it is worth fetching a chunk in advance.
     pub(super) fn is_likely(&self, id: &ChunkId, length: usize) -> bool {
         match self.counts.get(&self.class(id, length)) {
+            // Compare the bytes that prefetching would waste with the latency that it would save.
             Some((skipped, needed)) => skipped * length as u64 <= needed * COST_OF_WAITING,
             None if self.contents.contains(id) => false,
-            // Among small files, blocks of all lengths are needed.
+            // This is the first chunk of its class. A store of small files has blocks of all
+            // lengths, so prefetch if the chunk is small compared to the needed bytes for each
+            // skipped chunk.
             None => (self.skipped + 1) * length as u64 <= self.needed_bytes,
         }
     }

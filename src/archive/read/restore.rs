@@ -1,4 +1,8 @@
 //! Presents a restore point as a backup, so that the client's restore can put it into a cluster.
+//!
+//! A small file is fetched into memory. A large file is downloaded into a *spool*: a temporary file
+//! that survives an interrupted restore. If a file cannot be restored, its spool is *set aside* for
+//! the next attempt, up to a size limit.
 
 use std::fmt;
 use std::fs;
@@ -22,13 +26,14 @@ use super::spool::{open_spool, spool_error};
 use crate::Result;
 use crate::store::Pending;
 
-/// The spools of failed files may take as many bytes as the largest file, and so many more. That is
-/// enough for all files that are under way at one time.
+/// The spools of failed files may take the size of the largest file plus this many bytes. That is
+/// enough for all files that are in flight at one time.
 const SPARE_SPOOL_BYTES: u64 = 1 << 30;
 
 /// Is called with the size of each piece of content that has been fetched.
 pub(crate) type OnFetched = Arc<dyn Fn(u64) + Send + Sync>;
 
+/// Supplies the contents of the backup's files from the archive.
 struct Contents {
     /// The files are only read, so a panic cannot leave them half changed.
     files: AssertUnwindSafe<Files>,
@@ -37,12 +42,12 @@ struct Contents {
     hash_spool: Option<PathBuf>,
     /// The spools of the files that have failed, each with its size.
     set_aside: Mutex<Vec<(PathBuf, u64)>>,
-    /// The most bytes that those may take.
+    /// The limit on the total size of the spools in `set_aside`.
     set_aside_limit: u64,
 }
 
 impl Files {
-    /// Returns a backup with these files. Those that the store has no hash for are read first.
+    /// Returns a backup with these files. Files without a recorded hash are read and hashed first.
     pub async fn into_backup(mut self, progress: OnFetched) -> Result<BackupSource> {
         let hash_spool = self.hash_spool();
         self.add_hashes(Hashes::open(hash_spool.as_deref(), BATCH_BYTES as u64), &progress).await?;
@@ -64,7 +69,8 @@ impl Files {
         Ok(remote_backup(files.index, &files.files, lost, settings, contents.clone()))
     }
 
-    /// Returns the spool for the hashes of just these contents, unless there is little to hash.
+    /// Returns the path of the spool for the hashes of the unhashed files. The path depends on the
+    /// contents of those files. Returns `None` if there is too little to hash to need a spool.
     fn hash_spool(&self) -> Option<PathBuf> {
         let mut contents = blake3::Hasher::new();
         let mut bytes = 0;
@@ -83,7 +89,7 @@ impl Files {
         self.chunks.archive.spool_path(&std::env::temp_dir(), purpose)
     }
 
-    /// Gives each file its hash, or moves it to the lost ones.
+    /// Computes the missing hashes. A file whose content is corrupted is moved to `lost`.
     async fn add_hashes(&mut self, mut hashes: Hashes, progress: &OnFetched) -> Result {
         let unhashed = self.files.iter_mut().filter(|it| !it.details.info.hash.is_known());
         for (number, file) in (0..).zip(unhashed) {
@@ -112,7 +118,8 @@ impl RemoteContents for Contents {
             }
 
             match self.download(file).await {
-                // What is kept of failed files must not keep the others from being restored.
+                // If the disk is full, the spools of failed files must not block the restore of
+                // other files.
                 Err(Error::Local { error, .. }) if is_full(&error) && self.delete_set_aside() => {
                     self.download(file).await
                 }
@@ -127,7 +134,7 @@ impl RemoteContents for Contents {
 
     fn release(&self, name: &str) {
         if let Some(spool) = self.spool_of(name) {
-            // There is none if the file was stored as a copy of another.
+            // There is no spool if the file was stored as a copy of another file.
             let _ = fs::remove_file(spool);
         }
     }
@@ -158,7 +165,7 @@ impl Contents {
         Some(self.files.temporary_spool(&format!("spool {} {}", info.uuid, info.hash)))
     }
 
-    /// Fetches what the spool of a large file lacks.
+    /// Downloads a large file into its spool, resuming after the part that is already intact.
     async fn download(&self, file: &ArchivedFile) -> Result<Content> {
         let info = &file.details.info;
         let spool = self.spool_of(info.name.as_str()).and_then(|it| open_spool(&it));
@@ -198,7 +205,8 @@ fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
-/// Counts the whole chunks with which a partly written copy of a file rightly begins.
+/// Counts the leading `extents` that a partly written copy of a file already contains, by verifying
+/// their hashes. The count stops at an extent that is not a whole chunk.
 pub fn intact_extents(copy: &mut impl Read, extents: &[(ContentHash, Range<usize>)]) -> usize {
     let is_there = |(id, range): &&(ContentHash, Range<usize>)| {
         let mut bytes = vec![0; range.len()];

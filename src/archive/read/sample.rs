@@ -1,5 +1,5 @@
-//! Reads a bounded part of a pack by the code that a restore uses, so that a leader can test its
-//! archive without downloading all of it.
+//! Reads a *sample*, which is a bounded part of a pack, through the same code as a restore. A
+//! leader can thus test its archive without downloading all of it.
 
 use jangada_client::Error;
 use jangada_raft::ChunkId;
@@ -14,24 +14,25 @@ use crate::format::pack_id::PackId;
 pub(crate) enum Selection {
     /// The chunk with this ID.
     Chunk(ChunkId),
-    /// Consecutive chunks of about so many `bytes`. They begin at the chunk with the number `start`,
-    /// and wrap around at the end of the pack.
+    /// Consecutive chunks that total about `bytes`. They begin at the position `start`, modulo the
+    /// number of chunks, and wrap around at the end of the pack.
     Window { start: u64, bytes: usize },
 }
 
-/// What a read of some chunks of a pack has found.
+/// The result of reading a sample.
 pub(crate) struct Sample {
     /// The size of the index and of the chunks.
     pub(crate) bytes: usize,
-    /// What is wrong with the pack, even if its metadata copy has made up for that.
+    /// The pack's error, if any. It is set even if the metadata copy supplied the affected data.
     pub(crate) fault: Option<String>,
-    /// The chunks that neither the pack nor its metadata copy has delivered; `None` if not even their
-    /// IDs are known.
+    /// The chunks that could be read from neither the pack nor its metadata copy; `None` if the
+    /// index is lost, so that their IDs are unknown.
     lost: Option<Vec<ChunkId>>,
 }
 
 impl Archive {
-    /// Reads the index of a pack, and some of its chunks. It fails only if the whole store does.
+    /// Reads the index of a pack, and some of its chunks. Fails only if the whole object store
+    /// fails.
     pub(crate) async fn sample(
         &self,
         series: &str,
@@ -54,7 +55,7 @@ impl Archive {
         Ok(Sample { bytes: index_bytes as usize + chunk_bytes, fault, lost: Some(ids) })
     }
 
-    /// Whether a restore would find all that a sample has lost, in the other packs of the series.
+    /// Whether a restore would find all lost chunks of a sample in the other packs of the series.
     pub(crate) async fn makes_up_for(&self, series: &str, sample: &Sample) -> Result<bool> {
         let Some(lost) = &sample.lost else { return Ok(false) };
         let chunks = Chunks::open(self, series, &[]).await?.with_later_packs();

@@ -1,5 +1,5 @@
-//! A *spool* is a temporary file with what a restore has downloaded. It outlasts an interrupted
-//! restore, so that the next one can go on from there.
+//! A *spool* is a temporary file that holds the data that a restore has downloaded. It survives an
+//! interrupted restore, so that the next attempt can resume.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -27,6 +27,8 @@ pub(super) fn open_spool(path: &Path) -> Option<File> {
         created => created.ok()?,
     };
 
+    // The directory may be shared, so reject a symbolic link, a hard link, or another user's file.
+    // A new temporary file reveals the user ID of this process.
     let opened = spool.metadata().ok()?;
     let named = fs::symlink_metadata(path).ok()?;
     let own = tempfile::tempfile_in(path.parent()?).ok()?.metadata().ok()?;

@@ -1,5 +1,8 @@
 //! Reads every byte that the given restore points need, and reports which objects are corrupted and
 //! what is lost as a result.
+//!
+//! A point is *damaged* if it needs a chunk that the archive has lost. It is only *incomplete* if
+//! the leader left out file contents that were already corrupted on the server.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,16 +51,17 @@ pub struct Verdict {
 struct PackReport {
     bytes: u64,
     has_copy: bool,
-    /// The names of the corrupted ones of the two objects, each with its fault.
+    /// The name and the error message of the pack and of its metadata copy, if they are corrupted.
     faults: Vec<(String, String)>,
-    /// The chunks and blobs that the pack fails to deliver.
+    /// The chunks and blobs that could not be read intact from the pack.
     bad: Vec<ChunkId>,
 }
 
 /// The chunks of which no copy is intact, and all lists above them.
 struct Lost {
     all: BTreeSet<ChunkId>,
-    /// The same, without the plain chunks that no pack has in its index.
+    /// Like `all`, but ignores the leaf chunks that no pack's index lists, which may never have
+    /// been stored.
     once_stored: BTreeSet<ChunkId>,
 }
 
@@ -67,7 +71,7 @@ impl Verdict {
         !self.faults.is_empty() && self.faults.iter().all(|it| is_store_error(it))
     }
 
-    /// Records corruption, and passes any other error on.
+    /// Records a corruption error as a fault and returns `None`. Passes any other result on.
     fn note<T>(&mut self, result: Result<T>) -> Result<Option<T>> {
         match result {
             Err(Error::Damaged(fault)) => {
@@ -91,8 +95,12 @@ impl Archive {
         let mut verdict = Verdict::default();
         match self.marker().await? {
             Marker::Current | Marker::Earlier => {}
-            Marker::Missing => drop(verdict.faults.insert(missing(MARKER_NAME))),
-            Marker::Corrupted(fault) => drop(verdict.faults.insert(fault)),
+            Marker::Missing => {
+                verdict.faults.insert(missing(MARKER_NAME));
+            }
+            Marker::Corrupted(fault) => {
+                verdict.faults.insert(fault);
+            }
         }
         for (series, versions) in self.all_series().await? {
             self.verify_catalogues(&series, &versions, &mut verdict).await?;
@@ -106,7 +114,7 @@ impl Archive {
         let total = by_series.clone().map(|it| packs_of(it).len()).sum();
         let mut done = 0;
         for points in by_series {
-            let series = &points[0].series.1;
+            let (_, series, _) = &*points[0].series;
             let read = |id| async move { (id, self.verify_pack(series, id).await) };
             let mut reads = stream::iter(packs_of(points)).map(read).buffered(PACKS_AT_ONCE);
             let mut reports = BTreeMap::new();
@@ -131,13 +139,22 @@ impl Archive {
         for (place, version) in versions.iter().rev().enumerate() {
             verdict.objects += 1;
             match self.catalogue(&version.name_in(series)).await {
-                Err(Error::Damaged(fault)) if place < COPIES => drop(verdict.faults.insert(fault)),
-                Err(Error::Damaged(fault)) => drop(verdict.warnings.insert(fault)),
-                read => latest.extend(read?.filter(|_| place < COPIES).map(|it| (*version, it))),
+                Err(Error::Damaged(fault)) if place < COPIES => {
+                    verdict.faults.insert(fault);
+                }
+                Err(Error::Damaged(fault)) => {
+                    verdict.warnings.insert(fault);
+                }
+                Err(error) => return Err(error),
+                Ok(Some(catalogue)) if place < COPIES => latest.push((*version, catalogue)),
+                Ok(_) => {}
             }
         }
+
+        // Warn if the latest catalogues are intact, but are not copies of each other.
         let is_intact = latest.len() == versions.len().min(COPIES);
-        if let Some(((last, catalogue), others)) = latest.split_first().filter(|_| is_intact)
+        if is_intact
+            && let Some(((last, catalogue), others)) = latest.split_first()
             && others.iter().all(|(_, other)| other != catalogue)
         {
             // A leader stores the copies under an odd number and the next one, unless it has to retry.
@@ -149,19 +166,26 @@ impl Archive {
         Ok(())
     }
 
+    /// Reads a whole pack and its metadata copy.
     async fn verify_pack(&self, series: &str, id: PackId) -> Result<PackReport> {
         let chunks = Chunks::open(self, series, &[id]).await?;
         let name = id.name_in(series);
         let copy_name = id.copy_name_in(series);
+
+        // Read every chunk and blob. The read verifies the hashes of chunks, but not those of
+        // blobs.
         let mut bad = Vec::from_iter(chunks.places.iter().map(|(id, _)| *id));
         let bytes = bad.iter().filter_map(|id| chunks.stored_length(id)).sum::<usize>() as u64;
         let found = chunks.read_stored(&bad).await?;
         bad.retain(|id| found.get(id).is_none_or(|it| is_blob(id) && self.key.blob_id(it) != *id));
+
+        // Prefer the error that the read has recorded to the generic message.
         let mut known =
             chunks.packs.iter().filter_map(|it| it.fault.get()).chain(&chunks.unknown_packs);
         let fault = known.next().cloned().or(bad.first().map(|_| altered(&name).to_string()));
         let faults = Vec::from_iter(fault.map(|it| (name, it)));
         let mut report = PackReport { bytes, has_copy: true, faults, bad };
+
         match self.metadata_copy(&copy_name).await {
             Err(Error::Damaged(fault)) => report.faults.push((copy_name, fault)),
             copy => report.has_copy = copy?.is_some(),
@@ -183,14 +207,15 @@ impl Archive {
         let suspects = BTreeSet::from_iter(reports.values().flat_map(|it| it.bad.iter().copied()));
         let Lost { all: lost, once_stored } = chunks.lost_below(points, &suspects).await?;
 
-        // Tell incomplete points from corrupted ones. A point of the file store may have been
-        // written without some contents. That does not explain a loss if one of its packs is
-        // unknown, or if the catalogue says that it is complete.
+        // Distinguish incomplete points from damaged ones. A point of the file store may have been
+        // written without some contents. That does not explain a loss if the index of one of its
+        // packs is lost, or if the catalogue says that the point is complete.
         let known = BTreeSet::from_iter(chunks.packs.iter().map(|it| it.id));
         let is_only_incomplete = |point: &Point| {
             let is_latest = catalogue.points.last() == Some(&point.record);
+            let is_recorded_as_complete = is_latest && catalogue.checksum.is_some();
             point.machine().is_none()
-                && !(is_latest && catalogue.checksum.is_some())
+                && !is_recorded_as_complete
                 && !once_stored.contains(&ChunkId(point.record.root))
                 && point.pack_ids().iter().all(|id| known.contains(id))
         };
@@ -230,48 +255,57 @@ impl Archive {
             verdict.bytes += report.bytes;
             let is_current = catalogue.packs[&id].includes(catalogue.next_number() - 1);
             for (name, fault) in report.faults {
-                verdict.objects_to_resend.extend(is_current.then_some(name));
+                if is_current {
+                    verdict.objects_to_resend.push(name);
+                }
                 if is_current || !damaged.is_empty() {
-                    verdict.faults.insert(fault)
+                    verdict.faults.insert(fault);
                 } else {
-                    verdict.warnings.insert(format!("{fault}, but its data was uploaded again"))
-                };
+                    verdict.warnings.insert(format!("{fault}, but its data was uploaded again"));
+                }
             }
         }
         verdict.damaged_points.extend(damaged);
         drop(chunks);
 
-        // Rebuild the last state, which also shows the files that cannot be restored.
-        verdict.corrupted_on_server.clear();
+        verdict.check_last_point(last, &lost).await
+    }
+}
+
+impl Verdict {
+    /// Rebuilds the state of the `last` point of a series, and records the files that cannot be
+    /// restored. `lost` holds the chunks of which no copy is intact.
+    async fn check_last_point(&mut self, last: &Point, lost: &BTreeSet<ChunkId>) -> Result {
+        self.corrupted_on_server.clear();
         if last.machine().is_some() {
-            verdict.note(last.write_backup(&mut |_| Ok(())).await)?;
-        } else if let Some(files) = verdict.note(last.files("", &|_| {}).await)? {
+            self.note(last.write_backup(&mut |_| Ok(())).await)?;
+        } else if let Some(files) = self.note(last.files("", &|_| {}).await)? {
             let corrupted = files.corrupted_on_server().await?;
-            verdict.faults.extend(files.loss);
+            self.faults.extend(files.loss);
             let needs_lost = files
                 .files
                 .iter()
                 .filter(|file| file.extents.iter().any(|(id, _)| lost.contains(&ChunkId(id.0))));
             let names = needs_lost.map(|it| it.details.info.name.to_string());
             let names = names.filter(|name| !corrupted.contains_key(name));
-            verdict.damaged_files.extend(BTreeSet::from_iter(names.chain(files.lost.into_keys())));
+            self.damaged_files.extend(BTreeSet::from_iter(names.chain(files.lost.into_keys())));
 
             // A corrupted small file leaves no lost chunk below the root, so only the list of files
             // shows that the point is incomplete.
             let id = &last.summary.id;
-            let mut named = verdict.incomplete_points.iter().chain(&verdict.damaged_points);
+            let mut named = self.incomplete_points.iter().chain(&self.damaged_points);
             if !corrupted.is_empty() && !named.any(|it| it == id) {
-                verdict.incomplete_points.push(id.clone());
+                self.incomplete_points.push(id.clone());
             }
-            verdict.corrupted_on_server.extend(corrupted.into_keys());
+            self.corrupted_on_server.extend(corrupted.into_keys());
         }
         Ok(())
     }
 }
 
 impl Chunks {
-    /// Returns the lost chunks of some points. Only the `suspects`, and chunks that are joined from
-    /// them, are fetched to find that out.
+    /// Returns the lost chunks of some points. To find them, it fetches only the `suspects`, the
+    /// chunks that are spliced from those, and the chunks that no pack lists.
     async fn lost_below(&self, points: &[&Point], suspects: &BTreeSet<ChunkId>) -> Result<Lost> {
         let roots = Vec::from_iter(points.iter().map(|it| ChunkId(it.record.root)));
         let lists = self.lists(roots.clone()).await?;
@@ -299,6 +333,7 @@ impl Chunks {
     }
 }
 
+/// Adds to `ids` every list that refers to one of them, directly or through other lists.
 fn with_lists_above(
     mut ids: BTreeSet<ChunkId>,
     lists: &BTreeMap<ChunkId, Bytes>,

@@ -1,10 +1,11 @@
 //! Supplies a server with the chunks that its disk has lost, and that no peer has.
 //!
-//! A restore point consists of the very chunks of a snapshot, and a chunk's ID is its hash. So the
-//! archive can serve as one more peer, whichever of its series has the chunk.
+//! A restore point consists of the same chunks as a server's snapshot, and a chunk's ID is its
+//! hash. So the archive can act as one more peer, and any of its series can supply a chunk.
 //!
-//! A block of small files changes with each of them, so the archive may lack the block and still
-//! have most of its files. `tails.rs` repairs those one by one.
+//! A block of small files changes whenever one of those files changes. So the archive may lack a
+//! block, but still have most of its files in older blocks. `tails.rs` repairs those files one by
+//! one.
 
 mod tails;
 
@@ -26,7 +27,7 @@ use crate::write::Progress;
 
 /// How many chunks are fetched at a time, each of at most 1 MiB.
 const FETCHED_AT_ONCE: usize = 4;
-/// The pause after the object store has failed. It doubles up to the second value.
+/// The first pause after a failure of the object store. It doubles up to `MAX_PAUSE`.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 
@@ -67,7 +68,7 @@ impl Archive {
     }
 
     /// Gives the server those of the `wanted` chunks that the archive has, and removes them from
-    /// that set. Then repairs the files in the others as far as possible.
+    /// `wanted`. Then tries to repair the individual files in the remaining chunks.
     async fn search(
         &self,
         server: &ReplicaHandle,

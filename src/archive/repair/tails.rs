@@ -1,9 +1,9 @@
 //! Repairs the files of a corrupted block from other blocks in the archive.
 //!
 //! A block holds the *tails* of some files: all of a small file, or the appended end of a large one.
-//! An older block has the same tail if the content has not changed since, and the checksum of the
-//! content identifies it. The tail reaches the servers as a log entry, because they must all have
-//! it, or all lack it, when they apply an append.
+//! An older block has the same tail if the file's content has not changed since, and the checksum
+//! of the content identifies that tail. The repaired tail is proposed as a log entry, because all
+//! servers must agree on whether they have it when they apply an append.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -33,7 +33,8 @@ type Wanted = BTreeMap<u64, Vec<UnreadableTail>>;
 /// Repairs the tails that one server cannot read.
 pub(super) struct TailRepair<'a> {
     server: &'a ReplicaHandle,
-    /// The checksums of the contents that no block had. All blocks are read only once for each.
+    /// The checksums of the contents that no block had. This avoids reading all blocks again for
+    /// the same content.
     absent: BTreeSet<u64>,
 }
 
@@ -42,19 +43,20 @@ impl<'a> TailRepair<'a> {
         Self { server, absent: BTreeSet::new() }
     }
 
-    /// Repairs the tails in those of these chunks that are blocks.
+    /// Repairs the tails of the blocks among the `lost` chunks.
     pub(super) async fn repair(&mut self, points: &Points, lost: &BTreeSet<ChunkId>) -> Result {
         if lost.is_empty() || points.series.is_empty() {
             return Ok(());
         }
         let mut wanted = self.unreadable_tails(lost).await;
 
-        // The names lead to a few blocks. A file that was renamed or copied may be in any.
+        // First search the few blocks whose hints match the file names.
         let marks = wanted.values().flatten().map(|tail| Mark::of(tail.name.as_str()));
         let marks = BTreeSet::from_iter(marks);
         let may_have_name = |hint: &Hint| marks.iter().any(|mark| hint.may_have(*mark));
         self.search(points, &may_have_name, &mut wanted).await?;
 
+        // A file that was renamed or copied may be in any block, so search the other blocks, too.
         wanted.retain(|checksum, _| !self.absent.contains(checksum));
         self.search(points, &|hint| !may_have_name(hint), &mut wanted).await?;
 
@@ -71,15 +73,16 @@ impl<'a> TailRepair<'a> {
         let query = |from| Query::UnreadableTails { blocks: blocks.clone(), from }.encode();
 
         let mut wanted = Wanted::new();
-        let mut following = Some(String::new());
-        while let Some(from) = following.take().filter(|_| wanted.len() < MAX_TAILS)
+        let mut next_page = Some(String::new());
+        while let Some(from) = next_page.take()
+            && wanted.len() < MAX_TAILS
             && let Some(page) = self.server.peek(query(from)).await
             && let Ok(Answer::UnreadableTails { tails, next }) = Answer::decode(&page)
         {
             for tail in tails {
                 wanted.entry(tail.checksum).or_default().push(tail);
             }
-            following = next;
+            next_page = next;
         }
         wanted
     }
@@ -121,14 +124,16 @@ impl<'a> TailRepair<'a> {
         Ok(())
     }
 
-    /// Gives all servers a tail. If that fails, the server asks for the block again later.
+    /// Proposes a tail as a log entry, so that all servers get it. If that fails, the server asks
+    /// for the block again later.
     async fn log_tail(&self, file: &UnreadableTail, tail: &[u8]) {
         let name = &file.name;
         match self.server.client().repair_tail(file.uuid, tail).await {
             Ok(response) => {
                 // Finding: disk_loses_data
                 log::warn!("`{name}` was corrupted on the disk, and was repaired from the archive");
-                // The reads that wait for the block are refused as soon as the search ends.
+                // Wait until the repair is applied, because the server fails the reads that wait
+                // for the block as soon as the search ends.
                 _ = timeout(APPLY_TIMEOUT, self.until_applied(response.index)).await;
             }
             // Finding: corrupted_files

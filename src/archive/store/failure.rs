@@ -9,7 +9,7 @@ use jangada_client::Error;
 
 use super::CANNOT_BE_READ;
 
-/// Error codes of S3 and its clones that a retry does not fix, with what does.
+/// The permanent error codes of S3-compatible stores, each with advice on how to fix it.
 const REMEDIES: [(&[&str], &str); 12] = [
     (&["AccessDenied", "Unauthorized"], "check the credentials and their permissions"),
     (&["InvalidAccessKeyId", "InvalidSecurity"], "check the credentials"),
@@ -48,7 +48,7 @@ const REMEDIES: [(&[&str], &str); 12] = [
     ),
 ];
 
-/// Codes with a status below 500 that a retry does fix.
+/// The error codes that are transient although their HTTP status is below 500.
 const TRANSIENT: [&str; 7] = [
     "BadDigest",
     "IncompleteBody",
@@ -95,7 +95,9 @@ impl Failure {
     pub(super) fn of(response: &Response<Bytes>) -> Self {
         let body = String::from_utf8_lossy(response.body());
         let element = |name| {
-            Some(body.split_once(&format!("<{name}>"))?.1.split_once('<')?.0.trim().to_owned())
+            let (_, after_tag) = body.split_once(&format!("<{name}>"))?;
+            let (text, _) = after_tag.split_once('<')?;
+            Some(text.trim().to_owned())
         };
         let region = response.headers().get("x-amz-bucket-region");
         let region = element("Region").or(region.and_then(|it| it.to_str().ok()).map(Into::into));
@@ -110,13 +112,15 @@ impl Failure {
         }
     }
 
-    /// Whether the store has rejected the request as such, so that another form of it may succeed.
+    /// Whether the store has permanently rejected this form of the request. Another form, such as
+    /// one with a different checksum header, may succeed. The statuses 408 and 429 are transient,
+    /// and do not count.
     pub(super) fn is_rejection(&self) -> bool {
         matches!(self, Self::Refused { status: 400..=407 | 409..=428 | 501, code, .. }
             if !TRANSIENT.contains(&code.as_str()))
     }
 
-    /// Whether a store may fail like this because a range ends after its object.
+    /// Whether the cause may be a range that extends past the end of the object.
     pub(super) fn may_concern_range(&self) -> bool {
         match self {
             Self::Refused { status, .. } => {
@@ -155,7 +159,7 @@ impl Failure {
         }
 
         // Separate the other permanent refusals from the failures that may be transient. Some of
-        // those may also mean that the object is corrupted.
+        // the latter may also mean that the object is corrupted.
         let may_be_corruption = match self {
             Self::Refused { code, .. } if LOCKED.contains(&code.as_str()) => {
                 return Error::Conflict(why);

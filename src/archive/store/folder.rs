@@ -16,20 +16,24 @@ use super::objects::Objects;
 use super::{Bucket, Listing, Pending};
 use crate::Result;
 
-/// The most operations that are under way, with those that hang.
+/// The most operations in flight, including those that hang.
 const MAX_THREADS: usize = 32;
-/// A folder is given the time to move the bytes of an operation at this rate, in bytes a second.
+/// The slowest expected transfer rate, in bytes per second. It determines the timeout of a read or
+/// write.
 const SLOWEST_RATE: u64 = 256 << 10;
-/// A read may ask for more than its object has. No pack needs more than this at once.
+/// The largest read size that counts towards a timeout. A range may exceed its object, and no read
+/// of a pack needs more than this.
 const LARGEST_READ: u64 = 16 << 20;
-/// A listing looks at each file, of which there may be a million.
+/// The additional timeout of a listing, which may have to stat a million files.
 const LISTING_SECONDS: u64 = 600;
 
-/// Runs each operation on a thread of its own, for which no runtime waits when it ends.
+/// A bucket in a local directory. Each operation runs on its own detached thread, so that a hanging
+/// call cannot block the shutdown of a runtime.
 pub(super) struct Folder {
     files: Arc<Objects>,
-    /// Its name in messages.
+    /// The directory's name in messages.
     what: String,
+    /// The base timeout of each operation.
     silence: Duration,
     threads: Arc<Semaphore>,
 }

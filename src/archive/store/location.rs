@@ -19,7 +19,7 @@ const PARAMETERS: &str = "only `region=NAME` and, for `s3://`, `endpoint=URL` an
 /// Where an archive is.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Location {
-    /// A folder of this machine.
+    /// A directory on this host.
     Folder(PathBuf),
     /// A bucket of an S3 store.
     S3(S3Location),
@@ -28,9 +28,10 @@ pub enum Location {
 /// A folder in a bucket of an S3 store.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct S3Location {
-    /// The store, unless the credentials name it, or it is Amazon's.
+    /// The object store's address. If `None`, it comes from the credentials, and defaults to Amazon
+    /// S3.
     pub(super) endpoint: Option<Endpoint>,
-    /// Its region, unless the credentials name it, or it is `us-east-1`.
+    /// The region. If `None`, it comes from the credentials, and defaults to `us-east-1`.
     pub(super) region: Option<String>,
     pub(super) bucket: String,
     /// The folder in the bucket, without a `/` at either end.
@@ -50,13 +51,13 @@ pub(super) enum Addressing {
     Unknown,
 }
 
-/// The variables of S3 clients, from a file or from the environment.
+/// The `AWS_*` variables that configure an S3 client, from a file or from the environment.
 #[derive(Default)]
 pub struct Credentials(BTreeMap<&'static str, String>);
 
 impl Location {
     /// Finds the credentials in a URL such as `https://ID:SECRET@HOST`, which no message may quote.
-    /// A secret may have a `/`, and a prefix an `@`.
+    /// The search allows for a `/` in the secret, and for an `@` in the prefix.
     pub fn secret_in(url: &str) -> Option<&str> {
         let (_, rest) = url.split_once("://")?;
         let first = rest.split('/').next()?;
@@ -65,8 +66,8 @@ impl Location {
         (first.contains(['@', ':']) && !is_host).then_some(secret)
     }
 
-    /// Whether this is a local directory within another, or that one itself, by whatever links or
-    /// mounts. Neither has to exist yet.
+    /// Whether this location is `directory` or lies inside it, even through symbolic links or bind
+    /// mounts. Neither path has to exist yet.
     pub fn is_inside(&self, directory: &Path) -> bool {
         let Self::Folder(folder) = self else { return false };
         let folder = resolve(folder);
@@ -155,7 +156,7 @@ impl FromStr for Location {
 }
 
 impl Credentials {
-    /// The name of their file, if that is beside the key.
+    /// The name of the credentials file that is looked for next to the archive key.
     pub const FILE: &str = "archive-credentials";
 
     const NAMES: [&str; 8] = [
@@ -169,13 +170,20 @@ impl Credentials {
         "AWS_CA_BUNDLE",
     ];
 
-    /// Takes them from the variables of an environment.
+    /// Reads the credentials through `variable`, which looks up one variable. Empty values are
+    /// ignored.
     pub fn from_variables(variable: impl Fn(&str) -> Option<String>) -> Self {
         let value = |name| Some((name, trim(&variable(name)?).to_owned()));
-        Self(Self::NAMES.into_iter().filter_map(value).filter(|it| !it.1.is_empty()).collect())
+        Self(
+            Self::NAMES
+                .into_iter()
+                .filter_map(value)
+                .filter(|(_, value)| !value.is_empty())
+                .collect(),
+        )
     }
 
-    /// Makes the path of the authority absolute, if it is relative to this folder.
+    /// Makes the path in `AWS_CA_BUNDLE` absolute. A relative path is resolved against `folder`.
     #[must_use]
     pub fn relative_to(mut self, folder: &Path) -> Self {
         if let Some(path) = self.0.get_mut("AWS_CA_BUNDLE")
@@ -192,7 +200,7 @@ impl Credentials {
     }
 }
 
-/// Reads assignments as a shell has them, or one profile of `~/.aws/credentials`. An error never
+/// Parses shell-style assignments, or one profile of `~/.aws/credentials`. An error never
 /// quotes the text.
 impl FromStr for Credentials {
     type Err = String;
@@ -215,6 +223,7 @@ impl FromStr for Credentials {
             }
         }
         let found = Self::from_variables(|name| values.get(name).cloned());
+        // The key ID and the secret are required.
         match Self::NAMES[..2].iter().find(|name| found.get(name).is_none()) {
             Some(name) => Err(format!("the line `{name}=...` is missing")),
             None => Ok(found),
@@ -222,7 +231,7 @@ impl FromStr for Credentials {
     }
 }
 
-/// Writes the text of their file, with the secret.
+/// Formats the content of a credentials file, including the secret.
 impl fmt::Display for Credentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.iter().try_for_each(|(name, value)| writeln!(f, "{name}={value}"))

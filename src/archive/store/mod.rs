@@ -29,7 +29,8 @@ use crate::Result;
 /// How many requests of one kind are under way at a time.
 pub(crate) const PARALLEL: usize = 8;
 
-/// For how long a server waits for a store that neither takes nor sends a byte.
+/// The idle timeout: how long a server waits for an object store that neither accepts nor sends a
+/// byte.
 pub const SILENCE: Duration = Duration::from_secs(30);
 
 /// The range that stands for a whole object. No object that is read as a whole is larger.
@@ -38,13 +39,13 @@ pub(crate) const WHOLE: Range<u64> = 0..64 << 20;
 /// The message of each failed read has these words after the name of the object.
 const CANNOT_BE_READ: &str = "cannot be read from";
 
-/// Whether the fault of an object is an error that the store has responded with. Such an object is
-/// neither missing nor known to be corrupted, and may be readable later.
+/// Whether the message `fault` reports an error response of the object store. The affected object
+/// is neither missing nor known to be corrupted, and may be readable later.
 pub(crate) fn is_store_error(fault: &str) -> bool {
     fault.contains(CANNOT_BE_READ)
 }
 
-/// An operation of a [`Bucket`].
+/// The future of a [`Bucket`] operation.
 pub type Pending<'a, T> = BoxFuture<'a, Result<T>>;
 
 /// The sizes of some objects, by name.
@@ -64,13 +65,14 @@ pub type Listing = BTreeMap<String, u64>;
 /// | `Conflict` | A write-once bucket protects the object. |
 /// | `Damaged` | A `get` has failed in a way that may concern only this object. |
 pub trait Bucket: Send + Sync {
-    /// Stores all of an object, or nothing.
+    /// Stores an object atomically.
     fn put<'a>(&'a self, name: &'a str, bytes: Bytes) -> Pending<'a, ()>;
 
-    /// Reads what an object has of a range; `None` if there is no such object.
+    /// Reads a range of an object, truncated to the object's size; `None` if there is no such
+    /// object.
     fn get<'a>(&'a self, name: &'a str, range: Range<u64>) -> Pending<'a, Option<Bytes>>;
 
-    /// Lists all objects below a folder. Their names are without the folder and its `/`.
+    /// Lists all objects below a folder. The returned names are relative to the folder.
     fn list<'a>(&'a self, folder: &'a str) -> Pending<'a, Listing>;
 
     /// Deletes an object, if there is one.
@@ -82,8 +84,8 @@ pub trait Bucket: Send + Sync {
     }
 }
 
-/// Prepares the client of a store, without contacting it. The client makes one attempt at each
-/// request, which fails after this much `silence`.
+/// Creates the client of an object store, without contacting the store. The client does not retry,
+/// and `silence` is its idle timeout.
 #[cfg(feature = "stores")]
 pub fn open_bucket(
     location: &Location,
@@ -96,7 +98,7 @@ pub fn open_bucket(
     })
 }
 
-/// Prepares the client of an S3 store that is a function.
+/// Creates an S3 client whose requests are answered by the function `exchange`.
 #[cfg(test)]
 #[cfg(feature = "stores")]
 pub(crate) fn simulated_s3(url: &str, exchange: Arc<s3::Exchange>) -> Arc<dyn Bucket> {

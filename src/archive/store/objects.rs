@@ -14,15 +14,15 @@ use tokio::time::timeout;
 use super::failure::Failure;
 use super::{Listing, WHOLE};
 
-/// After a failed read, the store gets this long to tell the size of the object. It may be down.
+/// The timeout for asking the size of an object after a failed read. The store may be down.
 const SIZE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The objects below a prefix. The methods are those of [`Bucket`](super::Bucket).
 pub(super) struct Objects {
     store: Box<dyn ObjectStore>,
     prefix: Path,
-    /// Whether a response has broken off because its range was too long. Each such response may cost
-    /// a timeout.
+    /// Whether the store has aborted a response because the range extended past the end of the
+    /// object. Each such response may cost a timeout.
     breaks_off_long_ranges: AtomicBool,
 }
 
@@ -61,8 +61,8 @@ impl Objects {
     /// after the object. Amazon shortens such a range. Other stores send the whole object, refuse,
     /// fail, or stop in mid-response.
     async fn read_range(&self, path: &Path, range: Range<u64>) -> Result<Bytes, Failure> {
-        // If this store is known to break off long ranges, ask for the size first. Only a read of
-        // an object's beginning has to guess how much there is.
+        // If this store is known to abort such responses, ask for the size first. Only a read from
+        // offset 0 needs this, because other reads know the object's size from its index.
         if range.start == 0
             && self.breaks_off_long_ranges.load(Relaxed)
             && let Ok(size) = self.size_of(path).await
@@ -91,7 +91,8 @@ impl Objects {
                 }
                 Ok(bytes)
             }
-            // A rejection would not be retried, although the next attempt may learn the size.
+            // Report a transient failure, because a rejection would not be retried, although the
+            // next attempt may learn the size.
             Err(outage) if failure.is_rejection() && !outage.is_rejection() => {
                 Err(Failure::Broken(format!("{failure}, and then {outage}")))
             }
@@ -99,7 +100,7 @@ impl Objects {
         }
     }
 
-    /// Reads what an object of this `size` has of a range.
+    /// Reads a range, truncated to the object's `size`.
     async fn read_within(
         &self,
         path: &Path,

@@ -21,23 +21,26 @@ use tokio::time::{Instant, sleep};
 use super::{Bucket, Listing, Pending, WHOLE};
 use crate::Result;
 
+/// The name of the nonexistent object that a probe reads.
 const PROBE: &str = "probe";
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(10);
-/// An object is unreadable after so many failed reads, if they have also taken [`UNREADABLE_AFTER`]
-/// or all of the timeout.
+/// An object counts as unreadable after this many failed reads, if they have also lasted for
+/// [`UNREADABLE_AFTER`] or for the whole retry timeout.
 const UNREADABLE_READS: u32 = 3;
 const UNREADABLE_AFTER: Duration = Duration::from_secs(10);
-/// For so long, each further read of an unreadable object gets one attempt. Other ranges of the
-/// object may be intact.
+/// How long an object is remembered as unreadable. During that time, each read of it gets one
+/// attempt without retries, because other ranges of the object may be intact.
 const REMEMBERED: Duration = Duration::from_secs(600);
-/// After so many of those have failed in a row, they get no attempt.
+/// After this many consecutive failed reads of an unreadable object, further reads fail without a
+/// request.
 const HOPELESS_READS: u32 = 20;
 
 /// Says how long to retry a request while the store fails.
 #[derive(Clone)]
 pub struct RetryTimeouts {
-    /// The limit until the store has answered for the first time. Its address may be wrong.
+    /// The limit until the store has responded successfully for the first time. Before that, its
+    /// address may simply be wrong.
     pub at_first: Duration,
     /// The limit after that.
     pub later: Duration,
@@ -53,6 +56,7 @@ pub(crate) type Reopen = Box<dyn FnMut() -> Option<Arc<dyn Bucket>> + Send>;
 /// A bucket that retries the requests to another one. Its `get` fails with [`Error::Damaged`] only
 /// if the object is unreadable although the store works.
 pub struct Retrying {
+    /// The current client, and the function that replaces it when the credentials change.
     client: Mutex<(Arc<dyn Bucket>, Reopen)>,
     timeouts: RetryTimeouts,
     has_answered: AtomicBool,
@@ -60,10 +64,11 @@ pub struct Retrying {
     last_retried_error: Mutex<Option<String>>,
 }
 
+/// The record of an object that was found to be unreadable.
 struct Unreadable {
     since: Instant,
     why: String,
-    /// The number of reads that have failed since, in a row.
+    /// The number of consecutive failed reads.
     failures: u32,
 }
 
@@ -96,7 +101,9 @@ impl Retrying {
         if outcome.is_err() {
             let current = {
                 let (client, reopen) = &mut *lock(&self.client);
-                *client = reopen().unwrap_or_else(|| client.clone());
+                if let Some(reopened) = reopen() {
+                    *client = reopened;
+                }
                 client.clone()
             };
             if !Arc::ptr_eq(&current, &used) {
@@ -130,8 +137,8 @@ impl Retrying {
         .await
     }
 
-    /// Returns the error for a read that has failed with `error`: [`Error::Damaged`] only if the
-    /// store answers the probe.
+    /// Sends a probe to decide whether the object or the store caused a read's `error`. Returns
+    /// [`Error::Damaged`] only if the store answers the probe.
     async fn attribute(&self, error: Error) -> Error {
         match (self.read_once(PROBE, 0..1).await, error) {
             (Ok(_), error) => Error::Damaged(error.to_string()),
@@ -144,14 +151,18 @@ impl Retrying {
         }
     }
 
-    /// Returns the number of failures in a row and their cause, if the object is unreadable.
+    /// Returns the number of consecutive failures and their cause, if the object is remembered as
+    /// unreadable. In that case it first drops all expired records.
     fn history_of(&self, name: &str) -> Option<(u32, String)> {
         let mut unreadable = lock(&self.unreadable);
-        unreadable.get(name)?;
+        if !unreadable.contains_key(name) {
+            return None;
+        }
         unreadable.retain(|_, it| it.since.elapsed() < REMEMBERED);
         unreadable.get(name).map(|it| (it.failures, it.why.clone()))
     }
 
+    /// Remembers an object as unreadable, counts the failure, and returns the error for the caller.
     fn give_up_on(&self, name: &str, why: String) -> Error {
         let new = Unreadable { since: Instant::now(), why: why.clone(), failures: 0 };
         lock(&self.unreadable).entry(name.to_owned()).or_insert(new).failures += 1;
@@ -170,7 +181,9 @@ impl Retrying {
         loop {
             let (is_refusal, error) = match self.read_once(name, range.clone()).await {
                 Ok(found) => {
-                    lock(&self.unreadable).entry(name.to_owned()).and_modify(|it| it.failures = 0);
+                    if let Some(record) = lock(&self.unreadable).get_mut(name) {
+                        record.failures = 0;
+                    }
                     return Ok(found);
                 }
                 Err(error @ Error::Unavailable(_)) => (false, error),
@@ -212,8 +225,8 @@ impl<'a> Backoff<'a> {
         Self { bucket, name, began: Instant::now(), retries: 0 }
     }
 
-    /// Waits for the next attempt, or returns the error if the timeout is used up. There is always
-    /// one retry, because a dead connection may have taken all the time.
+    /// Waits for the next attempt, or returns the error if the timeout has expired. There is always
+    /// at least one retry, because a dead connection may have used up the whole timeout.
     async fn wait_or_fail(&mut self, error: Error) -> Result {
         let Retrying { timeouts, has_answered, .. } = self.bucket;
         let limit = if has_answered.load(Relaxed) { timeouts.later } else { timeouts.at_first };
@@ -231,6 +244,7 @@ impl<'a> Backoff<'a> {
         // The jitter spreads out parallel requests, and is reproducible in a simulation.
         let jitter = blake3::hash(self.name.as_bytes()).as_bytes()[self.retries as usize % 32];
         self.retries += 1;
+        // Sleep for between half and all of `longest`.
         sleep(longest / 2 + longest / 512 * u32::from(jitter)).await;
     }
 }

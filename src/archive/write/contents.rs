@@ -1,8 +1,13 @@
-//! Stores the new chunks of a snapshot, and splices those that are pieces of large contents.
+//! Uploads the new chunks of a snapshot, and deduplicates the contents of large files.
 //!
 //! A cluster splits an upload into pieces whose size depends on the network's speed. A replaced
-//! file therefore has different pieces even where its data is unchanged, but it has the same blobs
-//! there.
+//! file therefore has different pieces even where its data is unchanged. So the archive passes
+//! consecutive pieces to the *splicer*, which cuts them again at content-defined boundaries, into
+//! *blobs*. Unchanged data yields the same blobs. Each piece is then *spliced*: stored as a list of
+//! blob slices.
+//!
+//! In a snapshot, a block precedes the pieces that it describes. A chunk is recognized as a piece
+//! of a large content by a checksum in such a block.
 //!
 //! If this module misclassifies a chunk, the chunk can still be read back. The mistake only wastes
 //! space.
@@ -21,22 +26,27 @@ use super::packer::Packer;
 use super::unavailable;
 use crate::Result;
 
-/// A lost chunk is taken for a piece of a large content if so many of its size would make one.
+/// While lost packs are being replaced, a chunk is assumed to be a piece of a large content if it
+/// has at least `1 / LOST_PIECES` of the size at which a content counts as large.
 const LOST_PIECES: usize = 32;
 
-/// The chunks of a snapshot that a walk has met, in order. Known lists stand for what is in them.
+/// The chunks that a walk of a snapshot's tree has visited, in order. A list that was already
+/// referenced appears in place of its children.
 #[derive(Default)]
 pub(super) struct Visited {
     pub(super) ids: Vec<ChunkId>,
-    /// The places of those that the archive lacks.
+    /// The positions in `ids` of the chunks that the archive lacks.
     pub(super) missing: Vec<usize>,
 }
 
-/// The pieces that blocks have described, by their checksums, and whether each ends its content.
-/// There is a table for the last block of each kind.
+/// The pieces of large contents that the latest blocks have announced. Each map goes from a piece's
+/// checksum to whether that piece is the last of its content.
 #[derive(Default)]
 struct Expected {
+    /// The pieces from the latest block that describes a *run*, which is one group of the pieces of
+    /// a very large content.
     in_run: BTreeMap<u64, bool>,
+    /// The pieces from the latest block of any other kind.
     others: BTreeMap<u64, bool>,
 }
 
@@ -47,7 +57,8 @@ impl Expected {
         self.in_run.get(&checksum).or(self.others.get(&checksum)).copied()
     }
 
-    /// Returns whether a chunk is a block that describes such pieces, and if so, expects them.
+    /// If a chunk is a block that describes pieces of large contents, records those pieces and
+    /// returns true.
     fn learn(&mut self, chunk: &[u8], large: usize) -> bool {
         match pieces_of_large_contents(chunk, large as u64) {
             Some(DescribedPieces { is_run: true, pieces }) => self.in_run = pieces,
@@ -59,9 +70,9 @@ impl Expected {
 }
 
 impl Packer<'_, '_> {
-    /// Stores the missing chunks, except for the blocks that describe large contents, which it
-    /// returns. The caller must store those last, so that the attempt after a failure reads them
-    /// again.
+    /// Stores the missing chunks, except for the blocks that describe large contents. Returns those
+    /// blocks. The caller must store them last, so that a retry after a failure finds them missing,
+    /// and reads them again.
     pub(super) async fn add_missing(&mut self, visited: &Visited) -> Result<Vec<ChunkId>> {
         let mut expected = Expected::default();
         let mut blocks = Vec::new();
@@ -101,10 +112,12 @@ impl Packer<'_, '_> {
                 }
 
                 // Pieces of large contents go to the splicer, blocks that describe them are held
-                // back, and all other chunks are stored as they are.
-                let described = expected.ends_content(&chunk);
-                if let Some(is_last) = described.or_else(|| is_lost_piece(&chunk).then_some(false))
-                {
+                // back, and all other chunks are stored verbatim.
+                let is_last_piece = match expected.ends_content(&chunk) {
+                    None if is_lost_piece(&chunk) => Some(false),
+                    described => described,
+                };
+                if let Some(is_last) = is_last_piece {
                     if next.is_none() {
                         self.begin_after(&visited.ids[..place]).await?;
                     }
@@ -113,7 +126,9 @@ impl Packer<'_, '_> {
                     next = (!is_last).then_some(place + 1);
                 } else if expected.learn(&chunk, large) {
                     blocks.push(id);
-                    next = next.map(|_| place + 1);
+                    if next.is_some() {
+                        next = Some(place + 1);
+                    }
                 } else {
                     self.add(id, chunk).await?;
                 }
@@ -125,7 +140,9 @@ impl Packer<'_, '_> {
         Ok(blocks)
     }
 
-    /// If these chunks end within a blob, begins to cut where that blob begins.
+    /// Prepares the splicer for a piece that follows the already archived chunks `before`. If those
+    /// end in the middle of a blob, feeds the splicer the beginning of that blob, so that it cuts
+    /// at the same boundaries as before.
     async fn begin_after(&mut self, before: &[ChunkId]) -> Result {
         let wanted = before.last().map_or(0, |id| self.series.inventory.unfinished_blob(id));
         let bytes = Vec::from_iter(self.read(before.iter().rev(), wanted).await?.into_iter().rev());
@@ -134,7 +151,8 @@ impl Packer<'_, '_> {
         Ok(())
     }
 
-    /// Ends the cutting. If these chunks begin within a blob, that is where the blob ends.
+    /// Flushes the splicer before the already archived chunks `after`. If those begin in the middle
+    /// of a blob, first feeds the splicer the rest of that blob.
     async fn end_before(&mut self, after: &[ChunkId]) -> Result {
         let wanted = after.first().map_or(0, |id| self.series.inventory.rest_of_blob(id));
         let bytes = self.read(after.iter(), wanted).await?.concat();
@@ -142,8 +160,8 @@ impl Packer<'_, '_> {
         self.add_cuts(true).await
     }
 
-    /// Reads the first of these chunks, and perhaps some that follow. Returns `None` if the first is
-    /// a corrupted content, which the restore point then does without.
+    /// Reads the first of these chunks from the server, and perhaps some that follow. Returns
+    /// `None` if the first is corrupted file content, which the restore point then leaves out.
     pub(super) async fn read_intact(&mut self, ids: &[ChunkId]) -> Result<Option<Vec<Bytes>>> {
         let server = &self.series.archiver.server;
         let chunks = server.read_intact_chunks(ids).await.map_err(unavailable)?;
@@ -153,7 +171,8 @@ impl Packer<'_, '_> {
         Ok(chunks)
     }
 
-    /// Reads chunks until they have so many bytes, or up to a list or a corrupted chunk.
+    /// Reads chunks until they total at least `wanted` bytes. Stops early at a list or a corrupted
+    /// chunk.
     async fn read(
         &mut self,
         ids: impl Iterator<Item = &ChunkId>,

@@ -1,6 +1,9 @@
 //! The leader tracks which pack holds each chunk, and how often the latest restore point refers to
 //! it. The cost of a restore point is therefore proportional to the changes: only added and removed
 //! branches of its tree are visited.
+//!
+//! A chunk is *live* while its reference count is above zero. A *spliced* chunk is stored as slices
+//! of *blobs*; the inventory counts the references to blobs, too.
 
 use std::collections::BTreeMap;
 
@@ -12,9 +15,10 @@ use crate::format::pack::PackIndex;
 use crate::format::pack_id::PackId;
 use crate::format::splice::{Slice, Splice, size_in_index};
 
-/// A point stores at most so many full packs again in order to be rid of old ones.
+/// The limit on the data that one point uploads again to empty old packs, in full packs.
 const MAX_REPACKED: u64 = 2;
-/// Small packs are merged when there are so many of about one size, and that many fit into one.
+/// Small packs are merged once there are this many of a similar size, and this many fit into one
+/// full pack.
 const MERGED: usize = 8;
 
 /// The chunks of the packs that the next point may use.
@@ -22,17 +26,19 @@ const MERGED: usize = 8;
 pub(super) struct Inventory {
     chunks: BTreeMap<ChunkId, Chunk>,
     packs: BTreeMap<PackId, Pack>,
-    /// The chunks that are spliced. One that is referenced has a reference to each of its blobs.
+    /// The spliced chunks. A live one holds a reference to each of its blobs.
     splices: BTreeMap<ChunkId, Splice>,
-    /// The lists that are referenced.
+    /// The contents of the live lists.
     lists: BTreeMap<ChunkId, Bytes>,
+    /// The root list of the latest restore point.
     root: Option<ChunkId>,
 }
 
 #[derive(Default)]
 struct Chunk {
     references: u32,
-    /// Its pack, and its length plus one, so that an empty chunk counts.
+    /// The chunk's pack, and its size in that pack's accounting. For a verbatim chunk, the size is
+    /// the length plus one, so that even an empty chunk keeps its pack in use.
     place: Option<(PackId, u32)>,
 }
 
@@ -40,13 +46,14 @@ struct Chunk {
 struct Pack {
     chunks: Vec<ChunkId>,
     bytes: u64,
-    /// The bytes of its chunks that are referenced.
+    /// The total size of the pack's live chunks.
     live: u64,
     object_size: u64,
 }
 
 impl Chunk {
-    /// Adds the chunk to the live bytes of its pack, or with a negative `sign` subtracts it.
+    /// Adds the chunk's size to the live bytes of its pack if `sign` is 1, or subtracts it if
+    /// `sign` is -1.
     fn count(&self, packs: &mut BTreeMap<PackId, Pack>, sign: i64) {
         if let Some((id, bytes)) = self.place
             && let Some(pack) = packs.get_mut(&id)
@@ -72,7 +79,7 @@ impl Inventory {
     }
 
     fn is_in(&self, pack: PackId, id: &ChunkId) -> bool {
-        self.place_of(id).is_some_and(|it| it.0 == pack)
+        self.pack_of(id) == Some(pack)
     }
 
     pub(super) fn splice_of(&self, id: &ChunkId) -> Option<&[Slice]> {
@@ -88,13 +95,19 @@ impl Inventory {
         self.blobs_of(id).iter().chain([id]).all(|it| self.place_of(it).is_some())
     }
 
-    /// If a spliced chunk ends within a blob, returns how many bytes of that come before the end.
+    /// If a spliced chunk ends in the middle of a blob, returns the offset in that blob at which it
+    /// ends. Otherwise returns 0.
     pub(super) fn unfinished_blob(&self, id: &ChunkId) -> usize {
-        let last = self.splice_of(id).and_then(<[_]>::last);
-        last.filter(|it| Some(it.end) < self.length_of(&it.blob)).map_or(0, |it| it.end as usize)
+        match self.splice_of(id).and_then(<[_]>::last) {
+            Some(last) if self.length_of(&last.blob).is_some_and(|length| last.end < length) => {
+                last.end as usize
+            }
+            _ => 0,
+        }
     }
 
-    /// If a spliced chunk begins within a blob, returns how many bytes of that follow the beginning.
+    /// If a spliced chunk begins in the middle of a blob, returns the number of bytes from there to
+    /// the end of the blob. Otherwise returns 0.
     pub(super) fn rest_of_blob(&self, id: &ChunkId) -> usize {
         let first = self.splice_of(id).and_then(<[_]>::first).filter(|it| it.start > 0);
         first.and_then(|it| self.length_of(&it.blob)?.checked_sub(it.start)).unwrap_or(0) as usize
@@ -104,18 +117,22 @@ impl Inventory {
         self.place_of(blob).map(|(_, bytes)| bytes - 1)
     }
 
-    /// Notes that a chunk is being stored anew, as these slices or else as it is. Until its new pack
-    /// is [added](Self::add_pack), no pack counts as having it.
+    /// Records that a chunk is being stored again, either as `splice` or verbatim. Until its new
+    /// pack is [added](Self::add_pack), no pack counts as having it.
     pub(super) fn begin_to_store(&mut self, id: ChunkId, splice: Option<Splice>) {
         let before = self.blobs_of(&id);
         let chunk = self.chunks.entry(id).or_default();
         let is_referenced = chunk.references > 0;
-        chunk.count(&mut self.packs, -i64::from(is_referenced));
+        if is_referenced {
+            chunk.count(&mut self.packs, -1);
+        }
         chunk.place = None;
         match splice {
             Some(splice) => self.splices.insert(id, splice),
             None => self.splices.remove(&id),
         };
+
+        // Move the chunk's references from its old blobs to its new ones.
         if is_referenced {
             for blob in self.blobs_of(&id) {
                 _ = self.refer(blob);
@@ -124,7 +141,8 @@ impl Inventory {
         }
     }
 
-    /// Adds a pack that is stored. It takes over the chunks that other packs have, too.
+    /// Adds a stored pack. If another pack already has one of its chunks, the chunk is assigned to
+    /// the new pack from now on.
     pub(super) fn add_pack(&mut self, id: PackId, index: PackIndex) {
         self.packs.entry(id).or_default().object_size = index.object_size();
         let plain = index.chunks.into_iter().map(|(chunk, length)| (chunk, length + 1, None));
@@ -137,12 +155,14 @@ impl Inventory {
             pack.bytes += u64::from(bytes);
             let chunk = self.chunks.entry(name).or_default();
             chunk.place = Some((id, bytes));
-            chunk.count(&mut self.packs, (chunk.references > 0).into());
+            if chunk.references > 0 {
+                chunk.count(&mut self.packs, 1);
+            }
         }
         self.packs.entry(id).or_default().chunks.shrink_to_fit();
     }
 
-    /// Moves the chunks of a pack to the pack that compaction has made of it. The caller must then
+    /// Moves the chunks of the pack `old` to its compacted replacement `new`. The caller must then
     /// [remove](Self::remove_pack) the old one.
     pub(super) fn replace_pack(&mut self, old: PackId, new: PackId, index: &PackIndex) {
         let Some(Pack { live, .. }) = self.packs.get(&old) else { return };
@@ -153,14 +173,16 @@ impl Inventory {
             pack.chunks.push(id);
             pack.bytes += bytes;
             let place = self.chunks.get_mut(&id).and_then(|it| it.place.as_mut());
-            if let Some(place) = place.filter(|it| it.0 == old) {
-                place.0 = new;
+            if let Some((pack_id, _)) = place
+                && *pack_id == old
+            {
+                *pack_id = new;
             }
         }
         self.packs.insert(new, pack);
     }
 
-    /// Forgets that any pack has a chunk, and returns whether it did so.
+    /// Forgets a chunk unless it is referenced. Returns whether it was unreferenced.
     pub(super) fn forget_unless_referenced(&mut self, id: &ChunkId) -> bool {
         let is_unreferenced = self.chunks.get(id).is_none_or(|it| it.references == 0);
         if is_unreferenced {
@@ -180,8 +202,8 @@ impl Inventory {
         }
     }
 
-    /// Adds a reference, and returns whether it is the first. If so, and the chunk is a list, the
-    /// caller must [enter](Self::enter) it.
+    /// Adds a reference to a chunk, and returns whether it is the first. If so, and the chunk is a
+    /// list, the caller must [enter](Self::enter) it.
     pub(super) fn refer(&mut self, id: ChunkId) -> bool {
         let chunk = self.chunks.entry(id).or_default();
         chunk.references += 1;
@@ -194,24 +216,27 @@ impl Inventory {
             _ = self.refer(blob);
         }
         if is_placed && self.splices.contains_key(&id) && !self.has(&id) {
-            // Its pack has outlived that of a blob.
+            // The splice is still stored, but the pack of one of its blobs is gone. So the chunk
+            // must be stored again.
             self.begin_to_store(id, None);
         }
         true
     }
 
-    /// Remembers a list. The caller must [refer](Self::refer) to all that is in it.
+    /// Remembers the content of a list. The caller must [refer](Self::refer) to each of its
+    /// children.
     pub(super) fn enter(&mut self, id: ChunkId, list: Bytes) {
         self.lists.insert(id, list);
     }
 
-    /// Drops the references of the tree before this one.
+    /// Sets the root of the latest point, and drops the references of the previous point's tree.
     pub(super) fn replace_root(&mut self, root: ChunkId) {
         let before = Vec::from_iter(self.root.replace(root));
         self.release(before);
     }
 
-    /// Drops one reference to each of these chunks.
+    /// Drops one reference to each of these chunks. A chunk that loses its last reference also
+    /// releases its children and its blobs.
     fn release(&mut self, mut dropped: Vec<ChunkId>) {
         while let Some(id) = dropped.pop() {
             let chunk = self.chunks.get_mut(&id).expect("invariant: it is referenced");
@@ -229,7 +254,8 @@ impl Inventory {
 
     /// Drops all references, so that the next point visits its whole tree.
     pub(super) fn forget_references(&mut self) {
-        (self.root, self.lists) = Default::default();
+        self.root = None;
+        self.lists = BTreeMap::new();
         for pack in self.packs.values_mut() {
             pack.live = 0;
         }
@@ -244,21 +270,24 @@ impl Inventory {
         self.packs.iter().filter(|(_, pack)| pack.live == 0).map(|(id, _)| *id).collect()
     }
 
-    /// Returns the referenced chunks that are worth storing again: those of packs that are more
-    /// than half unused, and of small packs that have become many.
+    /// Returns the live chunks that are worth storing again, by pack: those of packs that are more
+    /// than half unused, and those of small packs that are numerous enough to merge.
     pub(super) fn worth_repacking(&self, pack_bytes: u64) -> Vec<(PackId, Vec<ChunkId>)> {
+        // Count the packs in each size class. The classes grow by a factor of `MERGED`.
         let used = || self.packs.iter().filter(|(_, pack)| pack.live > 0);
         let class = |pack: &Pack| pack.live.ilog(MERGED as u64) as usize;
         let mut counts = [0; u64::BITS as usize];
         for (_, pack) in used() {
             counts[class(pack)] += 1;
         }
+
         let mut chunks = Vec::new();
         let mut budget = MAX_REPACKED * pack_bytes;
         for (id, pack) in used() {
             let is_one_of_many =
                 pack.live < pack_bytes / MERGED as u64 && counts[class(pack)] >= MERGED;
-            if (is_one_of_many || 2 * pack.live < pack.bytes) && pack.live <= budget {
+            let is_mostly_unused = 2 * pack.live < pack.bytes;
+            if (is_one_of_many || is_mostly_unused) && pack.live <= budget {
                 budget -= pack.live;
                 let is_live = |it: &ChunkId| self.is_in(*id, it) && self.chunks[it].references > 0;
                 chunks.push((*id, pack.chunks.iter().copied().filter(is_live).collect()));

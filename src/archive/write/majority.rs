@@ -20,13 +20,15 @@ use super::{Archiver, Plan};
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// A reported date is rounded down to whole seconds.
 const RESOLUTION: Duration = Duration::from_secs(1);
-/// A leader uses its own clock if that is this close to the majority's.
+/// A leader uses its own clock if it is within this distance of the majority's.
 const TOLERANCE: Duration = Duration::from_secs(2);
 /// The most time that a [`Stopwatch`] counts between two ticks.
 const LONGEST_TICK: Duration = Duration::from_secs(10);
 
-/// Measures the time for which a leader has run. It ignores jumps of the monotonic clock, which
-/// virtual machines are known to make when they are moved or resumed.
+/// Measures how long a leader has run. It ignores jumps of the monotonic clock, which virtual
+/// machines are known to make when they are moved or resumed.
+///
+/// The cell holds the instant of the last tick, and the time that was measured up to that tick.
 pub(super) struct Stopwatch(Cell<(Instant, Duration)>);
 
 impl Stopwatch {
@@ -64,15 +66,17 @@ impl Archiver {
         loop {
             peers.tell_retention(self.plan.fingerprint());
             // A file server at feature level 4 reports its date by itself.
-            if peers.date_of(self.server.id()).is_none_or(|(_, age)| age > REPORT_INTERVAL * 3 / 2)
-            {
+            let is_stale = peers
+                .date_of(self.server.id())
+                .is_none_or(|(_, age)| age > REPORT_INTERVAL * 3 / 2);
+            if is_stale {
                 peers.tell_date((self.clock)());
             }
             sleep(REPORT_INTERVAL).await;
         }
     }
 
-    /// Returns the members, unless the server has ended.
+    /// Returns the cluster's configuration, or `None` if the server has stopped.
     pub(super) async fn members(&self) -> Option<Configuration> {
         Some(self.server.observe().await?.raft.configuration)
     }
@@ -106,9 +110,12 @@ impl Archiver {
     }
 }
 
-/// Returns the earliest date that the clocks of a majority have not passed, which is the median if
-/// all are known. A date that is too early would make `--at` choose a point with later changes, so a
-/// doubt is settled for the later date. Without a majority of dates, the result is the `own` one.
+/// Returns the earliest date that the clocks of a majority have not passed yet. If all clocks are
+/// known, that is the median.
+///
+/// The result errs on the late side, because a date that is too early would make `--at` choose a
+/// point with later changes. Returns `own` if it is within `TOLERANCE` of that date, or if no
+/// majority of the clocks is known.
 fn date_by_majority(
     own: Duration,
     members: &Configuration,

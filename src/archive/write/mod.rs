@@ -1,8 +1,12 @@
 //! The leader of a cluster adds restore points to its series, and deletes the objects that no
 //! retained restore point needs.
 //!
-//! Nothing about the archive is in the Raft log. So it works with any state machine and at any
-//! feature level, and no write can wait for it. Raft's terms make that safe:
+//! The leader works in *rounds*. Each round adds a restore point if the state has changed, prunes
+//! old points, publishes a catalogue, and reads the result back. Between rounds, the leader
+//! compacts and deletes packs.
+//!
+//! Nothing about the archive is in the Raft log. So the archive works with any state machine and at
+//! any feature level, and no write can wait for it. Raft's terms make that safe:
 //!
 //! 1. Only the leader of a term writes objects with that term in their names, and it never writes
 //!    two different ones under one name. A request that arrives late overwrites nothing.
@@ -13,7 +17,7 @@
 //!    catalogue.
 //! 4. A restore point uses only packs of the previous one, and new ones, and compaction replaces
 //!    packs only by new ones. So a pack that a confirmed catalogue does not need is never needed
-//!    again, and may be deleted however late.
+//!    again, and even a long-delayed request to delete it is safe.
 //!
 //! Terms cannot order the writes of a cluster and of a clone of it. So a new leader also stores a
 //! *claim* before its final search for the latest catalogue, and a leader that finds a later claim
@@ -58,9 +62,10 @@ use crate::Result;
 use crate::format::Archive;
 use crate::format::marker::Marker;
 
-/// The usual size of a blob. Smaller ones would share more, and take more of the leader's memory.
+/// The average size of a blob, the unit in which large files are deduplicated. Smaller blobs would
+/// deduplicate better, but take more of the leader's memory.
 pub const BLOB_BYTES: usize = 512 << 10;
-/// How often the archiver looks whether its server leads.
+/// How often the archiver checks whether its server is the leader.
 const ROLE_INTERVAL: Duration = Duration::from_millis(200);
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause after a first failure. It doubles up to the interval.
@@ -69,7 +74,7 @@ const FIRST_RETRY: Duration = Duration::from_secs(1);
 const GONE: &str = "the archive has disappeared from the object store: if its disk is unmounted, \
                     mount it again; otherwise run `jangada archive now` to start a new archive";
 
-/// Begins a backup of a program's own machine, and returns its pieces.
+/// Starts a backup of a custom state machine, and returns a stream of its bytes.
 pub type Export = Box<dyn Fn() -> mpsc::Receiver<std::result::Result<Bytes, String>> + Send>;
 
 /// When points are taken and deleted.
@@ -79,32 +84,33 @@ pub struct Plan {
     pub interval: Duration,
     /// Which points are kept.
     pub retention: Retention,
-    /// How long a retired point stays readable for a restore that has begun.
+    /// How long a pruned point stays readable, so that a restore in progress can finish.
     pub grace: Duration,
 }
 
-/// Keeps the archive whenever its server leads.
+/// Writes to the archive whenever its server is the leader.
 pub struct Archiver {
     /// The archive.
     pub archive: Archive,
     /// Its settings.
     pub plan: Plan,
-    /// The usual size of a blob: [`BLOB_BYTES`], except in a simulation.
+    /// The average size of a blob: [`BLOB_BYTES`], except in a simulation.
     pub blob_bytes: usize,
     /// The server.
     pub server: ReplicaHandle,
-    /// Its connections, over which servers compare their clocks and their retention settings. Without
-    /// them, it must be the only voter.
+    /// The server's connections, over which servers compare their clocks and their retention
+    /// settings. If this is `None`, the server must be the only voter.
     pub peers: Option<Peers>,
-    /// The name of the state machine and how it is saved, unless it is the file store.
+    /// The name and the export function of a custom state machine; `None` for the file store.
     pub machine: Option<(String, Export)>,
-    /// Returns what tells this cluster from all others, also from a later one with its uuid.
+    /// Returns a string that distinguishes this cluster from all others, even from a later cluster
+    /// with the same UUID.
     pub identity: Box<dyn Fn() -> String + Send>,
     /// Returns the time of the wall clock, counted from the Unix epoch.
     pub clock: Arc<dyn Fn() -> Duration + Send + Sync>,
     /// Returns a random uuid.
     pub random: Arc<dyn Fn() -> Uuid + Send + Sync>,
-    /// Where it reports.
+    /// Receives the archiver's status.
     pub progress: Progress,
 }
 
@@ -158,8 +164,8 @@ impl Archiver {
         }
     }
 
-    /// Looks for the last point in each interval, so that the server can tell how old that is if it
-    /// is elected while the store is down.
+    /// Reads the last restore point once per interval while the server is a follower. If the server
+    /// is later elected while the object store is down, it can still report the age of that point.
     async fn follow(&self) -> Infallible {
         let mut known = None;
         loop {
@@ -168,7 +174,9 @@ impl Archiver {
                 Ok(new) => {
                     state.current_at = Some(Instant::now());
                     state.follower_error = None;
-                    state.status.last_point = new.or(state.status.last_point.take());
+                    if new.is_some() {
+                        state.status.last_point = new;
+                    }
                 }
                 Err(error) => state.follower_error = Some(error.to_string()),
             });
@@ -178,7 +186,9 @@ impl Archiver {
 
     /// Returns the term in which the server leads, as far as it knows.
     async fn term(&self) -> Option<u64> {
-        self.server.cluster_view().leader.filter(|it| *it == self.server.id())?;
+        if self.server.cluster_view().leader != Some(self.server.id()) {
+            return None;
+        }
         let raft = self.server.observe().await?.raft;
         (raft.role == RoleKind::Leader).then_some(raft.term.0)
     }
@@ -275,7 +285,8 @@ impl Archiver {
         }
     }
 
-    /// Makes sure that the archive has the present state.
+    /// Runs one round, which brings the archive up to date with the current state. `kept` holds the
+    /// open series between rounds, and `is_asked` says whether a client has requested this round.
     async fn round<'a>(
         &'a self,
         term: u64,
@@ -284,21 +295,27 @@ impl Archiver {
         is_asked: bool,
     ) -> Result {
         self.ensure_marker(is_asked).await?;
-        kept.take_if(|it| it.is_abandoned);
+        if kept.as_ref().is_some_and(|series| series.is_abandoned) {
+            *kept = None;
+        }
         self.ensure_outside().await?;
         let series = match kept {
             Some(series) => series,
             None => kept.insert(Series::open(self, term, stopwatch).await?),
         };
+
         let is_thorough = is_asked || series.is_survey_due();
         series.resume(is_thorough).await?;
         series.take_over().await?;
         series.survey(is_asked).await?;
-        // Old points are retired even if the store has room only for a catalogue.
+
+        // Prune and publish even if adding the point fails, because the store may have space only
+        // for a catalogue.
         let added = series.add_point().await;
         series.prune().await;
         let published = series.publish().await;
         added.and(published)?;
+
         series.read_back(is_thorough).await?;
         if is_thorough {
             series.forget_resent_packs().await;
@@ -306,13 +323,15 @@ impl Archiver {
         Ok(())
     }
 
-    /// Fails if the archive is gone, unless a new one `is_asked` for. Repairs the object `format`.
+    /// Checks the object `format`, and rewrites it if necessary. Fails if the whole archive has
+    /// disappeared, unless the round `is_asked` for, which starts a new archive.
     async fn ensure_marker(&self, is_asked: bool) -> Result {
         let marker = self.archive.marker().await?;
         if marker == Marker::Current {
             return Ok(());
         }
-        // A server has written that object at its first start.
+        // A server writes `format` at its first start. So if it is missing, and there is no series
+        // either, the archive has disappeared.
         let is_empty = self.archive.all_series().await?.is_empty();
         if marker == Marker::Missing && is_empty && !is_asked {
             let check_error = self.progress.0.borrow().check_error.clone();

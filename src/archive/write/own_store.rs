@@ -2,8 +2,9 @@
 //! together with the cluster, and grows without end, because each restore point includes the
 //! previous one.
 //!
-//! Addresses do not reveal that: the URL may lead to a proxy, or to any member. Instead, the leader
-//! looks whether an object that it has just stored appears among the changes of its own files.
+//! Addresses do not reveal such a setup, because the URL may lead to a proxy, or to any member.
+//! Instead, the leader checks whether an object that it has just stored appears in the change feed
+//! of its own file store.
 
 use bytes::Bytes;
 use jangada_client::Error;
@@ -21,8 +22,9 @@ use crate::format::marker::test_object_name;
 enum Arrival {
     /// The object has become the file with this name.
     As(String),
+    /// The object has not appeared in this cluster.
     Elsewhere,
-    /// The cluster has changed too much to tell.
+    /// The changes could not be searched completely, for example because there were too many.
     Unknown,
 }
 
@@ -32,7 +34,8 @@ impl Archiver {
         if self.put_and_watch(name, bytes).await? == Arrival::Elsewhere {
             return Ok(());
         }
-        // Somebody may only have copied the object into the cluster.
+        // Somebody may merely have copied the object into the cluster, so confirm with a test
+        // object.
         self.test_for_own_store().await
     }
 
@@ -45,6 +48,8 @@ impl Archiver {
         self.progress.0.borrow().is_own_store
     }
 
+    /// Stores a test object, and fails if it appears in this cluster. Records the result for
+    /// `is_own_store`.
     async fn test_for_own_store(&self) -> Result {
         let name = test_object_name((self.random)());
         let arrival = self.put_and_watch(&name, "test\n".into()).await?;
@@ -62,6 +67,7 @@ impl Archiver {
         )))
     }
 
+    /// Stores an object, and checks whether it appears in this cluster's file store.
     async fn put_and_watch(&self, name: &str, bytes: Bytes) -> Result<Arrival> {
         // A custom state machine has no S3 port.
         if self.machine.is_some() {
@@ -77,11 +83,12 @@ impl Archiver {
         })
     }
 
-    /// Searches the changes after a log index for a file whose name ends in that of an object. A
-    /// leader applies a change before any member acknowledges it.
+    /// Searches the changes after the log index `after` for a file whose name ends with `object`.
+    /// The local state is recent enough, because a leader applies a change before any member
+    /// acknowledges it.
     async fn find_change(&self, object: &str, mut after: u64) -> Arrival {
         let Some(now) = self.server.summary().await else { return Arrival::Unknown };
-        let mut otherwise = Arrival::Elsewhere;
+        let mut if_not_found = Arrival::Elsewhere;
         while after < now.index.0 {
             let query = Query::Changes { after, limit: MAX_PAGE as u64 };
             let Some(reply) = self.query_locally(&query).await else {
@@ -100,12 +107,12 @@ impl Archiver {
                 }
                 Err(Refusal::HistoryGone { first }) => {
                     after = first;
-                    otherwise = Arrival::Unknown;
+                    if_not_found = Arrival::Unknown;
                 }
                 _ => return Arrival::Unknown,
             }
         }
-        otherwise
+        if_not_found
     }
 
     /// Asks this server's state machine.

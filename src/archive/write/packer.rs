@@ -18,30 +18,41 @@ use crate::format::pack::{OpenPack, PackIndex};
 use crate::format::pack_id::PackId;
 use crate::format::splice::Splice;
 
-/// A pack has the size of so many usual blobs, so a simulation with small blobs fills many packs.
+/// The size of a full pack, in blobs of average size. A simulation with small blobs therefore fills
+/// many packs.
 const BLOBS_PER_PACK: usize = 32;
 const MAX_UPLOADS: usize = 3;
-/// After so many packs, a catalogue records them, so that another leader can go on from there.
+/// After this many packs, a catalogue records them, so that a new leader need not upload them
+/// again.
 const CHECKPOINT_PACKS: usize = 16;
 
-/// The packs of a point that is being taken.
+/// Builds and uploads the packs of one new restore point.
 pub(super) struct Packer<'a, 'b> {
     pub(super) series: &'a mut Series<'b>,
     pub(super) splicer: Splicer,
+    /// The pack that is being filled.
     open: OpenPack,
     uploads: JoinSet<Result<(PackId, PackIndex)>>,
     /// The blobs in the open pack and in the uploads.
     under_way: BTreeSet<ChunkId>,
+    /// The number of packs that have been uploaded.
     stored: usize,
-    /// The contents that the server cannot read.
+    /// The chunks of file contents that the server cannot read from its disk.
     pub(super) corrupted: BTreeSet<ChunkId>,
 }
 
 impl<'a, 'b> Packer<'a, 'b> {
     pub(super) fn new(series: &'a mut Series<'b>) -> Self {
         let splicer = Splicer::new(series.archiver.archive.key.clone(), series.archiver.blob_bytes);
-        let (open, uploads, under_way) = Default::default();
-        Self { series, splicer, open, uploads, under_way, stored: 0, corrupted: BTreeSet::new() }
+        Self {
+            series,
+            splicer,
+            open: OpenPack::default(),
+            uploads: JoinSet::new(),
+            under_way: BTreeSet::new(),
+            stored: 0,
+            corrupted: BTreeSet::new(),
+        }
     }
 
     /// Returns the size of a full pack.
@@ -49,7 +60,7 @@ impl<'a, 'b> Packer<'a, 'b> {
         BLOBS_PER_PACK * self.series.archiver.blob_bytes
     }
 
-    /// Stores a chunk or a blob as it is.
+    /// Stores a chunk or a blob verbatim.
     pub(super) async fn add(&mut self, id: ChunkId, chunk: Bytes) -> Result {
         self.make_room().await?;
         self.open.add(id, chunk);
@@ -64,7 +75,8 @@ impl<'a, 'b> Packer<'a, 'b> {
         Ok(())
     }
 
-    /// Stores what the splicer has cut, or at the end of a content, all that it has.
+    /// Stores the blobs that the splicer has completed, and the spliced chunks that end in them. If
+    /// `has_ended` is set, flushes the splicer, too.
     pub(super) async fn add_cuts(&mut self, has_ended: bool) -> Result {
         while let Some(Cut { id, bytes, spliced }) = self.splicer.next(has_ended) {
             if !self.series.inventory.has(&id) && self.under_way.insert(id) {
@@ -84,6 +96,7 @@ impl<'a, 'b> Packer<'a, 'b> {
         self.wait_until_at_most(0).await
     }
 
+    /// Starts uploading the open pack if it is full.
     async fn make_room(&mut self) -> Result {
         if self.open.is_full(self.pack_bytes()) { self.send().await } else { Ok(()) }
     }
@@ -106,6 +119,8 @@ impl<'a, 'b> Packer<'a, 'b> {
         Ok(())
     }
 
+    /// Waits until at most this many `uploads` are in flight. Each finished pack is added to the
+    /// catalogue and the inventory.
     pub(super) async fn wait_until_at_most(&mut self, uploads: usize) -> Result {
         while self.uploads.len() > uploads
             && let Some(ended) = self.uploads.join_next().await

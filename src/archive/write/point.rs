@@ -28,13 +28,14 @@ use crate::read::Chunks;
 
 /// The most corrupted files that the status of the archive names.
 const MAX_NAMED: usize = 1000;
-/// How often a point is begun, if the server has to replace the snapshot because it is corrupted.
+/// The most attempts at one point. An attempt is repeated if the server has had to replace a
+/// corrupted snapshot.
 const MAX_ATTEMPTS: usize = 4;
 const REBUILDING: &str = "the leader is rebuilding its state";
 
 impl Series<'_> {
-    /// Adds a point to the next catalogue, if the state has changed. After a failure, the packs
-    /// that were stored serve the next attempt.
+    /// Adds a point to the next catalogue, if the state has changed. After a failure, the next
+    /// attempt reuses the packs that were already stored.
     ///
     /// A cluster that has always been empty gets no point. It may be waiting for a restore, and
     /// must not offer its emptiness as the latest state.
@@ -74,9 +75,9 @@ impl Packer<'_, '_> {
         let state = state.ok_or_else(|| unavailable(REBUILDING))?;
 
         // No point is needed if the state is unchanged, or if the store has always been empty.
-        if Some(state.checksum) == catalogue.checksum
-            || state.items == 0 && catalogue.points.is_empty()
-        {
+        let is_unchanged = Some(state.checksum) == catalogue.checksum;
+        let was_always_empty = state.items == 0 && catalogue.points.is_empty();
+        if is_unchanged || was_always_empty {
             return Ok(());
         }
         if self.would_lack_the_same(state.index).await {
@@ -110,7 +111,8 @@ impl Packer<'_, '_> {
         self.finish(PointRecord { root: root.0, ..point }, &visited, summary).await
     }
 
-    /// Whether the last point is incomplete and has this index, and no file was repaired since.
+    /// Whether a new point would only repeat an incomplete one: the last point is incomplete, has
+    /// this log index, and no file has been repaired since.
     async fn would_lack_the_same(&self, index: Index) -> bool {
         let Series { archiver, catalogue, .. } = &*self.series;
         let lacking = archiver.progress.status().map(|it| it.corrupted_files).unwrap_or_default();
@@ -124,13 +126,18 @@ impl Packer<'_, '_> {
         let server = &self.series.archiver.server;
         let mut names = Vec::new();
         // A custom state machine has no files.
-        let mut following = self.series.archiver.machine.is_none().then(String::new);
-        while let Some(from) = following.take().filter(|_| names.len() < MAX_NAMED)
+        if self.series.archiver.machine.is_some() {
+            return names;
+        }
+
+        let mut next_page = Some(String::new());
+        while let Some(from) = next_page.take()
+            && names.len() < MAX_NAMED
             && let Some(page) = server.peek(Query::Corrupted { from }.encode()).await
             && let Ok(Answer::Corrupted { files, next }) = Answer::decode(&page)
         {
             names.extend(files.iter().map(|file| file.name.to_string()));
-            following = next;
+            next_page = next;
         }
         names.truncate(MAX_NAMED);
         names
@@ -154,7 +161,9 @@ impl Packer<'_, '_> {
         let mut ids = Vec::new();
         let mut added = BTreeSet::new();
         while let Some(piece) = pieces.recv().await {
-            point = point.or_else(|| Some(self.begin(members)));
+            if point.is_none() {
+                point = Some(self.begin(members));
+            }
             self.series.has_exported = true;
             frames.feed(&piece.map_err(unavailable)?);
             while let Some(frame) = frames.next_frame().map_err(unavailable)? {
@@ -165,8 +174,10 @@ impl Packer<'_, '_> {
                 ids.push(id);
                 let is_new = !self.series.inventory.has(&id) && added.insert(id);
                 self.splicer.push(is_new.then_some(id), &frame);
-                // The first frame describes the others, and differs at each index.
-                self.add_cuts(ids.len() == 1).await?;
+                // The first frame describes the others, and differs at each index. So it must not
+                // share a blob with them.
+                let is_first_frame = ids.len() == 1;
+                self.add_cuts(is_first_frame).await?;
             }
         }
 
@@ -179,7 +190,9 @@ impl Packer<'_, '_> {
         // because that differs at each index.
         let checksum = checksum::of(&list_of(&ids[1..])) ^ u64::from(backup.version);
         let index = Index(backup.index);
-        if let Some(point) = point.filter(|_| Some(checksum) != self.series.catalogue.checksum) {
+        if let Some(point) = point
+            && Some(checksum) != self.series.catalogue.checksum
+        {
             // Uploads finish in any order, and the walk would consider a blob lost if it were still
             // in flight.
             self.wait_until_at_most(0).await?;
@@ -194,7 +207,8 @@ impl Packer<'_, '_> {
         Ok(())
     }
 
-    /// Dates a point whose state is fixed, so that it has no change from after its time.
+    /// Creates the record of a new point, with its number and date. Call it only after the state
+    /// has been captured, so that the point contains no change from after its date.
     fn begin(&self, members: &Configuration) -> PointRecord {
         PointRecord {
             number: self.series.catalogue.next_number(),
@@ -204,9 +218,11 @@ impl Packer<'_, '_> {
         }
     }
 
-    /// Counts the references of the tree below the list `top` in place of the last, and stores its
-    /// new lists. A reader needs these first, and gets them with few requests as they lie together.
-    /// Returns the ID of `top`, and the other chunks that were met.
+    /// Walks the tree whose root list has the children `top`, and moves the inventory's references
+    /// from the previous tree to this one. Also stores the new lists, next to each other, because a
+    /// reader needs all lists first, and can then fetch them with few requests.
+    ///
+    /// Returns the ID of the root list, and the other chunks that were visited.
     async fn walk(&mut self, top: &[ChunkId]) -> Result<(ChunkId, Visited)> {
         let top = list_of(top);
         let archiver = self.series.archiver;
@@ -229,7 +245,9 @@ impl Packer<'_, '_> {
                     self.add(id, list).await?;
                 }
             } else {
-                visited.missing.extend(is_missing.then_some(visited.ids.len()));
+                if is_missing {
+                    visited.missing.push(visited.ids.len());
+                }
                 visited.ids.push(id);
             }
         }
@@ -237,8 +255,9 @@ impl Packer<'_, '_> {
         Ok((root, visited))
     }
 
-    /// Stores the chunks again that keep sparse or small packs in use. Chunks that the caller has
-    /// `at_hand` are returned for it to add. The others are fetched from their packs.
+    /// Stores the live chunks of mostly unused or small packs again, so that those packs can be
+    /// deleted. The chunks for which `at_hand` is true are returned, and the caller adds them from
+    /// the server's snapshot. The others are fetched from their old packs.
     async fn repack(
         &mut self,
         root: ChunkId,
@@ -311,7 +330,8 @@ impl Packer<'_, '_> {
         series.is_dirty = true;
 
         if !self.corrupted.is_empty() {
-            // The next point must look for the missing chunks, even below lists that it knows.
+            // The next point must look for the missing chunks again, even below lists that are
+            // already archived.
             series.inventory.forget_references();
         }
         series.archiver.progress.report(|status| status.corrupted_files = lacking);
@@ -319,7 +339,7 @@ impl Packer<'_, '_> {
     }
 }
 
-/// Whether the description of a backup says that its machine has never been given a command.
+/// Whether the first frame of a backup says that its state machine has never applied a command.
 fn is_unused(description: &[u8]) -> bool {
     serde_json::from_slice::<serde_json::Value>(description).is_ok_and(|it| it["unused"] == true)
 }

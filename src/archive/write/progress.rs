@@ -1,4 +1,8 @@
 //! Shares the archiver's state with the threads that report its status or request a restore point.
+//!
+//! The leader's archiver works in numbered *rounds*, each of which brings the archive up to date. A
+//! request for a restore point waits for a round that begins after the request. If that takes too
+//! long, the response has a *ticket*, `TERM.ROUND`, with which the client continues to wait.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,7 +14,7 @@ use tokio::time::{Instant, timeout};
 
 /// A request for a point is answered after this long, even if the point is not stored yet.
 const MAX_WAIT: Duration = Duration::from_secs(2);
-/// The most corrupted objects that wait for a round.
+/// The most reported objects that can be queued for the next round.
 const MAX_CORRUPTED: usize = 10_000;
 
 /// A handle to the state of an archiver.
@@ -21,18 +25,19 @@ pub struct Progress(pub(super) Arc<watch::Sender<State>>);
 pub(super) struct State {
     /// The term in which the server leads, if it does.
     pub(super) leads: Option<u64>,
-    /// When the archive last had all changes. A follower knows only when the store has answered.
+    /// When the archive last had all changes. On a follower, this is when the object store last
+    /// responded.
     pub(super) current_at: Option<Instant>,
     pub(super) status: ArchiveStatus,
-    /// Why the server has failed to read the archive, if it is a follower and has.
+    /// The error of a follower's last attempt to read the archive, if that attempt failed.
     pub(super) follower_error: Option<String>,
-    /// Why the store has not passed its first check yet, if it has failed that.
+    /// The error of the initial check of the object store, until that check passes.
     pub(super) check_error: Option<String>,
-    /// What a read-back has found to be wrong with earlier points.
+    /// The problem that a read-back has found in earlier restore points.
     pub(super) read_back_warning: Option<String>,
-    /// Why the search for corrupted data fails, while it does.
+    /// The error of the search for chunks to repair the server's disk, while that search fails.
     pub(super) repair_warning: Option<String>,
-    /// What is wrong with the place of the archive, although it works.
+    /// A warning about the archive's location, which does not keep the archive from working.
     pub(super) location_warning: Option<String>,
     /// Whether the archive was found to be inside this cluster's own file store.
     pub(super) is_own_store: bool,
@@ -52,6 +57,11 @@ impl Default for Progress {
 
 impl State {
     fn status(&self) -> Option<ArchiveStatus> {
+        // Only a leader reports a status.
+        self.leads?;
+        let current_at = self.current_at?;
+
+        // The status has only one warning, so take the first of these.
         let warnings = [
             &self.repair_warning,
             &self.status.warning,
@@ -59,7 +69,7 @@ impl State {
             &self.location_warning,
         ];
         Some(ArchiveStatus {
-            lag_seconds: self.leads.and(self.current_at)?.elapsed().as_secs(),
+            lag_seconds: current_at.elapsed().as_secs(),
             warning: warnings.into_iter().find_map(Option::clone),
             ..self.status.clone()
         })
@@ -83,7 +93,7 @@ impl Progress {
         self.0.send_modify(|state| state.check_error = error);
     }
 
-    /// Logs a warning about the place of the archive, and adds it to the status for good.
+    /// Logs a warning about the archive's location, and adds it to the status permanently.
     pub fn warn_of_location(&self, warning: String) {
         // Finding: archive_warning
         log::warn!("{warning}");
@@ -96,7 +106,9 @@ impl Progress {
 
     pub(super) fn report_read_back(&self, warning: Option<String>) {
         self.0.send_modify(|state| {
-            if let Some(new) = warning.as_ref().filter(|_| state.read_back_warning.is_none()) {
+            if let Some(new) = &warning
+                && state.read_back_warning.is_none()
+            {
                 // Finding: archive_warning
                 log::warn!("{new}");
             }
@@ -104,7 +116,7 @@ impl Progress {
         });
     }
 
-    /// Has the next round that is asked for send the chunks in these objects again.
+    /// Makes the next requested round upload the chunks of these objects again.
     pub fn resend(&self, objects: Vec<String>) {
         self.0.send_modify(|state| {
             let room = MAX_CORRUPTED.saturating_sub(state.corrupted.len());
@@ -112,17 +124,19 @@ impl Progress {
         });
     }
 
-    /// Whether a round has been asked for that has not begun.
+    /// Whether a round has been requested, but has not begun yet.
     pub(super) fn is_asked(&self) -> bool {
         let state = self.0.borrow();
         state.asked > state.begun
     }
 
-    /// Asks for a round, unless the `ticket` names one, and waits a little for its end, but no
-    /// longer than `wait`. Returns `None` if the server does not lead.
+    /// Requests a new round, or continues to wait for the round that `ticket` names. Waits until
+    /// that round ends, but no longer than `wait` or two seconds. Returns `None` if the server is
+    /// not the leader.
     pub async fn ask(&self, ticket: Option<&str>, wait: Option<Duration>) -> Option<PointProgress> {
         let term = self.0.borrow().leads?;
         let known = ticket.and_then(|it| it.strip_prefix(&format!("{term}."))?.parse().ok());
+        // Without a ticket of this term, wait for the next round to begin.
         let mut round = known.unwrap_or(u64::MAX);
         self.0.send_modify(|state| {
             round = round.min(state.begun + 1);

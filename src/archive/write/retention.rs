@@ -1,4 +1,8 @@
 //! Retention: decides which restore points to keep, by rules such as `all for 1d, 1h for 7d`.
+//!
+//! Each part of a rule is a *tier*, with a *step* and a *span*. The tier `1h for 7d` keeps the
+//! state of every full hour for seven days. All times are milliseconds of the series' elapsed time,
+//! not wall-clock dates.
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
@@ -33,9 +37,9 @@ impl FromStr for Retention {
 
 /// Parses a step or a span. A month counts as 31 days, and a year as 366.
 fn millis(text: &str, is_m_a_month: bool) -> Result<u64, String> {
-    let text = &match months_or_minutes(text).filter(|_| is_m_a_month) {
-        Some(number) => format!("{number} months"),
-        None => text.to_lowercase(),
+    let text = &match months_or_minutes(text) {
+        Some(number) if is_m_a_month => format!("{number} months"),
+        _ => text.to_lowercase(),
     };
     let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(0));
     let days = |each| duration(&format!("{number}d")).map(|it| it.saturating_mul(each));
@@ -53,23 +57,29 @@ fn millis(text: &str, is_m_a_month: bool) -> Result<u64, String> {
 }
 
 impl Retention {
-    /// Returns the valid meanings of a rule in which `M` may stand for months or minutes. Those that
-    /// keep more come first. Months may need too many points, so they also come with longer steps.
+    /// Returns the valid interpretations of a rule in which `M` may stand for months or minutes.
+    /// Those that keep more come first. Spans in months may need too many points, so they are also
+    /// offered with longer steps.
     pub fn readings(text: &str) -> Vec<Self> {
-        let [minutes, months] = [false, true].map(|it| Self::parse(text, it).ok());
+        let minutes = Self::parse(text, false).ok();
+        let months = Self::parse(text, true).ok();
         let Some(months) = months.filter(|it| Some(it) != minutes.as_ref()) else {
             return Vec::from_iter(minutes);
         };
+
+        // The reading as months, with steps of at least an hour, and of at least a day.
         let coarser = [HOUR, 24 * HOUR].map(|least| {
             let widen = |&Tier { step, span }| Tier { step: step.max(least.min(span)), span };
             Self(months.0.iter().map(widen).collect())
         });
+        // Each of those, combined with the tiers of the reading as minutes.
         let both =
             coarser.iter().filter_map(|it| Some(Self([&it.0[..], &minutes.as_ref()?.0].concat())));
         [months].into_iter().chain(both).chain(minutes.clone()).chain(coarser.clone()).collect()
     }
 
-    /// In a step, `M` always stands for minutes, because that keeps more.
+    /// Parses a rule. `has_spans_in_months` decides what `M` means in a span. In a step, `M` always
+    /// stands for minutes, because that keeps more.
     fn parse(text: &str, has_spans_in_months: bool) -> Result<Self, String> {
         let text = jangada_text::plain_blanks(text);
         let mut tiers = Vec::new();
@@ -106,26 +116,30 @@ impl Retention {
         self.0.iter().map(|it| it.span).max().unwrap_or(0)
     }
 
-    /// Returns the steps and spans of the rule, however it was spelled and ordered.
+    /// Returns the steps and spans of the rule in a canonical order, so that equal rules yield
+    /// equal numbers.
     pub(crate) fn numbers(&self) -> impl Iterator<Item = u64> {
         BTreeSet::from_iter(self.0.iter().map(|it| [it.step, it.span])).into_iter().flatten()
     }
 
-    /// Whether a state that has lasted `since` one time has met the first moment of some step
-    /// between two others. That must be recorded: the next leader knows only the recorded time.
+    /// Whether the state that has been current `since` that time reaches its first multiple of some
+    /// tier's step between `recorded` and `now`. If so, the leader must publish the elapsed time,
+    /// because the next leader knows only the recorded time.
     pub(crate) fn meets_first_step(&self, since: u64, recorded: u64, now: u64) -> bool {
         self.0.iter().any(|Tier { step, .. }| {
             since / step == recorded / step && recorded / step < now / step
         })
     }
 
-    /// Removes the points that are no longer wanted. A point stands for all the time until the next
-    /// one, so the state before a mistake is kept however long nothing had changed.
+    /// Removes the points that are no longer wanted. A point covers the whole time until the next
+    /// point, so the state before a mistake is kept no matter how long it had been unchanged.
     pub(crate) fn prune(&self, points: &mut Vec<PointRecord>, now: u64) {
         let mut ends = Vec::from_iter(points.iter().skip(1).map(|it| it.elapsed)).into_iter();
         points.retain(|point| {
+            // The last point has no end, and is always kept.
             let Some(end) = ends.next() else { return true };
             self.0.iter().any(|&Tier { step, span }| {
+                // Keep the point if it covers a multiple of the step that is still within the span.
                 let moment = end - end % step;
                 moment >= point.elapsed && now.saturating_sub(moment) <= span
             })

@@ -1,4 +1,6 @@
-//! Splits consecutive chunks into blobs, and records which blob slices make up each chunk.
+//! Splits a sequence of chunks into *blobs* at content-defined boundaries (`FastCDC`), and records
+//! which slices of those blobs make up each chunk. Equal data yields equal blobs, wherever the
+//! chunk boundaries lie.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -9,17 +11,18 @@ use jangada_raft::ChunkId;
 use crate::format::Key;
 use crate::format::splice::{Slice, Splice};
 
-/// The bytes that are not cut yet.
+/// Buffers the bytes that have not been cut into blobs yet.
 pub(super) struct Splicer {
     key: Key,
-    /// A blob has at least half of this many bytes unless it is the last, and at most four times.
+    /// The average size of a blob. A blob has at most four times this size, and at least half of it
+    /// unless it is the last.
     usual: usize,
     buffer: Vec<u8>,
     /// Where the next blob begins in the buffer.
     start: usize,
-    /// The chunks from there on, each with the number of its bytes that are in no blob yet.
+    /// The buffered chunks, each with the number of its bytes that are not in a blob yet.
     chunks: VecDeque<(Option<ChunkId>, usize)>,
-    /// The slices of the first of them so far.
+    /// The slices found so far for the first entry of `chunks`.
     slices: Vec<Slice>,
 }
 
@@ -27,14 +30,20 @@ pub(super) struct Splicer {
 pub(super) struct Cut<'a> {
     pub(super) id: ChunkId,
     pub(super) bytes: &'a [u8],
-    /// The chunks that end in it.
+    /// The chunks that end within this blob, with their complete splices.
     pub(super) spliced: Vec<(ChunkId, Splice)>,
 }
 
 impl Splicer {
     pub(super) fn new(key: Key, usual: usize) -> Self {
-        let (buffer, chunks, slices) = Default::default();
-        Self { key, usual, buffer, start: 0, chunks, slices }
+        Self {
+            key,
+            usual,
+            buffer: Vec::new(),
+            start: 0,
+            chunks: VecDeque::new(),
+            slices: Vec::new(),
+        }
     }
 
     /// Returns the size of the largest blob. A smaller content is not worth splicing.
@@ -44,14 +53,18 @@ impl Splicer {
 
     /// Adds the next chunk. Without an ID, the bytes only help to find the ends of blobs.
     pub(super) fn push(&mut self, id: Option<ChunkId>, bytes: &[u8]) {
+        // Drop the consumed bytes once they make up half of the buffer.
         if self.start >= self.buffer.len() - self.start {
             self.buffer.drain(..mem::take(&mut self.start));
         }
         self.buffer.extend_from_slice(bytes);
-        self.chunks.extend((!bytes.is_empty()).then_some((id, bytes.len())));
+        if !bytes.is_empty() {
+            self.chunks.push_back((id, bytes.len()));
+        }
     }
 
-    /// Returns the next blob, unless further bytes could move its end.
+    /// Returns the next blob. Returns `None` if more input could still move the blob's end, unless
+    /// `has_ended` says that no input follows.
     pub(super) fn next(&mut self, has_ended: bool) -> Option<Cut<'_>> {
         let largest = self.largest();
         let mut spliced = Vec::new();
@@ -74,7 +87,9 @@ impl Splicer {
                 if let Some(chunk) = *chunk {
                     let blob = *id.get_or_insert_with(|| self.key.blob_id(&rest[..length]));
                     self.slices.push(Slice { blob, start: start as u32, end: end as u32 });
-                    spliced.extend((*left == 0).then(|| (chunk, self.slices.drain(..).collect())));
+                    if *left == 0 {
+                        spliced.push((chunk, self.slices.drain(..).collect()));
+                    }
                 }
                 if *left == 0 {
                     self.chunks.pop_front();

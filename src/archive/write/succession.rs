@@ -4,6 +4,9 @@
 //! whenever it is in doubt. The name of a series is random, so that it cannot collide with a series
 //! that the object store does not list yet. The name also contains a fingerprint of the cluster's
 //! identity. Only a cluster that runs on copies of this cluster's disks has the same identity.
+//!
+//! Before a leader continues a series, it stores a *claim*: an object that tells such a clone to
+//! stop writing to the series.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,8 +21,8 @@ use crate::format::Version;
 use crate::format::catalogue::{Catalogue, SHORT_DIGITS};
 use crate::store::is_store_error;
 
-/// A leader waits so many intervals for unreadable catalogues, and at most [`LONGEST_WAIT`], because
-/// a series that it abandons gets no more retention.
+/// How many archive intervals a leader waits for unreadable catalogues, up to [`LONGEST_WAIT`]. The
+/// wait is long because retention no longer applies to an abandoned series.
 const WAITING_INTERVALS: u32 = 30;
 const LONGEST_WAIT: Duration = Duration::from_secs(3600);
 const CLAIM: &str = "claim\n";
@@ -51,7 +54,8 @@ pub(super) async fn find(
     // Try to continue this cluster's series that has the latest catalogue of an earlier term.
     let lasts = own.iter().filter_map(|(name, listed)| Some((*listed.last()?, name)));
     let mut reason = RIVAL.to_owned();
-    if let Some((known, name)) = lasts.filter(|(last, _)| *last < first).max() {
+    let latest_of_earlier_term = lasts.filter(|(last, _)| *last < first).max();
+    if let Some((known, name)) = latest_of_earlier_term {
         let mut version = archive.latest(name, term - 1, known).await?;
         let mut is_claimed = false;
         loop {
@@ -76,9 +80,10 @@ pub(super) async fn find(
             if is_on(Bug::CopyHidesPoint) {
                 is_claimed = true;
             }
-            if std::mem::replace(&mut is_claimed, true) {
+            if is_claimed {
                 return Ok((name.clone(), Some(catalogue)));
             }
+            is_claimed = true;
 
             // Store a claim and search again. If this cluster is a clone, the original confirms
             // points until it sees the claim.
@@ -93,7 +98,8 @@ pub(super) async fn find(
 
     // Otherwise start a new series.
     if !own.is_empty() {
-        // If this server still leads, a later catalogue is not its successor's.
+        // Confirm leadership first. If this server still leads, a later catalogue cannot come from
+        // a successor.
         archiver.confirm(term).await?;
         // No finding: the new series is complete, and the old one stays as it is.
         log::warn!(
@@ -105,8 +111,8 @@ pub(super) async fn find(
     Ok((archive.series_name(&random[..SHORT_DIGITS], &identity), None))
 }
 
-/// Whether a copy of this cluster may have written the catalogue that this leader's `first` one is to
-/// follow. `own` lists all series with the cluster's identity.
+/// Whether a clone of this cluster may have written `catalogue`. `first` is the version of this
+/// leader's first catalogue, and `own` lists all series with the cluster's identity.
 async fn is_doubtful(
     archiver: &Archiver,
     first: Version,
@@ -115,8 +121,11 @@ async fn is_doubtful(
     own: &BTreeMap<String, BTreeSet<Version>>,
 ) -> Result<bool> {
     let archive = &archiver.archive;
+
+    // Only this leader may write catalogues in its term.
     let mut is_doubtful = archive.has(&first.name_in(name)).await?;
-    // If two series were written at the same time, either may be the copy's.
+
+    // If two series were written at the same time, either may be the clone's.
     let began = catalogue.points.first().map_or(u64::MAX, |it| it.time);
     for (other, listed) in own.iter().filter(|(other, _)| *other != name) {
         match archive.listed_catalogue(other, listed).await {
@@ -124,12 +133,14 @@ async fn is_doubtful(
             other => is_doubtful |= other?.points.last().is_some_and(|it| it.time > began),
         }
     }
+
+    // A point from beyond this cluster's log must come from a clone.
     let index = archiver.confirm(first.term).await?;
     Ok(is_doubtful || catalogue.points.last().is_some_and(|it| it.index > index.0))
 }
 
-/// Returns the last point of this cluster that a listing shows, unless its catalogue is the `known`
-/// one. The point is only for reports.
+/// Returns this cluster's last point according to a listing, for status reports only. Returns
+/// `None` if the latest catalogue is still the `known` one, and otherwise updates `known`.
 pub(super) async fn last_point(
     archiver: &Archiver,
     known: &mut Option<Version>,
@@ -139,7 +150,10 @@ pub(super) async fn last_point(
     let all = archive.all_series().await?;
     let own = all.iter().filter(|(name, _)| archive.is_series_of(name, &identity));
     let latest = own.filter_map(|(name, listed)| Some((*listed.last()?, name))).max();
-    let Some((version, name)) = latest.filter(|it| Some(it.0) != *known) else { return Ok(None) };
+    let Some((version, name)) = latest else { return Ok(None) };
+    if *known == Some(version) {
+        return Ok(None);
+    }
     let catalogue = match archive.catalogue_at(name, version).await {
         // The store works, and corruption is for the leader and `archive verify` to report.
         Err(Error::Damaged(fault)) if !is_store_error(&fault) => return Ok(None),

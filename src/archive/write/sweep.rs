@@ -1,4 +1,8 @@
 //! Prunes old restore points, and deletes the objects that nothing needs any more.
+//!
+//! An hourly *survey* compares the stored packs with the catalogue. The *sweep* after each round
+//! compacts packs, and deletes packs and old catalogues. A pack is *open* while new points may use
+//! it, and *closed* afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,11 +22,12 @@ use crate::store::PARALLEL;
 
 /// How often the packs are listed, and an idle leader records the time that has passed.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(3600);
-/// So many catalogues stay before the latest, for readers that are looking for it.
+/// How many catalogues before the latest are kept, for readers that are still searching for the
+/// latest.
 const SPARE_CATALOGUES: u64 = 8;
 /// The most packs that one round deletes, so that the next point is not late.
 const MAX_DELETED: usize = 1000;
-/// A round stops deleting packs, or catalogues, after so many failures.
+/// A round stops deleting packs, or catalogues, after this many failures.
 const MAX_FAILED_DELETES: usize = 16;
 /// Servers that have just started need this long to report their settings to each other.
 const SETTLING_TIME: Duration = Duration::from_secs(5);
@@ -31,7 +36,8 @@ const DISAGREEMENT: &str = "nothing is deleted from the archive, because no majo
     reports the leader's `archive-keep` and `archive-grace`: give all servers the same settings \
     and version";
 
-/// The failures of some deletions. One object that cannot be deleted must not keep the others.
+/// Counts failed deletions. One object that cannot be deleted must not block the deletion of the
+/// others.
 #[derive(Default)]
 struct Failures {
     count: usize,
@@ -41,7 +47,8 @@ struct Failures {
 impl Failures {
     /// Records a failure, and returns whether to go on.
     fn note(&mut self, error: Error) -> bool {
-        // A write-once bucket is meant to refuse until its own retention has passed.
+        // A write-once bucket is expected to refuse deletions until its own retention period has
+        // passed.
         if !matches!(error, Error::Conflict(_)) {
             self.first.get_or_insert(error);
         }
@@ -91,12 +98,12 @@ impl Series<'_> {
         // Add the packs that were reported as corrupted.
         let mut corrupted = BTreeSet::new();
         self.archiver.progress.0.send_modify(|it| corrupted.append(&mut it.corrupted));
-        lost.extend(packs.keys().filter(|pack| {
-            !corrupted.is_empty()
-                && [pack.name_in(name), pack.copy_name_in(name)]
-                    .iter()
-                    .any(|it| corrupted.contains(it))
-        }));
+        if !corrupted.is_empty() {
+            lost.extend(packs.keys().filter(|pack| {
+                corrupted.contains(&pack.name_in(name))
+                    || corrupted.contains(&pack.copy_name_in(name))
+            }));
+        }
 
         // Have the next point upload the data of the lost packs again, unless they are closed
         // already.
@@ -123,6 +130,8 @@ impl Series<'_> {
         Ok(())
     }
 
+    /// Returns another series of this cluster, if this series is already old enough to cover the
+    /// whole retention rule.
     async fn find_obsolete_series(&self) -> Result<Option<String>> {
         if self.elapsed() < self.archiver.plan.retention.longest_span() {
             return Ok(None);
@@ -180,8 +189,8 @@ impl Series<'_> {
             || points.last().is_some_and(|it| rule.meets_first_step(it.elapsed, *recorded, now));
     }
 
-    /// Compacts packs while it `may_work`, deletes what confirmed catalogues have not needed for long
-    /// enough, and reports any trouble.
+    /// Compacts packs while `may_work` returns true, deletes the objects that confirmed catalogues
+    /// have not needed for long enough, and reports any trouble.
     pub(super) async fn sweep(&mut self, may_work: impl Fn() -> bool) {
         if self.is_abandoned || !self.is_taken_over {
             return;
@@ -195,6 +204,8 @@ impl Series<'_> {
         self.report_trouble(packs.or(catalogues).or(compacted.err()).map(|it| it.to_string()));
     }
 
+    /// Sets the warning in the archive's status. A `failure` takes precedence over all other
+    /// problems.
     fn report_trouble(&self, failure: Option<String>) {
         let Catalogue { points, packs, .. } = &self.catalogue;
         let is_needed = |pack: &&PackId| packs.get(pack).is_some_and(|it| it.serves_any(points));
@@ -224,7 +235,9 @@ impl Series<'_> {
             }));
 
         self.archiver.progress.report(|status| {
-            if let Some(new) = warning.as_ref().filter(|_| status.warning.is_none()) {
+            if let Some(new) = &warning
+                && status.warning.is_none()
+            {
                 // Finding: archive_warning
                 log::warn!("{new}");
             }
@@ -265,23 +278,43 @@ impl Series<'_> {
         let mut deleted = stream::iter(due).take(MAX_DELETED).map(delete).buffered(PARALLEL);
         let mut failures = Failures::default();
         while let Some(outcome) = deleted.next().await {
-            if outcome.map(|pack| packs.remove(&pack)).is_err_and(|it| !failures.note(it)) {
-                break;
+            match outcome {
+                Ok(pack) => {
+                    packs.remove(&pack);
+                }
+                Err(error) => {
+                    let may_continue = failures.note(error);
+                    if !may_continue {
+                        break;
+                    }
+                }
             }
         }
         failures.first
     }
 
-    /// Returns the first failure that deserves a warning.
+    /// Deletes the outdated catalogues, except for those that a reader's search for the latest one
+    /// probes. Returns the first failure that deserves a warning.
     async fn delete_catalogues(&mut self) -> Option<Error> {
+        if self.is_dirty {
+            return None;
+        }
         let Version { term, sequence } = self.version;
-        let oldest = sequence.checked_sub(SPARE_CATALOGUES).filter(|_| !self.is_dirty)?;
+        let oldest = sequence.checked_sub(SPARE_CATALOGUES)?;
         self.listed.retain(|version| version.term < term || !version.leads_to(oldest));
         let mut failures = Failures::default();
         for version in Vec::from_iter(self.listed.iter().copied()) {
             let deleted = self.archiver.archive.bucket.delete(&version.name_in(&self.name)).await;
-            if deleted.map(|()| self.listed.remove(&version)).is_err_and(|it| !failures.note(it)) {
-                break;
+            match deleted {
+                Ok(()) => {
+                    self.listed.remove(&version);
+                }
+                Err(error) => {
+                    let may_continue = failures.note(error);
+                    if !may_continue {
+                        break;
+                    }
+                }
             }
         }
         failures.first

@@ -35,6 +35,7 @@ const NO_CREDENTIALS: &str = "the archive's bucket needs credentials: put AWS_AC
                               and AWS_SECRET_ACCESS_KEY=... into the file `archive-credentials`, \
                               next to the archive key";
 
+/// The client of an S3 bucket.
 pub(super) struct S3 {
     /// The name of the bucket in messages.
     what: String,
@@ -42,21 +43,22 @@ pub(super) struct S3 {
     clients: [Objects; 4],
     /// The protection that puts use, once the first has succeeded.
     protection: OnceLock<Protection>,
-    /// Whether the store has repeated a CRC in a response, which shows that it verifies them.
+    /// Whether the store has echoed a CRC in a response, which shows that it verifies CRCs.
     verifies_crc: Arc<AtomicBool>,
-    /// The client for listings if the host turns out to be a bucket; see [`Addressing::Unknown`].
+    /// The client for listings if the host name turns out to include the bucket; see
+    /// [`Addressing::Unknown`].
     host_as_bucket: Option<Objects>,
     is_host_a_bucket: AtomicBool,
 }
 
-/// How a put protects its bytes. A bucket with object lock requires a checksum header, but some
-/// stores reject any.
+/// How a put protects its payload against corruption in transit. A bucket with object lock requires
+/// a checksum header, but some stores reject all checksum headers.
 #[derive(Clone, Copy, PartialEq)]
 enum Protection {
     /// A signed payload, and a CRC that shows whether the store verifies CRCs.
     SignedWithCrc,
-    /// A CRC alone. SHA-256 takes half the time of a restore point on a processor that has no
-    /// instructions for it.
+    /// A CRC without a payload signature. A signature needs SHA-256, which takes half the time of
+    /// writing a restore point on a processor without SHA instructions.
     Crc,
     SignedWithSha256,
     Signed,
@@ -128,7 +130,10 @@ impl S3 {
             .with_disable_bulk_delete(true)
             .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() })
             .with_http_connector(Transport { exchange, verifies_crc: verifies_crc.clone() });
-        let signed = token.into_iter().fold(builder, AmazonS3Builder::with_token);
+        let signed = match token {
+            Some(token) => builder.with_token(token),
+            None => builder,
+        };
 
         // Build one client for each `Protection`, in the order of its variants.
         let client = |builder: AmazonS3Builder, prefix: &str| -> Result<Objects> {
@@ -186,7 +191,8 @@ impl S3 {
         let Some(by_host) = &self.host_as_bucket else { return by_path.list(folder).await };
         if !self.is_host_a_bucket.load(Relaxed) {
             match by_path.list(folder).await {
-                // The store has taken the supposed bucket for the name of an object.
+                // The store has interpreted the supposed bucket as the name of an object, so the
+                // host name includes the real bucket.
                 Err(Failure::NotFound) => self.is_host_a_bucket.store(true, Relaxed),
                 listed => return listed,
             }
@@ -195,8 +201,9 @@ impl S3 {
     }
 }
 
-/// Returns the rejection with a known remedy, or else the last, which no checksum can have caused.
-/// Any of the others may be the real cause, so its message names their codes.
+/// Chooses which rejection of the first put to report. Prefers one with a known remedy. Otherwise
+/// returns the last one, whose request had no checksum. An earlier rejection may still be the real
+/// cause, so its code is added to the message.
 fn most_telling(mut rejections: Vec<Failure>) -> Failure {
     if let Some(known) = rejections.iter().position(|it| it.remedy().is_some()) {
         return rejections.swap_remove(known);

@@ -1,5 +1,5 @@
-//! Brings the responses of S3's clones, and of the proxies in front of them, into the one form that
-//! the crate `object_store` understands. The status 200 alone does not mean success.
+//! Normalizes the responses of S3-compatible stores, and of the proxies in front of them, into the
+//! form that the crate `object_store` understands. The status 200 alone does not mean success.
 
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, RANGE};
@@ -7,7 +7,7 @@ use http::{HeaderValue, Method, Request, Response, StatusCode};
 
 use crate::store::failure::Failure;
 
-/// The root element of an XML document is expected within so many bytes.
+/// How many bytes of an XML document are searched for its root element.
 const PROLOG_BYTES: usize = 512;
 
 /// What a request has asked for.
@@ -67,7 +67,8 @@ impl Expected {
     }
 }
 
-/// Cuts a range out of the whole object, which HTTP allows a server to send instead of the range.
+/// Turns a response into a 206 for the requested range. HTTP allows a server to send the whole
+/// object instead, in which case the range is cut out of it.
 fn cut_to_range(response: &mut Response<Bytes>, first: usize, last: usize) -> Result<(), Failure> {
     let is_whole =
         response.status() == StatusCode::OK && !response.headers().contains_key(CONTENT_RANGE);
@@ -93,7 +94,8 @@ fn cut_to_range(response: &mut Response<Bytes>, first: usize, last: usize) -> Re
     Ok(())
 }
 
-/// Returns the beginning of the body, if that is markup. No object of an archive is.
+/// Returns the beginning of the body if the response is a 200 whose body looks like XML or HTML. No
+/// object of an archive is markup.
 fn markup_of(response: &Response<Bytes>) -> Option<String> {
     let body = response.body().strip_prefix("\u{feff}".as_bytes()).unwrap_or(response.body());
     let body = body.trim_ascii_start();

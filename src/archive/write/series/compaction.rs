@@ -20,26 +20,29 @@ use crate::format::pack_id::PackId;
 use crate::format::splice::is_blob;
 use crate::read::{Chunks, Garbage};
 
-/// There are so many searches within the longest span of the retention rule. More would remove
-/// deleted data sooner, and rewrite more packs.
+/// The number of garbage searches within the longest span of the retention rule. More searches
+/// would remove deleted data sooner, but rewrite more packs.
 const SEARCHES_PER_SPAN: u64 = 10;
-/// After a search, there is none for so many times its duration.
+/// After a search, the leader waits for this multiple of the search's duration before the next one.
 const REST: u32 = 10;
-/// After so many rewritten packs, a catalogue records them.
+/// After this many rewritten packs, a catalogue records them.
 const CHECKPOINT_PACKS: usize = 16;
 
 /// The state of compaction, which a new leader does not inherit.
 pub(crate) struct Compaction {
-    /// What the last search has found. A pack is removed from it when it has been dealt with.
+    /// The result of the last search. A pack is removed from it once it has been rewritten or
+    /// skipped.
     garbage: Garbage,
     /// The elapsed time of the series at the last search.
     searched_at: u64,
+    /// The earliest time of the next search.
     rests_until: Instant,
-    /// Whether a point may have been retired, or may have failed, since then.
+    /// Whether new garbage may have arisen since the last search, because a point was pruned or has
+    /// failed.
     pub(crate) may_have_garbage: bool,
     /// The kept packs that have no metadata copy.
     pub(crate) uncopied: Vec<PackId>,
-    /// Why the last search or one of its rewrites was given up, if it was.
+    /// The corruption that made the last search, or one of its rewrites, fail.
     pub(crate) obstacle: Option<String>,
 }
 
@@ -58,8 +61,8 @@ impl Compaction {
 }
 
 impl Series<'_> {
-    /// Makes one step of the work that is due, and further ones while it `may_work`. All points of
-    /// the catalogue must be confirmed.
+    /// Processes at least one pending pack, and continues while `may_work` returns true. Missing
+    /// metadata copies come before rewrites. All points of the catalogue must be confirmed.
     pub(crate) async fn compact(&mut self, may_work: impl Fn() -> bool) -> Result {
         if self.is_search_due() {
             self.search().await?;
@@ -77,6 +80,7 @@ impl Series<'_> {
                 Err(Error::Damaged(fault)) => self.give_up_on(pack, fault),
                 done => done?,
             }
+            // Remove the pack from the queue that it came from.
             if self.compaction.uncopied.pop().is_none() {
                 self.compaction.garbage.packs.remove(&pack);
             }
@@ -109,7 +113,8 @@ impl Series<'_> {
                 Err(Error::Damaged(fault)) => (Garbage::default(), Some(fault)),
                 found => (found?, None),
             };
-        // From now on, a new point must store such a chunk again.
+        // Remove the garbage from the inventory, so that a later point that needs such a chunk
+        // uploads it again.
         garbage.chunks.retain(|id| self.inventory.forget_unless_referenced(id));
         let rest = began.elapsed().saturating_mul(REST).min(Duration::from_secs(86_400));
         self.compaction = Compaction {
@@ -159,7 +164,8 @@ impl Series<'_> {
         Ok(())
     }
 
-    /// Writes the metadata copy of a pack that has lost it, or that an earlier release has stored.
+    /// Writes the missing metadata copy of a pack. The copy was lost, or the pack comes from a
+    /// release that wrote no copies.
     async fn write_metadata_copy(&self, pack: PackId) -> Result {
         if self.lifetime_if_kept(pack).is_none() {
             return Ok(());
@@ -171,12 +177,16 @@ impl Series<'_> {
         let ids = Vec::from_iter(ids.filter(|id| !is_blob(id)));
         let chunks = Chunks::open(archive, &self.name, &[pack]).await?;
         let fetched = chunks.fetch(ids.clone()).await?;
-        ids.iter().try_for_each(|id| fetched.chunk(id).map(drop))?;
+        // Fail if any chunk is lost.
+        for id in &ids {
+            fetched.chunk(id)?;
+        }
         let copy = MetadataCopy::new(&front, &fetched.found);
         archive.put_metadata_copy(&pack.copy_name_in(&self.name), &copy).await
     }
 
-    /// Leaves a corrupted pack as it is. If later points would use it, they send its chunks again.
+    /// Skips a corrupted pack. If later points could still use the pack, they upload its chunks
+    /// again instead.
     fn give_up_on(&mut self, pack: PackId, fault: String) {
         if self.lifetime_if_kept(pack).is_some_and(|it| it.end.is_none()) {
             self.inventory.forget_references();

@@ -1,4 +1,9 @@
 //! A leader takes over the series of its cluster, and publishes its catalogues.
+//!
+//! To *publish* a catalogue is to store it, and then to have a majority confirm that this server is
+//! still the leader. A *rival* is a clone of the cluster that writes to the same series. A leader
+//! that suspects a rival, or a replaced object store, *abandons* the series, and opens the archive
+//! again.
 
 mod compaction;
 mod read_back;
@@ -28,27 +33,29 @@ use crate::store::{PARALLEL, WHOLE};
 use compaction::Compaction;
 use read_back::ReadBack;
 
-/// Where an object has its salt.
+/// The byte range of an object's salt.
 const SALT: Range<u64> = 0..SALT_BYTES as u64;
 
-/// A series, as the leader of one term has it.
+/// The state of a series, as the leader of one term maintains it.
 pub(super) struct Series<'a> {
     pub(super) archiver: &'a Archiver,
     pub(super) name: String,
-    /// The next catalogue.
+    /// The next catalogue to publish.
     pub(super) catalogue: Catalogue,
-    /// Whether that has changes that no confirmed catalogue has.
+    /// Whether `catalogue` has changes that have not been published yet.
     pub(super) is_dirty: bool,
     /// Whether the series has been [taken over](Self::take_over).
     pub(super) is_taken_over: bool,
-    /// The last catalogue of this term, with its bytes.
+    /// The version of this term's last catalogue.
     pub(super) version: Version,
+    /// The encrypted bytes of that catalogue.
     sealed: Option<Bytes>,
-    /// Whether that is known to be stored.
+    /// Whether `sealed` is known to be stored.
     is_stored: bool,
     /// The names and the salts of the first and the last catalogue that this leader has stored.
+    /// Finding one of these *witnesses* shows that the object store has not been replaced.
     witnesses: Vec<(String, Vec<u8>)>,
-    /// Since when the store has failed to return those.
+    /// Since when the store has failed to return the witnesses.
     unreadable_since: Option<Instant>,
     /// The catalogues that were listed when the last one was confirmed.
     pub(super) listed: BTreeSet<Version>,
@@ -57,21 +64,25 @@ pub(super) struct Series<'a> {
     read_backs: ReadBack,
     next_pack: PackId,
     stopwatch: &'a Stopwatch,
-    /// What the stopwatch showed when the series was opened, and the elapsed time of the series then.
-    opened: (Duration, u64),
-    /// Whether a majority had this leader's retention settings when points were last retired.
+    /// The reading of the stopwatch when the series was opened.
+    opened_at: Duration,
+    /// The elapsed time of the series when it was opened, in milliseconds.
+    elapsed_when_opened: u64,
+    /// Whether a majority had this leader's retention settings when points were last pruned.
     pub(super) is_retention_agreed: bool,
-    /// When the packs were last listed.
+    /// The time of the last scheduled *survey*, which compares the stored packs with the catalogue.
     pub(super) surveyed: Option<Instant>,
-    /// The packs that were missing then, and have not been sent again in full.
+    /// The packs that the last survey found missing, and whose chunks have not all been uploaded
+    /// again.
     pub(super) missing: Vec<PackId>,
-    /// The index up to which a program's own machine is known to be archived.
+    /// The log index up to which a custom state machine is known to be archived.
     pub(super) exported: Option<Index>,
     /// Whether the machine has been exported in this round.
     pub(super) has_exported: bool,
-    /// Another series of this cluster, if this one is old enough to do without it.
+    /// The name of another series of this cluster, once this series is old enough to cover the
+    /// whole retention rule.
     pub(super) obsolete_series: Option<String>,
-    /// Whether this leader must neither write to it nor delete from it any more.
+    /// Whether this leader must neither write to the series nor delete from it any more.
     pub(super) is_abandoned: bool,
 }
 
@@ -89,13 +100,14 @@ impl<'a> Series<'a> {
             next_pack = PackId::default();
         }
 
-        let machine = archiver.machine.as_ref().map(|it| it.0.clone());
+        let machine = archiver.machine.as_ref().map(|(name, _)| name.clone());
         let catalogue = Catalogue { machine, ..latest.unwrap_or_default() };
         let series = Self {
             archiver,
             name,
             stopwatch,
-            opened: (stopwatch.elapsed(), catalogue.elapsed),
+            opened_at: stopwatch.elapsed(),
+            elapsed_when_opened: catalogue.elapsed,
             is_retention_agreed: false,
             compaction: Compaction::new(catalogue.elapsed),
             catalogue,
@@ -145,9 +157,10 @@ impl<'a> Series<'a> {
         Ok(())
     }
 
-    /// Returns the time by which ages are measured.
+    /// Returns the elapsed time of the series in milliseconds. The ages of restore points are
+    /// measured on this clock.
     pub(super) fn elapsed(&self) -> u64 {
-        self.opened.1 + (self.stopwatch.elapsed() - self.opened.0).as_millis() as u64
+        self.elapsed_when_opened + self.time_open().as_millis() as u64
     }
 
     pub(super) fn new_pack_id(&mut self) -> PackId {
@@ -158,14 +171,15 @@ impl<'a> Series<'a> {
 
     /// Returns for how long this leader has had the series open.
     pub(super) fn time_open(&self) -> Duration {
-        self.stopwatch.elapsed() - self.opened.0
+        self.stopwatch.elapsed() - self.opened_at
     }
 
     /// Makes sure that the store still has the last catalogue, whose loss an idle cluster would not
     /// notice otherwise. Unless `is_thorough` is set, this reads only the catalogue's salt.
     pub(super) async fn resume(&mut self, is_thorough: bool) -> Result {
-        let Some(sealed) = self.sealed.clone().filter(|_| self.is_stored) else {
-            return self.publish().await;
+        let sealed = match &self.sealed {
+            Some(sealed) if self.is_stored => sealed.clone(),
+            _ => return self.publish().await,
         };
 
         let archive = &self.archiver.archive;
@@ -208,19 +222,24 @@ impl<'a> Series<'a> {
         Ok(found.is_some_and(|it| it == expected))
     }
 
-    /// Sends the last catalogue until it is stored. An attempt that has failed may still arrive, so
-    /// its name can be neither skipped nor given to another.
+    /// Stores the last catalogue, unless it is already stored. A failed attempt may still take
+    /// effect, so the catalogue's name can be neither skipped nor reused for different content.
     async fn store(&mut self) -> Result {
-        let Some(sealed) = self.sealed.clone().filter(|_| !self.is_stored) else { return Ok(()) };
+        let sealed = match &self.sealed {
+            Some(sealed) if !self.is_stored => sealed.clone(),
+            _ => return Ok(()),
+        };
         if let Some(doubt) = self.doubt_about_store().await? {
-            // A successor may have deleted those catalogues.
+            // A successor may have deleted the witnesses, so first check that this server still
+            // leads.
             self.archiver.confirm(self.version.term).await?;
             return self.abandon(&doubt);
         }
         let name = self.version.name_in(&self.name);
         let salt = sealed[..SALT_BYTES].to_vec();
         let stored = self.archiver.put_outside(&name, sealed).await;
-        // Without a witness, this leader could not tell the next store from that one.
+        // If the archive is inside this cluster, the operator will switch to another store. Without
+        // a witness, this leader could not detect that switch.
         self.is_abandoned |= self.archiver.is_own_store() && self.witnesses.is_empty();
         stored?;
         self.is_stored = true;
@@ -229,11 +248,13 @@ impl<'a> Series<'a> {
         Ok(())
     }
 
-    /// Says why the store may not be the one that the series was read from. In another, such as a disk
-    /// that was mounted late, this leader's catalogue would replace points that it does not know.
+    /// Looks for the witnesses, and returns a reason if the object store may have been replaced. In
+    /// a different store, such as a disk that was mounted late, this leader's catalogue would
+    /// supersede points that it does not know.
     ///
     /// # Errors
-    /// While the store fails to tell. Leaving the series costs a full upload, so that has to last.
+    /// While the witnesses are unreadable, up to a time limit. Abandoning the series costs a full
+    /// upload, so a brief failure must not cause that.
     async fn doubt_about_store(&mut self) -> Result<Option<String>> {
         let mut doubt = None;
         let mut store_error = None;
@@ -313,10 +334,12 @@ impl<'a> Series<'a> {
         self.archiver.progress.report(|status| status.last_point = last);
     }
 
-    /// Keeps later points from using a pack.
+    /// Closes a pack, so that no later point uses it.
     pub(super) fn close(&mut self, pack: PackId) {
         let next = self.catalogue.next_number();
-        self.catalogue.packs.entry(pack).and_modify(|life| _ = life.end.get_or_insert(next));
+        if let Some(life) = self.catalogue.packs.get_mut(&pack) {
+            life.end.get_or_insert(next);
+        }
         self.is_dirty = true;
         if is_on(Bug::ReusesDyingPack) {
             return;
@@ -324,8 +347,8 @@ impl<'a> Series<'a> {
         self.inventory.remove_pack(pack);
     }
 
-    /// Has the next point send again what the store has lost. The inventory must have no
-    /// references.
+    /// Records that a pack is lost, so that the next point uploads its chunks again. The caller
+    /// must have dropped all references in the inventory.
     pub(super) fn note_lost(&mut self, pack: PackId) {
         let name = pack.name_in(&self.name);
         // Finding: archive_warning
@@ -335,7 +358,8 @@ impl<'a> Series<'a> {
         );
         self.catalogue.checksum = None;
         self.exported = None;
-        // An incomplete point is taken again only if it would lack other files than these.
+        // An incomplete point is repeated only if the list of corrupted files has changed, so clear
+        // that list.
         self.archiver.progress.report(|status| status.corrupted_files.clear());
         self.close(pack);
     }

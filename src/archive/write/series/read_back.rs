@@ -1,9 +1,10 @@
 //! The leader reads back what it has written, with the code that a restore uses. An object store
 //! may accept objects that it cannot or will not return, and such an archive must not look healthy.
 //!
-//! After each restore point, the leader looks for its catalogue, and reads its root. A
-//! *thorough* read-back also finds the latest catalogue as a restore does, and reads samples of the
-//! kept packs in turn.
+//! After each restore point, the leader checks that the catalogue exists, and reads the point's
+//! root list. A *thorough* read-back also finds the latest catalogue as a restore does, and reads
+//! *samples*, which are small parts of packs. The samples go round-robin through all packs that
+//! retained points need.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,12 +21,13 @@ use crate::read::Selection;
 use crate::store::is_store_error;
 use crate::write::unavailable;
 
-/// A thorough read-back reads so many usual blobs of one pack: 1 MiB.
+/// The size of a sample, in blobs of average size: 1 MiB.
 const BLOBS_PER_SAMPLE: usize = 2;
-/// It begins no further sample after so many usual blobs, or so many packs.
+/// A read-back starts no further sample once it has read this many blobs of average size.
 const BLOBS_PER_READ_BACK: usize = 8;
+/// The most packs that the round-robin samples of one read-back cover, including the newest pack.
 const PACKS_PER_READ_BACK: usize = 8;
-/// The most faulty packs that are remembered, and read again each time.
+/// The most faulty packs of the last point that are remembered, and read again each time.
 const MAX_FAULTS: usize = 4;
 /// A listing may hide a new catalogue for this long.
 const LISTING_DELAY: Duration = Duration::from_secs(8);
@@ -34,13 +36,14 @@ const FIRST_PAUSE: Duration = Duration::from_millis(20);
 /// The state of read-backs, which a new leader does not inherit.
 #[derive(Default)]
 pub(crate) struct ReadBack {
-    /// The number of the last point that has passed; `None` until one has, and after a failure.
+    /// The number of the last point that was read back successfully; `None` at first, and after a
+    /// failure.
     passed: Option<u64>,
-    /// The pack that was last sampled in turn.
+    /// The pack at which the round-robin last stopped.
     cursor: Option<PackId>,
-    /// The packs that have failed, each with the sample that has shown it.
+    /// The faulty packs, each with the sample that revealed the fault.
     faults: BTreeMap<PackId, Fault>,
-    /// The packs from this one on were written to replace faulty ones, unless all has passed since.
+    /// The first pack that was written to replace faulty packs. A successful read-back resets it.
     replacements: Option<PackId>,
 }
 
@@ -54,7 +57,7 @@ impl Series<'_> {
     /// replaces it. A round that `is_thorough` also replaces packs that the store refuses to return.
     ///
     /// # Errors
-    /// If the store fails, or a restore of the last point would.
+    /// If the object store fails, or a restore of the last point would fail.
     pub(crate) async fn read_back(&mut self, is_thorough: bool) -> Result {
         let Err(error) = self.read_last_point(is_thorough).await else { return Ok(()) };
         if !matches!(error, Error::Damaged(_)) || !self.give_up_faulty_packs(is_thorough) {
@@ -78,7 +81,7 @@ impl Series<'_> {
         // missing.
         let is_thorough = is_thorough
             || passed.is_none()
-            || is_new && !self.archiver.archive.has(&catalogue).await?;
+            || (is_new && !self.archiver.archive.has(&catalogue).await?);
 
         // Choose the samples. Those that have failed before are read again, so that a fault is not
         // forgotten just because the next sample lies elsewhere.
@@ -91,7 +94,9 @@ impl Series<'_> {
         }
         if is_thorough || is_new {
             let root = ChunkId(point.root);
-            required.extend(self.inventory.pack_of(&root).map(|it| (it, Selection::Chunk(root))));
+            if let Some(pack) = self.inventory.pack_of(&root) {
+                required.push((pack, Selection::Chunk(root)));
+            }
         }
 
         // Read the samples. A thorough read-back has rechecked all known faults, so its result
@@ -109,7 +114,7 @@ impl Series<'_> {
         self.judge(&point)
     }
 
-    /// Reads a sample of the newest pack, and then of the kept packs in turn.
+    /// Reads a sample of the newest pack, and then samples of the other kept packs, round-robin.
     async fn read_samples_in_turn(
         &mut self,
         point: &PointRecord,
@@ -117,7 +122,7 @@ impl Series<'_> {
     ) -> Result {
         let mut packs = self.catalogue.kept_packs();
         let Some(newest) = packs.pop() else { return Ok(()) };
-        let start = (self.archiver.random)().as_u64_pair().1;
+        let (_, start) = (self.archiver.random)().as_u64_pair();
         let bytes = BLOBS_PER_SAMPLE * self.archiver.blob_bytes;
         let window = Selection::Window { start, bytes };
         let mut read = self.read_sample(newest, window, point, faults).await?;
@@ -138,7 +143,8 @@ impl Series<'_> {
         Ok(())
     }
 
-    /// Reads a sample, adds its fault if a restore point suffers from that, and returns its size.
+    /// Reads a sample, and returns its size. Adds the pack to `faults` if the last point uses it,
+    /// or if no other pack has the lost data.
     async fn read_sample(
         &self,
         pack: PackId,
@@ -146,7 +152,8 @@ impl Series<'_> {
         point: &PointRecord,
         faults: &mut BTreeMap<PackId, Fault>,
     ) -> Result<usize> {
-        // One pack of the last point is always worth knowing, but few others are.
+        // Skip the read once enough faults are known. The packs of the last point and those of
+        // earlier points have separate limits.
         let is_current = self.is_used_by(point, pack);
         let alike = faults.keys().filter(|it| self.is_used_by(point, **it) == is_current).count();
         let limit = if is_current { MAX_FAULTS } else { 1 };
@@ -193,19 +200,21 @@ impl Series<'_> {
         Ok(())
     }
 
-    /// Has the next point upload the data of faulty packs again. Returns whether there are any.
+    /// Makes the next point upload the data of the faulty packs again. Returns false if there are
+    /// none, or if another upload seems futile.
     fn give_up_faulty_packs(&mut self, is_thorough: bool) -> bool {
         let ReadBack { faults, replacements, .. } = &self.read_backs;
         let next = self.catalogue.next_number();
         let is_usable = |pack| self.catalogue.packs.get(pack).is_some_and(|it| it.includes(next));
         let usable = Vec::from_iter(faults.iter().filter(|(pack, _)| is_usable(pack)));
 
-        // An error of the store may pass. And if it spoils the replacements too, more uploads would
-        // only cost money. Either case waits for the operator, or for the next hour.
+        // An error response of the store may be temporary. And if the store has corrupted the
+        // replacements too, more uploads would only cost money. In both cases, wait for a thorough
+        // round, which runs hourly or at the operator's request.
         let is_futile = usable.iter().any(|(pack, fault)| {
             is_store_error(&fault.why) || replacements.is_some_and(|first| **pack >= first)
         });
-        if usable.is_empty() || is_futile && !is_thorough {
+        if usable.is_empty() || (is_futile && !is_thorough) {
             return false;
         }
 
@@ -225,7 +234,8 @@ impl Series<'_> {
         let mut pause = FIRST_PAUSE;
         loop {
             let listed = archive.all_series().await?.remove(&self.name).unwrap_or_default();
-            // The next round finds out whether a successor has written that, or a copy of the cluster.
+            // A later catalogue exists. The next round finds out whether a successor or a clone of
+            // the cluster has written it.
             if listed.last() > Some(&self.version) {
                 return Ok(());
             }
