@@ -70,7 +70,8 @@ pub(crate) struct Adopt {
     replace: Option<MachineName>,
 }
 
-/// Parses the path of a file. No shell has expanded the `~` of `--file=~/a`, or of a variable.
+/// Parses the path of a file, and expands a leading `~`. A shell does not expand the `~` in
+/// `--file=~/a`, or in the value of an environment variable.
 pub(super) fn file() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().map(|path| jangada_text::expand_home(&path))
 }
@@ -145,7 +146,8 @@ pub(crate) fn adopt(Adopt { directory, machine, replace }: &Adopt) -> Outcome {
     finish("adopt", adopted.map(|()| message))
 }
 
-/// Returns the state machine of a directory, unless that is the file store.
+/// Returns the name of a data directory's custom state machine; `None` for the file store, or if no
+/// name can be read.
 pub(super) fn own_machine(data: &Path) -> Option<MachineName> {
     DataDir::machine_of(data).ok()?.filter(|name| *name != MachineName::FILES)
 }
@@ -166,12 +168,15 @@ fn moved_log_note(data: &Path, aside: &Path) -> String {
     )
 }
 
+/// Prints the success message of `command`, or converts its error.
 pub(super) fn finish(command: &str, made: Result<String, BootstrapError>) -> Outcome {
     let message = made.map_err(|error| failure_of(command, &error))?;
     print(format_args!("{message}\n"));
     Ok(ExitCode::SUCCESS)
 }
 
+/// Converts an error to a failure, with exit code 3 for a problem with the data directory, and 2
+/// otherwise.
 pub(super) fn failure_of(command: &str, error: &BootstrapError) -> Failure {
     let code = if matches!(error, BootstrapError::Directory(_)) { 3 } else { 2 };
     Failure { code, why: format!("jangada {command}: {error}") }

@@ -31,7 +31,7 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     Ok(ExitCode::from(code))
 }
 
-/// Returns the mark and the text that are shown, and the exit code.
+/// Returns the status label, the explanation and the exit code for the result of a check.
 fn verdict(checked: &Result<Summary, LinearizabilityError>) -> (&'static str, String, u8) {
     match checked {
         Ok(summary) => ("ok  ", summary.to_string(), 0),

@@ -23,11 +23,13 @@ use super::lesson::print_row;
 use super::web::{Serving, serve};
 use super::{Outcome, failed, invalid, invalid_file, print, print_error};
 
-/// The file in which `check` leaves the run that has failed.
+/// The file in which `check` saves the failed run, for `show`.
 const FAILURE: &str = "failure.jangada";
+/// The scenario of a *free run*: a healthy cluster without any scripted faults.
 const FREE_RUN: &str = "servers 5\nwait 1s\n";
 const MAX_SCENARIO_BYTES: u64 = 256 << 10;
-/// Each thread has six processes of the program, and each of those four open pipes.
+/// The most threads for a check. Each thread runs six processes of the student's program, and each
+/// process has four open pipes.
 const MAX_JOBS: usize = 4;
 
 #[derive(Args)]
@@ -163,6 +165,8 @@ pub(crate) fn run(Arguments { verb }: &Arguments) -> Outcome {
     }
 }
 
+/// Builds the student's program. An invalid directory is a usage error, whereas a failed build is
+/// an ordinary failure.
 fn build(dir: &Path) -> Result<std::sync::Arc<Program>, super::Failure> {
     Program::stages(dir).map_err(invalid)?;
     Program::build(dir).map_err(failed)
@@ -177,7 +181,8 @@ impl New {
         let known = LANGUAGES.iter().find(|(name, _)| name.eq_ignore_ascii_case(&self.language));
         let (_, files) = known.expect("invariant: clap has checked the language");
         write_skeleton(&self.dir, files, self.solved).map_err(|it| invalid_file(&self.dir, it))?;
-        let [readme, source] = ["README.md", files[0].0].map(|it| quote_path(&self.dir.join(it)));
+        let (main_source, _) = files[0];
+        let [readme, source] = ["README.md", main_source].map(|it| quote_path(&self.dir.join(it)));
         let dir = quote_path(&self.dir);
         print(format_args!(
             "Read {readme}, and fill in the blanks of {source}. Then run\
@@ -188,7 +193,7 @@ impl New {
 }
 
 impl CheckArguments {
-    /// Returns the stages that a folder is checked in, in their order.
+    /// Returns the stages in which the program in `dir` is checked, in their order.
     fn stages(&self, dir: &Path) -> Result<Vec<Stage>, super::Failure> {
         let declared = Program::stages(dir).map_err(invalid)?;
         let chosen = match &self.scenario {
@@ -204,8 +209,8 @@ impl CheckArguments {
     }
 
     /// Checks the program in `dir` up to its first failure, and saves that failure there for
-    /// `show`. `found` receives the failed run and its finding immediately, because shrinking takes
-    /// a while.
+    /// `show`. `passed` is called after each stage that passes. `found` receives the failed run and
+    /// its finding immediately, because shrinking the run takes a while.
     fn check(
         &self,
         dir: &Path,
@@ -271,6 +276,7 @@ impl CheckArguments {
         Ok(None)
     }
 
+    /// Checks one directory, and explains the first failure in detail.
     fn for_student(&self, dir: &Path) -> Outcome {
         let passed = |stage: Stage| {
             let situations = pluralize(stage.situations().len(), "situation");
@@ -300,6 +306,7 @@ impl CheckArguments {
         Ok(exit_code(failure.is_none()))
     }
 
+    /// Checks all directories, and prints one CSV row for each.
     fn for_class(&self) -> Outcome {
         print_row(["folder", "result", "stages_passed", "failed_stage", "rule", "detail"])?;
         let mut all_pass = true;
@@ -338,7 +345,8 @@ impl Show {
             }
             return Ok(exit_code(finding.is_none()));
         }
-        // Each tab begins anew, so reloading the page shows the latest code and the latest failure.
+        // Each browser tab prepares the run again, so reloading the page shows the latest code and
+        // the latest failure.
         let show = self.clone();
         let prepare = move || {
             let (name, text) = show.scenario().unwrap_or_else(|_| (name.clone(), text.clone()));

@@ -114,6 +114,7 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     })
 }
 
+/// Whether a panic comes from the source of the Raft core.
 fn is_of_the_core(panic: &PanicHookInfo<'_>) -> bool {
     panic.location().is_some_and(|location| location.file().contains("src/raft/"))
 }

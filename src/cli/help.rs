@@ -51,6 +51,7 @@ pub(super) fn with_examples(mut command: Command, path: &str) -> Command {
 fn examples_of(path: &str) -> Option<&'static str> {
     // The file is split only once, because this runs for all commands at every start.
     static SECTIONS: LazyLock<BTreeMap<&str, &str>> = LazyLock::new(|| {
+        // Skip the `[` of the first heading, which no newline precedes.
         EXAMPLES[1..].split("\n[").filter_map(|it| it.split_once("]\n")).collect()
     });
     SECTIONS.get(path).copied().map(str::trim_end)

@@ -41,11 +41,13 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
             ));
         }
         let text = read(Path::new(&arguments.lesson))?;
+        // This only validates the lesson.
         find(&arguments.lesson)?;
         print_result(Lesson::for_exam(&text).as_bytes()).map_err(failed)?;
         return Ok(ExitCode::SUCCESS);
     }
-    if !["list", "ls"].iter().any(|it| arguments.lesson.eq_ignore_ascii_case(it)) {
+    let wants_list = ["list", "ls"].iter().any(|it| arguments.lesson.eq_ignore_ascii_case(it));
+    if !wants_list {
         return Ok(jangada_console::internal::lesson(find(&arguments.lesson)?, arguments.session));
     }
     for Lesson { name, kind, section, title, .. } in Lesson::all() {
@@ -74,7 +76,8 @@ pub(crate) fn grade(arguments: &Grade) -> Outcome {
     Ok(if all_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Finds a lesson of the course, or else reads one, and tries its set-up.
+/// Returns the built-in lesson with this name, or else reads the lesson from a file. Also runs the
+/// lesson's setup as a check, and prints warnings about a lesson from a file.
 pub(super) fn find(name: &str) -> Result<Lesson, super::Failure> {
     let path = Path::new(name);
     let lesson = match Lesson::named(name) {
@@ -97,29 +100,34 @@ fn read(path: &Path) -> Result<String, super::Failure> {
     jangada_text::read(path, Lesson::MAX_BYTES as u64).map_err(|error| invalid_file(path, error))
 }
 
+/// Returns the CSV columns `result`, `goals_met`, `goals`, `orders` and `reason`.
 fn columns(Verdict { passed, goals, orders, prediction, .. }: &Verdict) -> [String; 5] {
     let unmet =
         goals.iter().filter_map(|(line, found)| Some(format!("{line}: {}", found.as_ref()?)));
     let unmet: Vec<String> = unmet.collect();
+    let prediction = match prediction {
+        Some(it) if !passed => format!("predict {it}: "),
+        _ => String::new(),
+    };
     [
         if *passed { "pass" } else { "fail" }.to_owned(),
         (goals.len() - unmet.len()).to_string(),
         goals.len().to_string(),
         orders.to_string(),
-        prediction.filter(|_| !passed).map(|it| format!("predict {it}: ")).unwrap_or_default()
-            + &unmet.join("; "),
+        prediction + &unmet.join("; "),
     ]
 }
 
+/// Prints one CSV row.
 pub(super) fn print_row<const N: usize>(cells: [&str; N]) -> Result<(), super::Failure> {
     let mut row = csv::Writer::from_writer(Vec::new());
     row.write_record(cells.map(escape_formulas)).map_err(failed)?;
     print_result(&row.into_inner().map_err(failed)?).map_err(failed)
 }
 
-/// Keeps a spreadsheet from taking a cell for a formula, since students choose the names of their
-/// files and what is in them. In much of the world, a spreadsheet also begins a new cell after a
-/// semicolon.
+/// Prevents a spreadsheet from interpreting a cell as a formula, because students control the names
+/// and contents of their files. In many locales a semicolon also separates cells, so each part
+/// after a semicolon is escaped, too.
 fn escape_formulas(cell: &str) -> String {
     let one_line = cell.split_whitespace().collect::<Vec<_>>().join(" ");
     let parts = one_line.split(';').map(|part| {

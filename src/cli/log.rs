@@ -46,10 +46,16 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
 
     // Scan the log. `dump` prints every line from the requested index on.
     let mut begun = from == Some(Index(0));
-    // The reader may close standard output early, as `head` does. The check goes on then.
+    // The reader may close standard output early, as `head` does. The scan then continues without
+    // printing.
     let mut written = Ok(());
     let inspection = inspect(directory, |line: &LogDumpLine| {
-        begun |= line.entry.zip(from).is_some_and(|(entry, from)| entry.index >= from);
+        if let Some(entry) = line.entry
+            && let Some(from) = from
+            && entry.index >= from
+        {
+            begun = true;
+        }
         if begun && written.is_ok() {
             written = writeln!(out, "{line}");
         }
@@ -75,9 +81,11 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
         Some(_) => DataPath::real(directory).starts_despite_corruption(*identity),
     };
     let is_verify = matches!(arguments, Arguments::Verify { .. });
-    let earlier = (is_verify && corruption.is_none() && in_use.is_none())
-        .then(|| earlier_corruption(&DataPath::real(directory), &inspection))
-        .flatten();
+    let earlier = if is_verify && corruption.is_none() && in_use.is_none() {
+        earlier_corruption(&DataPath::real(directory), &inspection)
+    } else {
+        None
+    };
 
     // Print the verdict, and what the operator should do next.
     let (verdict, next) = match corruption {
@@ -142,7 +150,7 @@ fn without_other_servers(
     inspection: &Inspection,
     can_start: bool,
 ) -> Vec<String> {
-    // Only starting the server shows whether the lost data can be repaired.
+    // Only starting the server shows whether the lost data can be repaired, so advise that first.
     let unless_archived = |remedy: &str| {
         if can_start {
             format!(
@@ -168,16 +176,16 @@ fn without_other_servers(
     // Advise salvaging, unless the server can start and the corruption has a simpler remedy.
     let salvage = "stop the server, and continue with the new directory that `jangada salvage` \
          creates from this one";
-    let lacks_more = corruption.missing_files
+    let missing_items = corruption.missing_files
         + corruption.missing_uploads
         + corruption.missing_parts
-        + corruption.staged
-        > 0
-        || corruption.lost_entries > 0
-        || corruption.may_lack_keys;
-    let remedy = match corruption_remedy(&corruption).filter(|_| can_start && !lacks_more) {
-        Some(remedy) => format!("{remedy}. If it does not start, use `jangada salvage`"),
-        None => unless_archived(salvage),
+        + corruption.staged;
+    let lacks_more = missing_items > 0 || corruption.lost_entries > 0 || corruption.may_lack_keys;
+    let remedy = match corruption_remedy(&corruption) {
+        Some(remedy) if can_start && !lacks_more => {
+            format!("{remedy}. If it does not start, use `jangada salvage`")
+        }
+        _ => unless_archived(salvage),
     };
     [format!("if alone    {remedy}")].into_iter().chain(corruption_report(&corruption)).collect()
 }

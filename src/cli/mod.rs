@@ -41,7 +41,7 @@ use jangada::files::escape_control;
 
 use self::remote::lock::watchdog;
 
-/// What the commands whose speed matters say in a build without optimizations.
+/// The note that performance-sensitive commands print in a build without optimizations.
 const DEBUG_BUILD_NOTE: Option<&str> = if cfg!(debug_assertions) {
     Some("this is a debug build; `cargo build --release` produces a much faster one")
 } else {
@@ -123,7 +123,7 @@ enum Command {
     Museum(museum::Arguments),
 }
 
-/// What a command ends with: its exit code, or an error.
+/// The result of a command: its exit code, or an error.
 type Outcome = Result<ExitCode, Failure>;
 
 /// Why a command failed, and its exit code.
@@ -143,7 +143,9 @@ pub(crate) fn main() -> ExitCode {
         .try_get_matches()
         .unwrap_or_else(|error| variables::name_in_error(&command(), error).exit());
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    // `args_conflicts_with_subcommands` would refuse `--log`, too.
+
+    // Reject the prompt's options before a command. Clap's `args_conflicts_with_subcommands` cannot
+    // do this, because it would reject `--log`, too.
     if cli.command.is_some() && cli.console != Cli::parse_from(["jangada"]).console {
         let complaint = "only `--log` may come before a command, because the other options there \
              are for the prompt; put a command's options after its name";
@@ -169,6 +171,41 @@ fn command() -> clap::Command {
     help::with_examples(program, "jangada")
 }
 
+/// Sets up logging. Each command has a default log filter, which `--log` (`filter`) or `RUST_LOG`
+/// overrides.
+fn init_logging(command: Option<&Command>, filter: Option<String>) {
+    let default_filter = match command {
+        // A server starts logging itself, after it has read the filter from its settings.
+        Some(Command::Serve(_)) => None,
+        // These commands crash servers on purpose, so broken connections are not worth a warning.
+        Some(Command::Run(_) | Command::Console(_) | Command::Cluster(_)) | None => {
+            Some("warn,jangada::net=error")
+        }
+        // In the whole-server simulation, servers log the injected faults as errors.
+        Some(Command::Sim(arguments)) if arguments.is_whole() => Some("off"),
+        #[cfg(feature = "museum")]
+        Some(Command::Museum(_)) => Some("off"),
+        // These commands also corrupt disks on purpose, in up to thousands of simulated clusters.
+        Some(Command::Sim(_) | Command::Web(_)) => Some("error"),
+        _ => Some("warn"),
+    };
+    if let Some(default_filter) = default_filter {
+        // Other programs read this variable, too: a value that is invalid here may be meant for
+        // them.
+        let variable = || std::env::var("RUST_LOG").ok().filter(|text| log_filter(text).is_ok());
+        let log = filter.or_else(variable);
+        let mut logger = env_logger::Builder::new();
+        // Unless a log is asked for, the client's warnings look like the command's other messages.
+        if log.is_none() && matches!(command, Some(Command::Remote(_) | Command::Token(_))) {
+            logger.format(|line, record| {
+                let warning = record.args().to_string();
+                writeln!(line, "jangada: warning: {}", escape_control(&warning))
+            });
+        }
+        logger.parse_filters(log.as_deref().unwrap_or(default_filter)).init();
+    }
+}
+
 fn run(cli: Cli) -> Outcome {
     if let Some(complaint) = jangada::museum::unavailable() {
         return Err(invalid(complaint));
@@ -178,44 +215,14 @@ fn run(cli: Cli) -> Outcome {
     // Print such a panic only if `JANGADA_BUG` is set.
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        if !jangada_museum::Bug::ALL.iter().copied().any(jangada_museum::internal::is_on)
-            || std::env::var_os("JANGADA_BUG").is_some()
-        {
+        let has_deliberate_bug =
+            jangada_museum::Bug::ALL.iter().copied().any(jangada_museum::internal::is_on);
+        if !has_deliberate_bug || std::env::var_os("JANGADA_BUG").is_some() {
             report(panic);
         }
     }));
 
-    // Each command has a default log filter, which `--log` or `RUST_LOG` overrides.
-    let quiet = match &cli.command {
-        // A server starts logging itself, after it has read the filter from its settings.
-        Some(Command::Serve(_)) => None,
-        // These commands crash servers on purpose, so broken connections are not worth a warning.
-        Some(Command::Run(_) | Command::Console(_) | Command::Cluster(_)) | None => {
-            Some("warn,jangada::net=error")
-        }
-        // Whole servers log the faults that are injected as errors.
-        Some(Command::Sim(arguments)) if arguments.is_whole() => Some("off"),
-        #[cfg(feature = "museum")]
-        Some(Command::Museum(_)) => Some("off"),
-        // These commands also corrupt disks on purpose, in up to thousands of simulated clusters.
-        Some(Command::Sim(_) | Command::Web(_)) => Some("error"),
-        _ => Some("warn"),
-    };
-    if let Some(quiet) = quiet {
-        // Other programs read this variable, too: a value that is invalid here may be meant for
-        // them.
-        let variable = || std::env::var("RUST_LOG").ok().filter(|text| log_filter(text).is_ok());
-        let log = cli.log.or_else(variable);
-        let mut logger = env_logger::Builder::new();
-        // Unless a log is asked for, the client's warnings look like the command's other messages.
-        if log.is_none() && matches!(cli.command, Some(Command::Remote(_) | Command::Token(_))) {
-            logger.format(|line, record| {
-                let warning = record.args().to_string();
-                writeln!(line, "jangada: warning: {}", escape_control(&warning))
-            });
-        }
-        logger.parse_filters(log.as_deref().unwrap_or(quiet)).init();
-    }
+    init_logging(cli.command.as_ref(), cli.log);
 
     match cli.command {
         Some(Command::Cluster(arguments)) => cluster::run(&arguments),
@@ -282,13 +289,13 @@ fn failed(why: impl Display) -> Failure {
     Failure { code: 1, why: why.to_string() }
 }
 
-/// Prints on standard output, which may be closed. Some of the text may be from others, such as the
-/// names in a certificate.
+/// Prints on standard output, and ignores errors, because the output may be closed. Control
+/// characters are escaped, because some text is untrusted, such as the names in a certificate.
 fn print(text: impl Display) {
     let _ = write!(io::stdout(), "{}", escape_control(&text.to_string()));
 }
 
-/// Prints a result. The exit code is the same if nobody reads it, as in `jangada status | head -1`.
+/// Prints a result verbatim. A broken pipe is not an error, as in `jangada status | head -1`.
 fn print_result(text: &[u8]) -> io::Result<()> {
     let mut out = io::stdout();
     match out.write_all(text).and_then(|()| out.flush()) {
@@ -297,8 +304,8 @@ fn print_result(text: &[u8]) -> io::Result<()> {
     }
 }
 
-/// Prints a message on standard error. Writes it at once, because commands that run in parallel
-/// would otherwise mix their lines.
+/// Prints a message on standard error. It uses a single write, because commands that run in
+/// parallel would otherwise interleave their lines.
 fn print_error(message: &dyn Display) {
     let line = format!("{}\n", escape_control(&message.to_string()));
     let _ = io::stderr().write_all(line.as_bytes());

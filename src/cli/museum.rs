@@ -1,6 +1,9 @@
 //! `jangada museum` enables known bugs, one at a time, and checks that the simulation finds them.
-//! A bug in HTTP, S3 or the tools is left to the simulation of the whole server. The command exists
-//! only in a build with the feature `museum`.
+//! The *museum* is the collection of those bugs. The command exists only in a build with the
+//! feature `museum`.
+//!
+//! Most bugs are searched for in the simulation of the engine. A bug in HTTP, S3 or the tools needs
+//! the simulation of the whole server, which runs a *plan* instead of a scenario.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -21,7 +24,8 @@ use super::{Outcome, failed, print_error, stopwatch};
 
 /// The simulation of the whole server must find each of its bugs within this many seeds.
 const MAX_WHOLE_SEEDS: u64 = 2_000;
-/// A whole server needs the stack of a main thread, unless the build is optimized.
+/// The stack size of a worker thread. In a build without optimizations, a whole server needs as
+/// much stack as a main thread has.
 const STACK_BYTES: usize = 8 << 20;
 
 #[derive(Args)]
@@ -57,7 +61,7 @@ struct Finding {
     bug: Bug,
     /// The number of seeds that were run, including the one that exposed it.
     seeds: u64,
-    /// How long that took.
+    /// The wall-clock time that those seeds took.
     wall: Duration,
     /// `None` if no seed exposed it.
     caught: Option<Caught>,
@@ -65,6 +69,7 @@ struct Finding {
 
 /// How a bug was exposed.
 struct Caught {
+    /// The name of the property that was violated.
     property: String,
     /// The number of orders in the scenario, or of steps in the plan for the whole server.
     orders: usize,
@@ -144,7 +149,8 @@ fn look_for_all(bugs: &[Bug], arguments: &Arguments, jobs: usize) -> io::Result<
     })
 }
 
-/// The seed that exposed a bug according to a table: the last of those that were run.
+/// Returns the seed that exposed a bug, according to the output of `--table`. Seeds count from 0,
+/// so it is one less than the column `seeds`.
 fn known_seed(table: &str, bug: Bug) -> Option<u64> {
     let start = format!("| `{bug}` |");
     let row = table.lines().find(|line| line.starts_with(&start))?;
@@ -152,6 +158,7 @@ fn known_seed(table: &str, bug: Bug) -> Option<u64> {
     seeds.checked_sub(1)
 }
 
+/// Tries seeds, the `known` one first, until one exposes the bug, and then shrinks that scenario.
 fn look_for(bug: Bug, known: Option<u64>, arguments: &Arguments) -> io::Result<Finding> {
     if bug.needs_whole_server() {
         return Ok(look_in_whole_server(bug, known, arguments));
@@ -180,8 +187,9 @@ fn look_for(bug: Bug, known: Option<u64>, arguments: &Arguments) -> io::Result<F
     Ok(Finding { bug, seeds: arguments.seeds, wall: took(), caught: None })
 }
 
+/// Does the same as `look_for`, in the simulation of the whole server.
 fn look_in_whole_server(bug: Bug, known: Option<u64>, arguments: &Arguments) -> Finding {
-    // This thread may still have the bug of its last search.
+    // The bug of this thread's previous search may still be enabled.
     museum::switch_off();
     let took = stopwatch();
     let most = arguments.seeds.min(MAX_WHOLE_SEEDS);
@@ -207,7 +215,7 @@ fn look_in_whole_server(bug: Bug, known: Option<u64>, arguments: &Arguments) -> 
     Finding { bug, seeds: most, wall: took(), caught: None }
 }
 
-/// Whether the bug causes the violation: the world has none without it.
+/// Whether the bug is the cause of a violation, which means that the world passes without the bug.
 fn is_its_fault(bug: Bug, world: &World) -> io::Result<bool> {
     let violation = without(bug, || sim::run(world))?;
     if let Some(violation) = &violation {

@@ -96,7 +96,8 @@ pub(crate) fn run(arguments: &Arguments) -> Outcome {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns where the CA is. `cluster create` puts it into a subdirectory.
+/// Returns the directory that holds the CA: `dir`, or its subdirectory `authority`, which `cluster
+/// create` uses.
 fn ca_directory(dir: &Path) -> PathBuf {
     let inner = dir.join("authority");
     let has_ca = |it: &Path| it.join("ca.pem").exists();
@@ -114,6 +115,7 @@ fn make_authority(dir: &Path, cluster: Option<Uuid>) -> Result<String, String> {
     ))
 }
 
+/// Issues a certificate, and returns a message with the paths of its files.
 fn make(dir: &Path, role: &Role, hosts: &[String], days: &Days) -> Result<String, String> {
     let made = Authority::open(&ca_directory(dir))
         .and_then(|authority| authority.issue(role, hosts, Validity(days.days)))

@@ -13,7 +13,8 @@ use crate::cli::bootstrap::{directory, file};
 use crate::cli::cluster::{client_of, quote_path};
 use crate::cli::print_error;
 
-/// A server, the authorities that it trusts, and the one that has signed its certificate.
+/// The TLS state that a server has loaded: its ID, the CAs that it trusts, and the CA that has
+/// signed its certificate.
 type Loaded = (ServerId, Vec<String>, Option<String>);
 
 #[derive(Args)]
@@ -95,8 +96,8 @@ impl Rotate {
         Ok(format!("{instructions}\nOnce all servers and clients have their files, {then}."))
     }
 
-    /// Returns what each server has loaded. Only a folder of `cluster create` says
-    /// where the servers are.
+    /// Asks each server which TLS files it has loaded. Returns an empty list unless `cluster` is a
+    /// directory from `cluster create`, because only that records where the servers are.
     fn ask_servers(&self, cluster: &Path) -> Result<Vec<Loaded>, String> {
         if !cluster.join("client/endpoints").is_file() {
             return Ok(Vec::new());
@@ -126,6 +127,7 @@ impl Rotate {
     }
 }
 
+/// Returns a message that lists the `written` files, each with the host that needs it.
 fn instructions(holdings: &Holdings, written: &[PathBuf]) -> String {
     let line = |path: &PathBuf| {
         let host = advertised_host(path).or_else(|| holdings.host_of(path).cloned());
@@ -138,8 +140,8 @@ fn instructions(holdings: &Holdings, written: &[PathBuf]) -> String {
     )
 }
 
-/// Returns the host in the `N/N.toml` beside a file. A server that has moved keeps its old address in
-/// its certificate.
+/// Returns the advertised host from the configuration file `N/N.toml` next to `file`. The
+/// certificate is less reliable, because a server that has moved keeps its old address there.
 fn advertised_host(file: &Path) -> Option<String> {
     let directory = file.parent()?;
     let path = directory.join(directory.file_name()?).with_extension("toml");

@@ -7,7 +7,7 @@ use jangada_net::internal::is_host;
 
 use super::{DEFAULT_PORT, PEER_PORT_OFFSET, Result};
 
-/// Where a server is.
+/// The ID, host and HTTP port of a server.
 #[derive(PartialEq, Eq, Debug)]
 pub(in crate::cli) struct Machine {
     pub(super) id: ServerId,
@@ -17,7 +17,8 @@ pub(in crate::cli) struct Machine {
 }
 
 impl Machine {
-    /// Parses `HOST` or `HOST:PORT`. An IPv6 address needs brackets only before a port.
+    /// Parses `HOST` or `HOST:PORT` for the server with the ID `number`. The default port is `base
+    /// + number`. An IPv6 address needs brackets only before a port.
     pub(super) fn parse(text: &str, number: u16, base: u16) -> Result<Self> {
         let (host, port) = match text.rsplit_once(':') {
             Some((host, port)) if host.ends_with(']') || !host.contains(':') => (host, Some(port)),
@@ -26,7 +27,11 @@ impl Machine {
         let inner = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
         let host = inner.filter(|it| it.parse::<Ipv6Addr>().is_ok()).unwrap_or(host);
         let address = host.parse::<IpAddr>().ok();
-        let http = port.map_or(Some(base + number), |port| port.parse().ok());
+        let http = match port {
+            Some(port) => port.parse().ok(),
+            None => Some(base + number),
+        };
+        // The native port must fit, too.
         let most = u16::MAX - PEER_PORT_OFFSET;
         match http.filter(|port| (1..=most).contains(port)) {
             Some(http) if is_host(host) && !address.is_some_and(|it| it.is_unspecified()) => {
@@ -40,32 +45,35 @@ impl Machine {
         }
     }
 
-    /// Returns the port to which each server of its cluster adds its ID.
+    /// Returns the cluster's base port: a server's default HTTP port is the base port plus its ID.
     pub(super) fn base_port(&self) -> u16 {
         self.http.checked_sub(self.id.0 as u16).unwrap_or(DEFAULT_PORT)
     }
 
+    /// Returns the name of the server's directory.
     pub(super) fn folder(&self) -> String {
         self.id.0.to_string()
     }
 
-    /// Its addresses for HTTP and for other servers, as others use them.
+    /// Returns the server's advertised addresses: the HTTP address, and the native address.
     pub(super) fn addresses(&self) -> [String; 2] {
         self.addresses_at(&self.host)
     }
 
+    /// Returns the HTTP address and the native address, with this `host`.
     pub(super) fn addresses_at(&self, host: &str) -> [String; 2] {
         [0, PEER_PORT_OFFSET].map(|offset| self.address(host, offset))
     }
 
-    /// Its port that is this far above the one for HTTP, at a host.
+    /// Formats `host` with the port that is `offset` above the server's HTTP port.
     pub(super) fn address(&self, host: &str, offset: u16) -> String {
         let port = self.http + offset;
         if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
     }
 
-    /// The host on which the server listens. It takes all addresses, because the one that others
-    /// use may be a router's, and many systems resolve their own name to a loopback address.
+    /// Returns the host on which the server listens. Unless the server is on a loopback address,
+    /// that is the wildcard address: the advertised address may be a router's, and many systems
+    /// resolve their own name to a loopback address.
     pub(super) fn listening_host(&self) -> &str {
         match self.host.parse::<IpAddr>() {
             Ok(address) if address.is_loopback() => &self.host,

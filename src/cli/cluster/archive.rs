@@ -19,7 +19,8 @@ use super::{NEW, Result, at, layout, say};
 use crate::cli::bootstrap::file;
 use crate::cli::print_error;
 
-/// The file in that folder that has the URL.
+/// The name of the file that holds the archive's URL, in the directory `archive` of `cluster
+/// create`.
 pub(super) const URL: &str = "archive-url";
 const MAX_FILE_BYTES: u64 = 16 << 10;
 
@@ -39,15 +40,16 @@ pub(super) struct Arguments {
 /// An archive, and the files with which servers use it.
 pub(super) struct Setup {
     pub(super) url: String,
-    /// The text of each file, by its name, which is also that of its setting.
+    /// The name and the content of each file. A file has the same name as the setting that refers
+    /// to it.
     pub(super) files: Vec<(&'static str, String)>,
-    /// The place of `s3-secret` beside the key, if the key is that of an earlier cluster.
+    /// The path of `s3-secret` next to the key, if the key comes from an earlier cluster.
     saved_secret: Option<PathBuf>,
 }
 
 impl Arguments {
-    /// Prepares the archive of a cluster on other machines, which may reach a store that this one
-    /// does not.
+    /// Prepares the archive of a cluster on other hosts. An unreachable object store is only a
+    /// warning, because those hosts may be able to reach it.
     pub(super) fn for_machines(&self) -> Result<Option<Setup>> {
         let Some(url) = self.archive.as_ref().filter(|it| *it != "off") else { return Ok(None) };
         let (setup, opened) = Setup::prepare(url, self.given_key())?;
@@ -78,7 +80,8 @@ impl Arguments {
 
         // Never replace the cluster's key: its restore points cannot be read without it.
         let own = Some(dir.join(ARCHIVE_KEY)).filter(|it| it.exists());
-        if let Some((own, given)) = own.as_ref().zip(self.archive_key.as_ref())
+        if let Some(own) = &own
+            && let Some(given) = &self.archive_key
             && read(own)? != read(given)?
         {
             return Err(format!(
@@ -139,7 +142,7 @@ impl Arguments {
 
         // Replace the two archive settings in each server's configuration file.
         let [url, key] = [url, &dir.join(ARCHIVE_KEY).to_string_lossy()].map(toml_string);
-        folder.servers.iter().try_for_each(|server| {
+        for server in &folder.servers {
             let path = server.config();
             let is_ours = |name: &str| ["archive", ARCHIVE_KEY].contains(&name.trim());
             let before = fs::read_to_string(&path).map_err(at(&path))?;
@@ -149,10 +152,12 @@ impl Arguments {
             replace(
                 &path,
                 &format!("archive = {url}\n{ARCHIVE_KEY} = {key}\n{}", String::from_iter(others)),
-            )
-        })
+            )?;
+        }
+        Ok(())
     }
 
+    /// Returns the key file from `--archive-key`, or else from `JANGADA_ARCHIVE_KEY`.
     fn given_key(&self) -> Option<PathBuf> {
         let of_variable = std::env::var_os("JANGADA_ARCHIVE_KEY").filter(|it| !it.is_empty());
         self.archive_key.clone().or(of_variable.map(PathBuf::from))
@@ -165,6 +170,7 @@ impl Setup {
         let draft = tempfile::tempdir().map_err(at(&std::env::temp_dir()))?;
 
         let saved_secret = key.as_ref().map(|key| key.with_file_name(layout::S3_SECRET));
+        // A new archive key has the same form as an S3 secret: 64 random hexadecimal digits.
         if key.is_none() {
             layout::write(draft.path(), ARCHIVE_KEY, &layout::generate_s3_secret())?;
         }
@@ -178,10 +184,9 @@ impl Setup {
             .relative_to(Path::new(""))
             .to_string();
         let used = opened.credentials.to_string();
-        if ["AWS_ACCESS_KEY_ID", "AWS_ENDPOINT_URL"].iter().any(|it| exported.contains(it))
-            && !used.is_empty()
-            && exported != used
-        {
+        let has_variables =
+            ["AWS_ACCESS_KEY_ID", "AWS_ENDPOINT_URL"].iter().any(|it| exported.contains(it));
+        if has_variables && !used.is_empty() && exported != used {
             let file = settings
                 .credentials
                 .unwrap_or_else(|| settings.key.with_file_name(Credentials::FILE));
@@ -213,13 +218,14 @@ impl Setup {
         Ok(None)
     }
 
-    /// Returns the lines for a settings file that has the files beside it.
+    /// Returns the archive's lines for a configuration file that lies next to `self.files`.
     pub(super) fn settings(&self) -> String {
         let files = self.files.iter().map(|(name, _)| format!("{name} = \"{name}\"\n"));
         format!("archive = {}\n{}", toml_string(&self.url), String::from_iter(files))
     }
 }
 
+/// Returns the reminder to back up the archive key.
 pub(super) fn advice(key: &Path) -> String {
     format!(
         "Keep a copy of {} in another place: nothing can be restored from the archive without it.",
@@ -227,17 +233,19 @@ pub(super) fn advice(key: &Path) -> String {
     )
 }
 
-/// Reads a file that has one value, and returns that as a line.
+/// Reads a file that holds one value, and returns the trimmed value with a final newline.
 pub(super) fn read(path: &Path) -> Result<String> {
     let text = jangada_text::read(path, MAX_FILE_BYTES)
         .map_err(|it| format!("{}: {it}", path.display()))?;
     Ok(format!("{}\n", jangada_text::trim(&text)))
 }
 
-/// Returns the variables that lead to the archive of a cluster on this machine, if it has one.
+/// Returns the environment variables with which clients find the archive of a local cluster, if it
+/// has one.
 pub(super) fn variables(folder: &Folder) -> Vec<(&'static str, String)> {
     let mut flags = folder.servers.first().map(|it| folder.flags(it)).unwrap_or_default();
-    let both = flags.remove("archive").zip(flags.remove(ARCHIVE_KEY));
-    both.map(|(url, key)| vec![("JANGADA_ARCHIVE", url), ("JANGADA_ARCHIVE_KEY", key)])
-        .unwrap_or_default()
+    match (flags.remove("archive"), flags.remove(ARCHIVE_KEY)) {
+        (Some(url), Some(key)) => vec![("JANGADA_ARCHIVE", url), ("JANGADA_ARCHIVE_KEY", key)],
+        _ => Vec::new(),
+    }
 }

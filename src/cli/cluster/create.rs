@@ -52,6 +52,8 @@ pub(super) struct Arguments {
     from: Option<PathBuf>,
 }
 
+/// Parses the lists of hosts, and numbers the servers from 1. Fails if two servers would share an
+/// address.
 fn machines(lists: &[String], base: u16, s3: bool) -> Result<Vec<Machine>> {
     let addresses = |it: &Machine| {
         let of_s3 = s3.then(|| it.address(&it.host, S3_PORT_OFFSET));
@@ -147,7 +149,7 @@ pub(super) fn run(
     Ok(())
 }
 
-/// Prints what `jangada doctor` will say of voters on these hosts.
+/// Prints findings of `jangada doctor` as warnings.
 pub(super) fn warn_of(findings: impl IntoIterator<Item = jangada::client::Finding>) {
     for finding in findings {
         print_error(&format!("warning: {}; {}", finding.problem, finding.remedy));
@@ -155,6 +157,7 @@ pub(super) fn warn_of(findings: impl IntoIterator<Item = jangada::client::Findin
 }
 
 impl Plan<'_> {
+    /// Writes all files of the cluster into `dir`.
     fn write(&self, dir: &Path) -> Result {
         let scheme = if self.insecure { "http" } else { "https" };
         let endpoints = |name, scheme, offset| {
@@ -172,14 +175,18 @@ impl Plan<'_> {
                 .map(|it| dir.join(it.folder()))
                 .chain([dir.join(layout::ARCHIVE_FOLDER)])
             {
-                archive.files.iter().try_for_each(|(name, text)| write(&folder, name, text))?;
+                for (name, text) in &archive.files {
+                    write(&folder, name, text)?;
+                }
             }
         }
 
         // Prefer the S3 secret of the standalone server or of the archived cluster to a new one, so
         // that existing access keys keep working.
         let mut secret = self.standalone.as_ref().map(|it| it.s3_secret.clone());
-        if let Some(archive) = self.archive.as_ref().filter(|_| secret.is_none()) {
+        if secret.is_none()
+            && let Some(archive) = &self.archive
+        {
             secret = archive.saved_s3_secret(self.s3)?;
         }
         if self.s3 {
@@ -187,8 +194,9 @@ impl Plan<'_> {
             let scheme = if is_plain { "http" } else { scheme };
             endpoints(S3_ENDPOINTS, scheme, S3_PORT_OFFSET)?;
             let secret = secret.unwrap_or_else(layout::generate_s3_secret);
-            let give = |it: &Machine| write(&dir.join(it.folder()), layout::S3_SECRET, &secret);
-            self.machines.iter().try_for_each(give)?;
+            for machine in &self.machines {
+                write(&dir.join(machine.folder()), layout::S3_SECRET, &secret)?;
+            }
             if self.archive.is_some() {
                 write(&dir.join(layout::ARCHIVE_FOLDER), layout::S3_SECRET, &secret)?;
             }
@@ -203,6 +211,7 @@ impl Plan<'_> {
         if self.insecure { Ok(()) } else { self.write_secrets(dir) }
     }
 
+    /// Creates the CA, the tokens and the servers' certificates.
     fn write_secrets(&self, dir: &Path) -> Result {
         let home = dir.join(AUTHORITY);
         let client = dir.join(CLIENT);
@@ -210,9 +219,11 @@ impl Plan<'_> {
 
         // Add tokens for administration and metrics to those of the standalone server, if any.
         let old_tokens = self.standalone.as_ref().and_then(|it| it.tokens.as_deref());
-        old_tokens.map(|text| write(&home, TOKENS, text)).transpose()?;
+        if let Some(text) = old_tokens {
+            write(&home, TOKENS, text)?;
+        }
         for (name, roles) in [("admin", "read,write,admin"), ("metrics", "metrics")] {
-            // The tokens of a standalone server may have the usual names.
+            // A standalone server may already have tokens with these names, so add a suffix.
             let suffix = old_tokens.map(|_| format!("-{}", &self.cluster.to_string()[..8]));
             let unique = format!("{name}{}", suffix.unwrap_or_default());
             let token = token::generate(&unique, roles, &home.join(TOKENS))?;
@@ -240,6 +251,7 @@ impl Plan<'_> {
         Ok(())
     }
 
+    /// Returns the content of a server's configuration file.
     fn settings(&self, machine: &Machine) -> String {
         let id = machine.id.0;
         let cluster = self.cluster;
@@ -260,11 +272,12 @@ impl Plan<'_> {
         } else {
             "tls = \".\"\nhttps = true\ntokens = \"tokens\""
         };
-        let s3 = self.s3.then(|| {
+        let s3 = if self.s3 {
             let address = machine.address(machine.listening_host(), S3_PORT_OFFSET);
             format!("s3 = \"{address}\"\ns3-secret = \"{}\"\n", layout::S3_SECRET)
-        });
-        let s3 = s3.unwrap_or_default();
+        } else {
+            String::new()
+        };
         let kept = self.standalone.as_ref().map(|it| it.kept_settings(self.archive.is_some()));
         let kept = kept.unwrap_or_default();
         let archive = self.archive.as_ref().map(archive::Setup::settings).unwrap_or_default();
@@ -285,6 +298,7 @@ impl Plan<'_> {
         )
     }
 
+    /// Returns the message that tells the operator how to start the cluster.
     fn instructions(&self, dir: &Path) -> String {
         let mut lines = vec![format!("created cluster {} in {}", self.cluster, dir.display())];
         lines.push(if self.insecure {
@@ -297,11 +311,10 @@ impl Plan<'_> {
                  servers."
             )
         });
-        lines.extend(
-            self.archive.as_ref().map(|_| {
-                archive::advice(&dir.join(layout::ARCHIVE_FOLDER).join(layout::ARCHIVE_KEY))
-            }),
-        );
+        if self.archive.is_some() {
+            lines
+                .push(archive::advice(&dir.join(layout::ARCHIVE_FOLDER).join(layout::ARCHIVE_KEY)));
+        }
 
         // A standalone server already has its data and its host, so it only needs a restart.
         if self.standalone.is_some() {
@@ -362,7 +375,8 @@ impl Plan<'_> {
     }
 }
 
-/// The variables for clients, if this is their folder, or has it.
+/// Returns the environment variables for clients, if `dir` is the directory `client` of `cluster
+/// create`, or contains it.
 pub(super) fn client_variables(dir: &Path) -> Result<Option<Vec<(&'static str, String)>>> {
     let mut folders = [dir.to_owned(), dir.join(CLIENT)].into_iter();
     let Some(folder) = folders.find(|it| it.join(ENDPOINTS).is_file()) else { return Ok(None) };
@@ -380,8 +394,10 @@ pub(super) fn client_variables(dir: &Path) -> Result<Option<Vec<(&'static str, S
         variables.push(("JANGADA_ARCHIVE_KEY", key.display().to_string()));
     }
     for (variable, name) in files {
-        let path = Some(folder.join(name)).filter(|path| path.is_file());
-        variables.extend(path.map(|path| (variable, path.display().to_string())));
+        let path = folder.join(name);
+        if path.is_file() {
+            variables.push((variable, path.display().to_string()));
+        }
     }
     Ok(Some(variables))
 }

@@ -42,7 +42,7 @@ const FOUNDING: &str = "founding";
 const TLS: &str = "tls";
 const DEFAULT_SERVERS: u16 = 5;
 
-/// What the command line says about the cluster. An existing one must not contradict it.
+/// The cluster's properties as given on the command line. They must match an existing cluster.
 #[derive(Clone, Copy)]
 pub(super) struct Shape {
     pub(super) servers: Option<u16>,
@@ -54,19 +54,19 @@ pub(super) struct Shape {
 }
 
 impl Shape {
-    /// The servers of a new cluster.
+    /// Returns the server IDs of a new cluster.
     pub(super) fn numbers(self) -> impl Iterator<Item = u16> {
         1..=self.servers.unwrap_or(DEFAULT_SERVERS)
     }
 
-    /// The ports of a server of a new cluster: for HTTP, and for other servers.
+    /// Returns the HTTP port and the native port of a server of a new cluster.
     fn ports(self, number: u16) -> [u16; 2] {
         let http = self.port.unwrap_or(DEFAULT_PORT) + number;
         [http, http + PEER_PORT_OFFSET]
     }
 }
 
-/// A cluster that has been bootstrapped.
+/// The directory of a local cluster that has been bootstrapped.
 pub(super) struct Folder {
     path: PathBuf,
     pub(super) servers: Vec<ServerFolder>,
@@ -102,8 +102,8 @@ impl Folder {
         }
     }
 
-    /// Bootstraps the cluster unless there is one. Of several processes that do this at once, one
-    /// does.
+    /// Opens the cluster, and bootstraps it first if it does not exist. If several processes call
+    /// this at once, only one bootstraps.
     pub(super) fn open_or_bootstrap(path: &Path, shape: Shape, program: &Path) -> Result<Self> {
         if !Self::exists(path) {
             fs::create_dir_all(path).map_err(at(path))?;
@@ -120,8 +120,8 @@ impl Folder {
         Ok(folder)
     }
 
-    /// Returns a flag that contradicts this cluster, if there is one, and the fact that it
-    /// contradicts.
+    /// Returns a flag that contradicts this cluster, if there is one, and a description of the
+    /// cluster's actual state.
     fn contradiction(&self, shape: Shape) -> Option<(&'static str, String)> {
         let count = self.servers.len();
         if shape.servers.is_some_and(|wanted| usize::from(wanted) != count) {
@@ -139,7 +139,8 @@ impl Folder {
         &self.path
     }
 
-    /// The server with this number.
+    /// Returns the server with this ID. The error explains how to recover a server that has lost
+    /// its data directory.
     pub(super) fn server(&self, number: &str) -> Result<&ServerFolder> {
         let ids: Vec<_> = self.servers.iter().map(ServerFolder::id).collect();
         if let [id] = server_ids(number).unwrap_or_default()[..]
@@ -160,15 +161,16 @@ impl Folder {
         Ok(&self.servers[position(number, &ids)?])
     }
 
-    /// The flags that a server needs beside its settings. These name the paths at which the cluster
-    /// was bootstrapped, but the folder may have been moved or copied since.
+    /// Returns the flags that override the paths in a server's configuration file. The file has the
+    /// paths from the time of the bootstrap, but the directory may have been moved or copied since.
     pub(super) fn flags(&self, server: &ServerFolder) -> BTreeMap<&'static str, String> {
         let mut paths = vec![("data", server.data())];
         let (tls, s3, archive) = read_settings(server)
             .map(|it| (it.settings.tls, it.s3, it.archive))
             .unwrap_or_default();
-        // The shell may have the variables of another cluster's archive, which would win over the
-        // file.
+
+        // Pass the archive as flags, because the shell may have the variables of another cluster's
+        // archive, which would override the file.
         if let Some(ArchiveSettings { url, key, .. }) = archive {
             let own = Some(self.path.join(layout::ARCHIVE_KEY))
                 .filter(|it| key.ends_with(layout::ARCHIVE_KEY) && it.exists());
@@ -176,6 +178,7 @@ impl Folder {
         } else if std::env::var_os("JANGADA_ARCHIVE").is_some() {
             paths.push(("archive", "off".into()));
         }
+
         let secret = self.path.join(layout::S3_SECRET);
         if s3.is_some_and(|s3| s3.secret.ends_with(layout::S3_SECRET)) && secret.exists() {
             paths.push(("s3-secret", secret));
@@ -215,7 +218,7 @@ fn no_local_cluster(path: &Path) -> String {
     )
 }
 
-/// Where among these servers the one with this number is.
+/// Returns the position in `ids` of the server ID that the user has typed.
 pub(super) fn position(number: &str, ids: &[ServerId]) -> Result<usize> {
     let named = server_ids(number).unwrap_or_default();
     ids.iter().position(|id| named == [*id]).ok_or_else(|| {
@@ -223,13 +226,16 @@ pub(super) fn position(number: &str, ids: &[ServerId]) -> Result<usize> {
     })
 }
 
-/// Where a server serves HTTP.
+/// Returns a server's HTTP URL.
 pub(super) fn url(server: &ServerFolder) -> Result<String> {
     Ok(url_at(server, "http", &read_settings(server)?.settings.http))
 }
 
-/// The URL of the `port` `http` or `s3`, whose address in the file of a server is `configured`. A
-/// variable such as `JANGADA_S3` overrides the file, so what the server has announced comes first.
+/// Returns the URL of a server's `port`, which is `"http"` or `"s3"`. `configured` is that port's
+/// address in the configuration file.
+///
+/// A variable such as `JANGADA_S3` overrides the file. So the address that the server printed at
+/// its start takes precedence, unless the file has changed since.
 pub(super) fn url_at(server: &ServerFolder, port: &str, configured: &str) -> String {
     let announced = || {
         let modified = |path| fs::metadata(path).and_then(|it| it.modified()).ok();
@@ -249,7 +255,8 @@ pub(super) fn read_settings(server: &ServerFolder) -> Result<Config> {
     layers.and_then(|layers| layers.config()).map_err(|error| error.to_string())
 }
 
-/// Waits until no other process sets up the cluster, and keeps them out while the file is open.
+/// Takes an exclusive lock on the cluster's setup, waiting if necessary. The lock is held until the
+/// returned file is dropped.
 pub(super) fn lock(path: &Path) -> Result<File> {
     let file = File::create(path.join(".lock")).map_err(at(path))?;
     file.lock().map(|()| file).map_err(at(path))
@@ -260,9 +267,14 @@ fn bootstrap(path: &Path, shape: Shape, program: &Path) -> Result {
 
     // The ports are checked before anything is written, so that the user can still choose another
     // --port.
-    shape.numbers().flat_map(|number| shape.ports(number)).try_for_each(ensure_free)?;
+    for port in shape.numbers().flat_map(|number| shape.ports(number)) {
+        ensure_free(port)?;
+    }
     if shape.s3 {
-        shape.numbers().try_for_each(|it| ensure_free(shape.ports(it)[0] + S3_PORT_OFFSET))?;
+        for number in shape.numbers() {
+            let [http, _] = shape.ports(number);
+            ensure_free(http + S3_PORT_OFFSET)?;
+        }
     }
 
     // Mark the bootstrap as unfinished until all files are written.
@@ -308,8 +320,8 @@ fn bootstrap(path: &Path, shape: Shape, program: &Path) -> Result {
     Ok(())
 }
 
-/// Removes what an interrupted bootstrap has left: none of its servers has ever run. Fails if
-/// anything else is in the way.
+/// Removes the files of an interrupted bootstrap, which is safe because none of its servers has
+/// ever run. Fails if such files exist without an interrupted bootstrap.
 fn remove_unfinished_bootstrap(path: &Path) -> Result {
     let was_interrupted = path.join(FOUNDING).exists();
     let parts = (1..=9).map(|number| number.to_string()).chain([TLS.to_owned()]);
@@ -336,6 +348,7 @@ pub(super) fn ensure_free(port: u16) -> Result {
     })
 }
 
+/// Creates the CA, and the certificates of the console and the servers.
 fn certify(tls: &Path, cluster: Uuid, shape: Shape) -> std::result::Result<(), CertError> {
     let authority = Authority::create(tls, cluster)?;
     authority.issue(&Role::Client("console".to_owned()), &[], Validity::default())?;
@@ -349,7 +362,8 @@ fn sync(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
-/// Gives each of these servers an S3 port that has none yet, from its next start on.
+/// Adds an S3 port to each of these servers that has none yet. It takes effect at the server's next
+/// start.
 pub(super) fn turn_on_s3(dir: &Path, servers: &[ServerFolder]) -> Result {
     let mut lacking = Vec::new();
     for server in servers {
@@ -358,20 +372,24 @@ pub(super) fn turn_on_s3(dir: &Path, servers: &[ServerFolder]) -> Result {
             lacking.push((server, port_beside(&config.settings.http)?));
         }
     }
-    lacking.iter().try_for_each(|(_, port)| ensure_free(*port))?;
+    for (_, port) in &lacking {
+        ensure_free(*port)?;
+    }
     let secret = dir.join(S3_SECRET);
     if !lacking.is_empty() && !secret.exists() {
         replace(&secret, &generate_s3_secret())?;
     }
     let secret = toml_string(&secret.to_string_lossy());
-    lacking.into_iter().try_for_each(|(server, port)| {
+    for (server, port) in lacking {
         let path = server.config();
         let before = fs::read_to_string(&path).map_err(at(&path))?;
         // The new settings go first, because the file may end with a TOML table.
-        replace(&path, &format!("s3 = \"127.0.0.1:{port}\"\ns3-secret = {secret}\n{before}"))
-    })
+        replace(&path, &format!("s3 = \"127.0.0.1:{port}\"\ns3-secret = {secret}\n{before}"))?;
+    }
+    Ok(())
 }
 
+/// Returns the S3 port that belongs to an HTTP address.
 fn port_beside(http: &str) -> Result<u16> {
     let port = http.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
     let port = port.and_then(|port| port.checked_add(S3_PORT_OFFSET));

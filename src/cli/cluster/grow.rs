@@ -64,8 +64,8 @@ impl Arguments {
         let client = client_of(dir, token_file, folders.last().map(|it| &it.machine))?;
 
         // Lock the directory, so that only one command at a time adds a server.
-        let turn = File::open(dir).map_err(at(dir))?;
-        if let Err(TryLockError::WouldBlock) = turn.try_lock() {
+        let directory_lock = File::open(dir).map_err(at(dir))?;
+        if let Err(TryLockError::WouldBlock) = directory_lock.try_lock() {
             return Err(
                 "another command is adding a server with the same --dir: wait for it to finish"
                     .to_owned(),
@@ -105,11 +105,12 @@ impl Arguments {
 
         // Point clients at the new server, and retire the directories of servers that have left.
         let announced = read_urls(&dir.join(CLIENT).join(ENDPOINTS))?;
-        let has_left = |it: &&Machine| {
-            Some(it.id.0) == old
-                || it.id != new.id
-                    && is_among(it, &announced)
-                    && membership(&status, it.id.0).is_none()
+        let has_left = |machine: &&Machine| {
+            let is_replaced = Some(machine.id.0) == old;
+            let was_removed_earlier = machine.id != new.id
+                && is_among(machine, &announced)
+                && membership(&status, machine.id.0).is_none();
+            is_replaced || was_removed_earlier
         };
         let former: Vec<_> = folders.iter().map(|it| &it.machine).filter(has_left).collect();
         update_endpoints(dir, &new, &former)?;
@@ -200,17 +201,21 @@ impl Arguments {
                 || dir.join(id.to_string()).exists()
                 || retired(dir, *id).exists()
         };
-        match (earlier.map(|id| (id, membership(status, id).is_some())), old) {
-            (Some((id, _)), None) => return numbered(id),
-            (Some((id, is_member)), Some(old)) if is_member != old_is_due && is_used(&old) => {
+        if let Some(id) = earlier {
+            // A replacement can be resumed in two states: the new server is not a member yet and
+            // the old one is still due, or the new server is a member and the old one is no longer
+            // due.
+            let is_member = membership(status, id).is_some();
+            if old.is_none_or(|old| is_member != old_is_due && is_used(&old)) {
                 return numbered(id);
             }
-            (_, Some(old)) if !old_is_due => {
-                return Err(format!(
-                    "S{old} is not a voter, so it cannot be replaced; see `jangada member list`"
-                ));
-            }
-            _ => {}
+        }
+        if let Some(old) = old
+            && !old_is_due
+        {
+            return Err(format!(
+                "S{old} is not a voter, so it cannot be replaced; see `jangada member list`"
+            ));
         }
 
         // Otherwise choose an ID that no server has had. The default follows the highest used ID.
@@ -243,13 +248,8 @@ impl Arguments {
         let is_loopback = |host: &str| {
             host == "localhost" || host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback())
         };
-        if is_loopback(host)
-            && !status
-                .members
-                .iter()
-                .filter_map(|it| it.peer.as_deref())
-                .any(|it| is_loopback(host_of(it)))
-        {
+        let mut peers = status.members.iter().filter_map(|it| it.peer.as_deref());
+        if is_loopback(host) && !peers.any(|peer| is_loopback(host_of(peer))) {
             return Err(format!(
                 "the other servers cannot reach the loopback address `{host}`: use the name or \
                  address by which they reach the new host"
@@ -261,7 +261,8 @@ impl Arguments {
         for member in status.members.iter().filter(|it| Some(it.id) != old || it.connected) {
             let mut addresses = member.http.iter().chain(&member.peer);
             let may_share = has_port || Some(member.id) == old;
-            if addresses.any(|it| new.addresses().contains(it) || !may_share && host_of(it) == host)
+            if addresses
+                .any(|it| new.addresses().contains(it) || (!may_share && host_of(it) == host))
             {
                 return Err(format!(
                     "S{} is on {host} already: choose another host or port, or replace that server",
@@ -272,6 +273,8 @@ impl Arguments {
         Ok(())
     }
 
+    /// Drives the membership change until the new server is a voter, and prints each new reason for
+    /// waiting.
     async fn wait_for_vote(&self, client: &Client, new: &Machine, old: Option<u64>) -> Result {
         let began = Instant::now();
         let mut said = String::new();
@@ -318,11 +321,12 @@ pub(in crate::cli) fn client_of(
     })?;
 
     let mut urls = read_urls(&endpoints)?;
-    urls.extend(
-        newest
-            .filter(|_| urls.len() == 1)
-            .map(|it| format!("{}://{}", scheme_of(&urls), it.address(&it.host, 0))),
-    );
+    if urls.len() == 1
+        && let Some(newest) = newest
+    {
+        let url = format!("{}://{}", scheme_of(&urls), newest.address(&newest.host, 0));
+        urls.push(url);
+    }
     urls.dedup();
     let endpoints = urls
         .into_iter()
@@ -340,15 +344,19 @@ fn membership(status: &Status, id: u64) -> Option<Membership> {
     status.members.iter().find(|member| member.id == id).map(|member| member.membership)
 }
 
+/// Whether one of the `urls` is the server's HTTP address.
 fn is_among(machine: &Machine, urls: &[String]) -> bool {
     urls.iter().any(|url| url.ends_with(&format!("//{}", machine.addresses()[0])))
 }
 
-/// Returns the folder of a former member, which keeps its number from being used again.
+/// Returns the path to which a former member's directory is moved. Its existence keeps that ID from
+/// being reused.
 pub(super) fn retired(dir: &Path, id: u64) -> PathBuf {
     dir.join(format!("{id}.replaced"))
 }
 
+/// Adds the `new` server to the clients' lists of HTTP and S3 endpoints, and removes the `former`
+/// ones.
 pub(super) fn update_endpoints(dir: &Path, new: &Machine, former: &[&Machine]) -> Result {
     let files = [(ENDPOINTS, 0), (S3_ENDPOINTS, S3_PORT_OFFSET)]
         .map(|(name, offset)| (dir.join(CLIENT).join(name), offset));

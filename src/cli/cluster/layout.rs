@@ -9,32 +9,39 @@ use uuid::Uuid;
 
 use super::{Result, at};
 
+/// The file with the archive's encryption key.
 pub(super) const ARCHIVE_KEY: &str = "archive-key";
 
-/// `cluster create` keeps the files in this folder, since no client may be able to delete the
-/// archive.
+/// The directory in which `cluster create` keeps the archive's URL, key and credentials. It is
+/// separate from `CLIENT`, because no client may be able to delete the archive.
 pub(super) const ARCHIVE_FOLDER: &str = "archive";
 
+/// The file with the secret that the servers share for S3.
 pub(super) const S3_SECRET: &str = "s3-secret";
 
-/// The text of a new file for `s3-secret`.
+/// Returns the content of a new `s3-secret` file: 64 random hexadecimal digits.
 pub(super) fn generate_s3_secret() -> String {
     format!("{}{}\n", Uuid::new_v4().simple(), Uuid::new_v4().simple())
 }
 
+/// The directory with the CA's certificate and key.
 pub(super) const AUTHORITY: &str = "authority";
 
+/// The directory with the files that clients need.
 pub(super) const CLIENT: &str = "client";
 
+/// The file with the servers' HTTP URLs, separated by commas.
 pub(super) const ENDPOINTS: &str = "endpoints";
 
+/// The file with the servers' S3 URLs, separated by commas.
 pub(super) const S3_ENDPOINTS: &str = "s3-endpoints";
 
 pub(super) const CA: &str = "ca.pem";
 
 pub(super) const TOKENS: &str = "tokens";
 
-/// Moves the folders of the draft to their place, if all their names are free there.
+/// Durably moves all entries of the temporary directory `draft` into `dir`. Fails without moving
+/// anything if one of the names is taken.
 pub(super) fn publish(draft: &Path, dir: &Path) -> Result {
     let names = fs::read_dir(draft).and_then(|all| all.map(|it| Ok(it?.file_name())).collect());
     let mut names: Vec<_> = names.map_err(at(draft))?;

@@ -32,11 +32,12 @@ use super::{Outcome, failed, print_result};
 
 const DEFAULT_DIR: &str = "cluster";
 const DEFAULT_PORT: u16 = 3000;
-/// How far a server's port for other servers is above its port for HTTP.
+/// The offset from a server's HTTP port to its native port.
 const PEER_PORT_OFFSET: u16 = 1000;
-/// How far a server's port for S3 is above its port for HTTP.
+/// The offset from a server's HTTP port to its S3 port.
 const S3_PORT_OFFSET: u16 = 500;
-/// The heading of the options that every verb accepts, but only some need.
+/// The help heading of the options that every subcommand accepts, but that matter only for a new
+/// cluster.
 const NEW: &str = "Options for creating a cluster";
 
 #[derive(Args)]
@@ -115,12 +116,12 @@ struct Server {
     number: String,
 }
 
-/// What a part of this command ends with. The error is for the user.
+/// The result type of this command's functions. The error is a message for the user.
 type Result<T = ()> = std::result::Result<T, String>;
 
 /// Runs the command. Exits with 0 on success, 1 on failure.
 pub(crate) fn run(arguments: &Arguments) -> Outcome {
-    // Keys, tokens and logs are for their owner alone.
+    // Make new files private to their owner, because they include keys, tokens and logs.
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
     let name = arguments.script.as_deref().unwrap_or("jangada cluster");
     arguments.run().map_err(|why| failed(format!("{name}: {why}")))?;
@@ -192,12 +193,14 @@ impl Arguments {
         }
     }
 
+    /// Returns the path of the binary that runs the servers.
     fn program(&self) -> Result<PathBuf> {
         let program = self.program.clone().map_or_else(std::env::current_exe, Ok);
         program.map_err(|error| format!("cannot find the path of the jangada binary: {error}"))
     }
 
-    /// What to type in another terminal, which may be in another folder.
+    /// Returns the commands to suggest for another terminal, which may have a different working
+    /// directory.
     fn next_steps(&self, dir: &Path) -> String {
         let dir = quote_path(dir);
         if let Some(script) = &self.script {
@@ -221,7 +224,7 @@ fn print_exports(variables: &[(&str, String)]) -> Result {
         .map_err(|error| format!("cannot write to standard output: {error}"))
 }
 
-/// The word that runs this program in a shell, from any folder.
+/// Returns the shell word that runs this program from any working directory.
 fn own_name() -> String {
     let called = PathBuf::from(std::env::args_os().next().unwrap_or_else(|| "jangada".into()));
     match called.components().count() {

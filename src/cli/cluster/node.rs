@@ -13,9 +13,9 @@ use tokio::sync::mpsc;
 use super::folder::{Folder, Shape, position};
 use super::{Result, say};
 
-/// How often it is checked whether the server has failed.
+/// How often to check whether the server has failed.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// How many changes of role may wait for a terminal that is blocked. Later ones are not shown.
+/// How many role changes may queue up while the terminal is blocked. Further ones are dropped.
 const MAX_WAITING: usize = 1024;
 
 /// Bootstraps the cluster unless another terminal has done so, and runs one of its servers.
@@ -48,8 +48,7 @@ pub(super) fn run(dir: &Path, shape: Shape, program: &Path, number: &str) -> Res
                         say(line);
                     }
                 }
-                // Ctrl+C stands for a crash: the leadership is not handed over, and nothing is
-                // flushed.
+                // Ctrl+C simulates a crash: leadership is not transferred, and nothing is flushed.
                 _ = interrupt.recv() => std::process::exit(130),
                 _ = terminate.recv() => break,
                 () = tokio::time::sleep(POLL_INTERVAL) => {
@@ -63,7 +62,7 @@ pub(super) fn run(dir: &Path, shape: Shape, program: &Path, number: &str) -> Res
     })
 }
 
-/// Puts the changes of a server's role into words, without repeating itself.
+/// Turns a server's role changes into lines of text, and suppresses repeated lines.
 struct Narrator {
     id: ServerId,
     last: Option<(RoleKind, String)>,

@@ -29,7 +29,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long `up` waits for a leader that can tell whether the cluster's data is missing.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often `up` looks whether `down` has ended the cluster.
+/// How often `up` checks whether `down` has stopped the cluster.
 const IDLE_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A server, and the process that this command has started for it.
@@ -45,12 +45,14 @@ impl<'a> Process<'a> {
         Self { server, child: None, log_start: 0 }
     }
 
-    /// The process that this command has started, if it still runs. It may not have the lock yet.
+    /// Returns the PID of the process that this command has started, if it still runs. That process
+    /// may not have locked its data directory yet.
     fn own_pid(&mut self) -> Option<u32> {
         let child = self.child.as_mut()?;
         child.is_running().then(|| child.id())
     }
 
+    /// Returns the server's PID, whoever has started it.
     fn pid(&mut self) -> Option<u32> {
         self.own_pid().or_else(|| DataDir::holder(&self.server.data()))
     }
@@ -165,11 +167,16 @@ pub(super) fn up(dir: &Path, shape: Shape, program: &Path, next_steps: &str) -> 
     })
 }
 
-/// Returns why the cluster waits for a restore, if it does. Only one with an archive can.
+/// Returns the servers' error message if the cluster is waiting for a restore. Only a cluster with
+/// an archive can be in that state.
 async fn missing_data(folder: &Folder) -> Option<String> {
     let server = folder.servers.first()?;
-    read_settings(server).ok()?.archive?;
+    let has_archive = read_settings(server).ok()?.archive.is_some();
+    if !has_archive {
+        return None;
+    }
 
+    // Such a cluster refuses every read, so the file name does not matter.
     let endpoints = vec![url(server).ok()?.parse().ok()?];
     let options = Options { endpoints, timeout: ELECTION_TIMEOUT, ..Options::default() };
     let client = Client::new(options).ok()?;
@@ -177,7 +184,8 @@ async fn missing_data(folder: &Folder) -> Option<String> {
     refusal.contains(DATA_MISSING).then_some(refusal)
 }
 
-/// Locks the file that says that the cluster is up.
+/// Locks the file `up`, and writes this process's ID into it. Fails if another process already runs
+/// the cluster.
 fn claim(path: &Path) -> Result<File> {
     loop {
         let opened = OpenOptions::new().read(true).append(true).create(true).open(path);
@@ -204,16 +212,19 @@ pub(super) fn ensure_not_up(dir: &Path) -> Result {
     if path.exists() { claim(&path).map(drop) } else { Ok(()) }
 }
 
-/// Whether this is the process of a `scripts/cluster` from before this command, which took no lock.
+/// Whether `pid` is an old version of `scripts/cluster`, which ran the cluster without locking the
+/// file `up`.
 fn is_script(pid: &str) -> bool {
     let line =
         pid.parse::<u32>().ok().and_then(|pid| fs::read(format!("/proc/{pid}/cmdline")).ok());
-    // After a restart, the number may be that of this very process.
+    // After a reboot, the PID may be that of this very process. The current script passes
+    // `--script`, which tells the two apart.
     let line = String::from_utf8_lossy(line.as_deref().unwrap_or_default());
     line.contains("scripts/cluster\0") && !line.contains("\0--script\0")
 }
 
-/// Begins to catch the signals that end `up`, and returns the future of the first.
+/// Installs handlers for the signals that end `up`. The returned future completes at the first such
+/// signal.
 fn end_signal() -> io::Result<impl Future<Output = ()>> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
@@ -240,7 +251,8 @@ pub(super) fn down(folder: &Folder) {
     client::run(stop(folder, &mut all));
 }
 
-/// Ends all servers, and then `up`.
+/// Stops all servers, and then deletes the PID files and the file `up`, which makes the command
+/// `up` exit.
 async fn stop(folder: &Folder, all: &mut [Process<'_>]) {
     end(all, Process::pid).await;
     for path in all.iter().map(Process::pid_file).chain([folder.path().join(UP)]) {
@@ -249,7 +261,8 @@ async fn stop(folder: &Folder, all: &mut [Process<'_>]) {
     }
 }
 
-/// Ends the processes that `find` returns in good order, and kills those that take too long.
+/// Sends SIGTERM to the processes that `find` returns, and SIGKILL to those that take too long to
+/// exit.
 async fn end<'a>(all: &mut [Process<'a>], find: impl Fn(&mut Process<'a>) -> Option<u32>) {
     // A signal fails if the process has just ended by itself.
     for pid in all.iter_mut().filter_map(&find) {

@@ -1,5 +1,5 @@
-//! Sets up S3 for `jangada cluster`: generates the secret that the servers share and, for a local
-//! cluster, assigns their ports and creates a first access key.
+//! Provides the environment variables that S3 clients need for a cluster of `jangada cluster`. For
+//! a local cluster, it also creates the first access key.
 
 use std::fs;
 use std::time::Duration;
@@ -20,7 +20,7 @@ const KEY_NAME: &str = "cluster-env";
 /// How long to wait for servers that have just been started.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The variables that lead S3 clients to servers at these URLs.
+/// Returns the environment variables that point S3 clients at these URLs.
 pub(super) fn addresses(urls: &[String]) -> Vec<(&'static str, String)> {
     let Some(first) = urls.first() else { return Vec::new() };
     vec![
@@ -30,22 +30,25 @@ pub(super) fn addresses(urls: &[String]) -> Vec<(&'static str, String)> {
     ]
 }
 
-/// Where a server serves S3, if it does.
+/// Returns a server's S3 URL, if it serves S3.
 pub(super) fn url_of(server: &ServerFolder) -> Result<Option<String>> {
     Ok(read_settings(server)?.s3.map(|s3| url_at(server, "s3", &s3.address)))
 }
 
-/// The variables for S3 clients; none if the cluster has no S3. Their key may do everything. It is
-/// made at the first call, for which a majority must run.
+/// Returns the environment variables for S3 clients, or none if the cluster does not serve S3. They
+/// include an access key with all permissions. The first call creates that key, which needs a
+/// running majority.
 pub(super) async fn variables(folder: &Folder) -> Result<Vec<(&'static str, String)>> {
     let urls = folder.servers.iter().filter_map(|server| url_of(server).transpose());
     let mut variables = addresses(&urls.collect::<Result<Vec<_>>>()?);
     if !variables.is_empty() {
+        // Insert the key after `AWS_ENDPOINT_URL`.
         variables.splice(1..1, variables::s3_key_variables(&first_key(folder).await?));
     }
     Ok(variables)
 }
 
+/// Returns the saved access key, or creates and saves one.
 async fn first_key(folder: &Folder) -> Result<AccessKey> {
     let path = folder.path().join(KEY);
     let _alone = lock(folder.path())?;

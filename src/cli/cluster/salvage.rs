@@ -96,7 +96,10 @@ impl Arguments {
             survivor.setting("cluster").filter(|it| Some(*it) != old.setting("cluster"))?;
 
         let is_salvaged = survivor.setting("founders").is_none() && self.new.join(CLIENT).is_dir();
-        let cluster = cluster.parse().ok().filter(|_| is_salvaged)?;
+        if !is_salvaged {
+            return None;
+        }
+        let cluster: Uuid = cluster.parse().ok()?;
         self.cluster.is_none_or(|wanted| wanted == cluster).then_some(cluster)
     }
 
@@ -144,6 +147,7 @@ impl Arguments {
         Ok(cluster)
     }
 
+    /// Writes the directories of the new servers, except those that an earlier run has written.
     fn write_newcomers(&self, newcomers: &[Machine]) -> Result {
         let folders = Template::all(&self.new)?;
         let survivor = folders.iter().find(|it| it.machine.id == self.survivor);
@@ -214,11 +218,17 @@ impl Arguments {
 }
 
 fn copy_folder(from: &Path, to: &Path) -> Result {
-    let mut entries = fs::read_dir(from).map_err(at(from))?;
-    entries.try_for_each(|entry| copy_if_present(&entry.map_err(at(from))?.path(), to))
+    let entries = fs::read_dir(from).map_err(at(from))?;
+    for entry in entries {
+        copy_if_present(&entry.map_err(at(from))?.path(), to)?;
+    }
+    Ok(())
 }
 
 fn copy_if_present(file: &Path, folder: &Path) -> Result {
-    let Some(name) = file.file_name().filter(|_| file.is_file()) else { return Ok(()) };
+    let Some(name) = file.file_name() else { return Ok(()) };
+    if !file.is_file() {
+        return Ok(());
+    }
     write(folder, &name.to_string_lossy(), &fs::read_to_string(file).map_err(at(file))?)
 }

@@ -94,7 +94,8 @@ impl Standalone {
         self.settings.get("https").is_some_and(|it| jangada_text::boolean(it) == Ok(true))
     }
 
-    /// Returns the value of `s3-cert` and `s3-key` that keeps the S3 port as its clients know it.
+    /// Returns the settings `s3-cert` and `s3-key` that keep the S3 port's TLS unchanged for its
+    /// clients. An empty result means that the port uses the server's own certificate.
     fn s3_certificate(&self) -> Vec<(&'static str, &str)> {
         let setting = |name| self.settings.get(name).map(String::as_str);
         match (setting("s3-cert"), setting("https-cert").zip(setting("https-key"))) {
@@ -108,8 +109,10 @@ impl Standalone {
         }
     }
 
-    /// Whether the S3 port has no certificate of its own, and must not use that of the HTTP port.
+    /// Whether the S3 port uses plain HTTP: it has no certificate of its own, and must not use that
+    /// of the HTTP port.
     pub(super) fn serves_plain_s3(&self) -> bool {
+        // A certificate comes with a key, so a single setting means `s3-cert = "off"`.
         matches!(self.s3_certificate()[..], [_])
     }
 
@@ -135,21 +138,28 @@ impl Standalone {
         lines.collect()
     }
 
-    /// Says what changes for the server's clients, when S3 is served at this address.
+    /// Returns warnings about what changes for the server's clients. `s3` is the new S3 address.
     pub(super) fn changes(&self, s3: &str) -> Vec<String> {
         let port = |address: &str| address.rsplit(':').next().map(str::to_owned);
         let old = self.settings.get("s3").map_or("127.0.0.1:9000", String::as_str);
-        let moved = (self.serves_s3() && port(old) != port(s3)).then(|| {
-            format!("S3 moves from {old} to {s3}; its port is that of HOST:PORT plus 500")
-        });
+        let mut changes = Vec::new();
+        if self.serves_s3() && port(old) != port(s3) {
+            changes.push(format!(
+                "S3 moves from {old} to {s3}; its port is that of HOST:PORT plus 500"
+            ));
+        }
+
         let replaced = REPLACED.iter().filter(|name| self.settings.contains_key(*name));
         let replaced = joined(replaced.map(|name| format!("`{name}`")), ", ");
-        let replaced = (!replaced.is_empty())
-            .then(|| format!("the cluster has its own values for the settings {replaced}"));
-        moved.into_iter().chain(replaced).collect()
+        if !replaced.is_empty() {
+            changes.push(format!("the cluster has its own values for the settings {replaced}"));
+        }
+        changes
     }
 }
 
+/// Reads the settings that a standalone server has recorded in its data directory at its last
+/// start.
 fn read_settings(data: &Path) -> Result<BTreeMap<&'static str, String>> {
     let file = data.join(STANDALONE_SETTINGS);
     if !file.try_exists().map_err(at(&file))? {

@@ -18,12 +18,12 @@ use super::layout::{AUTHORITY, CA, TOKENS, publish, write};
 use super::{Result, S3_PORT_OFFSET, at};
 use crate::cli::print_error;
 
-/// The settings that a new server does not take from another.
+/// The settings that are specific to one server, and that a new server does not copy.
 const PERSONAL: [&str; 3] = ["data", "tls-cert", "tls-key"];
 /// The settings that a server does not keep in a salvaged cluster.
 const OUTDATED: [&str; 3] = ["founders", "tls-cert", "tls-key"];
 
-/// The folder of one server.
+/// The directory and the settings of an existing server.
 pub(super) struct Template {
     pub(super) machine: Machine,
     folder: PathBuf,
@@ -31,7 +31,7 @@ pub(super) struct Template {
 }
 
 impl Template {
-    /// Reads the folders of all servers, by number.
+    /// Reads the directories of all servers, in the order of their IDs.
     pub(super) fn all(dir: &Path) -> Result<Vec<Self>> {
         let files = (1..=ServerId::MAX_NUMBER as u16)
             .map(|number| (number, dir.join(format!("{number}/{number}.toml"))));
@@ -64,12 +64,14 @@ impl Template {
         self.settings.given(name)
     }
 
-    /// Returns the numbers of the founders. A server without that setting has begun alone.
+    /// Returns the IDs of the initial members. A server without the setting `founders` was the only
+    /// initial member.
     pub(super) fn founders(&self) -> String {
         self.setting("founders").map_or_else(|| self.machine.id.0.to_string(), str::to_owned)
     }
 
-    /// Writes all of the folder of a server that joins these `peers`, or nothing.
+    /// Writes the directory of the `new` server, which joins these `peers`. The directory appears
+    /// completely or not at all.
     pub(super) fn write_sibling(&self, dir: &Path, new: &Machine, peers: String) -> Result {
         let draft = tempfile::tempdir_in(dir).map_err(at(dir))?;
         let folder = draft.path().join(new.folder());
@@ -77,6 +79,8 @@ impl Template {
         // A server that is not among the founders creates its data directory, and joins.
         let settings = self.settings_for(new, peers);
         write(&folder, &format!("{}.toml", new.id.0), &settings)?;
+
+        // The operator's token file and the template's copy must agree.
         let [master, copy] = [&home, &self.folder].map(|it| it.join(TOKENS));
         if let (Ok(one), Ok(other)) = (fs::read(&master), fs::read(&copy))
             && one != other
@@ -93,7 +97,7 @@ impl Template {
         publish(draft.path(), dir)
     }
 
-    /// Writes into `dir` the folder of this server as the only one of another cluster.
+    /// Writes this server's directory into `dir`, as the only member of the salvaged `cluster`.
     pub(super) fn write_survivor(&self, dir: &Path, cluster: Uuid) -> Result {
         let own = &self.machine;
         let folder = dir.join(self.machine.folder());
@@ -108,8 +112,8 @@ impl Template {
         self.certify(&dir.join(AUTHORITY), own, &folder).map_err(|it| it.to_string())
     }
 
-    /// Copies the files beside the settings that those name, and warns a server that `is_new`
-    /// of each other path.
+    /// Copies the files that the settings name and that lie in the server's own directory. If the
+    /// copy is for a server that `is_new`, warns about every other path.
     fn copy_files(&self, to: &Path, is_new: bool) -> Result {
         for name in
             KEYS.iter().filter(|key| matches!(key.value, Some("FILE" | "DIR"))).map(|key| key.name)
@@ -185,6 +189,7 @@ impl Template {
         Ok(write(folder, &format!("server{}.key", new.id.0), &key)?)
     }
 
+    /// Returns the configuration file of a new server.
     fn settings_for(&self, new: &Machine, peers: String) -> String {
         let [advertise_http, advertise] = new.addresses();
         let [http, listen] = new.addresses_at(new.listening_host());
@@ -203,6 +208,8 @@ impl Template {
         self.settings_with(own, &PERSONAL)
     }
 
+    /// Formats the template's settings as TOML, with the values in `own` overriding them, and
+    /// without the settings in `left_out`.
     fn settings_with(&self, mut own: BTreeMap<&str, String>, left_out: &[&str]) -> String {
         own.insert("portable", "true".to_owned());
         let lines = KEYS.iter().filter(|key| !left_out.contains(&key.name)).filter_map(|key| {

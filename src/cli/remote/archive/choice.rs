@@ -15,13 +15,14 @@ use tokio::time::Instant;
 use super::{Failure, Screen, moment, not_found, print_error};
 use crate::cli::bootstrap::file;
 
-/// Without `--timeout`, a store that has never answered is tried for this long.
+/// Without `--timeout`, how long to retry an object store that has never responded.
 const FIRST_CONTACT: Duration = Duration::from_secs(5);
-/// Without `--timeout`, a store that has answered before may fail for this long.
+/// Without `--timeout`, how long to retry an object store that has responded before.
 const LONGEST_OUTAGE: Duration = Duration::from_secs(15 * 60);
-/// For this long, a cluster counts as one that is being rebuilt from its predecessor.
+/// For this long after its first restore point, a cluster counts as being rebuilt from its
+/// predecessor.
 const REBUILD_MS: i64 = 24 * 3600 * 1000;
-/// The least time between two reports that the store fails.
+/// The minimum interval between two messages about a failing object store.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Args)]
@@ -52,11 +53,12 @@ pub(super) struct Choice {
     pub(super) source: Source,
 }
 
-/// The cluster that is to get a point, if it has points of its own.
+/// The target cluster of a restore, if it has restore points of its own.
 #[derive(Clone, Copy)]
 pub(super) struct Own<'a> {
+    /// The short name of the cluster's series.
     pub(super) series: &'a str,
-    /// Whether it is to get only a file or a folder.
+    /// Whether only a file or a folder is being restored.
     pub(super) wants_part: bool,
 }
 
@@ -66,7 +68,7 @@ impl Source {
     }
 
     pub(in crate::cli::remote) fn open(&self, screen: &Screen) -> Result<Archive, Failure> {
-        let Some((url, key)) = self.archive.as_ref().zip(self.archive_key.as_ref()) else {
+        let (Some(url), Some(key)) = (&self.archive, &self.archive_key) else {
             let why = "the archive's URL or key is missing: pass --archive and --archive-key, or \
                  set JANGADA_ARCHIVE and JANGADA_ARCHIVE_KEY, which `jangada cluster env` prints";
             return Err(Failure::Usage(why.to_owned()));
@@ -90,7 +92,8 @@ impl Source {
     }
 }
 
-/// Returns how long requests to the store are retried, and says so while they are.
+/// Returns the retry timeouts for the object store, with a callback that tells the user about
+/// ongoing retries.
 fn retry_timeouts(screen: &Screen) -> RetryTimeouts {
     let is_quiet = screen.is_quiet();
     let reported_at = Mutex::new(None::<Instant>);
@@ -111,7 +114,8 @@ fn retry_timeouts(screen: &Screen) -> RetryTimeouts {
 }
 
 impl Choice {
-    /// Returns the points of the series that is asked for, or of all. There is at least one.
+    /// Returns the points of the series that `--series` selects, or of all series. Fails if there
+    /// is no point.
     pub(super) async fn points(&self, archive: &Archive) -> Result<Points, Failure> {
         let mut points = archive.points().await?;
         let wanted = self.series.as_deref().unwrap_or_default().to_lowercase();
@@ -163,7 +167,9 @@ impl Choice {
                 let time = at.map(|it| moment::parse(it, &jiff::Zoned::now())).transpose();
                 let time = time.map_err(Failure::Usage)?;
                 let point = by_time(points, time, own)?;
-                time.map_or(Ok(()), |time| check_order(points, point, time))?;
+                if let Some(time) = time {
+                    check_order(points, point, time)?;
+                }
                 point
             }
         };
@@ -186,8 +192,8 @@ impl Choice {
     }
 }
 
-/// Returns the point that a restore would have chosen before the series `own` began, if that was
-/// less than a day ago, and the choice was clear.
+/// Returns the point that a restore would have chosen before the series `own` began. Returns `None`
+/// if that series began a day ago or earlier, or if the choice would have been ambiguous.
 pub(super) fn recent_predecessor<'a>(points: &'a Points, own: &str) -> Option<&'a Point> {
     let began = points.iter().find(|point| point.series() == own)?.summary.time_ms;
     let is_recent = jiff::Timestamp::now().as_millisecond() - began < REBUILD_MS;
@@ -199,7 +205,7 @@ pub(super) fn recent_predecessor<'a>(points: &'a Points, own: &str) -> Option<&'
     points.named(&point.summary.id).filter(|point| is_recent && point.summary.time_ms < began)
 }
 
-/// Fails if damage may hide points.
+/// Fails if a corrupted catalogue may hide restore points.
 pub(super) fn check_complete(points: &Points) -> Result<(), Failure> {
     let advice = "Later restore points may be hidden, so select one explicitly: pass an ID from \
          `jangada archive list` to --at";
@@ -255,7 +261,6 @@ fn by_time<'a>(
     let is_partial =
         earlier.iter().any(|(_, it)| it.summary.files > files || it.summary.bytes > bytes);
     let is_successor = have_ended && !is_partial;
-
     // Sizes only suggest that a cluster was rebuilt, so rely on them only to restore a file or a
     // folder. After a wrong guess, a full restore would succeed without the files or credentials
     // that it was meant to bring back.
@@ -263,6 +268,8 @@ fn by_time<'a>(
         is_successor && own.is_some_and(|it| it.wants_part && it.series == point.series());
     let own = own.map(|it| it.series);
     let first_own = points.iter().find(|it| Some(it.series()) == own);
+    // The latest series can be the target cluster's predecessor only if it ended before that
+    // cluster's first point.
     let is_predecessor =
         first_own.is_none_or(|own| latest.last().map(time_of) < Some(time_of(own)));
 
@@ -299,6 +306,7 @@ fn describe(point: &Point) -> String {
     )
 }
 
+/// Describes what a point holds: a number of files, or the state of a custom state machine.
 pub(super) fn contents(point: &Point) -> String {
     point.machine().map_or_else(
         || super::files(point.summary.files as usize),

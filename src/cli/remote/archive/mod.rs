@@ -29,7 +29,8 @@ use super::screen::files;
 use super::{ClientCommand, Failure, Fenced, Screen, WithOptions, print_error};
 use crate::cli::variables::quote;
 
-/// For how many corrupted files an earlier version is looked for. Each search opens several points.
+/// The most corrupted files for which an earlier version is searched. Each search opens several
+/// points.
 const MAX_SEARCHES: usize = 3;
 
 #[derive(Subcommand)]
@@ -145,8 +146,8 @@ impl ClientCommand for Now {
         let stalled = async { while timeout(screen.timeout, changes.changed()).await.is_ok() {} };
         let status = tokio::select! {
             biased;
-            // The leader is better at telling a slow object store from a silent one, but needs
-            // `SILENCE` to do so. Give up here only if `--timeout` is shorter.
+            // The leader can distinguish a slow object store from an unresponsive one, but needs
+            // the idle timeout `SILENCE` to do so. Give up here only if `--timeout` is shorter.
             () = stalled, if screen.timeout < SILENCE => {
                 Err(Error::Unavailable("the upload of the restore point made no progress within \
                      --timeout; see `jangada status`".into()))
@@ -233,13 +234,15 @@ impl ClientCommand for Verify {
         // Verify the restore point that `--at` selects, or else all of them.
         let archive = self.choice.source.open(screen)?;
         let points = self.choice.points(&archive).await?;
-        let one = self
-            .choice
-            .at
-            .as_ref()
-            .map(|_| self.choice.choose(&points, None, screen))
-            .transpose()?;
-        let points = one.as_ref().map_or_else(|| points.iter().collect(), |it| vec![it]);
+        let selected = if self.choice.at.is_some() {
+            Some(self.choice.choose(&points, None, screen)?)
+        } else {
+            None
+        };
+        let points: Vec<&Point> = match &selected {
+            Some(point) => vec![point],
+            None => points.iter().collect(),
+        };
         let bar = screen.files("packs");
         let verdict = archive.verify(&points, &progress_on(&bar)).await;
         bar.finish_and_clear();
@@ -287,7 +290,8 @@ impl ClientCommand for Verify {
                 format!("the archive is corrupted: the corruption affects {affected} of {count}")
             };
 
-            // The latest point of a rebuilt cluster may lack just what the corruption has hit.
+            // Call the latest point intact only if there is one series. The latest point of a
+            // rebuilt cluster may simply lack the data that the corruption has affected.
             let has_one_series = points.iter().all(|it| last.id.starts_with(it.series()));
             if !verdict.corrupted_on_server.is_empty() {
                 let lacks = describe_corrupted(&verdict.corrupted_on_server);
@@ -361,30 +365,24 @@ async fn files_of(point: &Point, prefix: Option<&str>, screen: &Screen) -> Resul
     let found = point.files(name, &|passed| bar.set_position(passed >> 20 << 20)).await;
     bar.finish_and_clear();
 
-    // If the name matches nothing, not even a lost file, advise on the most likely mistake.
-    match found? {
-        found
-            if found.files.is_empty()
-                && found.lost.is_empty()
-                && found.loss.is_none()
-                && !name.is_empty() =>
-        {
-            let advice = if name.contains(['*', '?']) {
-                "wildcards are not supported, so name a folder, without a pattern"
-            } else if found.is_lock {
-                "that was a lock, and locks are not restored"
-            } else if name.starts_with(point.series()) {
-                "to select a restore point, use --at"
-            } else {
-                "if it was deleted, give an earlier time with --at"
-            };
-            let id = &point.summary.id;
-            Err(not_found(format!(
-                "the restore point {id} has no file or folder `{name}`: {advice}"
-            )))
-        }
-        found => Ok(found),
+    let found = found?;
+    let has_match = !found.files.is_empty() || !found.lost.is_empty() || found.loss.is_some();
+    if has_match || name.is_empty() {
+        return Ok(found);
     }
+
+    // The name matches nothing, not even a lost file, so advise on the most likely mistake.
+    let advice = if name.contains(['*', '?']) {
+        "wildcards are not supported, so name a folder, without a pattern"
+    } else if found.is_lock {
+        "that was a lock, and locks are not restored"
+    } else if name.starts_with(point.series()) {
+        "to select a restore point, use --at"
+    } else {
+        "if it was deleted, give an earlier time with --at"
+    };
+    let id = &point.summary.id;
+    Err(not_found(format!("the restore point {id} has no file or folder `{name}`: {advice}")))
 }
 
 /// Parses the name of a pack or of its metadata copy, with or without the prefix of the archive.
@@ -399,19 +397,21 @@ fn parse_object(text: &str) -> Result<String, String> {
     }
 }
 
+/// Fails with a corruption error if there is a message about a loss.
 fn fail_for(loss: Option<String>) -> Result<(), Failure> {
     loss.map_or(Ok(()), |why| Err(Error::Damaged(why).into()))
 }
 
+/// Prints an error message, and returns the failure with the exit code for "not found".
 fn not_found(why: impl std::fmt::Display) -> Failure {
     print_error(&format!("jangada: {why}"));
     Failure::AlreadyReported(NOT_FOUND)
 }
 
-/// Describes the archive of a leader whose clock shows this time, for `jangada status`.
+/// Formats the archive's line of `jangada status`. `clock_ms` is the leader's current time.
 pub(super) fn status_line(status: &ArchiveStatus, clock_ms: i64) -> String {
     let span = |seconds| HumanDuration(Duration::from_secs(seconds));
-    // A server that has started during an outage knows neither the points nor its age.
+    // A server that has started during an outage of the object store does not know the last point.
     let last = status.last_point.as_ref().map_or("no point is known yet".to_owned(), |it| {
         format!(
             "the last point, {}, is {} old",

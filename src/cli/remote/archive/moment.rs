@@ -16,7 +16,8 @@ pub(super) fn parse(text: &str, now: &Zoned) -> Result<i64, String> {
         Vec::from_iter(jangada_text::words(text)).join(" ").to_lowercase().replace('/', "-");
     let text = text.escape_debug();
     match interpret(&plain, now) {
-        // The end of today is a usual way to mean all of it.
+        // Allow up to a day in the future, because users write the end of today to mean all of
+        // today.
         Some(moment) if moment.duration_since(now.timestamp()).as_hours() < 24 => {
             Ok(moment.as_millisecond())
         }
@@ -30,6 +31,8 @@ pub(super) fn parse(text: &str, now: &Zoned) -> Result<i64, String> {
     }
 }
 
+/// Tries each supported notation on a text that is already normalized to lower case and single
+/// spaces.
 fn interpret(text: &str, now: &Zoned) -> Option<Timestamp> {
     // Try Unix time (`@1700000000`), the output of `date`, and a time followed by `utc`.
     if let Some(seconds) = text.strip_prefix('@') {
@@ -45,7 +48,10 @@ fn interpret(text: &str, now: &Zoned) -> Option<Timestamp> {
     }
 
     // Try a span before now, such as `last week`, `an hour ago` or `-10m`.
-    let (text, is_last) = text.strip_prefix("last ").map_or((text, false), |rest| (rest, true));
+    let (text, is_last) = match text.strip_prefix("last ") {
+        Some(rest) => (rest, true),
+        None => (text, false),
+    };
     if is_last && let Some(moment) = interpret(&format!("1 {text} ago"), now) {
         return Some(moment);
     }
@@ -55,8 +61,10 @@ fn interpret(text: &str, now: &Zoned) -> Option<Timestamp> {
     if let Ok(span) = jangada_text::duration(span) {
         return now.timestamp().checked_sub(span).ok();
     }
-    // Months and years have no fixed length.
-    if let Some(span) = span.parse::<jiff::Span>().ok().filter(|_| text.ends_with(" ago")) {
+    // Months and years have no fixed length, so they need calendar arithmetic.
+    if text.ends_with(" ago")
+        && let Ok(span) = span.parse::<jiff::Span>()
+    {
         return Some(now.checked_sub(span.abs()).ok()?.timestamp());
     }
 
@@ -83,8 +91,11 @@ fn interpret(text: &str, now: &Zoned) -> Option<Timestamp> {
         (Some(date), _) => date.to_datetime(time_of_day(time)?),
         (None, "") if day.contains('-') => day.parse().ok()?,
         _ if day.contains('-') => day.parse::<Date>().ok()?.to_datetime(time_of_day(time)?),
-        _ => time_of_day(text)
-            .map(|it| if it <= now.time() { today } else { yesterday }.to_datetime(it))?,
+        _ => {
+            let time = time_of_day(text)?;
+            let date = if time <= now.time() { today } else { yesterday };
+            date.to_datetime(time)
+        }
     };
     now.time_zone().to_timestamp(local).ok()
 }
@@ -93,6 +104,7 @@ fn interpret(text: &str, now: &Zoned) -> Option<Timestamp> {
 fn as_printed_by_date(text: &str, now: &Zoned) -> Option<Timestamp> {
     Timestamp::strptime("%a, %d %b %Y %T %z", text).ok().or_else(|| {
         let mut words = Vec::from_iter(text.split(' '));
+        // The zone's abbreviation is the word before the year.
         let name = words.remove(words.len().checked_sub(2)?);
         let local = DateTime::strptime("%a %b %d %T %Y", words.join(" ")).ok()?;
         let zone = if name == "utc" { &TimeZone::UTC } else { now.time_zone() };
@@ -108,7 +120,8 @@ fn time_of_day(text: &str) -> Option<Time> {
         .find_map(|form| Time::strptime(form, text).ok())
 }
 
-/// Writes a moment in the local zone. It is rounded up, so that it selects a point of that time.
+/// Formats a moment in the local zone. It is rounded up to a whole second, so that passing the
+/// result to `--at` selects the restore point of that moment.
 pub(super) fn format(millis: i64) -> String {
     let moment = Timestamp::from_second((millis + 999).div_euclid(1000)).unwrap_or_default();
     moment.to_zoned(TimeZone::system()).strftime("%F %T%:z").to_string()

@@ -109,7 +109,8 @@ impl ClientCommand for Restore {
                 let is_same_cluster = grants_access
                     && series_of(client).await?.is_some_and(|it| it == point.series());
                 let is_after_salvage = grants_access && follows_salvage(client, &point).await?;
-                if let Some(settings) = found.settings.as_mut().filter(|_| grants_access)
+                if grants_access
+                    && let Some(settings) = &mut found.settings
                     && !is_same_cluster
                 {
                     keep_later_revocations(settings, &points, &point, &self.rules).await;
@@ -142,18 +143,24 @@ impl ClientCommand for Restore {
 }
 
 impl Restore {
-    /// Returns the point of an earlier run, if this command repeats the restore of a new cluster. That
-    /// cluster may have written points of its own series since, which have only a part of the files.
+    /// If this command repeats the restore into a new cluster, returns the point that the earlier
+    /// run used. The latest point would be wrong, because the new cluster may since have written
+    /// points of its own, which have only some of the files.
     async fn point_of_rebuild<'a>(
         &self,
         points: &'a Points,
         own: Option<&str>,
         client: &Client,
     ) -> Result<Option<&'a Point>, Error> {
-        // A guess must never replace a file.
-        let is_open = self.prefix.is_none() && !self.choice.is_explicit() && !self.rules.replace;
-        let Some(own) = own.filter(|_| is_open) else { return Ok(None) };
+        // Guess only for a full restore without `--at` or `--series`. A guess must never replace a
+        // file.
+        let may_guess = self.prefix.is_none() && !self.choice.is_explicit() && !self.rules.replace;
+        let Some(own) = own else { return Ok(None) };
+        if !may_guess {
+            return Ok(None);
+        }
 
+        // An interrupted restore leaves a record in the cluster, which names its point.
         let mut unfinished = client.unfinished_procedures().await?;
         unfinished.retain(|it| it.name.starts_with(RESTORE_PROCEDURE) && !it.name.contains(OWNER));
         let named = unfinished.iter().filter_map(|procedure| points.named(&procedure.point));
@@ -161,11 +168,12 @@ impl Restore {
             return Ok(Some(point));
         }
 
-        // The earlier run has ended.
+        // No earlier run is unfinished. Fall back to the recent predecessor only if credentials are
+        // being restored.
         Ok(recent_predecessor(points, own).filter(|_| self.rules.credentials))
     }
 
-    /// Adds how to resume the restore to the error of an outage.
+    /// Appends instructions for resuming the restore to an outage error.
     fn with_resumption(&self, error: Error) -> Error {
         match error {
             Error::Unavailable(why) => {
@@ -175,6 +183,7 @@ impl Restore {
         }
     }
 
+    /// Restores the files into a local directory, and prints a summary.
     async fn extract(&self, found: &Files, dir: &Path, screen: &Screen) -> Result<(), Failure> {
         let (written, Extracted { stored, present, failed }) = if self.rules.dry_run {
             plan_extraction(found, dir, self.rules.replace).await
@@ -260,14 +269,16 @@ fn total_bytes(found: &Files) -> u64 {
     found.files.iter().map(|it| it.details.info.size).sum()
 }
 
-/// Returns the series in which a cluster has points, if its leader tells that to this token.
+/// Returns the short name of the cluster's own series. Returns `None` if the cluster has no point
+/// yet, or if this token may not ask the leader.
 async fn series_of(client: &Client) -> Result<Option<String>, Error> {
     let checkup = match client.checkup_of_leader().await {
         Err(error) if error.code() == "forbidden" => None,
         checkup => checkup?,
     };
     let last = checkup.and_then(|it| it.archive?.last_point);
-    Ok(last.and_then(|point| Some(point.id.split_once('.')?.0.to_owned())))
+    let Some(last) = last else { return Ok(None) };
+    Ok(last.id.split_once('.').map(|(series, _)| series.to_owned()))
 }
 
 /// Returns whether the cluster was salvaged from data that is older than this point.
