@@ -1,5 +1,9 @@
-//! [`Cluster`] is the monitor's model of the cluster: its servers, its members and its committed
-//! entries. It is built from the reported facts alone, and the properties are checked against it.
+//! [`Cluster`] is the invariant monitor's model of the cluster: its servers, its members and its
+//! committed entries. The model is built only from the events (*facts*) that the servers report,
+//! and the safety properties are checked against it.
+//!
+//! The model stores no payloads. It keeps a [`Link`] for each entry, whose *chained hash* (`chain`)
+//! covers that entry and all entries before it. A server's *place* is its position in `servers`.
 
 use std::sync::Arc;
 
@@ -19,16 +23,20 @@ pub(super) struct Cluster {
     pub(super) configurations: Configurations,
     /// The latest committed configuration.
     pub(super) configuration: IndexedConfiguration,
+    /// The initial configuration, with which the cluster was bootstrapped.
     founding: Arc<Configuration>,
     /// All committed entries, from index 1.
     committed: Vec<Link>,
-    /// Servers may depend on facts about others that have not been reported yet.
+    /// Whether reports may be incomplete, so that a server may have acted on another server's event
+    /// that the monitor has not seen.
     pub(super) partial_view: bool,
 }
 
-/// Not enough voters have an entry for a majority.
+/// A set of voters in which fewer than a majority have an entry.
 pub(super) struct Shortfall {
+    /// The number of voters that have the entry.
     pub(super) keepers: usize,
+    /// The size of the set.
     pub(super) voters: usize,
 }
 
@@ -48,7 +56,7 @@ impl Cluster {
         self.servers.binary_search_by_key(&id, |server| server.id).ok()
     }
 
-    /// The position of a server, which is added if it is new.
+    /// Adds the server unless it is known, and returns its position in `servers`.
     pub(super) fn add(&mut self, id: ServerId) -> usize {
         let place = self.servers.binary_search_by_key(&id, |server| server.id);
         place.unwrap_or_else(|place| {
@@ -72,30 +80,38 @@ impl Cluster {
         for entry in committed {
             Link::push(&mut cluster.committed, *entry);
         }
-        let mut after = (Index(0), 0);
+
+        // Record each committed configuration with its predecessor. An entry is identified by its
+        // index and its chained hash.
+        let mut previous = (Index(0), 0);
         for (at, configuration) in configurations {
             let Some(link) = cluster.committed_link(*at) else { continue };
-            let place = (*at, link.chain);
-            cluster.configurations.add(place, after, configuration.clone());
-            after = place;
+            let entry = (*at, link.chain);
+            cluster.configurations.add(entry, previous, configuration.clone());
+            previous = entry;
         }
         cluster.configuration = cluster.configuration_at(cluster.commit_index());
         cluster
     }
 
-    /// Whether everything that a server can depend on has been reported.
+    /// Whether the monitor has seen every event that a server can have acted on.
     pub(super) fn has_full_view(&self) -> bool {
         !self.partial_view && self.servers.iter().all(|server| !server.unobserved)
     }
 
-    /// The lowest term of any server, except those that have left for good.
+    /// The lowest term of any server. Ignores a stopped server that has been removed, which means
+    /// that it is a member neither of the committed configuration nor of a later one.
     pub(super) fn lowest_term(&self) -> Term {
-        let (at, latest) = &self.configuration;
-        let next = || self.configurations.later_than(*at).map(|seen| &seen.configuration);
-        let stays = |server: &&Server| {
-            server.runs || std::iter::once(latest).chain(next()).any(|it| it.is_member(server.id))
+        let (at, committed) = &self.configuration;
+        let is_member = |id: ServerId| {
+            committed.is_member(id)
+                || self
+                    .configurations
+                    .later_than(*at)
+                    .any(|later| later.configuration.is_member(id))
         };
-        let terms = self.servers.iter().filter(stays).map(|server| server.vote.term);
+        let remaining = self.servers.iter().filter(|server| server.runs || is_member(server.id));
+        let terms = remaining.map(|server| server.vote.term);
         terms.min().unwrap_or_default()
     }
 
@@ -123,8 +139,8 @@ impl Cluster {
         latest.unwrap_or_else(|| (Index(0), self.founding.clone()))
     }
 
-    /// Returns the first of these sets of voters in which no majority has this entry and all before
-    /// it.
+    /// Checks that a majority of each set of voters has the entry at `index` with this chained
+    /// hash, and thus all entries before it. Returns the counts for the first set that falls short.
     pub(super) fn shortfall<'a>(
         &self,
         sets: impl Iterator<Item = &'a [ServerId]>,
@@ -167,10 +183,12 @@ impl Cluster {
         let server = &mut self.servers[place];
         server.commit_index = index;
         self.committed.extend(server.links(Index(self.committed.len() as u64), index));
-        let before = self.configuration.0;
-        if self.configurations.later_than(before).next().is_some() {
-            self.configuration = self.configuration_at(index.max(before));
+
+        // The new entries may include a configuration.
+        let previous_at = self.configuration.0;
+        if self.configurations.later_than(previous_at).next().is_some() {
+            self.configuration = self.configuration_at(index.max(previous_at));
         }
-        self.configuration.0 > before
+        self.configuration.0 > previous_at
     }
 }

@@ -17,6 +17,9 @@ pub(super) fn committed(cluster: &Cluster, server: &Server, index: Index) -> Che
     property.holds(index <= last, || {
         format!("{id} commits up to {index}, but its log ends at {last}")
     })?;
+
+    // Compare the chained hashes at the last of these entries that was committed before. Such a
+    // hash also covers all earlier entries.
     let known = index.min(cluster.commit_index());
     property.holds(server.has(known, cluster.committed(known)), || {
         format!("{id} commits another entry {known}, or others before it, than was committed there")
@@ -32,8 +35,8 @@ pub(super) fn replaced(server: &Server, first: Index) -> Check {
     })
 }
 
-/// Checks a server that is about to start: the entries that its snapshot covers are committed, and
-/// so is the base of its log.
+/// Checks a server that is about to start. The entries that its snapshot covers must be committed,
+/// and so must the base of its log, which is the entry just before the first stored one.
 pub(super) fn started(cluster: &Cluster, id: ServerId, disk: &DiskState<'_>) -> Check {
     let property = Property::CommittedIsFixed;
     let DiskState { snapshot, base, .. } = *disk;

@@ -1,11 +1,11 @@
 //! The monitor checks that only voters lead, and that any two quorums that can make decisions at
 //! the same time intersect (section 6).
 //!
-//! The second part is checked whenever a configuration is appended. The previous configuration must
-//! be committed. The quorums of the new one must intersect with those of the previous one, and with
-//! those of every other configuration that has followed it in any log. Joint consensus satisfies
-//! this. Adding or removing single servers does not if two leaders do so concurrently (Ongaro on
-//! raft-dev, July 2015).
+//! Quorum intersection is checked whenever a configuration is appended. The previous configuration
+//! must be committed. The new configuration must also have intersecting quorums with the previous
+//! configuration, and with every other successor of the previous configuration in any log. Joint
+//! consensus satisfies this. Adding or removing single servers does not if two leaders do so
+//! concurrently (Ongaro on raft-dev, July 2015).
 
 use std::sync::Arc;
 
@@ -17,23 +17,24 @@ use super::server::Server;
 use super::violation::{Check, Property};
 use crate::fact::Vote;
 
-/// Checks a server that has just become leader. It must be a voter of the latest configuration in
-/// its log or, as long as it does not know that one to be committed, of the previous one (thesis
-/// 4.2.2).
+/// Checks a server that has just become leader. The server must be a voter of the latest
+/// configuration in its log. Until the server knows that this configuration is committed, being a
+/// voter of the previous configuration is enough (thesis 4.2.2).
 pub(super) fn elected(cluster: &Cluster, server: &Server) -> Check {
     let id = server.id;
     let Vote { term, .. } = server.vote;
     let (at, configuration) = &server.configuration;
-    let leaves = || {
-        let (_, before) = server.configuration_before(*at, &cluster.configurations);
-        *at > server.commit_index && before.is_voter(id)
+    let is_outgoing_voter = || {
+        let (_, previous) = server.configuration_before(*at, &cluster.configurations);
+        *at > server.commit_index && previous.is_voter(id)
     };
-    Property::Configuration.holds(configuration.is_voter(id) || leaves(), || {
+    Property::Configuration.holds(configuration.is_voter(id) || is_outgoing_voter(), || {
         format!("{id} leads term {term} and is no voter of the {configuration} of {at}")
     })
 }
 
-/// Checks the configuration that the server at `place` has appended.
+/// Checks the configuration that the server `cluster.servers[place]` has appended at the log index
+/// `at`, and records it in the model.
 pub(super) fn appended(
     cluster: &mut Cluster,
     place: usize,
@@ -43,6 +44,8 @@ pub(super) fn appended(
     let property = Property::Configuration;
     let server = &cluster.servers[place];
     let id = server.id;
+
+    // The configuration must be an entry of the server's log, whose indices begin at 1.
     let Some(link) = server.link(at).filter(|_| at > Index(0)) else {
         let last = server.last();
         return property.holds(false, || {
@@ -83,18 +86,19 @@ pub(super) fn appended(
     Ok(())
 }
 
-/// Checks that a snapshot up to `index` contains the committed configuration at that point. A
-/// server that has never been in the cluster has none.
+/// Checks that a snapshot up to `index` contains the configuration that was committed at that
+/// point. A joining server that has never been in the cluster has an empty configuration.
 pub(super) fn snapshotted(
     cluster: &Cluster,
     server: ServerId,
     index: Index,
     (at, configuration): (Index, &Configuration),
 ) -> Check {
-    let joins = index == Index(0) && *configuration == Configuration::default();
+    let is_joining = index == Index(0) && *configuration == Configuration::default();
+    // The committed configuration (`holds`) and its index (`there`).
     let (there, holds) = cluster.configuration_at(index);
-    let same = (there, &*holds) == (at, configuration);
-    Property::Configuration.holds(joins || same, || {
+    let is_committed = there == at && *holds == *configuration;
+    Property::Configuration.holds(is_joining || is_committed, || {
         format!(
             "{server} has {configuration} of {at} in its snapshot up to {index}, but it is {holds} \
              of {there} that was committed"

@@ -1,6 +1,10 @@
 //! The monitor keeps every membership configuration that has been in any log, and computes their
 //! quorums here. It does not use the Raft core's code for that, because the code under test must
 //! not check itself.
+//!
+//! Different logs may have different entries at one index. A configuration entry is therefore
+//! identified by its index and its *chained hash*, which covers the entry and all entries before
+//! it.
 
 use std::sync::Arc;
 
@@ -11,8 +15,8 @@ use crate::entry_link::Link;
 /// A configuration with its index in the log; 0 for the initial configuration.
 pub(super) type IndexedConfiguration = (Index, Arc<Configuration>);
 
-/// All configurations that have ever been in a log, by index: three or four for each requested
-/// change.
+/// All configurations that have ever been in a log, sorted by index. Each requested membership
+/// change adds three or four.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Configurations {
     seen: Vec<LoggedConfiguration>,
@@ -24,23 +28,25 @@ pub(super) struct LoggedConfiguration {
     at: Index,
     /// The chained hash of the entry.
     chain: u64,
-    /// The previous configuration, which is the same in every log that has this one.
+    /// The index and the chained hash of the previous configuration, which is the same in every log
+    /// that has this entry.
     after: (Index, u64),
     pub(super) configuration: Arc<Configuration>,
 }
 
 impl Configurations {
-    /// The last configuration up to `index` in the log with these links.
+    /// Returns the last configuration up to `index` in one log. The function `link` looks up that
+    /// log's entry at an index.
     pub(super) fn latest(
         &self,
         index: Index,
         link: impl Fn(Index) -> Option<Link>,
     ) -> Option<IndexedConfiguration> {
         let known = &self.seen[..self.seen.partition_point(|seen| seen.at <= index)];
-        let stands = |seen: &&LoggedConfiguration| {
+        let is_in_log = |seen: &&LoggedConfiguration| {
             link(seen.at).is_some_and(|link| link.chain == seen.chain)
         };
-        let seen = known.iter().rev().find(stands)?;
+        let seen = known.iter().rev().find(is_in_log)?;
         Some((seen.at, seen.configuration.clone()))
     }
 
@@ -90,14 +96,17 @@ pub(super) fn majority(servers: usize) -> usize {
     servers / 2 + 1
 }
 
-/// Whether every quorum of one configuration intersects every quorum of the other: each has a half
-/// such that any majorities of these two halves intersect.
+/// Whether every quorum of one configuration intersects every quorum of the other. This holds if
+/// each configuration has a set of voters such that the majorities of these two sets always
+/// overlap.
 pub(super) fn quorums_intersect(one: &Configuration, other: &Configuration) -> bool {
-    let meet = |one: &[ServerId], other: &[ServerId]| {
-        let new = other.iter().filter(|server| !one.contains(server)).count();
-        majority(one.len()) + majority(other.len()) > one.len() + new
+    // Two majorities must overlap if together they are larger than the union of the two sets.
+    let majorities_overlap = |one: &[ServerId], other: &[ServerId]| {
+        let only_in_other = other.iter().filter(|server| !one.contains(server)).count();
+        let union_size = one.len() + only_in_other;
+        majority(one.len()) + majority(other.len()) > union_size
     };
-    voter_sets(one).any(|half| voter_sets(other).any(|other| meet(half, other)))
+    voter_sets(one).any(|voters| voter_sets(other).any(|others| majorities_overlap(voters, others)))
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use super::server::Server;
 use super::violation::{Check, Property};
 use crate::fact::Vote;
 
-/// The leader of each term that some server has not left yet.
+/// Remembers the leader of each term. A term is forgotten once all servers have moved past it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct ElectionSafety {
     leaders: BTreeMap<Term, ServerId>,
@@ -31,12 +31,13 @@ impl ElectionSafety {
         self.leads(cluster, id, term)
     }
 
-    /// Handles the end of a server's leadership, or of the server.
+    /// Notes that a server has stepped down or terminated.
     pub(super) fn stepped_down(&mut self, server: ServerId) {
         self.unheard.remove(&server);
     }
 
-    /// Checks a server after its disk has completed a write.
+    /// Checks a server after its disk has completed a write. A server that elected itself counts as
+    /// leader once its own vote is durable.
     pub(super) fn durable(&mut self, cluster: &Cluster, server: &Server) -> Check {
         let Some(term) = self.unheard.get(&server.id).copied() else { return Ok(()) };
         if server.durable_vote != (Vote { term, voted_for: Some(server.id) }) {
@@ -46,11 +47,12 @@ impl ElectionSafety {
         self.leads(cluster, server.id, term)
     }
 
+    /// Records the server as the leader of `term`, and checks that the term has no other leader.
     fn leads(&mut self, cluster: &Cluster, id: ServerId, term: Term) -> Check {
         let leader = *self.leaders.entry(term).or_insert(id);
         Property::ElectionSafety
             .holds(leader == id, || format!("{leader} and {id} both lead term {term}"))?;
-        // No server can be elected in a term that all have left.
+        // No server can be elected in a term that all servers have moved past.
         self.leaders = self.leaders.split_off(&cluster.lowest_term());
         Ok(())
     }

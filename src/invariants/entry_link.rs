@@ -1,4 +1,5 @@
-//! A [`Link`] is the monitor's record of one log entry.
+//! A [`Link`] is the invariant monitor's record of one log entry. The links of a log form a hash
+//! chain, so the monitor can compare two logs up to an index by comparing a single hash.
 
 use jangada_raft::{Index, Term};
 
@@ -9,6 +10,7 @@ use super::fact::EntryDigest;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Link {
     pub(super) term: Term,
+    /// The *chained hash*: a hash of this entry and of the previous link's chained hash.
     pub(super) chain: u64,
 }
 

@@ -1,5 +1,6 @@
-//! A cluster reports whatever its servers do to the monitor, as a stream of [`Fact`] values. The
-//! monitor knows nothing else about the servers.
+//! A [`Fact`] is an event that a server reports to the invariant monitor, which checks Raft's
+//! safety properties in tests, simulations and replays. The monitor knows nothing else about the
+//! servers.
 
 use jangada_raft::{
     Configuration, Entry, Index, Message, Payload, Position, RoleKind, ServerId, Term, Ticket,
@@ -17,8 +18,9 @@ pub enum Fact<'a> {
         /// What the server has found on its disk.
         disk: DiskState<'a>,
     },
-    /// The server is not observed until it [starts](Self::Started) again, or, if it is recovering
-    /// then, until it has recovered. In the meantime, claims that depend on it are accepted.
+    /// The server's events are not reported until it [starts](Self::Started) again. If it starts in
+    /// recovery, the gap lasts until it has recovered. In the meantime, the monitor skips the
+    /// checks that depend on this server.
     Unobserved {
         /// The server that the fact is about.
         server: ServerId,
@@ -124,7 +126,7 @@ pub enum Fact<'a> {
         request: Option<(u64, u64)>,
     },
     /// A server's state machine starts over from the latest snapshot, which covers the entries up
-    /// to `index`, because its disk had lost some of the state.
+    /// to `index`, because the server's disk had lost some of the state.
     Reset {
         /// The server that the fact is about.
         server: ServerId,
@@ -174,12 +176,13 @@ pub enum Fact<'a> {
         /// The index that the state machine must apply before it answers.
         index: Option<Index>,
     },
-    /// A fault of this server's disk was simulated that may make it lose data.
+    /// A simulated disk fault was injected, which may make this server lose data.
     DiskHarmed {
         /// The server that the fact is about.
         server: ServerId,
     },
-    /// A server had to fail, or to get data from the others, because its own was lost or wrong.
+    /// A server's data was lost or corrupted, so the server had to fail or fetch data from its
+    /// peers.
     Lost {
         /// The server that the fact is about.
         server: ServerId,
@@ -248,11 +251,11 @@ impl DiskState<'_> {
         Index(self.base.index.0 + self.log.len() as u64)
     }
 
-    /// The chained hash of the entry at `index`, which is not before the base, given that of the
-    /// base.
+    /// Computes the chained hash of the entry at `index` from `base`, the chained hash of the log's
+    /// base. `index` must not be before the base.
     pub(super) fn chain(&self, base: Option<u64>, index: Index) -> Option<u64> {
-        let behind = self.log.iter().take((index - self.base.index) as usize);
-        base.map(|base| behind.fold(base, |before, entry| entry.chain(before)))
+        let entries = self.log.iter().take((index - self.base.index) as usize);
+        base.map(|base| entries.fold(base, |before, entry| entry.chain(before)))
     }
 }
 
@@ -267,7 +270,8 @@ impl EntryDigest {
         Self { term: entry.term, payload }
     }
 
-    /// The chained hash of an entry, given that of the previous one: logs are equal if these are.
+    /// Computes the *chained hash* of this entry from `before`, the previous entry's chained hash.
+    /// Two logs with the same chained hash at an index are equal up to that index.
     pub(super) fn chain(self, before: u64) -> u64 {
         let numbers = [before, self.term.0, self.payload].map(u64::to_le_bytes);
         xxh3_64(numbers.as_flattened())
@@ -304,7 +308,7 @@ impl Fact<'_> {
     }
 }
 
-/// `current_term` and `voted_for`.
+/// The persistent `currentTerm` and `votedFor` of the Raft paper (figure 2).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Vote {
     pub(super) term: Term,

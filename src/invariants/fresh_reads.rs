@@ -1,8 +1,9 @@
 //! The monitor checks that a linearizable read includes everything that was committed when it began
 //! (thesis 6.4).
 //!
-//! The history of the clients reveals a stale read only if that very file has just changed. In this
-//! check, any missing entry reveals it, even the no-op of the next leader.
+//! The linearizability check of the clients' history detects a stale read only if the file that was
+//! read has just changed. This check is stricter: it detects any missing entry, even the no-op of
+//! the next leader.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +23,8 @@ impl FreshReads {
         self.open.insert((server, ticket), committed);
     }
 
-    /// Checks the entry that the answer to a read will include; `None` if the read is refused.
+    /// Checks a read that has ended. The response will include the entries up to `index`, which is
+    /// `None` if the read was refused.
     pub(super) fn ended(
         &mut self,
         server: ServerId,

@@ -11,8 +11,8 @@ use super::configurations::{majority, voter_sets};
 use super::server::Server;
 use super::violation::{Check, Property};
 
-/// The last entry that was committed in each term that some server has not left yet, and in the
-/// last term before those.
+/// Remembers the last entry that was committed in each term. Of the terms that all servers have
+/// moved past, only the latest is kept.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct LeaderCompleteness {
     commits: BTreeMap<Term, Index>,
@@ -37,8 +37,9 @@ impl LeaderCompleteness {
         let Some(link) = server.link(index) else { return Ok(()) };
 
         if !cluster.has_full_view() {
-            // Another server may have committed them, in this term or earlier, based on disks that
-            // have not been reported. Leaders of later terms must have them.
+            // Another server may have committed the entries in this term or earlier, based on
+            // writes that the monitor has not seen. Leaders of later terms must still have the
+            // entries.
             self.commits.insert(term, index);
             return Ok(());
         }
@@ -70,7 +71,7 @@ impl LeaderCompleteness {
             has(cluster, leader, index, term)?;
         }
 
-        // Of the terms that all servers have left, only the last can matter to a future leader.
+        // Of the terms that all servers have moved past, only the last matters to a future leader.
         let last_left = self.commits.range(..cluster.lowest_term()).next_back();
         if let Some(last_left) = last_left.map(|(term, _)| *term) {
             self.commits.retain(|term, _| *term >= last_left);
@@ -79,6 +80,7 @@ impl LeaderCompleteness {
     }
 }
 
+/// Checks that `leader` has the entries up to `index`, which were committed in `term`.
 fn has(cluster: &Cluster, leader: &Server, index: Index, term: Term) -> Check {
     Property::LeaderCompleteness.holds(leader.has(index, cluster.committed(index)), || {
         format!(

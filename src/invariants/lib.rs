@@ -2,11 +2,11 @@
 //! one in each file, a checker of linearizability, and the [`blackbox`], which records the inputs
 //! of a Raft core so that it can be run again.
 //!
-//! A `Monitor` checks the servers. It observes every `Fact` that they report (what was written,
-//! sent, committed, applied and answered), and reports a [`Violation`] as soon as a fact breaks a
-//! [`Property`]: one of the five in figure 3 of the Raft paper, or one that these rely on. Any
-//! driver of a cluster can supply the facts: the actors, the replay of a recording, or an
-//! exploration of the core alone.
+//! A `Monitor` checks the servers. It observes every event, or `Fact`, that they report: what was
+//! written, sent, committed, applied and answered. It reports a [`Violation`] as soon as a fact
+//! breaks a [`Property`]. The properties are the five in figure 3 of the Raft paper, and others
+//! that those five rely on. Any driver of a cluster can supply the facts: the actors, the replay of
+//! a recording, or the model checker that explores the Raft core alone.
 //!
 //! The monitor judges a server by what it has sent and written, not by its in-memory state. A
 //! violation fails the scenario, and so does the panic of an actor. The monitor remembers every

@@ -13,6 +13,7 @@ use crate::entry_link::Link;
 /// several terms take more.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct LogMatching {
+    /// For each index from 1, the first entry that was seen there in each term.
     seen: Vec<SmallVec<[Link; 1]>>,
 }
 
@@ -37,7 +38,7 @@ impl LogMatching {
                 format!("{id} has an entry of term {term} at {index}, behind one of term {before}")
             })?;
             before = term;
-            Property::LogMatching.holds(self.is_consistent(index, link), || {
+            Property::LogMatching.holds(self.record_and_compare(index, link), || {
                 format!(
                     "{id} has another entry {index} of term {term}, or others before it, than \
                      the first log that had it"
@@ -52,8 +53,9 @@ impl LogMatching {
         self.seen.truncate(index.0 as usize);
     }
 
-    /// Whether all logs with an entry of this index and term have the same entries up to there.
-    fn is_consistent(&mut self, index: Index, link: Link) -> bool {
+    /// Records the entry if it is the first with its index and term. Returns whether it agrees with
+    /// that first entry in its chained hash, and thus in all entries up to there.
+    fn record_and_compare(&mut self, index: Index, link: Link) -> bool {
         let place = index.previous().0 as usize;
         if place == self.seen.len() {
             self.seen.push(smallvec![link]);

@@ -1,6 +1,6 @@
-//! The monitor checks that a server's `current_term` never decreases. Neither do `commit_index` and
-//! `last_applied` between restarts of a server, beginning at the end of its snapshot, or at 0
-//! (figure 2).
+//! The monitor checks that a server's `current_term` never decreases, and that its `commit_index`
+//! and `last_applied` do not decrease while it runs (figure 2). After a restart, these two indices
+//! begin again at the end of the server's snapshot, or at 0.
 
 use jangada_raft::{Index, Term};
 

@@ -16,8 +16,9 @@ pub(super) struct OneVoteATerm {
     given: BTreeMap<ServerId, (Term, ServerId)>,
 }
 
-/// The candidate for which a message shows that its sender has voted: the receiver, or the sender
-/// itself. Pre-votes are not binding.
+/// Returns the candidate that the sender has voted for, if the message reveals a vote. A vote
+/// request is a vote for the sender, and a granted reply is a vote for the receiver. Pre-votes are
+/// not binding.
 pub fn vote_in(message: &Message, from: ServerId, to: ServerId) -> Option<ServerId> {
     match message {
         Message::RequestVote(request) if !request.pre_vote => Some(from),
@@ -44,16 +45,17 @@ impl OneVoteATerm {
         Ok(())
     }
 
-    /// Forgets the vote of a server that reports the loss of its disk. It does not vote until a
-    /// quorum has recovered it; after that, no candidate can win with an earlier vote of it.
+    /// Forgets the vote of a server that reports the loss of its disk. Such a server does not vote
+    /// until a quorum has recovered it. After that, its earlier votes can no longer elect a
+    /// candidate.
     pub(super) fn forget(&mut self, server: ServerId) {
         self.given.remove(&server);
     }
 
     /// Checks a vote that a server is about to write.
     pub(super) fn written(server: &Server, vote: Vote) -> Check {
-        let unset = vote.term != server.vote.term || server.vote.voted_for.is_none();
-        Property::OneVoteATerm.holds(unset || vote.voted_for == server.vote.voted_for, || {
+        let may_vote = vote.term != server.vote.term || server.vote.voted_for.is_none();
+        Property::OneVoteATerm.holds(may_vote || vote.voted_for == server.vote.voted_for, || {
             format!("{} changes its vote of term {}", server.id, vote.term)
         })
     }

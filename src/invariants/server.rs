@@ -1,5 +1,8 @@
-//! [`Server`] is the monitor's model of one server: its vote, its log, and which parts of them are
-//! on its disk. It is built from the facts that the server reports.
+//! [`Server`] is the invariant monitor's model of one server: its vote, its log, and which parts of
+//! them are durable. It is built from the events (*facts*) that the server reports.
+//!
+//! The log holds a [`Link`] for each entry, whose chained hash covers all entries up to there. Each
+//! write has a number, and is pending until the server reports that number as durable.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -10,13 +13,13 @@ use super::configurations::{Configurations, IndexedConfiguration};
 use crate::entry_link::Link;
 use crate::fact::{DiskState, EntryDigest, Vote};
 
-/// A server. Its log always begins at index 1, even if its disk has a snapshot instead: the entries
-/// there are the committed ones.
+/// The model of a server. Its log always begins at index 1: the committed entries stand in for
+/// those that the real server has compacted into a snapshot.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Server {
     pub(super) id: ServerId,
     pub(super) runs: bool,
-    /// The server is not observed, or was not before it lost its disk.
+    /// The server's facts are not reported, or were not reported before it lost its disk.
     pub(super) unobserved: bool,
     /// The term and vote as written, whether durable or not.
     pub(super) vote: Vote,
@@ -27,10 +30,10 @@ pub(super) struct Server {
     pub(super) last_applied: Index,
     /// The latest configuration in its log.
     pub(super) configuration: IndexedConfiguration,
-    /// Whether the disk says that the server does not know what it voted for or acknowledged before
-    /// its disk was formatted.
+    /// Whether the disk marks the server as recovering: the disk was formatted, and the server does
+    /// not know what it voted for or acknowledged before.
     pub(super) recovering: bool,
-    /// The disk may have lost data, at any time.
+    /// A disk fault was injected, so the disk may lose data at any time.
     pub(super) disk_harmed: bool,
     /// The disk has a snapshot that covers at least this index.
     pub(super) durable_snapshot: Index,
@@ -41,10 +44,12 @@ pub(super) struct Server {
     durable_index: Index,
     /// Writes that are not durable yet, oldest first.
     unsynced: VecDeque<(u64, Write)>,
-    /// The log on the lost disk of a recovering server: leaders may still count it.
+    /// For a recovering server, the durable log on its lost disk. Leaders may still count those
+    /// entries towards a majority.
     former: Vec<Link>,
 }
 
+/// A pending write. `first` and `last` are the range of log indices that it writes.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 enum Write {
     Vote(Vote),
@@ -90,9 +95,9 @@ impl Server {
         self.link(index).map(|link| link.chain) == chain
     }
 
-    /// Whether a leader may count this server for an entry. The entry is on its disk; or it was on
-    /// the lost one, and the server does not vote for candidates that lack the entry until it has
-    /// it again.
+    /// Whether a leader may count this server towards the majority for an entry. Normally the entry
+    /// must be durable. For a recovering server, it is enough that the entry was on the lost disk,
+    /// because that server does not vote for candidates that lack the entry until it has it again.
     pub(super) fn keeps(&self, index: Index, chain: Option<u64>) -> bool {
         if self.unobserved {
             true
@@ -150,11 +155,14 @@ impl Server {
 
         // Leaders may still count the durable entries of a lost disk, so remember them.
         if disk.recovering {
-            // A server that was already recovering has acknowledged nothing new.
-            let lost = disk.is_formatted() && !self.recovering;
-            fresh.former = std::mem::take(if lost { &mut self.log } else { &mut self.former });
-            if lost {
+            // If the server was already recovering, it has acknowledged nothing since the first
+            // loss.
+            let is_newly_lost = disk.is_formatted() && !self.recovering;
+            if is_newly_lost {
+                fresh.former = std::mem::take(&mut self.log);
                 fresh.former.truncate(self.durable_index.0 as usize);
+            } else {
+                fresh.former = std::mem::take(&mut self.former);
             }
         }
 
@@ -195,16 +203,18 @@ impl Server {
         self.unsynced.push_back((number, Write::Entries { first, last: self.last() }));
     }
 
-    /// Replaces the log with the committed entries. Only what follows the first difference is
-    /// marked as replaced, because a crash may undo it.
+    /// Replaces the log with the committed entries that a snapshot covers. The prefix that the old
+    /// log shares with them stays durable. The rest is pending, because a crash may undo the write.
     pub(super) fn write_snapshot(
         &mut self,
         number: u64,
         committed: &[Link],
         configuration: (Index, &Configuration),
     ) {
-        if configuration.0 == Index(0) {
-            self.founding = Arc::new(configuration.1.clone());
+        // A snapshot without a configuration entry tells the server the initial configuration.
+        let (configuration_index, configuration) = configuration;
+        if configuration_index == Index(0) {
+            self.founding = Arc::new(configuration.clone());
         }
         let equal = self.log.iter().zip(committed).take_while(|(one, other)| one == other).count();
         let first = Index(equal as u64 + 1);
@@ -217,24 +227,25 @@ impl Server {
         self.unsynced.push_back((number, Write::Recovered));
     }
 
+    /// Removes the entries from `first` on.
     fn cut(&mut self, first: Index) {
         self.log.truncate(first.previous().0 as usize);
         self.durable_index = self.durable_index.min(first.previous());
     }
 
     /// Records that all writes up to `number` are durable. Entries that a later write replaces do
-    /// not count, because that write may become durable at any time. Returns whether the server has
-    /// recovered.
+    /// not count, because that write may become durable at any time. Returns whether this completes
+    /// the server's recovery.
     pub(super) fn synced(&mut self, number: u64) -> bool {
-        let mut kept = None;
+        let mut last_written = None;
         let was_recovering = self.recovering;
         let done = self.unsynced.partition_point(|(write, _)| *write <= number);
         for (_, write) in self.unsynced.drain(..done) {
             match write {
                 Write::Vote(vote) => self.durable_vote = vote,
-                Write::Entries { last, .. } => kept = Some(last),
+                Write::Entries { last, .. } => last_written = Some(last),
                 Write::Snapshot { last, .. } => {
-                    kept = Some(last);
+                    last_written = Some(last);
                     self.durable_snapshot = last;
                 }
                 Write::Recovered => {
@@ -246,14 +257,14 @@ impl Server {
         }
 
         // The log is durable only up to the first entry that a pending write replaces.
-        if let Some(kept) = kept {
+        if let Some(last_written) = last_written {
             let replaced = self.unsynced.iter().filter_map(|(_, write)| match write {
                 Write::Entries { first, .. } | Write::Snapshot { first, .. } => {
                     Some(first.previous())
                 }
                 Write::Vote(_) | Write::Recovered => None,
             });
-            self.durable_index = replaced.fold(kept, Index::min);
+            self.durable_index = replaced.fold(last_written, Index::min);
         }
 
         was_recovering && !self.recovering

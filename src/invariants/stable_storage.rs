@@ -41,27 +41,28 @@ pub(super) fn sent(server: &Server, to: ServerId, message: &Message) -> Check {
         format!("{id} speaks to {to} in term {term}, but its disk has term {}", kept.term)
     })?;
     let Some(candidate) = vote_in(message, id, to) else { return Ok(()) };
-    // A vote of an earlier term was durable before that of the later one.
+    // For an earlier term, the vote was already durable before the disk moved to a later term.
     property.holds(term < kept.term || kept.voted_for == Some(candidate), || {
         format!("{id} votes for {candidate} in term {term}, but the vote is not on its disk")
     })
 }
 
-/// Checks a message of a recovering server. It does not know what it voted for or acknowledged, so
-/// it must not vote, and must say that it is recovering.
+/// Checks a message from a recovering server. That server does not know what it voted for or
+/// acknowledged, so it must not vote, and its replies must say that it is recovering.
 fn recovering(server: &Server, to: ServerId, message: &Message) -> Check {
-    let counts = match message {
+    let counts_towards_quorum = match message {
         Message::AppendEntriesReply(reply) => !reply.recovering,
         Message::InstallSnapshotReply(reply) => !reply.recovering,
         _ => vote_in(message, server.id, to).is_some(),
     };
-    Property::StableStorage.holds(!counts, || {
+    Property::StableStorage.holds(!counts_towards_quorum, || {
         format!("{} has lost its disk, has not recovered, and tells {to}: {message}", server.id)
     })
 }
 
-/// Checks a server that has lost data. It gets that back from the others, or from its log after a
-/// restart, so nothing else would reveal that a sound disk was used wrongly.
+/// Checks that a server has lost data only if a disk fault was injected. The server repairs the
+/// loss from its peers, or from its log after a restart, so no other check would notice a bug that
+/// loses data on a healthy disk.
 pub(super) fn lost(server: &Server, how: &str) -> Check {
     Property::StableStorage
         .holds(server.disk_harmed, || format!("the disk of {} is sound, but {how}", server.id))
@@ -101,11 +102,12 @@ pub(super) fn started(cluster: &Cluster, server: &Server, disk: &DiskState<'_>) 
             "{id} starts with a snapshot up to {snapshot}; its disk had one to {durable_snapshot}"
         )
     })?;
-    // The entries before the log are committed, and therefore the same.
+    // The entries before the log's base are committed, so they need no comparison.
     let chain = disk.chain(cluster.committed(base.index), last);
-    let replaced = server.unobserved && !server.has(last, cluster.committed(last));
-    let whole = replaced || disk.last() >= last && (last <= base.index || server.has(last, chain));
-    property.holds(whole, || {
+    let was_replaced_unobserved = server.unobserved && !server.has(last, cluster.committed(last));
+    let has_durable_entries =
+        disk.last() >= last && (last <= base.index || server.has(last, chain));
+    property.holds(was_replaced_unobserved || has_durable_entries, || {
         let entries = disk.log.len();
         format!("{id} starts with {entries} entries, but its disk had others, up to {last}")
     })?;

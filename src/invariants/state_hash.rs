@@ -22,7 +22,8 @@ pub(super) struct StateHash {
 const DIGESTS: usize = 1024;
 
 impl StateHash {
-    /// Handles a server that begins with the state after this entry; 0 for an empty state.
+    /// Sets the rolling hash of a server that starts from the state after `index`, which is 0 for
+    /// an empty state.
     pub(super) fn begins(&mut self, server: ServerId, index: Index) {
         let place = index.0.checked_sub(1);
         let rolling = place.and_then(|place| self.answers.get(place as usize));
@@ -47,8 +48,8 @@ impl StateHash {
         digest.map_or(Ok(()), |digest| self.digest(server, index, digest))
     }
 
-    /// Fills in the responses up to this entry that were not observed, assuming that all servers
-    /// gave the same.
+    /// Fills in placeholders for the responses up to `index` that were not observed, on the
+    /// assumption that all servers gave the same responses.
     pub(super) fn assume(&mut self, index: Index) {
         let mut rolling = self.answers.last().copied().unwrap_or_default();
         while (self.answers.len() as u64) < index.0 {
@@ -57,8 +58,7 @@ impl StateHash {
         }
     }
 
-    /// Checks the response of a server to the entry at `index`, which follows the last one that it
-    /// applied.
+    /// Checks a server's response to the entry at `index`, which must be its next entry to apply.
     pub(super) fn applied(&mut self, server: ServerId, index: Index, answer: &[u8]) -> Check {
         let rolling = self.rolling.entry(server).or_default();
         *rolling = xxh3_64_with_seed(answer, *rolling);

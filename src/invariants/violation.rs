@@ -22,7 +22,7 @@ pub enum Property {
     LeaderCompleteness,
     /// No two servers apply different entries at an index, and none skips one (section 5.4.3).
     StateMachineSafety,
-    /// A server votes for one candidate a term, even across crashes (section 5.2).
+    /// A server votes for at most one candidate per term, even across crashes (section 5.2).
     OneVoteATerm,
     /// The term of a server never decreases, nor does its commit index between restarts (figure 2).
     Monotonic,
@@ -47,8 +47,8 @@ pub enum Property {
     Assertion,
     /// Only the holder of a lock makes changes that depend on it, and tokens only grow.
     Fencing,
-    /// No lock expires before its time to live has passed on the fastest clock, nor while its guard
-    /// believes that it holds it.
+    /// No lock expires before its time to live has passed on the fastest clock, nor while the
+    /// client's guard believes that it holds the lock.
     NeverEarly,
     /// Each step of a server of `jangada exercise` follows the rules of figure 2.
     Figure2,

@@ -1,5 +1,6 @@
-//! A [`Report`] is the outcome of a replay. It says how much of each recording was checked, where
-//! the replay differed from it, and which invariant was violated, if any.
+//! A [`Report`] is the outcome of replaying black box recordings, which feeds each server's
+//! recorded inputs to a new Raft core. The report says how much of each recording was checked,
+//! where the replay differed from the recording, and which invariant was violated, if any.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -18,14 +19,14 @@ pub struct Report {
     pub(super) server_reports: Vec<ServerReport>,
     /// The first differences between the replayed cores and the recordings.
     pub(super) differences: Vec<Difference>,
-    /// How many further differences were found.
+    /// The number of further differences, which are not listed.
     pub(super) more: u64,
     /// The first violation of an invariant.
     pub(super) violation: Option<Difference>,
-    /// How long the recordings are.
+    /// The time that the recordings span.
     pub(super) elapsed: Time,
     pub(super) messages: u64,
-    /// What must be known to interpret the rest.
+    /// Remarks that a reader needs to interpret the rest of the report.
     pub(super) notes: Vec<String>,
 }
 
@@ -34,23 +35,26 @@ pub struct Report {
 pub(super) struct ServerReport {
     pub(super) server: ServerId,
     pub(super) folder: PathBuf,
-    /// How often the server was started, as far as its recording goes back.
+    /// The number of server processes in the recording: each restart begins a new *life*.
     pub(super) lives: u64,
-    /// Inputs that entered the core.
+    /// The number of inputs that were fed to the Raft core.
     pub(super) steps: u64,
-    /// Whole states that were compared.
+    /// The number of complete states that were compared with the recording.
     pub(super) checkpoints: u64,
-    /// Summaries of the state that were compared.
+    /// The number of state summaries that were compared with the recording.
     pub(super) summaries: u64,
-    /// Messages that it received, but whose sending was not recorded.
+    /// The number of messages that the server received, but whose sending was not recorded.
     pub(super) unmatched_messages: u64,
-    /// What is missing without being corrupted: the end of a process that was killed, records that
-    /// were left out.
+    /// Notes on gaps that are not corruption, such as the end of a killed process or dropped
+    /// records, and on a version mismatch.
     pub(super) missing: Vec<String>,
+    /// Descriptions of the corruption in the recording.
     pub(super) damage: Vec<String>,
     pub(super) state: Option<StateSummary>,
     pub(super) ended_well: bool,
+    /// Identifies the process that wrote the latest replayed file.
     life: Option<u64>,
+    /// The latest version mismatch that was noted, so that it is not repeated for each file.
     version: Option<String>,
 }
 
@@ -58,7 +62,7 @@ pub(super) struct ServerReport {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Difference {
     pub(super) server: ServerId,
-    /// When it happened, counted from the first record of all recordings.
+    /// The time of the record, counted from the first record of all recordings.
     pub(super) at: Time,
     pub(super) file: u64,
     pub(super) record: u64,
@@ -102,10 +106,13 @@ impl ServerReport {
         }
     }
 
-    /// Records that a file begins. Returns whether it is the first one of its process.
+    /// Notes that the replay has reached a new file. Returns whether the file is the first one of
+    /// its process.
     pub(super) fn began(&mut self, header: &Header) -> bool {
-        let starts = self.life.replace(header.life) != Some(header.life);
-        self.lives += u64::from(starts);
+        let is_new_process = self.life != Some(header.life);
+        self.life = Some(header.life);
+        self.lives += u64::from(is_new_process);
+
         let own = env!("CARGO_PKG_VERSION");
         if header.version != own && self.version.as_ref() != Some(&header.version) {
             let version = &header.version;
@@ -115,7 +122,7 @@ impl ServerReport {
             ));
             self.version = Some(version.clone());
         }
-        starts
+        is_new_process
     }
 
     pub(super) fn add_gap(&mut self, why: &Gap) {
@@ -178,11 +185,14 @@ impl fmt::Display for Report {
         }
         let seconds = Seconds(self.elapsed);
         let messages = self.messages;
-        let verdict = match () {
-            () if self.violation.is_some() => "a property is violated",
-            () if !self.differences.is_empty() => "different from the recording",
-            () if !self.is_equal() => "equal, as far as the recordings can be used",
-            () => "equal",
+        let verdict = if self.violation.is_some() {
+            "a property is violated"
+        } else if !self.differences.is_empty() {
+            "different from the recording"
+        } else if !self.is_equal() {
+            "equal, as far as the recordings can be used"
+        } else {
+            "equal"
         };
         write!(f, "{verdict}: {seconds} s, {messages} messages")
     }

@@ -1,6 +1,11 @@
 //! A thread of the black box writes its records to a ring of files. When the ring reaches its size
 //! limit, the oldest file is removed. When the disk is slow or fails, records are dropped and
 //! counted.
+//!
+//! The recorder runs on the server's thread, and queues blocks of records through a
+//! [`WriterHandle`]. The [`Writer`] takes them from the queue and appends them to the [`Ring`].
+//! Each file begins with a checkpoint of the Raft core's state. After a write error, the recording
+//! therefore pauses until the recorder begins a new file.
 
 use std::collections::VecDeque;
 use std::io;
@@ -24,6 +29,7 @@ pub(super) struct Start {
     pub(super) checkpoint: Box<Checkpoint>,
 }
 
+/// A message from the recorder to the writer.
 enum Item {
     Start(Start),
     Records(Block),
@@ -40,17 +46,19 @@ pub(super) struct WriterHandle {
     /// A block that was written and can be reused.
     spare: Receiver<Block>,
     shared: Arc<Shared>,
-    /// When to try a disk again that has failed.
+    /// After a write error, the time at which the disk may be tried again.
     retry: Option<Time>,
 }
 
 enum Queue {
     Thread(Sender<Item>),
-    /// A simulation has no threads, so each item is written at once. No program has this variant,
-    /// and it must not cost their black boxes the trait `UnwindSafe`.
+    /// A simulation has no threads, so each item is written at once. Only simulations keep this
+    /// variant. `AssertUnwindSafe` prevents it from removing the trait `UnwindSafe` from the public
+    /// black box type.
     Inline(AssertUnwindSafe<Box<Writer>>),
 }
 
+/// The state that the recorder and the writer share.
 struct Shared {
     /// The size of the records that are not written yet, in bytes.
     unwritten: AtomicUsize,
@@ -59,26 +67,30 @@ struct Shared {
     metrics: RecordingMetrics,
 }
 
+/// The receiving side of the queue, which does the disk I/O.
 struct Writer {
     ring: Ring,
     spare: SyncSender<Block>,
     shared: Arc<Shared>,
 }
 
-/// The files of a recording, oldest first, and their sizes.
+/// The files of a recording.
 pub(super) struct Ring {
     folder: Box<dyn RingFolder>,
     /// The path of the folder, for messages.
     path: PathBuf,
+    /// The maximum total size of the files, in bytes.
     limit: u64,
+    /// The number and the size of each file, oldest first.
     files: VecDeque<(u64, u64)>,
     current: Option<Current>,
-    /// Whether it was logged that the recording pauses, but not yet that it continues.
-    pauses: bool,
-    /// How many records were left out since it last continued.
+    /// Whether a pause of the recording has been logged, and its end has not.
+    is_paused: bool,
+    /// The number of records that were dropped since the latest file began.
     lost: u64,
 }
 
+/// The file that is being written.
 struct Current {
     file: Box<dyn RingFile>,
     seal: Seal,
@@ -86,7 +98,7 @@ struct Current {
     block: u64,
 }
 
-/// The most bytes of records that wait for the writer, with those that it is writing.
+/// The maximum size of the queued records, including those that are being written.
 const QUEUE_BYTES: usize = 8 << 20;
 /// How long to wait before a disk that has failed is tried again.
 const RETRY: Duration = Duration::from_secs(1);
@@ -127,11 +139,13 @@ impl WriterHandle {
         self.shared.metrics.clone()
     }
 
+    /// Adds dropped records to the metrics.
     pub(super) fn lost(&self, records: u64) {
         self.shared.metrics.lost_records.inc_by(records);
     }
 
-    /// Accepts these records. Returns `false` if they must be left out.
+    /// Queues these records, and leaves an empty block in their place. Returns `false` if the
+    /// caller must drop them, because the disk has failed or the queue is full.
     pub(super) fn take(&mut self, records: &mut Block, now: Time) -> bool {
         if self.shared.failed.load(Ordering::Relaxed) {
             self.retry = Some(now + RETRY);
@@ -144,7 +158,7 @@ impl WriterHandle {
         fits
     }
 
-    /// Accepts the rest of one file and the beginning of the next.
+    /// Queues the last records of the current file, and the beginning of the next file.
     pub(super) fn begin(&mut self, records: &mut Block, start: Start) {
         self.shared.failed.store(false, Ordering::Relaxed);
         self.retry = None;
@@ -157,12 +171,12 @@ impl WriterHandle {
         self.retry.is_none_or(|retry| now >= retry) && self.unwritten() == 0
     }
 
-    /// Accepts the last records, and waits a moment until they are written.
+    /// Queues the last records, and waits up to `FINAL_WRITE_TIMEOUT` until they are written.
     pub(super) fn end(&mut self, mut records: Block) {
         self.put(&mut records);
         let (end, written) = channel();
         self.send(Item::End { _written: end });
-        // Nothing is ever sent: the wait ends when the sender is dropped, or the time is over.
+        // Nothing is ever sent: the wait ends when the sender is dropped, or at the timeout.
         let _ = written.recv_timeout(FINAL_WRITE_TIMEOUT);
     }
 
@@ -189,12 +203,12 @@ impl WriterHandle {
 
 impl Writer {
     fn handle(&mut self, item: Item) {
-        let kept = match item {
+        let result = match item {
             Item::Start(start) => self.ring.begin_file(start),
             Item::Records(block) => self.write(block),
             Item::End { .. } => return,
         };
-        if let Err(error) = kept {
+        if let Err(error) = result {
             self.shared.failed.store(true, Ordering::Relaxed);
             self.ring.pause(&error);
         }
@@ -203,16 +217,16 @@ impl Writer {
 
     /// Writes these records, or counts them as lost.
     fn write(&mut self, mut block: Block) -> io::Result<()> {
-        let kept = self.ring.write(&mut block);
+        let written = self.ring.write(&mut block);
         self.shared.unwritten.fetch_sub(block.len(), Ordering::Relaxed);
         let records = block.clear();
-        if !matches!(kept, Ok(true)) {
+        if !matches!(written, Ok(true)) {
             self.shared.metrics.lost_records.inc_by(records);
             self.ring.lost += records;
         }
         // Offer the block for reuse. The recorder needs only one spare block at a time.
         let _ = self.spare.try_send(block);
-        kept.map(drop)
+        written.map(drop)
     }
 }
 
@@ -221,7 +235,7 @@ impl Ring {
     pub(super) fn open(folder: Box<dyn RingFolder>, path: &Path, limit: u64) -> io::Result<Self> {
         let files = folder.open()?.into();
         let path = path.to_owned();
-        Ok(Self { folder, path, limit, files, current: None, pauses: false, lost: 0 })
+        Ok(Self { folder, path, limit, files, current: None, is_paused: false, lost: 0 })
     }
 
     fn bytes(&self) -> u64 {
@@ -246,7 +260,7 @@ impl Ring {
                 "the black box recording in {folder} continues; {lost} records were left out"
             );
         }
-        self.pauses = false;
+        self.is_paused = false;
         self.lost = 0;
         Ok(())
     }
@@ -254,12 +268,14 @@ impl Ring {
     /// Stops writing until the next file begins.
     fn pause(&mut self, error: &io::Error) {
         self.current = None;
-        if !std::mem::replace(&mut self.pauses, true) {
+        if !self.is_paused {
+            self.is_paused = true;
             // No finding: the black box has no data that a recovery needs.
             log::warn!("the black box recording in {} is paused: {error}", self.path.display());
         }
     }
 
+    /// Creates the next file, and writes its header and its checkpoint.
     fn start(&mut self, start: Start) -> io::Result<()> {
         let Start { header, checkpoint } = start;
         let number = header.number;
@@ -293,11 +309,11 @@ impl Ring {
         Ok(true)
     }
 
-    /// Removes the oldest files until this many more bytes are within the limit, but none of the
-    /// latest `kept`.
-    fn make_room(&mut self, bytes: u64, kept: usize) -> io::Result<()> {
+    /// Removes the oldest files until `bytes` more bytes fit within the limit. Fails rather than
+    /// remove one of the newest `min_files` files.
+    fn make_room(&mut self, bytes: u64, min_files: usize) -> io::Result<()> {
         while self.bytes() + bytes > self.limit {
-            if self.files.len() <= kept {
+            if self.files.len() <= min_files {
                 let why =
                     format!("another {bytes} B would exceed the size limit of {} B", self.limit);
                 return Err(io::Error::other(why));
@@ -316,8 +332,10 @@ impl Ring {
         let Some(current) = &mut self.current else { return Ok(()) };
         let Some((_, size)) = self.files.back_mut() else { return Ok(()) };
         let written = current.file.append(bytes);
-        // A partial block would be taken for corruption, so it is removed.
-        if written.is_ok() || current.file.truncate(*size).is_err() {
+        // A reader would mistake a partial block for corruption, so a failed write is truncated
+        // away. If the truncation fails too, the bytes may remain and count towards the limit.
+        let is_rolled_back = written.is_err() && current.file.truncate(*size).is_ok();
+        if !is_rolled_back {
             *size += bytes.len() as u64;
         }
         written

@@ -118,12 +118,15 @@ fn parse(line: &Line) -> Result<Option<AnyCall>, String> {
     if line.guessed {
         return Err("cannot be read: it is not UTF-8; save the history as UTF-8".to_owned());
     }
+
+    // Try a call on a file first. A call on a lock has another type.
     let call = match serde_json::from_str(text) {
         Err(_) if is_about_a_lock(text) => serde_json::from_str(text).map(AnyCall::Lock),
         call => call.map(AnyCall::File),
     };
     call.map(Some).map_err(|error| {
-        // In a string such a blank is content, so it cannot simply be replaced.
+        // Point out non-ASCII whitespace, which is hard to see. It cannot simply be replaced by
+        // spaces, because inside a string it is content.
         let rest = text.get(error.column().saturating_sub(1)..).unwrap_or_default();
         match rest.chars().next().filter(|it| !it.is_ascii() && jangada_text::is_blank(*it)) {
             Some(blank) => format!(
@@ -144,6 +147,7 @@ fn is_about_a_lock(text: &str) -> bool {
 }
 
 impl AnyCall {
+    /// The total size of the contents that the call writes, expects or observes.
     fn content_bytes(&self) -> usize {
         let (operation, outcome) = match self {
             Self::File(call) => (Some(&call.operation), Some(call.outcome())),
@@ -163,6 +167,7 @@ impl AnyCall {
     }
 }
 
+/// The contents that an operation writes or expects.
 fn contents(operation: &Operation) -> impl Iterator<Item = &Content> {
     let (written, expected) = match operation {
         Operation::Create { content, .. }

@@ -50,10 +50,10 @@ pub enum LockOperation {
 pub enum LockOutcome {
     /// The lock was taken, with this token.
     Token(u64),
-    /// Refused because the token is not, or no longer, that of the lock.
+    /// Refused because the token does not hold the lock, or no longer holds it.
     LockLost,
-    /// An outcome that calls on files can have, too. A take of a lock that is held has
-    /// [`Outcome::NameExists`].
+    /// An outcome that calls on files can have, too. An attempt to take a lock that is already held
+    /// has the outcome [`Outcome::NameExists`].
     #[serde(untagged)]
     Other(Outcome),
 }
@@ -118,16 +118,19 @@ impl LockCall {
         let name = format!("{} (lock)", self.operation.lock());
         let create = |name, content| Operation::Create { name, content, replace: false };
         let (operation, outcome) = match (&self.operation, self.outcome()) {
+            // Taking the lock creates the file, and releasing the lock deletes it.
             (_, LockOutcome::Token(token)) => (create(name, token_text(*token)), Outcome::Done),
             (Take { .. }, LockOutcome::Other(it)) => (create(name, Content::default()), it.clone()),
             (Take { .. }, _) => (create(name, Content::default()), Outcome::NoSuchFile),
             (Release { .. }, LockOutcome::Other(it)) => (Operation::Delete { name }, it.clone()),
+            // A renewal or a fenced change reads the token.
             (_, LockOutcome::Other(Outcome::Unknown)) => {
                 (Operation::Read { name }, Outcome::Unknown)
             }
             (Renew { token, .. } | Fenced { token, .. }, LockOutcome::Other(_)) => {
                 (Operation::Read { name }, Outcome::Observed(token_text(*token)))
             }
+            // A lost lock appears as a failed condition on the token.
             (Renew { token, .. } | Release { token, .. } | Fenced { token, .. }, _) => {
                 let holds = token_text(*token);
                 let content = Content::default();
@@ -137,14 +140,14 @@ impl LockCall {
         self.as_call(operation, outcome)
     }
 
-    /// A call by the same client at the same times.
+    /// Returns a call on files with this call's client and times.
     pub(crate) fn as_call(&self, operation: Operation, outcome: Outcome) -> Call {
         let answer = self.answer.as_ref().map(|it| Answer { at: it.at, outcome });
         Call { client: self.client, operation, invoked: self.invoked, answer }
     }
 }
 
-/// The content of a lock's file in an error.
+/// The content of the file `NAME (lock)`, which represents a lock in the checker's errors.
 pub(crate) fn token_text(token: u64) -> Content {
     Content::from(format!("token {token}").as_str())
 }

@@ -127,6 +127,7 @@ pub struct Call {
 pub struct History {
     calls: Vec<Call>,
     lock_calls: Vec<LockCall>,
+    /// The latest time of any invocation or response, in nanoseconds.
     latest: u64,
 }
 
@@ -195,6 +196,8 @@ impl History {
         &self.lock_calls
     }
 
+    /// Returns the timestamp for a new event: `now`, or later if needed to keep the timestamps
+    /// strictly increasing.
     fn moment(&mut self, now: u64) -> u64 {
         self.latest = now.max(self.latest.saturating_add(1));
         self.latest

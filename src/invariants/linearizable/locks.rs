@@ -1,9 +1,9 @@
 //! The linearizability checker models a lock by its latest token and its holder. This module says
 //! what each call does to that state, and what its response reveals about it.
 //!
-//! A lock may expire at any moment, so nothing is lost by letting it expire only when a call needs
-//! that: right before the next take, or before the call that finds it lost. Expiries therefore need
-//! no place of their own in the order, and neither do releases of unknown outcome.
+//! A lock may expire at any moment. The model can therefore delay an expiry until a call needs it:
+//! just before the lock is taken again, or before a call that finds the lock lost. So the search
+//! does not have to order expiries, nor releases with unknown outcome.
 
 use crate::history::lock_calls::{LockCall, LockOperation, LockOutcome, token_text};
 use crate::history::{Call, Content, Outcome};
@@ -11,7 +11,7 @@ use crate::history::{Call, Content, Outcome};
 /// The state of a lock.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
 pub(super) struct Lock {
-    /// The latest token that a client was told.
+    /// The latest token that was returned to a client.
     latest: Option<u64>,
     holder: Holder,
 }
@@ -22,14 +22,14 @@ enum Holder {
     Nobody,
     /// The client with the latest token.
     Latest,
-    /// A client whose take has an unknown outcome.
+    /// A client that tried to take the lock but never learned the outcome, or its token.
     Unaware,
 }
 
 /// What a call does to a lock, and reveals about it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum LockEffect {
-    /// Takes the lock, with this token if the client was told.
+    /// Takes the lock. The token is `None` if the call's outcome is unknown.
     Take(Option<u64>),
     /// Reveals that somebody holds the lock.
     Busy,
@@ -37,6 +37,7 @@ pub(super) enum LockEffect {
     Holds(u64),
     /// Reveals that the lock does not have this token.
     Lost(u64),
+    /// Releases the lock, which must have this token.
     Release(u64),
     /// Does nothing that an expiry could not do as well.
     Nothing,
@@ -48,8 +49,9 @@ pub(super) enum LockEffect {
 #[derive(Debug)]
 pub(super) struct LockUse {
     pub(super) effect: LockEffect,
+    /// The same call, expressed as a call on the file `NAME (lock)` for error messages.
     pub(super) on_lock: Call,
-    /// The change that it fences, unless the lock was lost.
+    /// The change to files that the call fences, unless the lock was lost.
     pub(super) change: Option<Call>,
 }
 
@@ -89,10 +91,12 @@ impl LockEffect {
         match self {
             Self::Take(None) => Some(Lock { holder: Holder::Unaware, ..lock }),
             Self::Take(latest) => {
+                // A new token must be higher than all earlier ones.
                 (latest > lock.latest).then_some(Lock { latest, holder: Holder::Latest })
             }
             Self::Busy => (lock.holder != Holder::Nobody).then_some(lock),
             Self::Holds(token) => holds(token).then_some(lock),
+            // If the token still holds the lock, the lock expires now.
             Self::Lost(token) => Some(if holds(token) { free } else { lock }),
             Self::Release(token) => holds(token).then_some(free),
             Self::Nothing => Some(lock),
@@ -115,7 +119,7 @@ impl Lock {
         }
     }
 
-    /// Numbers that differ between any two states.
+    /// Encodes the state as three numbers for hashing. Different states have different numbers.
     pub(super) fn numbers(self) -> [usize; 3] {
         let latest = self.latest.unwrap_or_default();
         let kind = 2 * self.holder as usize + usize::from(self.latest.is_some());

@@ -2,12 +2,15 @@
 //! invocation and its response. The checker decides that by searching for an order of all calls
 //! that explains every response.
 //!
-//! The search is that of Wing and Gong (1993) with the improvements of Lowe (2017): it places the
-//! calls one by one, each time one that no unplaced call precedes, and does not enter the same
-//! *configuration* (the placed calls, and the state of the files after them) twice. The history is
-//! partitioned first, because files are independent unless a call involves two of them (the
-//! locality of Herlihy and Wing). Properties of files keep the search short (see `search`). If it
-//! takes too long anyway, it ends with the verdict "undecided".
+//! The search is that of Wing and Gong (1993) with the improvements of Lowe (2017). It builds the
+//! order by *placing* one call at a time. A call can be placed next only if no unplaced call was
+//! answered before it was invoked. A *configuration* consists of the placed calls and the resulting
+//! state of the files; it has nothing to do with Raft's membership. The search never enters the
+//! same configuration twice.
+//!
+//! The history is partitioned first, because files are independent unless a call involves two of
+//! them (the locality of Herlihy and Wing). Pruning rules for files keep the search short (see
+//! `search`). If it takes too long anyway, it ends with the verdict "undecided".
 
 mod locks;
 mod model;
@@ -104,63 +107,77 @@ const FIRST_SEARCH_BUDGET: usize = 1 << 13;
 /// files, the longest order found, and the calls that do not fit.
 /// [`LinearizabilityError::Undecided`] if the search gave up, with the files concerned.
 pub fn check_linearizable(history: &History) -> Result<Summary, LinearizabilityError> {
-    let most = MAX_CONFIGURATIONS.saturating_add(history.count().saturating_mul(8));
-    check_within(history, most).0
+    let budget = MAX_CONFIGURATIONS.saturating_add(history.count().saturating_mul(8));
+    let (result, _entered) = check_within(history, budget);
+    result
 }
 
-/// Checks a history within `most` configurations. Also returns how many were entered.
-fn check_within(history: &History, most: usize) -> (Result<Summary, LinearizabilityError>, usize) {
+/// Checks a history, entering at most `budget` configurations. Also returns how many were entered.
+fn check_within(
+    history: &History,
+    budget: usize,
+) -> (Result<Summary, LinearizabilityError>, usize) {
     // Each group of files is checked by itself.
     let locks: Vec<_> = history.lock_calls().iter().filter_map(LockUse::of).collect();
     let groups = partition_by_files(history.calls(), &locks);
-    let mut left = most;
+    let mut left = budget;
     let mut open: Vec<_> = groups.iter().map(|calls| Model::new(calls)).collect();
     let files = open.iter().map(|model| model.names.len()).sum();
 
+    // Search the undecided groups in rounds, with a growing limit. Short searches come first, so
+    // that a violation is found even if other files remain undecided.
     let mut factor = 1_usize;
-    // Short searches come first, so that a violation is found even if other files remain undecided.
     while left > 0 && !open.is_empty() {
         let mut undecided = Vec::new();
         for model in open {
-            let first = FIRST_SEARCH_BUDGET + 2 * (model.answered.len() + model.unknown.len());
-            match explain(&model, first.saturating_mul(factor), &mut left) {
+            let first_limit =
+                FIRST_SEARCH_BUDGET + 2 * (model.answered.len() + model.unknown.len());
+            match explain(&model, first_limit.saturating_mul(factor), &mut left) {
                 Ok(true) => {}
                 Ok(false) => undecided.push(model),
-                Err(violation) => return (Err(violation.into()), most - left),
+                Err(violation) => return (Err(violation.into()), budget - left),
             }
         }
         open = undecided;
         factor = factor.saturating_mul(4);
     }
-
-    let count = |calls: &mut dyn Iterator<Item = &Call>| {
-        calls.fold((0, 0), |(calls, unknown), call| {
-            (calls + 1, unknown + usize::from(*call.outcome() == Outcome::Unknown))
-        })
-    };
+    let entered = budget - left;
 
     if open.is_empty() {
-        let (_, unknown) = count(&mut groups.iter().flatten().map(|it| it.call));
-        return (Ok(Summary { calls: history.count(), unknown, files }), most - left);
+        let (_, unknown) = count_calls(groups.iter().flatten().map(|it| it.call));
+        return (Ok(Summary { calls: history.count(), unknown, files }), entered);
     }
 
     // The budget is spent. Report the files that remain undecided.
     let names: BTreeSet<_> = open.iter().flat_map(|model| &model.names).copied().collect();
     let concerned = |call: &&Recorded<'_>| call.touched().any(|name| names.contains(name));
-    let (calls, unknown) = count(&mut groups.iter().flatten().filter(concerned).map(|it| it.call));
+    let (calls, unknown) = count_calls(groups.iter().flatten().filter(concerned).map(|it| it.call));
     let files = names.iter().map(|name| (*name).to_owned()).collect();
-    let undecided = Undecided { files, calls, unknown, configurations: most - left };
-    (Err(undecided.into()), most - left)
+    let undecided = Undecided { files, calls, unknown, configurations: entered };
+    (Err(undecided.into()), entered)
+}
+
+/// Returns the number of calls, and the number of those with unknown outcome.
+fn count_calls<'h>(calls: impl Iterator<Item = &'h Call>) -> (usize, usize) {
+    let mut total = 0;
+    let mut unknown = 0;
+    for call in calls {
+        total += 1;
+        if *call.outcome() == Outcome::Unknown {
+            unknown += 1;
+        }
+    }
+    (total, unknown)
 }
 
 /// Searches for an order that explains the responses. Each of the two searches enters at most
 /// `limit` configurations, and no more than are `left` in total. Returns whether an order was
 /// found.
 ///
-/// If calls with unknown outcome may take effect repeatedly, far fewer configurations are distinct.
-/// A history that cannot be explained even then is not linearizable, and an explanation without
-/// repetitions is valid. Which of the two searches is faster depends on the history, so they take
-/// turns.
+/// The first search is exact: each call takes effect at most once. The second is relaxed: calls
+/// with unknown outcome may take effect repeatedly, so far fewer configurations are distinct. If
+/// even the relaxed search fails, the history is not linearizable. If it succeeds, its order counts
+/// only if it repeats no call. Which search is faster depends on the history, so they take turns.
 fn explain(model: &Model<'_>, limit: usize, left: &mut usize) -> Result<bool, NotLinearizable> {
     for multiplicity in [Multiplicity::Once, Multiplicity::Unlimited] {
         let (verdict, entered) = Search::new(model, multiplicity).run(limit.min(*left));
@@ -179,6 +196,8 @@ fn explain(model: &Model<'_>, limit: usize, left: &mut usize) -> Result<bool, No
 fn partition_by_files<'h>(calls: &'h [Call], locks: &'h [LockUse]) -> Vec<Vec<Recorded<'h>>> {
     let calls = calls.iter().filter(|call| *call.outcome() != Outcome::NotDone);
     let calls = calls.map(Recorded::from).chain(locks.iter().map(Recorded::from));
+
+    // Names that occur in the same call belong to the same group.
     let mut groups = Groups::default();
     for call in calls.clone() {
         if let Some(first) = call.touched().next() {
@@ -187,9 +206,12 @@ fn partition_by_files<'h>(calls: &'h [Call], locks: &'h [LockUse]) -> Vec<Vec<Re
             }
         }
     }
+
+    // All names of a call are now in one group, so its first name determines the group.
     let mut found: BTreeMap<usize, Vec<Recorded<'h>>> = BTreeMap::new();
     for call in calls {
-        for name in call.touched().take(1) {
+        let first_name = call.touched().next();
+        if let Some(name) = first_name {
             found.entry(groups.of(name)).or_default().push(call);
         }
     }
@@ -204,6 +226,7 @@ struct Groups<'h> {
 }
 
 impl<'h> Groups<'h> {
+    /// Returns the number of the name's set. A new name gets a set of its own.
     fn of(&mut self, name: &'h str) -> usize {
         let fresh = self.parents.len();
         let mut place = *self.places.entry(name).or_insert(fresh);

@@ -1,11 +1,17 @@
 //! [`Model`] is the linearizability checker's model of the file store. It reduces calls and file
 //! contents to what the search has to compare.
 //!
-//! Two contents that no read observed, and that are no prefix of an observed one, cannot be
-//! distinguished by the history. So the observed contents are sorted, and the content of a file is
-//! represented by its length and the range of observed contents that begin with it, or simply as
-//! "unobserved". This makes states small and exact, and a comparison of numbers tells whether a
-//! content can still grow into an observed one.
+//! An *observed* content is one that a read returned, or that a conditional append expected. The
+//! observed contents are sorted, and a content's position in that list is its *rank*. A file is
+//! represented by a [`Slot`]: the length of its content, and the range of ranks whose contents
+//! begin with it. For example, if `ab`, `abc` and `b` were observed, a file that contains `a` has
+//! the length 1 and the ranks `0..2`.
+//!
+//! The history cannot distinguish between contents that are no prefix of any observed content, so
+//! they are all simply "unobserved". This makes states small and exact, and a comparison of numbers
+//! tells whether a content can still grow into an observed one.
+//!
+//! A `name` of type `usize` is the position of a file's or lock's name in `Model::names`.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -51,7 +57,7 @@ pub(super) enum Effect<'h> {
     Impossible { name: usize },
 }
 
-/// The slots that an effect changes, at most two.
+/// The names that an effect changes, at most two, each with its new slot.
 pub(super) type Changes = [Option<(usize, Slot)>; 2];
 
 /// A call of the history.
@@ -62,7 +68,7 @@ pub(super) struct Recorded<'h> {
     lock: Option<&'h LockUse>,
 }
 
-/// The lock that a change depends on, and what it must reveal.
+/// The name of the lock that a fenced change depends on, and the state that the lock must be in.
 pub(super) type Fence = (usize, LockEffect);
 
 /// A call that took effect, or may have.
@@ -171,6 +177,7 @@ impl<'h> Model<'h> {
         possible.then_some(changes)
     }
 
+    /// The position of a name in `names`.
     fn place(&self, name: &str) -> usize {
         self.names.binary_search(&name).expect("invariant: the model names every file it has")
     }
@@ -225,12 +232,14 @@ impl<'h> Model<'h> {
         }
     }
 
+    /// Whether the file's content is exactly the observed content of this rank.
     fn is_observed(&self, slot: Slot, rank: usize) -> bool {
         // A content sorts before all others that begin with it.
         matches!(slot, Slot::Prefix { first, len, .. }
             if first == rank && len == self.observed[rank].len())
     }
 
+    /// Returns the slot after `piece` is appended. `None` stands for bytes that nobody observed.
     fn extend(&self, slot: Slot, piece: Option<&[u8]>) -> Slot {
         match (slot, piece) {
             (Slot::Prefix { first, end, len }, Some(piece)) => self.narrow(first, end, len, piece),
@@ -270,7 +279,7 @@ impl<'h> Recorded<'h> {
         self.lock.map_or(Some(self.call), |lock| lock.change.as_ref())
     }
 
-    /// The calls that stand for this one in an error.
+    /// The calls that represent this one in an error message.
     pub(super) fn evidence(&self) -> impl Iterator<Item = &'h Call> + use<'h> {
         self.lock.map(|lock| &lock.on_lock).into_iter().chain(self.on_files())
     }
@@ -287,7 +296,7 @@ impl<'h> Step<'h> {
         (self.effect, self.fence)
     }
 
-    /// The names of its effect, and that of its fence.
+    /// The names that the call involves, including the lock of a fenced change.
     pub(super) fn names(&self) -> impl Iterator<Item = usize> + use<> {
         self.effect.names().chain(self.fence.map(|(name, _)| name))
     }
@@ -319,7 +328,8 @@ impl Effect<'_> {
         std::iter::once(name).chain(other)
     }
 
-    /// Whether all that the call can do is hide a content from reads.
+    /// Whether the call only appends bytes that no read observed. Such a call *hides* the file's
+    /// content: no read can match it afterwards.
     pub(super) fn hides(&self) -> bool {
         matches!(
             self,
@@ -353,6 +363,7 @@ impl Effect<'_> {
 }
 
 impl Slot {
+    /// The state of the lock with this name. A lock that no call has changed yet is free.
     fn lock(self) -> Lock {
         match self {
             Self::Lock(lock) => lock,
@@ -368,7 +379,7 @@ impl Slot {
         }
     }
 
-    /// The observed contents that begin with this content.
+    /// The ranks of the observed contents that begin with this content.
     pub(super) fn ranks(self) -> Range<usize> {
         #[cfg(test)]
         super::tests::count_work();
@@ -407,8 +418,8 @@ pub(super) fn touched(call: &Call) -> impl Iterator<Item = &str> {
     std::iter::once(name).chain(other)
 }
 
-/// All sequences of [`Windows::WIDTH`] bytes in the observed contents. They quickly prove that
-/// given bytes do not occur there.
+/// A sorted index of all sequences of [`Windows::WIDTH`] bytes in the observed contents. Like a
+/// Bloom filter, it can quickly prove that given bytes occur in none of those contents.
 struct Windows(Vec<u64>);
 
 impl Windows {
@@ -418,7 +429,8 @@ impl Windows {
         let mut windows = Vec::new();
         let mut before: &[u8] = &[];
         for content in sorted {
-            // The prefix shared with the previous content has been processed there.
+            // Skip the windows within the prefix shared with the previous content, which added
+            // them.
             let shared = content.iter().zip(before).take_while(|(a, b)| a == b).count();
             let fresh = &content[shared.saturating_sub(Self::WIDTH - 1)..];
             windows.extend((0..fresh.len()).map(|at| Self::window(&fresh[at..])));
@@ -441,13 +453,16 @@ impl Windows {
         self.has_start_of(piece) && self.has_start_of(&piece[tail..])
     }
 
+    /// Whether some window begins with the first `WIDTH` bytes of `piece`.
     fn has_start_of(&self, piece: &[u8]) -> bool {
+        // A shorter piece matches a range of windows, from padding with 0x00 to padding with 0xFF.
         let lowest = Self::window(piece);
         let highest = lowest | u64::MAX.checked_shr(8 * piece.len() as u32).unwrap_or(0);
         let at = self.0.partition_point(|window| *window < lowest);
         self.0.get(at).is_some_and(|window| *window <= highest)
     }
 
+    /// Packs the first `WIDTH` bytes into a number that sorts like them, padded with zeros.
     fn window(bytes: &[u8]) -> u64 {
         let mut window = [0; Self::WIDTH];
         let len = bytes.len().min(Self::WIDTH);

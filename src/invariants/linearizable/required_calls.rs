@@ -6,6 +6,9 @@
 //! write the same bytes twice. If all ways to split a content have the same piece at the same
 //! position, and only one call adds that piece, then the content requires this call: it can be
 //! observed only after the call.
+//!
+//! Here, a *step* is a call's position in the search's list of calls, and a *rank* is a content's
+//! position in the sorted list of observed contents.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -19,9 +22,10 @@ const MAX_LOOKUPS: usize = 1 << 23;
 /// The calls that observed contents require.
 #[derive(Default)]
 pub(super) struct RequiredCalls {
-    /// For each step, the contents that require it, and how many of their bytes exist after it.
+    /// For each step: the ranks of the contents that require it, with the offset in those contents
+    /// at which the step's piece ends.
     pub(super) of_step: Vec<Vec<(Range<usize>, usize)>>,
-    /// For each content, how many of its bytes exist after the first call that it requires.
+    /// For each rank: the offset at which the piece of the first required call ends.
     pub(super) first: Vec<Option<usize>>,
 }
 
@@ -37,22 +41,8 @@ struct Piece {
 impl RequiredCalls {
     /// Determines the requirements of these contents, which are sorted.
     pub(super) fn new(observed: &[&[u8]], steps: &[Step<'_>]) -> Self {
-        // Map each piece to the call that adds it, or to `None` if several calls do.
-        let mut adding: BTreeMap<&[u8], Option<usize>> = BTreeMap::new();
-        let mut lengths = BTreeSet::new();
-        for (place, step) in steps.iter().enumerate() {
-            let bytes = match step.effect {
-                Effect::Create { slot, .. } => slot.bytes(observed),
-                Effect::Append { piece, .. }
-                | Effect::AppendIf { piece, .. }
-                | Effect::AppendBoth { piece, .. } => piece,
-                _ => None,
-            };
-            if let Some(bytes) = bytes.filter(|bytes| !bytes.is_empty()) {
-                adding.entry(bytes).and_modify(|only| *only = None).or_insert(Some(place));
-                lengths.insert(bytes.len());
-            }
-        }
+        let adding = steps_by_piece(observed, steps);
+        let lengths: BTreeSet<usize> = adding.keys().map(|piece| piece.len()).collect();
         let longest = lengths.last().copied().unwrap_or(0);
 
         let mut required =
@@ -85,7 +75,7 @@ impl RequiredCalls {
                 }
             }
 
-            // The content requires each call that alone adds one of its unavoidable pieces.
+            // The content requires each call that is the only source of an unavoidable piece.
             pieces.sort_unstable();
             for Piece { to, step, .. } in unavoidable_pieces(&pieces, content.len()) {
                 if let Some(step) = step {
@@ -96,6 +86,8 @@ impl RequiredCalls {
         required
     }
 
+    /// Records that the content of this rank requires `step`, whose piece ends at the offset `len`.
+    /// Adjacent ranks are merged into one range.
     fn add(&mut self, rank: usize, step: usize, len: usize) {
         self.first[rank].get_or_insert(len);
         match self.of_step[step].last_mut() {
@@ -105,9 +97,31 @@ impl RequiredCalls {
     }
 }
 
+/// Maps the bytes of each piece to the step that adds them, or to `None` if several steps do.
+fn steps_by_piece<'h>(
+    observed: &[&'h [u8]],
+    steps: &[Step<'h>],
+) -> BTreeMap<&'h [u8], Option<usize>> {
+    let mut adding: BTreeMap<&[u8], Option<usize>> = BTreeMap::new();
+    for (place, step) in steps.iter().enumerate() {
+        let bytes = match step.effect {
+            Effect::Create { slot, .. } => slot.bytes(observed),
+            Effect::Append { piece, .. }
+            | Effect::AppendIf { piece, .. }
+            | Effect::AppendBoth { piece, .. } => piece,
+            _ => None,
+        };
+        if let Some(bytes) = bytes.filter(|bytes| !bytes.is_empty()) {
+            adding.entry(bytes).and_modify(|only| *only = None).or_insert(Some(place));
+        }
+    }
+    adding
+}
+
 /// Returns the pieces that occur in every way to split `len` bytes. `pieces` must be sorted by
 /// position.
 fn unavoidable_pieces(pieces: &[Piece], len: usize) -> Vec<Piece> {
+    // Going backwards, keep the pieces from which further pieces lead to the end of the content.
     let mut reaches_end = vec![false; len + 1];
     reaches_end[len] = true;
     let mut useful = Vec::new();
@@ -118,16 +132,17 @@ fn unavoidable_pieces(pieces: &[Piece], len: usize) -> Vec<Piece> {
         }
     }
     useful.reverse();
-    // A piece is unavoidable if all pieces before it end, and all pieces after it begin, outside of
-    // it.
-    let mut reach = 0;
-    let mut alone = Vec::new();
+
+    // A piece is unavoidable if no other useful piece overlaps it.
+    let mut furthest_end = 0;
+    let mut unavoidable = Vec::new();
     for (place, piece) in useful.iter().enumerate() {
-        let next = useful.get(place + 1).is_none_or(|next| next.from >= piece.to);
-        if reach <= piece.from && next {
-            alone.push(*piece);
+        let overlaps_earlier = furthest_end > piece.from;
+        let overlaps_next = useful.get(place + 1).is_some_and(|next| next.from < piece.to);
+        if !overlaps_earlier && !overlaps_next {
+            unavoidable.push(*piece);
         }
-        reach = reach.max(piece.to);
+        furthest_end = furthest_end.max(piece.to);
     }
-    alone
+    unavoidable
 }

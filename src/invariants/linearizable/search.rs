@@ -1,8 +1,17 @@
 //! [`Search`] looks for an order of a history's calls that explains every response. It is a
 //! depth-first search with backtracking, without recursion.
 //!
-//! A configuration consists of the calls placed so far and the resulting state of the files. The
-//! next call must have been invoked before any unplaced call was answered. These rules keep the
+//! The search uses these terms:
+//!
+//! * To *place* a call is to append it to the order, which is called the *trail*. An *open* call
+//!   can still be placed. A call *fits* if its outcome is possible in the current state.
+//! * A *step* is a call's position in `Search::steps`, and a *name* is the number of a file or
+//!   lock.
+//! * A *slot* is the state of one file. A *rank* is the position of a content in the sorted list of
+//!   all contents that reads observed (see [`Model`]).
+//! * A *configuration* consists of the calls placed so far and the resulting state of the files.
+//!
+//! The next call must have been invoked before any unplaced call was answered. These rules keep the
 //! number of configurations small:
 //!
 //! * A call that changes nothing (a read or a refusal) is placed as soon as it fits: every order
@@ -12,13 +21,13 @@
 //! * A configuration is abandoned if the next read of a file returned a content that is no longer
 //!   possible, or if a content that is yet to be read has just been lost. Conditional appends count
 //!   as reads.
-//! * It is also abandoned if a content that is yet to be read requires a call ([`RequiredCalls`])
-//!   that has been placed, but no file has the content up to there, because the call cannot be
-//!   placed again. So observed appends are placed where they were observed, instead of being tried
-//!   wherever they fit.
-//! * All contents are equivalent that no remaining call can observe, not even after more appends
-//!   (`Search::is_unobservable`): configurations that differ only in these are the same. (An
-//!   unanswered call that is conditional on such a content can be omitted.)
+//! * A configuration is also abandoned if a placed call is required by a content that is yet to be
+//!   read ([`RequiredCalls`]), but no file holds that content up to the call's bytes. The call
+//!   cannot be placed again. So observed appends are placed where they were observed, instead of
+//!   being tried wherever they fit.
+//! * A content is *unobservable* if no remaining call can observe it, even after more appends
+//!   (`Search::is_unobservable`). Configurations that differ only in unobservable contents count as
+//!   the same. (An unanswered call that is conditional on such a content can be omitted.)
 //! * An observable content is at least as good as an unobservable one: every order that works with
 //!   the latter works with the former. So an append of bytes that nobody observed is placed as soon
 //!   as the contents of its files are unobservable. There it does no harm; later it may.
@@ -50,12 +59,17 @@ pub(super) struct Search<'m, 'h> {
     multiplicity: Multiplicity,
     /// The answered calls, followed by those with unknown outcome.
     steps: Vec<Step<'h>>,
+    /// The number of answered calls. Steps from this number on have an unknown outcome.
     answered: usize,
+    /// For each step, whether it is placed.
     placed: Vec<bool>,
     /// The placed calls in order, each with the previous values of the slots that it changed.
     trail: Vec<Placed>,
+    /// For each name, the current state of the file.
     slots: Vec<Slot>,
+    /// The invocations and responses of the answered calls that are not placed yet.
     events: Events,
+    /// For each name, the calls that observed the file's content.
     reads: Vec<Reads>,
     unknowns: Unknowns,
     /// The open calls that create a file with an observable content, by their invocations: all of
@@ -70,19 +84,22 @@ pub(super) struct Search<'m, 'h> {
     awaited: BTreeSet<usize>,
     /// For each rank, how many unplaced creates produce a prefix of that content.
     sources: Counters,
-    /// The files that have a prefix of an observed content, by the first rank of those.
+    /// The files that hold a prefix of an observed content, as pairs of the lowest such content's
+    /// rank and the file's name.
     holders: BTreeSet<(usize, usize)>,
     needs: RequiredCalls,
     /// The XOR of the keys of the placed answered calls, and of the `keys` of the files.
     fingerprint: u128,
+    /// For each name, the hash of its slot that `fingerprint` currently includes.
     keys: Vec<u128>,
-    /// The keys that were replaced, each with the length of the trail then, and its file.
+    /// The undo log for `keys`: the length of the trail at the time, the name, and the old key.
     replaced_keys: Vec<(usize, usize, u128)>,
     visited: Visited,
-    /// How many calls of the trail had been placed before.
+    /// The number of calls in the trail that repeat an earlier call of the trail.
     repeated: usize,
-    /// The longest trail without repeated calls, and how much of it the current one begins with.
+    /// The longest trail so far without repeated calls. It is the evidence if the search fails.
     longest: Vec<usize>,
+    /// The length of the prefix that the current trail shares with `longest`.
     shared: usize,
 }
 
@@ -107,20 +124,24 @@ pub(super) struct Linearization {
     pub(super) each_once: bool,
 }
 
+/// A call in the trail, with what is needed to undo it.
 struct Placed {
     step: usize,
     /// Whether the call had been placed before.
     again: bool,
+    /// The names that the call changed, with their previous slots.
     before: [Option<(usize, Slot)>; 2],
 }
 
-/// A configuration on the current path: the alternatives that are yet to be tried, the best one
-/// last.
+/// A configuration on the current path, with the alternatives that are yet to be tried.
 struct Fork {
+    /// The length of the trail in this configuration.
     depth: usize,
     /// Only calls on these names are tried.
     scope: Vec<usize>,
+    /// The steps that are yet to be tried, the best one last.
     choices: Vec<usize>,
+    /// Whether the answered calls are exhausted, and `choices` has the calls with unknown outcome.
     with_unknown: bool,
 }
 
@@ -203,7 +224,7 @@ impl<'m, 'h> Search<'m, 'h> {
             // placed.
             let depth = self.trail.len();
             self.place_safe_calls();
-            if self.trail[depth..].iter().any(|placed| self.share(placed.step, unused)) {
+            if self.trail[depth..].iter().any(|placed| self.shares_name(placed.step, unused)) {
                 unused = None;
             }
             if self.events.is_empty() {
@@ -217,7 +238,7 @@ impl<'m, 'h> Search<'m, 'h> {
 
             // Branch from this configuration, unless it is a dead end or was visited before.
             let focus = self.focus(since);
-            if self.is_feasible(since, &focus) && self.is_new(unused, &focus) {
+            if self.is_feasible(since, &focus) && self.visit(unused, &focus) {
                 let scope = self.scope(unused);
                 let depth = self.trail.len();
                 let choices = self.answered_choices(&scope);
@@ -250,6 +271,7 @@ impl<'m, 'h> Search<'m, 'h> {
         }
     }
 
+    /// Saves the current trail in `longest` if it is longer and repeats no call.
     fn keep_longest(&mut self) {
         if self.trail.len() > self.longest.len() && self.repeated == 0 {
             self.longest.truncate(self.shared);
@@ -276,19 +298,23 @@ impl<'m, 'h> Search<'m, 'h> {
         true
     }
 
+    /// Sets the state of a file, and updates `holders`.
     fn put(&mut self, name: usize, slot: Slot) {
         let before = std::mem::replace(&mut self.slots[name], slot);
-        for (slot, holds) in [(before, false), (slot, true)] {
-            if let Slot::Prefix { first, .. } = slot {
-                set(&mut self.holders, (first, name), holds);
-            }
+        if let Slot::Prefix { first, .. } = before {
+            self.holders.remove(&(first, name));
+        }
+        if let Slot::Prefix { first, .. } = slot {
+            self.holders.insert((first, name));
         }
     }
 
+    /// Undoes the placed calls after the first `depth`.
     fn backtrack_to(&mut self, depth: usize) {
         self.shared = self.shared.min(depth);
         while let Some((_, name, key)) = self.replaced_keys.pop_if(|(at, ..)| *at > depth) {
-            self.fingerprint ^= std::mem::replace(&mut self.keys[name], key) ^ key;
+            let current = std::mem::replace(&mut self.keys[name], key);
+            self.fingerprint ^= current ^ key;
         }
         for Placed { step, again, before } in self.trail.split_off(depth).into_iter().rev() {
             self.repeated -= usize::from(again);
@@ -298,6 +324,8 @@ impl<'m, 'h> Search<'m, 'h> {
             for (name, slot) in before.into_iter().flatten() {
                 self.put(name, slot);
             }
+
+            // An undone read is due again, so move the file's cursor back to it.
             if let Some((name, _)) = self.steps[step].effect.demanded() {
                 let returned = self.steps[step].returned;
                 let steps = &self.steps;
@@ -308,6 +336,7 @@ impl<'m, 'h> Search<'m, 'h> {
         }
     }
 
+    /// Marks a call as placed or unplaced, in all indexes and in the fingerprint.
     fn mark(&mut self, step: usize, placed: bool) {
         self.placed[step] = placed;
         let repeatable = self.is_repeatable(step);
@@ -325,7 +354,8 @@ impl<'m, 'h> Search<'m, 'h> {
         }
     }
 
-    /// Counts what the call can still do and still demands, or takes that back.
+    /// Adds the call to the indexes of open creates, renames and reads, or removes it if `open` is
+    /// false.
     fn count_open(&mut self, step: usize, open: bool) {
         let Step { effect, invoked, .. } = self.steps[step];
         match (effect, effect.demanded()) {
@@ -344,6 +374,7 @@ impl<'m, 'h> Search<'m, 'h> {
         }
     }
 
+    /// Places each call that may come next, fits, and can never be a wrong choice.
     fn place_safe_calls(&mut self) {
         let mut at = Events::HEAD;
         while let Some(step) = self.events.invoked_after(at) {
@@ -356,10 +387,13 @@ impl<'m, 'h> Search<'m, 'h> {
 
     /// Whether the call can be placed as soon as it fits.
     fn is_safe_to_place(&self, effect: Effect<'h>) -> bool {
-        effect.changes_nothing()
-            || effect.hides()
-                && effect.demanded().is_none()
-                && effect.names().all(|name| self.is_unobservable(self.slots[name]))
+        if effect.changes_nothing() {
+            return true;
+        }
+        // An unconditional append of unobserved bytes is harmless once its files are unobservable.
+        effect.hides()
+            && effect.demanded().is_none()
+            && effect.names().all(|name| self.is_unobservable(self.slots[name]))
     }
 
     /// Whether the content of the file will never be observed, not even after more appends.
@@ -368,7 +402,7 @@ impl<'m, 'h> Search<'m, 'h> {
             && self.awaited_among(slot.ranks()).next().is_none()
     }
 
-    /// The first of these contents that are yet to be read.
+    /// The ranks in this range whose contents are yet to be read, up to `PRUNING_LIMIT` of them.
     fn awaited_among(&self, ranks: Range<usize>) -> impl Iterator<Item = usize> {
         self.awaited.range(ranks).copied().take(PRUNING_LIMIT)
     }
@@ -419,15 +453,16 @@ impl<'m, 'h> Search<'m, 'h> {
         changes.into_iter().any(|(name, slot)| self.slots[name] != slot && !hides(slot))
     }
 
-    /// The names of which the next call must involve at least one, sorted.
+    /// Returns a sorted list of names. The next call must involve at least one of them.
     ///
-    /// A call with unknown outcome that has just been placed could be placed later instead, as long
-    /// as none of the calls in between involve its files. So the next call must do so, or must
-    /// involve another name of a rename, of an append to two files, or of a fenced change, that
-    /// does. Such a call may need more than one call before it.
+    /// `unused` is a call with unknown outcome that has just been placed. If the next call did not
+    /// involve its files, `unused` could be placed later instead. So the scope consists of those
+    /// files, and of the names that an open call links directly to them: a rename, an append to two
+    /// files, or a fenced change. Such a linking call may need more than one call before it.
     ///
-    /// Otherwise, some call must be placed before the first response that is due. Calls on names
-    /// that no call links to those of the due one can be placed after it instead.
+    /// Without `unused`, the scope starts from the unplaced call that was answered first, and
+    /// includes all names that are linked to it, directly or not. Calls on other names can be
+    /// placed after that call instead.
     fn scope(&self, unused: Option<usize>) -> Vec<usize> {
         let from = unused.unwrap_or_else(|| self.events.first_answered());
         let mut scope: BTreeSet<usize> = self.steps[from].names().collect();
@@ -455,6 +490,7 @@ impl<'m, 'h> Search<'m, 'h> {
         names.collect::<BTreeSet<_>>().into_iter().collect()
     }
 
+    /// Whether this search may place the call more than once (see [`Multiplicity::Unlimited`]).
     fn is_repeatable(&self, step: usize) -> bool {
         let repeatable = match self.steps[step].effect {
             Effect::Create { slot, .. } => slot == Slot::Unobserved,
@@ -464,7 +500,8 @@ impl<'m, 'h> Search<'m, 'h> {
         repeatable && step >= self.answered && self.multiplicity == Multiplicity::Unlimited
     }
 
-    fn share(&self, step: usize, other: Option<usize>) -> bool {
+    /// Whether the two calls involve a common name; `false` if there is no `other` call.
+    fn shares_name(&self, step: usize, other: Option<usize>) -> bool {
         let names = |step: usize| self.steps[step].names();
         other.is_some_and(|other| names(step).any(|name| names(other).any(|other| other == name)))
     }
@@ -483,21 +520,28 @@ impl<'m, 'h> Search<'m, 'h> {
         })
     }
 
-    /// Whether a content that is yet to be read was overwritten, or requires the placed call at
-    /// another point.
+    /// Whether the placed call has made a content impossible that is yet to be read.
     fn loses(&self, placed: &Placed) -> bool {
+        // The call may have overwritten the only prefix of such a content.
         let overwritten = placed.before.into_iter().flatten().any(|(_, slot)| {
-            let lost = |rank: usize| {
-                let made = self.needs.first[rank].filter(|first| *first <= slot.len());
-                !self.is_held(rank, made.unwrap_or(0))
-                    && (made.is_some() || self.sources.is_zero(rank))
+            let is_lost = |rank: usize| match self.needs.first[rank] {
+                // The prefix included the bytes of a required call, which cannot be placed again.
+                Some(required_len) if required_len <= slot.len() => {
+                    !self.is_held(rank, required_len)
+                }
+                // Otherwise, an open create could start the content over.
+                _ => !self.is_held(rank, 0) && self.sources.is_zero(rank),
             };
-            self.awaited_among(slot.ranks()).any(lost)
+            self.awaited_among(slot.ranks()).any(is_lost)
         });
-        overwritten
-            || self.needs.of_step[placed.step].iter().any(|(ranks, len)| {
-                self.awaited_among(ranks.clone()).any(|rank| !self.is_held(rank, *len))
-            })
+        if overwritten {
+            return true;
+        }
+
+        // A content may require this call, but at another point of the order.
+        self.needs.of_step[placed.step].iter().any(|(ranks, len)| {
+            self.awaited_among(ranks.clone()).any(|rank| !self.is_held(rank, *len))
+        })
     }
 
     /// Whether a file may have at least this many bytes of the observed content.
@@ -521,17 +565,25 @@ impl<'m, 'h> Search<'m, 'h> {
     /// content under this name.
     fn can_be_put(&self, name: usize, rank: usize, before: u64) -> bool {
         let in_time = ..=(before, usize::MAX);
-        let renamed = self.renames_to[name].range(in_time).next().is_some();
-        let creates = if renamed { &self.creates } else { &self.creates_of[name] };
-        let begins = |(_, step): &(u64, usize)| matches!(self.steps[*step].effect, Effect::Create { slot, .. } if slot.begins(rank));
-        renamed && self.is_held(rank, 0)
-            || !self.sources.is_zero(rank) && may_have(creates.range(in_time), begins)
+        let can_be_renamed = self.renames_to[name].range(in_time).next().is_some();
+        if can_be_renamed && self.is_held(rank, 0) {
+            return true;
+        }
+
+        // If a rename to this name is open, a create under any name will do.
+        let creates = if can_be_renamed { &self.creates } else { &self.creates_of[name] };
+        let creates_prefix = |(_, step): &(u64, usize)| match self.steps[*step].effect {
+            Effect::Create { slot, .. } => slot.begins(rank),
+            _ => false,
+        };
+        !self.sources.is_zero(rank) && may_have(creates.range(in_time), creates_prefix)
     }
 
-    /// Whether no configuration was visited that is at least as good: with the same answered calls
-    /// placed, the same files, and no calls with unknown outcome placed that are not placed now.
-    /// The `files` include all that have changed.
-    fn is_new(&mut self, unused: Option<usize>, files: &[usize]) -> bool {
+    /// Updates the fingerprint for `files`, which must include all changed files, and records the
+    /// configuration as visited. Returns `false` if a configuration that is at least as good was
+    /// visited before. Such a configuration has the same answered calls placed, the same files, and
+    /// a subset of the placed calls with unknown outcome.
+    fn visit(&mut self, unused: Option<usize>, files: &[usize]) -> bool {
         for &name in files {
             let slot = self.slots[name];
             let key =
@@ -589,6 +641,7 @@ fn may_have<T>(mut items: impl Iterator<Item = T>, is_such: impl FnMut(T) -> boo
     items.by_ref().take(PRUNING_LIMIT).any(is_such) || items.next().is_some()
 }
 
+/// Hashes the state of a file for the fingerprint.
 fn slot_key(name: usize, slot: Slot) -> u128 {
     match slot {
         Slot::Absent => key([1, name, 0, 0, 0]),
@@ -601,7 +654,8 @@ fn slot_key(name: usize, slot: Slot) -> u128 {
     }
 }
 
-/// 128 well-mixed bits, so that even the combinations of a billion configurations are all distinct.
+/// Hashes one component of a fingerprint. The first number tells the kinds of component apart. With
+/// 128 bits, even the fingerprints of a billion configurations are all distinct.
 fn key(numbers: [usize; 5]) -> u128 {
     xxh3_128(numbers.map(usize::to_le_bytes).as_flattened())
 }

@@ -1,14 +1,18 @@
-//! The search for a linearization places calls one by one, and takes them back in reverse order
-//! when it backtracks. These data structures track its state, so that no step has to scan the whole
-//! history.
+//! The search for a linearization *places* calls one by one at the end of an order, and takes them
+//! back in reverse order when it backtracks. These data structures track its state, so that the
+//! search never has to scan the whole history.
+//!
+//! A *step* is a call's position in the search's list of calls. A *configuration* consists of the
+//! placed calls and the resulting state of the files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::model::Step;
 
-/// The invocations and responses of the unplaced calls by time: a doubly linked list from which a
-/// call can be removed, and to which it can be restored, in constant time (in reverse order).
+/// The invocations and responses of the unplaced calls, sorted by time. This is a doubly linked
+/// list, from which a call can be removed in constant time. Calls can be restored just as fast, in
+/// the reverse order of their removal.
 pub(super) struct Events {
     next: Vec<usize>,
     previous: Vec<usize>,
@@ -37,6 +41,7 @@ impl Events {
         Self { next, previous }
     }
 
+    /// The number of the event that is this step's invocation.
     pub(super) fn invocation(step: usize) -> usize {
         2 * step + 1
     }
@@ -51,17 +56,19 @@ impl Events {
         (next % 2 == 1).then_some(next / 2)
     }
 
-    /// The steps that were invoked before any was answered.
+    /// The steps that may be placed next: those invoked before the first response in the list.
     pub(super) fn candidates(&self) -> impl Iterator<Item = usize> {
         let first = self.invoked_after(Self::HEAD);
         std::iter::successors(first, |step| self.invoked_after(Self::invocation(*step)))
     }
 
+    /// The step whose response comes first. The list must not be empty.
     pub(super) fn first_answered(&self) -> usize {
         let last = self.candidates().last().map_or(Self::HEAD, Self::invocation);
         (self.next[last] - 1) / 2
     }
 
+    /// Removes a step's invocation and response from the list.
     pub(super) fn unlink(&mut self, step: usize) {
         for event in [Self::invocation(step), Self::invocation(step) + 1] {
             let previous = self.previous[event];
@@ -85,7 +92,7 @@ impl Events {
 /// The calls with unknown outcome that may come next. Calls with equal effects are placed in the
 /// order of their invocations, so only one of them is of interest at a time.
 pub(super) struct Unknowns {
-    /// The number of the first such call. Later ones were invoked later.
+    /// The step of the first call with unknown outcome. Higher steps were invoked later.
     first: usize,
     /// For each call, the next one with the same effect.
     successors: Vec<Option<usize>>,
@@ -93,6 +100,7 @@ pub(super) struct Unknowns {
     pub(super) fresh: BTreeSet<usize>,
     /// For each effect that may be repeated, the first call, if it is placed.
     pub(super) again: BTreeSet<usize>,
+    /// For each call, whether it is the first one with its effect.
     leads: Vec<bool>,
 }
 
@@ -108,6 +116,7 @@ impl Unknowns {
         Self { first, successors, fresh, again: BTreeSet::new(), leads }
     }
 
+    /// Marks a call as placed or unplaced. Placing it makes its successor the next candidate.
     pub(super) fn mark(&mut self, step: usize, placed: bool, repeatable: bool) {
         set(&mut self.fresh, step, !placed);
         if let Some(successor) = self.successors[step - self.first] {
@@ -128,10 +137,12 @@ pub(super) fn set<T: Ord>(set: &mut BTreeSet<T>, item: T, inside: bool) {
     }
 }
 
-/// The configurations that were visited, each with the calls of unknown outcome that it had used.
-/// These are paths in a tree, so that a long one is neither copied nor compared as a whole.
+/// The configurations that were visited, each with the calls of unknown outcome that it had placed,
+/// or *used*. These lists of calls are stored as paths in a tree, so that a long list is neither
+/// copied nor compared as a whole.
 #[derive(Default)]
 pub(super) struct Visited {
+    /// For each fingerprint, the last node of each path with which it was visited.
     by_fingerprint: BTreeMap<u128, Vec<Option<usize>>>,
     count: usize,
     tree: Vec<Used>,
@@ -139,6 +150,7 @@ pub(super) struct Visited {
     path: Vec<usize>,
 }
 
+/// A node of the tree: a call with unknown outcome that was used after those of its ancestors.
 struct Used {
     step: usize,
     parent: Option<usize>,
@@ -148,8 +160,9 @@ struct Used {
 impl Visited {
     /// The most configurations that are remembered (128 MB). Beyond that they are forgotten, and
     /// the search may repeat itself, which is slower, but still correct.
-    const MOST: usize = 1 << 20;
+    const MAX_REMEMBERED: usize = 1 << 20;
 
+    /// Adds a call to the current path, or removes the latest call if `used` is false.
     pub(super) fn mark(&mut self, step: usize, used: bool) {
         if used {
             self.tree.push(Used {
@@ -163,18 +176,20 @@ impl Visited {
         }
     }
 
-    /// Adds the current configuration, unless one with this fingerprint was visited that had used
-    /// no call which is not `placed` now. Returns whether it did.
+    /// Adds the current configuration and returns `true`, unless a visited one *covers* it. A
+    /// configuration covers it if it has the same fingerprint and used only calls that are `placed`
+    /// now.
     pub(super) fn insert(&mut self, fingerprint: u128, placed: &[bool]) -> bool {
         let covers = |last: &Option<usize>| {
+            // Walk towards the root. Nodes on the current path are placed, and need no check.
             let nodes = std::iter::successors(*last, |node| self.tree[*node].parent);
-            let own = |node: &usize| self.path.get(self.tree[*node].depth) != Some(node);
-            nodes.take_while(own).all(|node| placed[self.tree[node].step])
+            let is_off_path = |node: &usize| self.path.get(self.tree[*node].depth) != Some(node);
+            nodes.take_while(is_off_path).all(|node| placed[self.tree[node].step])
         };
         if self.by_fingerprint.get(&fingerprint).is_some_and(|known| known.iter().any(covers)) {
             return false;
         }
-        if self.count == Self::MOST {
+        if self.count == Self::MAX_REMEMBERED {
             self.by_fingerprint = BTreeMap::new();
             self.count = 0;
         }
@@ -184,7 +199,8 @@ impl Visited {
     }
 }
 
-/// Counters of which a whole range is changed at a time (a Fenwick tree of their differences).
+/// An array of counters that can add to a whole range in logarithmic time. It is a Fenwick tree of
+/// the differences between adjacent counters.
 pub(super) struct Counters(Vec<isize>);
 
 impl Counters {

@@ -13,18 +13,18 @@ use super::fencing;
 use super::violation::Check;
 use never_early::{Moment, NeverEarly};
 
-/// Something that bears on locks. Unlike a [`Fact`](crate::fact::Fact), it is reported with its true
-/// time. A token is given as its index.
+/// An event that affects locks. Unlike a [`Fact`](crate::fact::Fact), it is reported with its true
+/// time, which no clock fault affects. A fencing token is represented by its log index.
 #[derive(Clone, Copy, Debug)]
 pub enum LockFact<'a> {
-    /// A state machine applied an entry that did this, in this order.
+    /// A state machine applied an entry that had these effects on locks, in this order.
     Applied {
         /// The index of the entry.
         index: Index,
         /// What the entry did to locks.
         events: &'a [LockEvent],
     },
-    /// A server's clock counts this many seconds in one from now on.
+    /// A server's clock runs at this rate from now on.
     ClockRate {
         /// The server whose clock has changed.
         server: ServerId,
@@ -36,7 +36,7 @@ pub enum LockFact<'a> {
         /// How far the clock has jumped.
         by: Duration,
     },
-    /// A client's guard began, or ceased, to tell its owner that it holds the lock.
+    /// A client's lock guard started or stopped reporting that it holds the lock.
     Guard {
         /// The fencing token of the lock.
         token: u64,
@@ -45,7 +45,7 @@ pub enum LockFact<'a> {
     },
 }
 
-/// What an entry did, according to its command and its answer.
+/// What an entry did to a lock, as derived from its command and its response.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LockEvent {
     /// Created a file with a time to live.
@@ -72,7 +72,7 @@ pub enum LockEvent {
         /// The uuid of the file.
         file: Uuid,
     },
-    /// Removed a file because its time was over.
+    /// Removed a file because its time to live had expired.
     Expired {
         /// The fencing token of the lock.
         token: u64,
@@ -83,7 +83,9 @@ pub enum LockEvent {
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Locks {
     applied: Index,
+    /// The held locks by token.
     held: BTreeMap<u64, Held>,
+    /// The token of each held lock, by the UUID of its file.
     tokens: BTreeMap<Uuid, u64>,
     latest_token: u64,
     never_early: NeverEarly,
@@ -120,14 +122,17 @@ impl Locks {
     fn apply(&mut self, now: Moment, index: Index, event: LockEvent) -> Check {
         match event {
             LockEvent::Taken { file, token, ttl } => {
-                fencing::grows(index, token, std::mem::replace(&mut self.latest_token, token))?;
+                let previous_token = std::mem::replace(&mut self.latest_token, token);
+                fencing::grows(index, token, previous_token)?;
                 self.tokens.insert(file, token);
                 self.held.insert(token, Held { file, token, ttl, renewed: now });
                 Ok(())
             }
             LockEvent::Renewed { token } => {
-                let held = self.held.get_mut(&token).map(|held| held.renewed = now);
-                fencing::is_held(index, "confirms a renewal", token, held.is_some())
+                if let Some(held) = self.held.get_mut(&token) {
+                    held.renewed = now;
+                }
+                fencing::is_held(index, "confirms a renewal", token, self.held.contains_key(&token))
             }
             LockEvent::Passed { token } => {
                 fencing::is_held(index, "makes a change", token, self.held.contains_key(&token))

@@ -1,11 +1,14 @@
-//! The monitor checks that no lock expires early: not before its TTL has passed since its last
-//! renewal, nor while its *guard*, the client's handle to it, believes that it holds it.
+//! The monitor checks that no lock expires early. A lock must not expire before its TTL has passed
+//! since its last renewal. Nor may it expire while its *guard*, the client's handle, still reports
+//! that it holds the lock.
 //!
-//! The time counts from when the renewal was first applied, which is after it was sent. It is
-//! measured by the *fastest clock*, which runs as fast as the fastest server's, never slower than
-//! true time, and makes every jump forward. This clock equals true time if all clocks are correct,
-//! and keeps the check meaningful under every clock fault. A guard must give up in time as long as
-//! the fastest clock has gained no more than [`MAX_DRIFT`] since the renewal.
+//! The TTL counts from when the renewal was first applied, which is after the client sent it. It is
+//! measured by an imaginary *fastest clock*. That clock runs as fast as the fastest server's clock,
+//! never runs slower than true time, and follows every forward jump. It equals true time if all
+//! clocks are correct, and keeps the check meaningful under every clock fault.
+//!
+//! The guard is checked only if, since the renewal, the fastest clock has run no more than
+//! [`MAX_DRIFT`] times as fast as true time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,11 +18,11 @@ use jangada_raft::{Index, ServerId, Time};
 use super::Held;
 use crate::violation::{Check, Property};
 
-/// How many seconds a server's clock may count in one of a holder's.
+/// The highest tolerated ratio between the rate of a server's clock and that of a holder's clock.
 const MAX_DRIFT: f64 = 1.1;
-/// Rates are kept in millionths.
+/// The rate of a correct clock. Rates are kept in millionths.
 const NOMINAL_RATE: u64 = 1_000_000;
-/// Clocks with a wrong rate round their times.
+/// The tolerance for rounding errors, which clocks with a wrong rate make.
 const ROUNDING: Duration = Duration::from_micros(1);
 
 /// A moment in true time, and by the fastest clock.
@@ -40,6 +43,7 @@ pub(super) struct NeverEarly {
 }
 
 impl NeverEarly {
+    /// Advances both clocks to this true time, and returns the new moment.
     pub(super) fn advance(&mut self, true_time: Time) -> Moment {
         let rate = self.rates.values().copied().fold(NOMINAL_RATE, u64::max);
         let passed = true_time.since(self.now.true_time).as_nanos() * u128::from(rate);
@@ -66,6 +70,8 @@ impl NeverEarly {
                  last renewal by the fastest clock, but its time to live is {ttl:?}"
             )
         })?;
+
+        // A guard can give up in time only if the drift was within the tolerated limit.
         let passed = self.now.true_time.since(renewed.true_time);
         if counted <= passed.mul_f64(MAX_DRIFT) + ROUNDING {
             self.expired.insert(token, index);
@@ -73,12 +79,13 @@ impl NeverEarly {
         self.check_guard(token)
     }
 
+    /// Records whether a guard believes that it holds its lock, and checks that belief.
     pub(super) fn guard(&mut self, token: u64, believes: bool) -> Check {
         if believes {
-            self.believed.insert(token)
+            self.believed.insert(token);
         } else {
-            self.believed.remove(&token)
-        };
+            self.believed.remove(&token);
+        }
         self.check_guard(token)
     }
 

@@ -1,10 +1,12 @@
-//! The [`Monitor`] receives every fact about a cluster, updates its model of the servers, and
-//! checks each property that the fact could violate.
+//! The [`Monitor`] receives every event, or *fact*, that a cluster's servers report. It updates its
+//! model of the servers, and checks each safety property that the fact could violate. Each property
+//! has a module of its own; this module dispatches the facts to them. A server's *place* is its
+//! position in the model's list of servers.
 //!
-//! Logs are compared by one number: each entry has a hash over itself and the hash of the entry
-//! before. A crash does not undo a vote or a response that was sent. Durable copies are counted
-//! from the writes, and majorities from the configurations in the logs, not from what a core
-//! believes.
+//! The monitor compares logs by a chained hash: each entry's hash covers the entry and the previous
+//! hash. The monitor does not trust what a Raft core believes. It counts durable copies from the
+//! reported writes, and computes majorities from the configurations in the logs. A vote or a
+//! response that was sent still counts after a crash.
 
 use std::sync::Arc;
 
@@ -44,7 +46,7 @@ pub struct Monitor {
     sessions_apply_once: SessionsApplyOnce,
     fresh_reads: FreshReads,
     state_hash: StateHash,
-    /// Boxed, because the exploration keeps millions of monitors, and none has locks.
+    /// Boxed, because the model checker keeps millions of monitors, and none of them has locks.
     locks: Option<Box<Locks>>,
     /// Whether checking has stopped, because a server was salvaged.
     disabled: bool,
@@ -71,20 +73,19 @@ impl Monitor {
         monitor
     }
 
-    /// Sets whether servers may depend on facts that have not been reported. If so, commits are
-    /// accepted without proof, because a leader may know of writes on other disks before the
-    /// monitor does.
+    /// Sets whether the reports may be incomplete. If so, commits are accepted without proof,
+    /// because a leader may know of writes on other disks before the monitor does.
     pub(crate) fn set_partial_view(&mut self, partial_view: bool) {
         self.cluster.partial_view = partial_view;
     }
 
-    /// Marks a server that is never observed: any claim about it is accepted.
+    /// Marks a server whose facts are never reported. Checks that depend on it always pass.
     pub(crate) fn mark_unobserved(&mut self, server: ServerId) {
         let place = self.cluster.add(server);
         self.cluster.servers[place].unobserved = true;
     }
 
-    /// Whether everything that a server can depend on has been reported.
+    /// Whether the monitor has seen every fact that a server can have acted on.
     pub(crate) fn has_full_view(&self) -> bool {
         self.cluster.has_full_view()
     }
@@ -202,6 +203,7 @@ impl Monitor {
         }
     }
 
+    /// Checks the disk from which a server starts, and resets the server's model to that disk.
     fn start(&mut self, place: usize, disk: &DiskState<'_>) -> Check {
         let cluster = &mut self.cluster;
         let server = &cluster.servers[place];
@@ -209,14 +211,18 @@ impl Monitor {
         committed_is_fixed::started(cluster, id, disk)?;
         configuration::snapshotted(cluster, id, disk.snapshot, disk.configuration)?;
         stable_storage::started(cluster, server, disk)?;
+
+        // A server that has lost its disk has forgotten its vote, and may have done so unobserved.
         if disk.recovering && (disk.is_formatted() || server.unobserved) {
             self.one_vote_a_term.forget(id);
         }
         cluster.start(place, disk);
         let server = &cluster.servers[place];
+
         // A single voter leads before its vote is durable, and may lead the same term again after a
         // crash. No other server can have received the entries that the crash undid.
-        if server.configuration.1.voters() == [id] {
+        let (_, configuration) = &server.configuration;
+        if configuration.voters() == [id] {
             self.log_matching.forget_after(server.last());
         }
         self.state_hash.begins(id, disk.snapshot);
@@ -242,12 +248,17 @@ impl Monitor {
         if !replaces {
             return Ok(());
         }
-        if server.configuration.0 >= first {
+
+        // Entries were overwritten, which may have removed a configuration or an acknowledged
+        // entry.
+        let (configuration_index, _) = server.configuration;
+        if configuration_index >= first {
             server.configure(&cluster.configurations);
         }
         self.acknowledged_is_kept.check(cluster)
     }
 
+    /// Checks a server that replaces its log with its leader's snapshot.
     fn install(
         &mut self,
         place: usize,
@@ -288,13 +299,14 @@ impl Monitor {
         let server = &cluster.servers[place];
         monotonic::commit_index(server, index)?;
         committed_is_fixed::committed(cluster, server, index)?;
-        let first_time = index > cluster.commit_index();
-        let other_members = cluster.commit(place, index);
+        let is_new_commit = index > cluster.commit_index();
+        let configuration_changed = cluster.commit(place, index);
         let server = &cluster.servers[place];
-        if first_time {
+        if is_new_commit {
             self.leader_completeness.committed(cluster, server, index)?;
         }
-        if other_members { self.acknowledged_is_kept.check(cluster) } else { Ok(()) }
+        // A majority of the new voters must have every acknowledged entry, too.
+        if configuration_changed { self.acknowledged_is_kept.check(cluster) } else { Ok(()) }
     }
 
     fn apply(
@@ -316,6 +328,7 @@ impl Monitor {
         }
     }
 
+    /// Checks a state machine that has restored a snapshot up to `index`.
     fn restore(&mut self, place: usize, index: Index, digest: Option<[u8; 32]>) -> Check {
         let server = &mut self.cluster.servers[place];
         let id = server.id;
