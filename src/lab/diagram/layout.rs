@@ -1,5 +1,14 @@
 //! The layout turns a timeline into a [`Scene`], in which every lifeline, arrow and text of the
 //! sequence diagram has its position in pixels.
+//!
+//! Time runs downwards. Column 0 has the orders and notes, each server has a column with its
+//! vertical *lifeline*, and the last column has the commands that the leader applied. The layout
+//! keeps a *skyline*: how far down each column is filled. Each new element goes below the skyline
+//! of the columns that it spans, so unrelated elements can share a row.
+//!
+//! A *moment* is the set of events with one timestamp. A *fold* is a row that replaces a pause or
+//! redundant events. A *pill* is a rounded label on a lifeline. A *hub* is the sender of a
+//! broadcast, or the receiver of the replies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -70,6 +79,7 @@ pub(super) enum Head {
     Open,
 }
 
+/// A label on a lifeline. Its `title` is the tooltip.
 pub(super) struct Mark {
     pub(super) x: i32,
     pub(super) y: i32,
@@ -128,11 +138,13 @@ const RIGHT: i32 = 300;
 const APPLIED_CHARS: usize = 34;
 /// The space above the first row: title, legend, names.
 const TOP: i32 = 104;
-/// The height of a message with its label, and of other rows.
+/// The height of a message with its label.
 const MESSAGE: i32 = 28;
-/// The distance between the arrows that share a label, and the most room that they take together.
+/// The vertical distance between the arrows that share a label.
 const PITCH: i32 = 7;
+/// The maximum total height of the arrows that share a label.
 const FAN: i32 = 126;
+/// The heights of a row with a pill, of a line of text, and of a fold.
 const PILL: i32 = 24;
 const TEXT_LINE: i32 = 14;
 const FOLD: i32 = 26;
@@ -147,11 +159,12 @@ const PAUSE: Duration = Duration::from_millis(25);
 /// The distance between a lifeline and the end of an arrow.
 const GAP: i32 = 8;
 
-/// The approximate width of a text, as fonts differ.
+/// The approximate width of a text in pixels. The exact width depends on the viewer's font.
 fn width(text: &str) -> i32 {
     text.chars().count() as i32 * 13 / 2
 }
 
+/// Positions the moments of the timeline from top to bottom, and stops at `MAX_HEIGHT`.
 pub(super) fn lay_out(timeline: &Timeline, view: &View) -> Scene {
     let mut layout = Layout::new(timeline);
     layout.names(TOP - 20);
@@ -180,10 +193,13 @@ struct Layout<'s> {
     skyline: Vec<i32>,
     /// The upper edge of the current moment.
     top: i32,
+    /// The current state of each server, and the y coordinate at which that state began.
     states: BTreeMap<ServerId, (State, i32)>,
     /// The position at which each message left its sender.
     departures: BTreeMap<u64, (i32, i32)>,
-    on_their_way: BTreeSet<u64>,
+    /// The numbers of the messages in flight.
+    in_flight: BTreeSet<u64>,
+    /// The y coordinate of the latest row of column names.
     named_at: i32,
 }
 
@@ -198,7 +214,7 @@ impl<'s> Layout<'s> {
             top: TOP,
             states: timeline.servers.iter().map(|id| (*id, (state(id), TOP))).collect(),
             departures: BTreeMap::new(),
-            on_their_way: BTreeSet::new(),
+            in_flight: BTreeSet::new(),
             named_at: TOP,
             timeline,
         }
@@ -233,7 +249,8 @@ impl<'s> Layout<'s> {
         y
     }
 
-    /// The height of the latest event of this moment in a server's column.
+    /// The y coordinate of this moment's latest event in a server's column. Allocates a row if the
+    /// column has no event in this moment yet.
     fn beside(&mut self, id: ServerId) -> i32 {
         let column = self.column(id);
         if self.skyline[column] == self.top {
@@ -242,6 +259,7 @@ impl<'s> Layout<'s> {
         self.skyline[column]
     }
 
+    /// Adds a row with the names of the servers.
     fn names(&mut self, y: i32) {
         for id in &self.timeline.servers {
             let x = self.x(*id);
@@ -265,6 +283,7 @@ impl<'s> Layout<'s> {
         self.scene.texts.push(Text { x, y, anchor, kind, text: text.into() });
     }
 
+    /// Positions the events of a moment. `before` is the time of the previous moment.
     fn moment(&mut self, moment: &Moment, before: Option<Time>) {
         let pause = before.map_or(Duration::ZERO, |before| moment.at.since(before));
         let folds = pause >= PAUSE || !moment.folded.is_empty();
@@ -303,6 +322,7 @@ impl<'s> Layout<'s> {
         }
     }
 
+    /// Adds a band across all columns that shows the pause and counts the redundant events.
     fn fold(&mut self, pause: Duration, folded: &BTreeMap<ServerId, FoldedActivity>) {
         let last = self.skyline.len() - 1;
         let top = self.bottom() + MOMENT;
@@ -329,7 +349,7 @@ impl<'s> Layout<'s> {
         }
     }
 
-    /// Positions a step, and returns its height in the diagram.
+    /// Positions a step, and returns its y coordinate.
     fn step(&mut self, step: &Step) -> i32 {
         match step {
             Step::Broadcast { from, numbers } => self.fan(*from, numbers, |it| it.to),
@@ -341,7 +361,7 @@ impl<'s> Layout<'s> {
                 let y = self.line(*from, nearest.as_slice(), numbers, 0);
                 let origin = self.x(*from);
                 self.departures.extend(numbers.iter().map(|number| (*number, (origin, y))));
-                self.on_their_way.extend(numbers);
+                self.in_flight.extend(numbers);
                 y
             }
             Step::Ends { number, lost } => {
@@ -351,7 +371,7 @@ impl<'s> Layout<'s> {
                 let from = from.unwrap_or((self.x(transmission.from), TOP));
                 let y = self.beside(transmission.to);
                 let head = if lost.is_some() { Head::Lost } else { Head::Arrives };
-                self.on_their_way.remove(number);
+                self.in_flight.remove(number);
                 self.arrow(transmission, from, (self.x(transmission.to), y), head);
                 y
             }
@@ -375,8 +395,8 @@ impl<'s> Layout<'s> {
         numbers.into_iter().map(|number| (number, &messages[&number]))
     }
 
-    /// Adds a row for messages between a hub and other servers, with the label next to the hub, and
-    /// with this much room `below`.
+    /// Allocates a row for messages between a hub and other servers, and puts their label next to
+    /// the hub. Reserves `below` more pixels under the row, and returns the row's y coordinate.
     fn line(&mut self, hub: ServerId, others: &[ServerId], numbers: &[u64], below: i32) -> i32 {
         let Some((_, transmission)) = self.transmissions(numbers).next() else { return self.top };
         let x = self.x(hub);
@@ -396,8 +416,9 @@ impl<'s> Layout<'s> {
         y
     }
 
-    /// Draws a broadcast from a hub, or the replies to it. On each side the arrows are one below
-    /// the other: in one line, they would look as if each server passed the message on to the next.
+    /// Draws a broadcast from a hub, or the replies to it. `other` returns the end of a message
+    /// that is not the hub. The arrows on each side are stacked: on one line, they would look as if
+    /// each server passed the message on to the next.
     fn fan(&mut self, hub: ServerId, numbers: &[u64], other: fn(&Transmission) -> ServerId) -> i32 {
         let others: Vec<_> = self.transmissions(numbers).map(|(_, it)| other(it)).collect();
         let sides = [-1, 1].map(|side| self.at_side(numbers, self.x(hub), side, other));
@@ -416,7 +437,8 @@ impl<'s> Layout<'s> {
         top
     }
 
-    /// The messages to or from the left (-1) or the right (1), nearest first.
+    /// The messages whose other end is to the left (`side` is -1) or to the right (1) of `x`,
+    /// nearest first.
     fn at_side(
         &self,
         numbers: &[u64],
@@ -442,8 +464,10 @@ impl<'s> Layout<'s> {
     ) {
         let Transmission { message, from: sender, to, lost, .. } = transmission;
         let side = (end.0 - from.0).signum();
-        let lost = lost.as_ref().filter(|_| head == Head::Lost);
-        let lost = lost.map_or(String::new(), |why| format!(" (lost: {why})"));
+        let lost = match lost {
+            Some(why) if head == Head::Lost => format!(" (lost: {why})"),
+            _ => String::new(),
+        };
         self.scene.arrows.push(Arrow {
             from: (from.0 + side * GAP, from.1),
             to: (end.0 - side * GAP, end.1),
@@ -455,12 +479,14 @@ impl<'s> Layout<'s> {
         self.note_term(message.term);
     }
 
+    /// Adds a term to the colour legend.
     fn note_term(&mut self, term: Term) {
         if let Err(place) = self.scene.terms.binary_search(&term) {
             self.scene.terms.insert(place, term);
         }
     }
 
+    /// Positions an event of one server, and returns its y coordinate.
     fn event(&mut self, id: ServerId, event: &Event) -> i32 {
         let (before, _) = self.states[&id];
         let after = before.after(event);
@@ -497,7 +523,18 @@ impl<'s> Layout<'s> {
             self.scene.marks.push(Mark { x, y, kind, title: String::new() });
         }
 
-        // Add the text that some events have beside the lifeline or in the margins.
+        self.annotate(id, event, y);
+
+        if after != before {
+            self.note_term(after.term);
+            self.change(id, after, y);
+        }
+        y
+    }
+
+    /// Adds the text that some events have beside the lifeline or in the margins.
+    fn annotate(&mut self, id: ServerId, event: &Event, y: i32) {
+        let x = self.x(id);
         match event {
             Event::Failed(why) => {
                 self.note(&format!("{id}: {why}"), TextKind::Alarm, None);
@@ -513,7 +550,7 @@ impl<'s> Layout<'s> {
             }
             Event::Applied { index, command } => {
                 let right = self.skyline.len() - 1;
-                // The end of the text may matter: it says if the command was a retry.
+                // Allow a second line, because the end of the text says if the command was a retry.
                 for line in wrapped(&format!("{index} {command}"), APPLIED_CHARS, 2) {
                     let y = y.max(self.skyline[right] + TEXT_LINE);
                     self.skyline[right] = y;
@@ -522,12 +559,6 @@ impl<'s> Layout<'s> {
             }
             _ => {}
         }
-
-        if after != before {
-            self.note_term(after.term);
-            self.change(id, after, y);
-        }
-        y
     }
 
     /// Ends the current section of a lifeline and begins the next one.
@@ -567,13 +598,18 @@ impl<'s> Layout<'s> {
         y
     }
 
+    /// Completes the scene at its bottom edge.
     fn finish(mut self, view: &View, cut: Option<Time>) -> Scene {
         let mut bottom = self.bottom() + 16;
-        for number in std::mem::take(&mut self.on_their_way) {
+
+        // Messages that are still in flight point to the bottom edge.
+        for number in std::mem::take(&mut self.in_flight) {
             let transmission = &self.timeline.messages[&number];
             let from = self.departures[&number];
             self.arrow(transmission, from, (self.x(transmission.to), bottom), Head::Open);
         }
+
+        // End the last section of each lifeline. The state that follows is never drawn.
         for id in &self.timeline.servers {
             let (state, _) = self.states[id];
             self.change(*id, State { up: !state.up, ..state }, bottom);
@@ -608,6 +644,7 @@ impl<'s> Layout<'s> {
     }
 }
 
+/// The pill for an event, if it has one, given the server's states before and after the event.
 fn mark_of(event: &Event, before: State, after: State) -> Option<MarkKind> {
     let role =
         |text: String| Some(MarkKind::Role { width: width(&text) + 14, text, term: after.term });

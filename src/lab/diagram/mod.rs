@@ -1,10 +1,10 @@
 //! This module draws a sequence diagram of a run from its trace, as an SVG image.
 //!
-//! Servers are columns, and time runs downwards. Events with the same timestamp that belong
-//! together share a label: a broadcast with its receivers, the replies to it with their senders.
-//! Within a timestamp, rows are in the order of cause and effect. The time between timestamps is
-//! not to scale: pauses, redundant heartbeats and repeatedly failing pre-votes are folded into a
-//! single row with their duration and count.
+//! Servers are columns, and time runs downwards. Related messages with the same timestamp share one
+//! label, such as all messages of a broadcast, or all replies to it. Within a timestamp, rows are
+//! in the order of cause and effect. The time between timestamps is not to scale: pauses, redundant
+//! heartbeats and repeatedly failing pre-votes are folded into a single row with their duration and
+//! count.
 //!
 //! `trace` reads the lines, `timeline` groups the events and folds the redundant ones,
 //! `layout` positions them, `svg` writes the result.

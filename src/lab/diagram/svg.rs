@@ -135,6 +135,7 @@ fn rule(rule: &Rule, width: i32, out: &mut String) -> fmt::Result {
     }
 }
 
+/// Draws a section of a server's vertical line. Its style shows the role, and its colour the term.
 fn lifeline(lifeline: &Lifeline, out: &mut String) -> fmt::Result {
     let Lifeline { x, top, bottom, state } = lifeline;
     let height = bottom - top;
@@ -304,6 +305,7 @@ fn cross(x: i32, y: i32) -> String {
     )
 }
 
+/// The check mark for a commit.
 fn tick(x: i32, y: i32) -> String {
     format!(
         "<path d=\"M{x} {}l3 3l5 -7\" stroke=\"#15803d\" stroke-width=\"1.6\" fill=\"none\"/>",
@@ -311,8 +313,8 @@ fn tick(x: i32, y: i32) -> String {
     )
 }
 
-/// Escapes a text for XML. Replaces characters that XML does not allow, and marks for the direction
-/// of text, which can disguise a name.
+/// Escapes a text for XML. Replaces the characters that XML does not allow, and Unicode's
+/// bidirectional control characters, which can disguise a name.
 struct Escaped<'a>(&'a str);
 
 impl Display for Escaped<'_> {

@@ -100,12 +100,14 @@ impl<R: BufRead> TraceLines<R> {
         Self { lines: Lines::new(input, LIMITS), latest: None }
     }
 
-    /// Returns the next line.
+    /// Returns the event in the next line that is not blank; `None` at the end of the trace.
     pub(crate) fn next(&mut self) -> io::Result<Option<TraceEvent>> {
-        let mut blank = 0..MAX_BLANK_LINES;
+        let mut blank_lines = 0;
         let line = loop {
             match self.lines.next().transpose()? {
-                Some(line) if trim(&line.text).is_empty() && blank.next().is_some() => {}
+                Some(line) if trim(&line.text).is_empty() && blank_lines < MAX_BLANK_LINES => {
+                    blank_lines += 1;
+                }
                 Some(line) => break line,
                 None => return Ok(None),
             }
@@ -117,7 +119,8 @@ impl<R: BufRead> TraceLines<R> {
             Err(_) if line.unfinished && self.latest.is_some() => return Ok(None),
             Err(error) => return Err(failed(&error.to_string())),
         };
-        if self.latest.replace(event.at) > Some(event.at) {
+        let previous = self.latest.replace(event.at);
+        if previous.is_some_and(|previous| previous > event.at) {
             return Err(failed(
                 "the time goes back at this line; a trace must contain a single run",
             ));
@@ -126,8 +129,8 @@ impl<R: BufRead> TraceLines<R> {
     }
 }
 
-/// Parses a line. Blanks may be part of a name, so they are tidied only if it makes no sense with
-/// them.
+/// Parses a line. Whitespace may be part of a name, so it is normalized only if the line does not
+/// parse as a known event otherwise. The parser turns unknown events into notes.
 fn parse(line: &str) -> Result<TraceEvent, ParseTraceError> {
     let is_known = |event: &TraceEvent| !matches!(event.kind, TraceKind::Note { .. });
     let parsed = line.parse();

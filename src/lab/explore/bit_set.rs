@@ -1,5 +1,6 @@
-//! The explorer numbers all messages, and keeps those in a state's network as a [`BitSet`], so that
-//! it can compare networks quickly.
+//! The explorer (the model checker for the Raft core) gives every message a number. It represents
+//! the network of a state as a [`BitSet`] of these numbers, so that it can compare networks
+//! quickly.
 
 /// A set of integers, one bit each.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]

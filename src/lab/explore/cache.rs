@@ -1,9 +1,13 @@
-//! The explorer's cache stores every server state, message and monitor that the search has reached,
-//! each once and under a number.
+//! The transition cache of the explorer, which is the model checker for the Raft core. The cache
+//! interns every server state, message (*packet*) and invariant monitor that the search has
+//! reached: each is stored once, and is referred to by a `u32` number.
 //!
-//! The effect of an event on a server is computed once and then looked up, and so is its effect on
-//! a monitor. Both are computed for all permutations of the servers at the same time, so that
-//! renaming is a lookup as well.
+//! The effect of an action on a server, its *outcome*, is computed once and then looked up. So is
+//! the effect of an outcome on a monitor.
+//!
+//! The search treats states as equal if they differ only in the IDs of the servers. The *image* of
+//! a value under a permutation is that value with the server IDs permuted. The cache computes each
+//! effect for all images at once, so that permuting a state is a lookup as well.
 
 use jangada_invariants::Violation;
 use jangada_invariants::internal::Monitor;
@@ -19,15 +23,17 @@ pub(crate) struct TransitionCache {
     setup: Setup,
     pub(crate) symmetry: SymmetryGroup,
     pub(crate) servers: Interner<Server>,
+    /// The summary of each server state, under the same number as in `servers`.
     pub(crate) summaries: Vec<ServerSummary>,
     pub(crate) packets: Interner<Packet>,
     /// The messages to each server.
     pub(crate) addressed: Vec<BitSet>,
     pub(crate) monitors: Interner<Monitor>,
-    /// Servers and actions; `outcomes` has the same numbers.
+    /// Pairs of a server state and an action. `outcomes` has the result under the same number.
     steps: Interner<(u32, Action)>,
     pub(crate) outcomes: Vec<Outcome>,
-    /// Monitors and outcomes; `verdicts` has the same numbers.
+    /// Pairs of a monitor and an outcome. `verdicts` has the next monitor, or the violation, under
+    /// the same number.
     observations: Interner<(u32, u32)>,
     verdicts: Vec<Result<u32, Violation>>,
     pub(crate) labels: Interner<String>,
@@ -45,22 +51,26 @@ pub(crate) struct ServerSummary {
     pub(crate) may_sync: bool,
     pub(crate) recovering: bool,
     pub(crate) progress: u64,
-    /// The lowest number among its images: equal for servers that differ only in names.
+    /// The lowest number among this state's images. States that differ only in server IDs have the
+    /// same class.
     pub(crate) class: u32,
-    /// Messages known to have no effect on it.
+    /// The messages that are known to have no effect on this state.
     pub(crate) ignored: BitSet,
-    /// Messages known to change it.
+    /// The messages that are known to change this state.
     pub(crate) state_changing: BitSet,
 }
 
 /// The result of an event at a server.
 pub(crate) struct Outcome {
     server: ServerId,
+    /// The number of the server's next state.
     pub(crate) next: u32,
+    /// The numbers of the messages that the server sent.
     pub(crate) sent: Vec<u32>,
     pub(crate) facts: Vec<ServerFact>,
     /// The message of the core's failed assertion.
     pub(crate) failed: Option<String>,
+    /// The number in `labels` of the kind of this transition.
     pub(crate) label: u32,
 }
 
@@ -154,6 +164,7 @@ impl TransitionCache {
         let mut numbers = Vec::new();
         for (permutation, image) in images.into_iter().enumerate() {
             let (number, _) = self.steps.insert(image);
+            // `steps` and `outcomes` share their numbers, so this image has no outcome yet.
             if number as usize == self.outcomes.len() {
                 let (sent, facts) = match steps.get(permutation) {
                     Some(step) => {
@@ -177,13 +188,15 @@ impl TransitionCache {
         self.servers[server].step(action, &self.packets, &self.setup)
     }
 
-    /// Returns the monitor after an outcome.
+    /// Shows an outcome's facts to a monitor. Returns the number of the resulting monitor, or the
+    /// violation that it found.
     pub(crate) fn observe(&mut self, monitor: u32, outcome: u32) -> Result<u32, Violation> {
         if self.outcomes[outcome as usize].facts.is_empty() {
             return Ok(monitor);
         }
         let (number, new) = self.observations.insert((monitor, outcome));
         if new {
+            // Compute the verdict for every permutation of the servers at once.
             let monitors = self.monitor_images.all(monitor).iter().copied();
             let outcomes = self.outcome_images.all(outcome).iter().copied();
             let images: Vec<_> = monitors.zip(outcomes).collect();
@@ -210,6 +223,7 @@ impl TransitionCache {
         Ok(monitor)
     }
 
+    /// Interns the images of one server state, one for each permutation, and returns their numbers.
     fn add_servers(&mut self, images: Vec<Server>) -> Vec<u32> {
         let numbers: Vec<_> =
             images.into_iter().map(|server| self.servers.insert(server).0).collect();
@@ -238,6 +252,7 @@ impl TransitionCache {
         numbers
     }
 
+    /// Interns a packet with all its images, and returns the number of the packet itself.
     fn add_packet(&mut self, packet: &Packet) -> u32 {
         let mut images = Vec::new();
         for permutation in &self.symmetry.all {
@@ -251,6 +266,7 @@ impl TransitionCache {
         images[0]
     }
 
+    /// Interns the name of a kind of transition, such as "leader: heartbeat".
     fn label(&mut self, server: u32, action: Action) -> u32 {
         let role = self.servers[server].node.role();
         let label = match action {

@@ -1,5 +1,9 @@
-//! When the explorer finds a violation, this module replays the path to it and describes it in
-//! words. Events that do not contribute to the violation are left out.
+//! When the explorer (the model checker for the Raft core) finds a violation, this module replays
+//! the path to it and describes each event in words.
+//!
+//! The explorer eagerly sends every message that a server can send without changing its state, such
+//! as a heartbeat. The description includes such an *implied send* only if its message is delivered
+//! later on the path. Server states and messages are `u32` numbers from the `TransitionCache`.
 
 use jangada_invariants::Violation;
 use jangada_raft::{Index, Payload, Position, ServerId, Term};
@@ -10,11 +14,11 @@ use super::visited::VisitedStates;
 
 /// A transition on the path to the violation.
 struct PathStep {
-    /// The server before the transition.
+    /// The number of the server's state before the transition.
     server: u32,
     action: Action,
-    /// The messages sent afterwards without changing any server, in order, each with its sender and
-    /// the cause.
+    /// The implied sends after the transition, in order. Each is the message, the state of its
+    /// sender, and the action that caused it.
     implied_sends: Vec<(u32, u32, Action)>,
 }
 
@@ -27,22 +31,27 @@ pub(crate) fn counterexample(
 ) -> Vec<String> {
     let mut steps = Vec::new();
     let mut state = world.initial();
+
+    // The search stored only the states on the path, so find the transition to each of them again.
     for next in visited.path_to(number).into_iter().skip(1) {
-        let target = visited.canonical(next);
+        let (target_row, target_network, target_crashes) = visited.canonical(next);
         let reaches = |world: &World, after: &State| {
-            after.spent.crashes == target.2 && {
-                let (row, network) = world.canonical(after);
-                row == *target.0 && network == *target.1
+            if after.spent.crashes != target_crashes {
+                return false;
             }
+            let (row, network) = world.canonical(after);
+            row == *target_row && network == *target_network
         };
         let (step, after) = find(world, &state, |world, taken| match taken {
-            Ok(Some(after)) if reaches(world, after) => true,
-            Ok(_) | Err(_) => false,
+            Ok(Some(after)) => reaches(world, after),
+            Ok(None) | Err(_) => false,
         });
         steps.push(step);
         state = after.unwrap_or(state);
     }
-    steps.push(find(world, &state, |_, taken| taken.is_err()).0);
+
+    let (violating_step, _) = find(world, &state, |_, taken| taken.is_err());
+    steps.push(violating_step);
     describe_steps(world, &steps)
 }
 
@@ -63,7 +72,8 @@ fn find(
     unreachable!("invariant: a state's number says how it was reached")
 }
 
-/// Works backwards from the violation: a message that is delivered must have been sent.
+/// Describes the steps, and the implied sends whose messages are delivered later. To find those, it
+/// works backwards from the violation, and tracks the messages that still need a sender.
 fn describe_steps(world: &mut World, steps: &[PathStep]) -> Vec<String> {
     let mut events = Vec::new();
     let mut needed = Vec::new();
@@ -83,6 +93,7 @@ fn describe_steps(world: &mut World, steps: &[PathStep]) -> Vec<String> {
     events.iter().rev().map(|(server, action)| describe(world, *server, *action)).collect()
 }
 
+/// Describes one event at a server, followed by its consequences.
 fn describe(world: &World, server: u32, action: Action) -> String {
     let cache = &world.cache;
     let id = cache.servers[server].id;

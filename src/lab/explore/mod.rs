@@ -1,12 +1,11 @@
 //! The explorer is a model checker that tries every schedule of a few servers, within bounds. It
-//! does not check a model of the protocol, but the production core,
-//! [`raft::Node`](jangada_raft::Node), with the production checks, the monitor of
-//! [`invariants`](jangada_invariants).
+//! checks the production core, [`raft::Node`](jangada_raft::Node), instead of a model of the
+//! protocol. The checks are those of the monitor in [`invariants`](jangada_invariants).
 //!
-//! These events may happen at any time and in any order: a timer fires, a message arrives, a client
-//! proposes a command, an operator requests a membership change, a disk completes its oldest write,
-//! a server crashes, loses its incomplete writes and restarts. Terms, commands, membership changes
-//! and crashes are bounded.
+//! These events may happen at any time and in any order: a timer fires; a message arrives; a client
+//! proposes a command; an operator requests a membership change; a disk completes its oldest write;
+//! a server crashes, loses its pending writes and restarts. Terms, commands, membership changes and
+//! crashes are bounded.
 //!
 //! The state space is reduced without losing any behaviour:
 //!
@@ -15,21 +14,23 @@
 //! * **The set of messages only grows.** A delivered message remains in the network: it may arrive
 //!   again, late, or in any order, and a message that is never delivered is lost. So loss,
 //!   duplication, delay and reordering need no transitions of their own, and the number of messages
-//!   in flight is not bounded. Of two states with the same servers, the one with more messages can
-//!   do everything that the other can, which need not be explored. Messages that can be sent
-//!   without changing any server are sent immediately.
-//! * **Symmetry.** States that differ only in the names of equivalent servers are the same. Initial
-//!   members that remain are equivalent, and so are servers that join. But a leader that is removed
-//!   transfers leadership to the server with the lowest ID among equals, so if one may be removed,
-//!   no two servers are equivalent.
+//!   in flight is not bounded. If two states have the same servers, and one has a superset of the
+//!   other's messages, the smaller state need not be explored. Messages that can be sent without
+//!   changing any server are sent immediately.
+//! * **Symmetry.** States that differ only in the IDs of equivalent servers count as the same. The
+//!   initial members that stay are equivalent, and so are the servers that join. If a server may be
+//!   removed, however, no two servers are equivalent, because a removed leader breaks ties by ID
+//!   when it chooses its successor.
 //! * **Memoization** (`cache`). The effect of an event on the state of a single server is computed
 //!   once and then looked up.
 //!
-//! There are three simplifications. A message is dropped once its sender and its receiver have left
-//! its term, if the receiver would at most refuse it. A message that says that its sender is
-//! recovering is dropped once the sender has recovered. And term and vote are on disk immediately:
-//! before they are, a server sends nothing, so a crash in between is equivalent to a crash before
-//! the event.
+//! There are three simplifications:
+//!
+//! * A message is dropped once its sender and its receiver have moved past its term, if the
+//!   receiver would only ignore or refuse it.
+//! * A message that says that its sender is recovering is dropped once the sender has recovered.
+//! * The term and the vote are durable immediately. A real server sends nothing until they are
+//!   durable, so a crash in between is equivalent to a crash before the event.
 //!
 //! The least advanced states are expanded first, so that few of them turn out to be redundant
 //! later. After a violation, a second, breadth-first search finds a shortest counterexample, which

@@ -17,8 +17,8 @@ pub(crate) struct Packet {
 }
 
 impl Packet {
-    /// Creates a packet in the explorer's form, which does not distinguish rounds, or who told a
-    /// candidate to campaign.
+    /// Creates a packet. Clears the heartbeat round and the `forced` field of a vote request, so
+    /// that the explorer does not distinguish messages by them.
     pub(crate) fn new(
         from: ServerId,
         to: ServerId,
@@ -35,6 +35,7 @@ impl Packet {
         Self { from, to, message, entries }
     }
 
+    /// Returns this packet with every server ID in it permuted.
     pub(crate) fn renamed(&self, permutation: &Permutation) -> Self {
         let mut packet = self.clone();
         packet.from = permutation.apply(self.from);
@@ -63,7 +64,7 @@ impl Packet {
         }
     }
 
-    /// Whether the message is useless once its receiver has left its term.
+    /// Whether the message is useless once its receiver has moved past the message's term.
     pub(crate) fn is_of_one_term(&self) -> bool {
         matches!(
             self.message,

@@ -45,8 +45,8 @@ pub struct Progress {
 pub struct Report {
     /// The bounds.
     pub bounds: Bounds,
-    /// States reached. States that differ only in the names of servers count once, and a state is
-    /// not counted if a known one subsumes it because it has all of its messages in flight, too.
+    /// The number of states reached. States that differ only in the IDs of servers count once. A
+    /// state is not counted if a known state has the same servers and a superset of its messages.
     pub states: usize,
     /// States that differ in more than the messages in flight.
     pub configurations: usize,
@@ -58,7 +58,7 @@ pub struct Report {
     pub servers: usize,
     /// Distinct messages.
     pub messages: usize,
-    /// Distinct histories, as far as the properties depend on them.
+    /// Distinct states of the invariant monitor, which summarizes the history of a run.
     pub monitors: usize,
     /// Transitions by role and event.
     pub coverage: BTreeMap<String, u64>,
@@ -86,6 +86,7 @@ impl Bounds {
     /// The maximum number of servers, because states are compared under all permutations.
     pub const MOST_SERVERS: u64 = 5;
 
+    /// The total number of servers, including those that join.
     pub(crate) fn all_servers(&self) -> u64 {
         self.members.iter().map(|member| member.0).fold(self.servers, u64::max)
     }

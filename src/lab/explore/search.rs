@@ -1,5 +1,5 @@
-//! This is the explorer's main loop. It expands states in order of priority until none is left, a
-//! property is violated, or the limit of states is reached.
+//! This is the main loop of the explorer, the model checker for the Raft core. It expands states in
+//! order of priority until none is left, a property is violated, or the limit of states is reached.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,9 +17,10 @@ const PROGRESS_INTERVAL: usize = 1 << 16;
 /// Explores every schedule within the bounds, or until a property is violated. Calls `on_progress`
 /// from time to time.
 ///
-/// States with the least progress are expanded first. By the time a state's turn comes, most others
-/// with the same servers have been reached, and the one with the most messages in flight is left.
-/// After a violation, a second, breadth-first search finds one of the shortest counterexamples.
+/// The states with the least progress are expanded first. By the time a state is expanded, most
+/// other states with the same servers have been reached, so only the one with the most messages in
+/// flight remains to be expanded. After a violation, a second, breadth-first search finds one of
+/// the shortest counterexamples.
 pub fn explore(bounds: &Bounds, on_progress: impl FnMut(&Progress)) -> Report {
     search(bounds, |_| true, on_progress)
 }
@@ -39,9 +40,12 @@ pub(crate) fn search(
     if matches!(shortest.verdict, Verdict::Violated { .. }) { shortest } else { report }
 }
 
+/// The order in which states are expanded.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Order {
+    /// The least advanced cluster first, which skips the most states.
     Progress,
+    /// Breadth-first, which finds a shortest counterexample.
     Depth,
 }
 
@@ -82,6 +86,7 @@ impl Search {
         self.report(Verdict::Complete)
     }
 
+    /// Removes the next state to expand from the frontier.
     fn next(&mut self) -> Option<u32> {
         let mut first = self.frontier.first_entry()?;
         let number = first.get_mut().pop_front();
@@ -93,6 +98,7 @@ impl Search {
 
     /// Makes every possible transition from a state.
     fn expand(&mut self, number: u32) -> Result<(), Verdict> {
+        // Skip a state that a later one has superseded.
         let Some(state) = self.visited.state(number) else { return Ok(()) };
         for (place, action) in self.world.moves(&state) {
             match self.world.apply(&state, place, action) {
@@ -114,6 +120,7 @@ impl Search {
         }
     }
 
+    /// Adds a state to the frontier, unless a visited state subsumes it.
     fn add(&mut self, state: &State, parent: Option<u32>) {
         let (row, network) = self.world.canonical(state);
         let canonical = (row, network, state.spent.crashes);

@@ -1,6 +1,7 @@
-//! A server in the explorer consists of the production Raft core, its log, and a disk whose writes
-//! complete later or are lost in a crash. This module computes what one event does to such a
-//! server.
+//! A server in the explorer (the model checker) consists of the production Raft core, its log, and
+//! a disk whose writes complete later or are lost in a crash. This module computes what one event,
+//! an [`Action`], does to such a server. The result is a [`Step`]: the server's next state, the
+//! messages that it sent, and the *facts* that it reports to the invariant monitor.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -42,6 +43,7 @@ struct Disk {
     recovering: bool,
 }
 
+/// A pending write, which replaces the log from `first` on with `entries`.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Write {
     /// Pending writes are numbered in order; the numbers start at 1 whenever none is pending.
@@ -77,6 +79,7 @@ impl Action {
     }
 }
 
+/// The result of an action at a server.
 pub(crate) struct Step {
     pub(crate) server: Server,
     pub(crate) sent: Vec<Packet>,
@@ -87,7 +90,7 @@ pub(crate) struct Step {
 /// A [`Fact`] without the server that it is about.
 #[derive(Clone, Debug)]
 pub(crate) enum ServerFact {
-    /// It started from this state of its disk.
+    /// The server started from this state of its disk.
     Started {
         term: Term,
         voted_for: Option<ServerId>,
@@ -95,25 +98,26 @@ pub(crate) enum ServerFact {
         log: Vec<EntryDigest>,
         recovering: bool,
     },
-    /// It wrote its term and its vote.
+    /// The server wrote its term and its vote.
     WroteVote { write: u64, term: Term, voted_for: Option<ServerId> },
-    /// It replaced its log from `first` on.
+    /// The server replaced its log from `first` on.
     WroteEntries { write: u64, first: Index, entries: Vec<Entry> },
-    /// It wrote that it has recovered.
+    /// The server wrote that it has recovered.
     WroteRecovered { write: u64 },
     /// The writes up to this one are durable.
     Durable { write: u64 },
-    /// It sent a vote or an acknowledgement. Other messages commit it to nothing.
+    /// The server sent a vote or an acknowledgement. Other messages make no promise to check.
     Sent { to: ServerId, message: Message },
-    /// It changed its role or its term.
+    /// The server changed its role or its term.
     Became { role: RoleKind, term: Term, why: RoleChangeReason },
-    /// It knows that the entries up to this one are committed.
+    /// The server knows that the entries up to this one are committed.
     Committed { index: Index },
-    /// It applied an entry. If `answered`, the client has received a response.
+    /// The server applied an entry. If `answered`, the client has received a response.
     Applied { index: Index, entry: EntryDigest, answered: bool },
 }
 
 impl ServerFact {
+    /// Reports this fact about `server` to the monitor.
     pub(crate) fn report(&self, server: ServerId, monitor: &mut Monitor) -> Result<(), Violation> {
         let mut observe = |fact: Fact<'_>| monitor.observe(&fact);
         match *self {
@@ -136,12 +140,16 @@ impl ServerFact {
             Self::WroteEntries { write, first, ref entries } => {
                 let entry_digests: Vec<_> = entries.iter().map(EntryDigest::of).collect();
                 observe(Fact::WroteEntries { server, write, first, entries: &entry_digests })?;
-                entries.iter().zip(first.0..).try_for_each(|(entry, at)| {
-                    let Payload::Configuration(configuration) = &entry.payload else {
-                        return Ok(());
-                    };
-                    observe(Fact::AppendedConfiguration { server, at: Index(at), configuration })
-                })
+                for (entry, at) in entries.iter().zip(first.0..) {
+                    if let Payload::Configuration(configuration) = &entry.payload {
+                        observe(Fact::AppendedConfiguration {
+                            server,
+                            at: Index(at),
+                            configuration,
+                        })?;
+                    }
+                }
+                Ok(())
             }
             Self::WroteRecovered { write } => observe(Fact::WroteRecovered { server, write }),
             Self::Durable { write } => observe(Fact::Durable { server, write }),
@@ -183,18 +191,21 @@ impl Setup {
         }
     }
 
-    /// A kind for each server: only servers of the same kind are interchangeable.
+    /// Returns a kind for each server. Only servers of the same kind are interchangeable.
     pub(crate) fn kinds(&self) -> Vec<u8> {
         let Change::Voters(wanted) = &self.request.change else { return Vec::new() };
-        let founds = |id: &ServerId| self.founding.is_voter(*id);
-        let leaves = |id: &ServerId| founds(id) && !wanted.contains(id);
+        let is_initial = |id: &ServerId| self.founding.is_voter(*id);
+        let leaves = |id: &ServerId| is_initial(id) && !wanted.contains(id);
         let may_leave =
             !wanted.is_empty() && (1..=self.servers).map(ServerId).any(|id| leaves(&id));
         let kind = |id: u64| {
             if may_leave {
+                // A removed leader breaks ties by ID when it picks a successor, so every ID
+                // matters.
                 id as u8
             } else {
-                u8::from(founds(&ServerId(id))) + 2 * u8::from(wanted.contains(&ServerId(id)))
+                // One bit for being a voter initially, and one for being a voter after the change.
+                u8::from(is_initial(&ServerId(id))) + 2 * u8::from(wanted.contains(&ServerId(id)))
             }
         };
         (1..=self.servers).map(kind).collect()
@@ -209,7 +220,7 @@ impl Setup {
             recovering: disk.recovering,
             ..PersistentState::founding(Configuration::clone(&disk.founding))
         };
-        let node = Node::new(id, options(self.pre_vote), persistent, now(), &mut constant);
+        let node = Node::new(id, options(self.pre_vote), persistent, now(), &mut no_randomness);
         Server { id, node, log: disk.log.clone(), disk }
     }
 
@@ -232,6 +243,7 @@ impl Server {
     /// A measure of how far the server has advanced. Few transitions decrease it, so a search in
     /// ascending order reaches most states after all of their predecessors.
     pub(crate) fn progress(&self) -> u64 {
+        // The weights are a heuristic, which affects only the order of the search.
         let status = self.node.status(now());
         let sums = status.peers.iter().map(|peer| peer.match_index.0 + peer.next_index.0);
         let role = match status.role {
@@ -319,7 +331,7 @@ impl Step {
     fn input(&mut self, input: Input<'_>, entries: &[Entry], setup: &Setup) {
         let mut applied = self.server.node.commit_index();
         let mut effects = Vec::new();
-        self.server.node.step(now(), input, &mut constant, &mut effects);
+        self.server.node.step(now(), input, &mut no_randomness, &mut effects);
 
         let mut synced = None;
         for effect in effects.into_iter().filter(setup.effect_filter) {
@@ -371,6 +383,7 @@ impl Step {
         }
     }
 
+    /// Replaces the log from `first` on, and leaves the write pending on the disk.
     fn write(&mut self, first: Index, entries: Vec<Entry>) {
         let server = &mut self.server;
         let number = server.disk.next_number();
@@ -400,7 +413,8 @@ impl Step {
         self.sent.push(Packet::new(id, to, message, entries));
     }
 
-    /// Applies committed entries. A leader also answers the clients that proposed them.
+    /// Applies the entries after `after` up to `last`, which are now committed. A leader also
+    /// answers the clients that proposed them.
     fn commit(&mut self, after: Index, last: Index) {
         if last == after {
             return;
@@ -445,12 +459,13 @@ fn now() -> Time {
     Time::default()
 }
 
-fn constant() -> u64 {
+/// Replaces the core's source of random numbers. Timeouts are zero, so there is nothing to draw.
+fn no_randomness() -> u64 {
     0
 }
 
-/// Returns the options of the core. Timeouts are zero, so that any timer may fire at any time, and
-/// a message has one entry, so that all parts of a log are sent separately.
+/// Returns the options of the core. Timeouts are zero, so that any timer may fire at any time. A
+/// message carries at most one entry, so that each entry is replicated separately.
 fn options(pre_vote: bool) -> Options {
     let timing = Timing {
         election_timeout_min: Duration::ZERO,

@@ -1,6 +1,9 @@
-//! A state in the explorer consists of all servers, the monitor and the messages in the network.
-//! This module lists the transitions that a state allows, applies them, and brings states into a
-//! canonical form.
+//! A state in the explorer (the model checker) consists of all servers, the invariant monitor and
+//! the messages in the network. This module lists the transitions that a state allows, applies
+//! them, and brings states into a canonical form.
+//!
+//! Server states, monitors and messages are stored in the [`TransitionCache`], and appear here as
+//! `u32` numbers. A server's *place* is its ID minus 1.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +20,7 @@ use super::server::{Action, Setup};
 /// The state of the whole cluster, as numbers of the [`TransitionCache`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct State {
-    /// In order of their IDs, from S1.
+    /// The state of each server, by place.
     pub(crate) servers: Vec<u32>,
     pub(crate) monitor: u32,
     pub(crate) spent: Spent,
@@ -26,8 +29,9 @@ pub(crate) struct State {
     pub(crate) network: BitSet,
 }
 
-/// A state without its network and its crashes: the servers, at most
-/// [`MOST_SERVERS`](Bounds::MOST_SERVERS), the monitor, and the [`rest`](Spent::rest).
+/// The part of a state that must be equal for one state to subsume another: everything but the
+/// network and the crash count. It lists the servers (at most
+/// [`MOST_SERVERS`](Bounds::MOST_SERVERS)), the monitor, and the result of [`rest`](Spent::rest).
 pub(crate) type Row = SmallVec<[u32; 8]>;
 
 /// How much of the bounds has been used.
@@ -40,7 +44,7 @@ pub(crate) struct Spent {
 }
 
 impl Spent {
-    /// Combines the crashes with the result of [`rest`](Self::rest).
+    /// Reconstructs the value from its crash count and the result of [`rest`](Self::rest).
     pub(crate) fn of(crashes: u8, rest: u32) -> Self {
         Self { crashes, entries: rest as u8, changed: rest >> 8 > 0 }
     }
@@ -55,21 +59,22 @@ impl Spent {
         }
     }
 
-    /// Everything except the crashes.
+    /// Packs all fields except `crashes` into one number.
     fn rest(self) -> u32 {
         u32::from(self.entries) | u32::from(self.changed) << 8
     }
 }
 
+/// The transition system: it generates and applies the transitions within the bounds.
 pub(crate) struct World {
     pub(crate) cache: TransitionCache,
     bounds: Bounds,
     /// The number of transitions that changed something, by label.
     coverage: Vec<u64>,
-    /// Events that may cause messages without changing any server.
+    /// The work list of `saturate`: events that may send messages without changing any server.
     pending: Vec<(usize, Action)>,
-    /// The messages that the last transition caused to be sent without changing any server, each
-    /// with its sender and the cause.
+    /// The messages that were sent after the last transition without changing any server. Each is
+    /// the message, the state of its sender, and the action that caused it.
     pub(crate) implied_sends: Vec<(u32, u32, Action)>,
 }
 
@@ -102,6 +107,7 @@ impl World {
         sum + 1024 * u64::from(state.spent.crashes) + u64::from(state.spent.rest())
     }
 
+    /// Lists the actions that are possible in a state, each with the place of its server.
     pub(crate) fn moves(&self, state: &State) -> Vec<(usize, Action)> {
         let mut moves = Vec::new();
         for (place, server) in state.servers.iter().enumerate() {
@@ -174,31 +180,46 @@ impl World {
         after.monitor = monitor;
         after.spent = state.spent.after(action);
 
-        // Drop the messages that are obsolete because the server has entered a new term or has
-        // finished recovering.
-        let term = |server: u32| self.cache.summaries[server as usize].term;
-        if term(next) > term(server) {
-            self.drop_dead_messages(&mut after, place);
-        }
-        let recovering = |server: u32| self.cache.summaries[server as usize].recovering;
-        if recovering(server) && !recovering(next) {
-            let id = self.cache.servers[next].id;
-            let said = |packet: &Packet| packet.from == id && packet.is_from_recovering_sender();
-            after.network.retain(|packet| !said(&self.cache.packets[packet]));
-        }
+        self.drop_obsolete_messages(&mut after, place, server);
 
         // In its new state, the server may respond to its timer or to earlier messages without
         // changing. Send those responses now, together with the messages of this event.
-        if self.may_fire(next) {
-            self.pending.push((place, Action::Timer));
-        }
-        let ServerSummary { ignored, state_changing, .. } = &self.cache.summaries[next as usize];
-        let old = after.network.intersection_without(&self.cache.addressed[place], ignored);
-        let old = old.filter(|packet| !state_changing.contains(*packet));
-        self.pending.extend(old.map(|packet| (place, Action::Deliver(packet))));
+        self.queue_pending_events(&after, place);
         self.send(&mut after, number, None);
         self.saturate(&mut after);
         Ok(Some(after))
+    }
+
+    /// Drops the messages that are obsolete because the server at `place` has entered a new term or
+    /// has finished recovering. `previous` is the server's state before the transition.
+    fn drop_obsolete_messages(&mut self, state: &mut State, place: usize, previous: u32) {
+        let current = state.servers[place];
+
+        let term = |server: u32| self.cache.summaries[server as usize].term;
+        if term(current) > term(previous) {
+            self.drop_dead_messages(state, place);
+        }
+
+        let recovering = |server: u32| self.cache.summaries[server as usize].recovering;
+        if recovering(previous) && !recovering(current) {
+            let id = self.cache.servers[current].id;
+            let is_obsolete =
+                |packet: &Packet| packet.from == id && packet.is_from_recovering_sender();
+            state.network.retain(|packet| !is_obsolete(&self.cache.packets[packet]));
+        }
+    }
+
+    /// Queues the events that the server at `place` may respond to without changing: its timer, and
+    /// the messages to it that are known neither to be ignored nor to change it.
+    fn queue_pending_events(&mut self, state: &State, place: usize) {
+        let server = state.servers[place];
+        if self.may_fire(server) {
+            self.pending.push((place, Action::Timer));
+        }
+        let ServerSummary { ignored, state_changing, .. } = &self.cache.summaries[server as usize];
+        let old = state.network.intersection_without(&self.cache.addressed[place], ignored);
+        let old = old.filter(|packet| !state_changing.contains(*packet));
+        self.pending.extend(old.map(|packet| (place, Action::Deliver(packet))));
     }
 
     /// The number of transitions so far, by role and event.
@@ -214,13 +235,14 @@ impl World {
         &self.cache.outcomes[number as usize].sent
     }
 
-    /// Adds the messages of an outcome to the network.
+    /// Adds the messages of an outcome to the network. If they are sent without changing the
+    /// server, `cause` has the server's state and the action, for `implied_sends`.
     fn send(&mut self, state: &mut State, outcome: u32, cause: Option<(u32, Action)>) {
         for place in 0..self.cache.outcomes[outcome as usize].sent.len() {
             let packet = self.cache.outcomes[outcome as usize].sent[place];
             let sent = &self.cache.packets[packet];
-            let beyond = sent.begins_a_term() && sent.message.term().0 >= self.bounds.terms;
-            if beyond || state.network.contains(packet) || self.is_dead(state, packet) {
+            let exceeds_terms = sent.begins_a_term() && sent.message.term().0 >= self.bounds.terms;
+            if exceeds_terms || state.network.contains(packet) || self.is_dead(state, packet) {
                 continue;
             }
             state.network.insert(packet);
@@ -230,8 +252,9 @@ impl World {
         }
     }
 
-    /// Immediately sends all messages, such as heartbeats, that can be sent without changing any
-    /// server: more messages never make less possible.
+    /// Immediately sends all messages that can be sent without changing any server, such as
+    /// heartbeats. This loses no behaviour, because an additional message never disables a
+    /// transition.
     fn saturate(&mut self, state: &mut State) {
         while let Some((place, action)) = self.pending.pop() {
             let server = state.servers[place];
@@ -264,9 +287,11 @@ impl World {
         state.network.retain(|packet| !dead.contains(packet));
     }
 
-    /// Whether a message no longer matters: its receiver has left its term, and so has its sender
-    /// unless it is a reply; and the core shows that the receiver would ignore or at most refuse
-    /// it.
+    /// Whether a message no longer matters. That requires all of the following:
+    ///
+    /// - The receiver has moved past the message's term.
+    /// - So has the sender, unless the message is useless outside its term, like a reply.
+    /// - The receiver's core would ignore the message, or at most refuse it.
     fn is_dead(&mut self, state: &State, number: u32) -> bool {
         let packet = &self.cache.packets[number];
         let at = |id: ServerId| state.servers[id.0 as usize - 1];
@@ -290,8 +315,8 @@ impl World {
         let cache = &self.cache;
         let class = |place: usize| cache.summaries[state.servers[place] as usize].class;
 
-        // Find the permutations that give the smallest row. Only those that put equivalent servers
-        // in ascending order of class are candidates.
+        // Find the permutations that give the smallest row. Only a permutation that sorts
+        // equivalent servers by ascending class is a candidate.
         let mut least: Option<Row> = None;
         let mut permutations = Vec::new();
         for (permutation, origins) in cache.symmetry.origins.iter().enumerate() {
@@ -313,13 +338,13 @@ impl World {
                 permutations.push(permutation);
             }
         }
-        let network = |permutation: &usize| -> BitSet {
-            let image = |packet| cache.packet_images.all(packet)[*permutation];
 
-            // Break ties by the messages in the network.
+        // Among those permutations, choose the one that gives the smallest network.
+        let permuted_network = |permutation: &usize| -> BitSet {
+            let image = |packet| cache.packet_images.all(packet)[*permutation];
             state.network.iter().map(image).collect()
         };
-        let network = permutations.iter().map(network).min();
+        let network = permutations.iter().map(permuted_network).min();
         let both = least.zip(network);
         both.expect("invariant: some order of the servers is ascending")
     }

@@ -1,5 +1,10 @@
-//! The explorer treats states as equal if they differ only in the names of equivalent servers. This
-//! module provides the permutations of names for that symmetry reduction.
+//! The explorer (the model checker) treats states as equal if they differ only in the IDs, or
+//! *names*, of equivalent servers. This module provides the permutations for that symmetry
+//! reduction.
+//!
+//! Servers are equivalent if they have the same *kind*, such as being an initial member. The
+//! *image* of a value under a permutation is that value with the names permuted. A server's
+//! *position* is its ID minus 1.
 
 use jangada_raft::ServerId;
 
@@ -13,6 +18,8 @@ pub(crate) struct Permutation(Vec<ServerId>);
 impl Permutation {
     /// All permutations that map each server to one of the same kind, beginning with the identity.
     fn all(kinds: &[u8]) -> Vec<Self> {
+        // Assign the servers one by one: extend each partial permutation by every unused name of
+        // the server's kind.
         let mut all = vec![Vec::new()];
         for kind in kinds {
             let extend = |names: Vec<ServerId>| {
@@ -38,12 +45,12 @@ impl Permutation {
 /// All permutations of servers of the given kinds.
 pub(crate) struct SymmetryGroup {
     pub(crate) all: Vec<Permutation>,
-    /// All pairs of positions that are consecutive among those of their kind.
+    /// Each pair of a position and the next position of the same kind.
     pub(crate) neighbours: Vec<(usize, usize)>,
     /// For each permutation and each position, the previous position of the server that moves
     /// there.
     pub(crate) origins: Vec<Vec<usize>>,
-    /// The composition of each two permutations.
+    /// `products[a][b]` is the index in `all` of permutation `a` followed by permutation `b`.
     products: Vec<Vec<usize>>,
 }
 
@@ -51,11 +58,14 @@ impl SymmetryGroup {
     pub(crate) fn new(kinds: &[u8]) -> Self {
         let servers = kinds.len() as u64;
         let all = Permutation::all(kinds);
+
         let next = |place: usize| {
-            let behind = kinds.iter().skip(place + 1).position(|kind| *kind == kinds[place]);
-            behind.map(|distance| (place, place + 1 + distance))
+            let later = kinds.iter().skip(place + 1).position(|kind| *kind == kinds[place]);
+            later.map(|distance| (place, place + 1 + distance))
         };
         let neighbours = (0..kinds.len()).filter_map(next).collect();
+
+        // Invert each permutation, and compose each pair of permutations.
         let origins = |permutation: &Permutation| {
             let place = |id: u64| {
                 let old =
@@ -76,7 +86,7 @@ impl SymmetryGroup {
     }
 }
 
-/// For each value of a table, the numbers of its images under all permutations.
+/// For each value in an interner, the numbers of its images under all permutations.
 pub(crate) struct Images {
     permutations: usize,
     numbers: Vec<u32>,
@@ -92,8 +102,8 @@ impl Images {
         &self.numbers[number as usize * self.permutations..][..self.permutations]
     }
 
-    /// Records the images of a value, the first of which is the value itself, and the images of
-    /// those.
+    /// Records the images of a value, one for each permutation; the first is the value itself. The
+    /// images of each image follow by composing the permutations, and are recorded too.
     pub(crate) fn add(&mut self, images: &[u32], symmetry: &SymmetryGroup) {
         let most = images.iter().max().copied().unwrap_or_default() as usize;
         let length = self.numbers.len().max((most + 1) * self.permutations);

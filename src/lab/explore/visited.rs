@@ -1,5 +1,10 @@
-//! The explorer remembers the states that it has reached, so that it skips any state which a known
-//! one subsumes. Each state names its parent, which gives the path to a violation.
+//! The explorer (the model checker) remembers the states that it has reached, so that it can skip
+//! any state that a known one *subsumes*, that is, can do everything that it can. Each state names
+//! its parent, which gives the path to a violation.
+//!
+//! A state is stored as its *row* (the servers, the monitor, and the commands and membership change
+//! used), its network, and its crash count. Only states with the same row can subsume each other,
+//! so those are chained into a linked list.
 
 use super::bit_set::BitSet;
 use super::interner::Interner;
@@ -50,11 +55,12 @@ impl VisitedStates {
         self.rows.len()
     }
 
-    /// Adds a state in its canonical form, reached from `parent`, and returns its number. Returns
-    /// `None` if a known state subsumes it, that is, has the same servers, has used no more
-    /// crashes, and has at least the same messages in flight. Conversely, known states that the new
-    /// one subsumes are marked as superseded. If `shortest` paths matter, only states that are at
-    /// least as deep as the new one are marked.
+    /// Adds a state in its canonical form, reached from `parent`, and returns its number.
+    ///
+    /// Returns `None` if a known state subsumes the new one: the known state has the same row, has
+    /// used no more crashes, and has at least the same messages in flight. Conversely, known states
+    /// that the new one subsumes are marked as superseded. If `shortest` is set, a state with a
+    /// shorter path is never marked, so that shortest paths are preserved.
     pub(crate) fn add(
         &mut self,
         (row, network, crashes): (Row, BitSet, u8),
@@ -71,14 +77,12 @@ impl VisitedStates {
         let mut at = self.newest[row as usize];
         while at != NONE {
             let known = self.states[at as usize];
-            let with = &self.networks[known.network];
-            if known.crashes <= crashes && network.is_subset(with) {
+            let known_network = &self.networks[known.network];
+            if known.crashes <= crashes && network.is_subset(known_network) {
                 return None;
             }
-            if (!shortest || known.depth >= depth)
-                && crashes <= known.crashes
-                && with.is_subset(&network)
-            {
+            let may_supersede = !shortest || known.depth >= depth;
+            if may_supersede && crashes <= known.crashes && known_network.is_subset(&network) {
                 self.states[at as usize].superseded = true;
             }
             at = known.older;
@@ -104,6 +108,7 @@ impl VisitedStates {
             return None;
         }
         let (row, network, crashes) = self.canonical(number);
+        // A row ends with the monitor and the packed `Spent`.
         let (servers, rest) = row.split_at(row.len() - 2);
         Some(State {
             servers: servers.to_vec(),

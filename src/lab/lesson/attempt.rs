@@ -1,9 +1,10 @@
-//! An [`Attempt`] is a student's work on one lesson, at the prompt or on the page. It handles
-//! commands such as `hint` and `check`, and refuses the moves that the lesson does not allow.
+//! An [`Attempt`] is a student's work on one lesson, at the prompt or in the browser. It handles
+//! commands such as `hint` and `check`, and refuses the student's commands (*moves*) that the
+//! lesson does not allow.
 //!
-//! The first prediction, or the last run that has passed a `check`, is what the student hands in.
-//! Later commands are appended as comments, so that the student can resume the session without
-//! changing the grade.
+//! The student hands in the first prediction, or else the last run that has passed a `check`. Later
+//! commands are appended as comments, so that the student can resume the session without changing
+//! the grade.
 
 use jangada_script::Scenario;
 use jangada_script::internal::{Statement, TimeTravel};
@@ -16,15 +17,16 @@ use crate::replay::debugger::Debugger;
 use crate::replay::{StopReason, Until};
 use crate::run::Failure;
 
-/// The comment below a run that has passed a `check`, and how the lines of a later run begin.
+/// The comment below a run that has passed a `check`.
 const CHECKED: &str = "# This is the run that was checked.\n";
+/// The prefix that comments out the lines of a later run.
 const LATER: &str = "#> ";
 
-/// How far a student has come. The run itself is that of a [`Debugger`].
+/// A student's progress in a lesson. The cluster itself runs in a separate [`Debugger`].
 #[derive(Debug)]
 pub struct Attempt {
     lesson: Lesson,
-    /// The first steps of the timeline.
+    /// The lesson's set-up, which forms the first steps of the timeline.
     setup: Scenario,
     hints_shown: usize,
     /// The first prediction.
@@ -35,12 +37,12 @@ pub struct Attempt {
     settled: Option<Verdict>,
     /// The result of the last `check` or `predict`.
     latest: Option<Verdict>,
-    /// The moves on the servers with the bug, once `fix` has put the right code in their place.
-    before_mending: Option<String>,
+    /// After `fix` has replayed the moves without the bug, the original run with the bug.
+    before_fix: Option<String>,
 }
 
 impl Attempt {
-    /// Sets the lesson up, in place of the debugger's run.
+    /// Sets the lesson up, replacing the debugger's current run.
     ///
     /// # Errors
     /// If the set-up fails.
@@ -50,19 +52,20 @@ impl Attempt {
         Ok(attempt)
     }
 
-    /// Opens what [`hand_in`](Self::hand_in) gave, at time zero, in place of the debugger's run.
+    /// Resumes from a text that [`hand_in`](Self::hand_in) returned. The saved run replaces the
+    /// debugger's current run, and starts at time zero.
     ///
     /// # Errors
     /// If it is not a scenario, or breaks the rules of the lesson.
     pub fn resume(lesson: Lesson, text: &str, debugger: &mut Debugger) -> Result<Self, Failure> {
+        // If the student went on after a successful `check`, resume that later run.
         let later: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix(LATER)).collect();
         let present = if later.is_empty() { text } else { &later.join("\n") };
         let run = match lesson.kind {
-            Kind::Predict => {
-                let saved =
-                    Scenario::parse(present.as_bytes()).ok().filter(|it| !it.steps.is_empty());
-                saved.map_or_else(|| scenario(&[&lesson.setup]), Ok).map_err(other)?
-            }
+            Kind::Predict => match Scenario::parse(present.as_bytes()) {
+                Ok(saved) if !saved.steps.is_empty() => saved,
+                _ => scenario(&[&lesson.setup]).map_err(other)?,
+            },
             Kind::Make | Kind::Break => lesson.run_of(present).map_err(other)?,
         };
         debugger.restart(timeline(&run)).map_err(other)?;
@@ -80,11 +83,11 @@ impl Attempt {
             solution: None,
             settled: None,
             latest: None,
-            before_mending: None,
+            before_fix: None,
         })
     }
 
-    /// Takes the prediction or the solution of earlier work, if it has one that counts.
+    /// Restores the prediction, or the solution that passed a `check`, from previously saved work.
     pub fn recall(&mut self, text: &str) {
         let prediction = self.lesson.read(text).ok().and_then(|work| work.prediction);
         if prediction.is_none() && !text.contains(CHECKED.trim_end()) {
@@ -113,7 +116,8 @@ impl Attempt {
         self.settled.as_ref().or(self.latest.as_ref())
     }
 
-    /// The result of the last `check` or `predict`, if it is not the one that counts.
+    /// The result of the last `check` or `predict`, if it differs from the verdict on what is
+    /// handed in.
     pub fn later_verdict(&self) -> Option<&Verdict> {
         self.latest.as_ref().filter(|latest| Some(*latest) != self.verdict())
     }
@@ -144,13 +148,17 @@ impl Attempt {
         Ok(text)
     }
 
-    /// Returns the student's moves, also those that lie ahead after a `rewind`.
+    /// Returns the student's run as a scenario, including the moves that lie ahead after a
+    /// `rewind`.
     fn whole_run(&self, debugger: &Debugger) -> Result<String, Failure> {
-        self.before_mending.clone().map_or_else(|| debugger.whole_script(), Ok)
+        match &self.before_fix {
+            Some(run) => Ok(run.clone()),
+            None => debugger.whole_script(),
+        }
     }
 
-    /// Answers a line that is about the lesson, and refuses one that the lesson does not allow.
-    /// `None` leaves the line to the caller.
+    /// Executes a lesson command, or refuses a line that the lesson does not allow. Returns `None`
+    /// for any other line, which the caller must execute.
     pub fn take(&mut self, line: &str, debugger: &mut Debugger) -> Option<Result<String, Failure>> {
         let lower = line.split('#').next().unwrap_or_default().to_lowercase();
         Some(match jangada_text::words(&lower).collect::<Vec<_>>()[..] {
@@ -162,12 +170,22 @@ impl Attempt {
             ["solution"] => Ok(self.lesson.solution.join("\n")),
             ["check"] => self.check(debugger),
             ["predict", ref choice @ ..] => self.predict(&choice.join(" "), debugger),
-            ["fix" | "mend"] => self.mend(debugger),
+            ["fix" | "mend"] => self.fix(debugger),
             ["again"] => self.again(debugger).map(|()| "back at the start of the lesson".into()),
-            _ => match jangada_script::internal::parse(line, debugger.variables()).ok()?? {
-                Statement::Save(path) => self.save(&path, debugger),
-                statement => Err(other(self.permit(&statement, debugger).err()?)),
-            },
+            _ => {
+                let Ok(Some(statement)) =
+                    jangada_script::internal::parse(line, debugger.variables())
+                else {
+                    return None;
+                };
+                match statement {
+                    Statement::Save(path) => self.save(&path, debugger),
+                    statement => match self.permit(&statement, debugger) {
+                        Ok(()) => return None,
+                        Err(why) => Err(other(why)),
+                    },
+                }
+            }
         })
     }
 
@@ -183,17 +201,22 @@ impl Attempt {
         format!("hint {} of {}: {hint}", self.hints_shown, self.lesson.hints.len())
     }
 
+    /// Whether the debugger is at a point before the end of the set-up.
     fn is_in_setup(&self, debugger: &Debugger) -> bool {
         let (begun, under_way) = debugger.progress();
         begun - usize::from(under_way) < self.setup.steps.len()
     }
 
+    /// Checks that the lesson allows this statement at the current point of the run.
     fn permit(&self, statement: &Statement, debugger: &Debugger) -> Result<(), String> {
-        let changes = match Move::of(statement) {
+        let changes_run = match Move::of(statement) {
             Move::Look => matches!(statement, Statement::TimeTravel(TimeTravel::Fork)),
-            it => self.lesson.permit(&it).map(|()| true)?,
+            student_move => {
+                self.lesson.permit(&student_move)?;
+                true
+            }
         };
-        if changes && self.is_in_setup(debugger) {
+        if changes_run && self.is_in_setup(debugger) {
             Err("you cannot change the lesson's set-up: use `play` to move past it, or \
                      `again` to restart the lesson"
                 .into())
@@ -202,8 +225,12 @@ impl Attempt {
         }
     }
 
+    /// Writes the file to hand in, and says whether it would pass.
     fn save(&mut self, path: &str, debugger: &Debugger) -> Result<String, Failure> {
-        let judged = self.settled.clone().map_or_else(|| self.judge(debugger), Ok);
+        let judged = match self.settled.clone() {
+            Some(verdict) => Ok(verdict),
+            None => self.judge(debugger),
+        };
         debugger.save(path, self.hand_in(debugger)?)?;
         Ok(match judged {
             Ok(verdict) if verdict.passed => format!("hand in {path}: `jangada grade` passes it"),
@@ -212,13 +239,14 @@ impl Attempt {
         })
     }
 
-    /// Grades the run up to this moment and, if that fails, with the moves that lie ahead.
+    /// Grades the run up to this moment. If that fails, grades it again with the moves that lie
+    /// ahead after a `rewind`. A run that passes becomes the solution.
     fn judge(&mut self, debugger: &Debugger) -> Result<Verdict, Failure> {
         if self.lesson.kind == Kind::Predict {
             return self.lesson.judge_prediction(self.prediction).map_err(other);
         }
         let is_midway =
-            debugger.has_future() && self.before_mending.is_none() && !self.is_in_setup(debugger);
+            debugger.has_future() && self.before_fix.is_none() && !self.is_in_setup(debugger);
         let grade = |run: String| self.lesson.grade(&run).map(|it| (run, it)).map_err(other);
         let (run, verdict) = match is_midway.then(|| debugger.script().and_then(grade)) {
             Some(Ok((run, verdict))) if verdict.passed => (run, verdict),
@@ -233,11 +261,12 @@ impl Attempt {
 
     fn check(&mut self, debugger: &mut Debugger) -> Result<String, Failure> {
         let verdict = self.judge(debugger)?;
-        if verdict.passed && self.lesson.kind != Kind::Predict && self.before_mending.is_none() {
-            // A goal may give the cluster time. Moves that lie ahead and were not judged are held
-            // back.
+        if verdict.passed && self.lesson.kind != Kind::Predict && self.before_fix.is_none() {
+            // The goal may have waited for the cluster, so advance to the time at which it held.
+            // Moves that lie ahead and were not graded must not run on the way.
             if debugger.has_steps() && self.solution == Some(debugger.script()?) {
-                debugger.set_horizon(verdict.at, debugger.progress().0).map_err(other)?;
+                let (steps_begun, _) = debugger.progress();
+                debugger.set_horizon(verdict.at, steps_begun).map_err(other)?;
             }
             debugger.goto(verdict.at).map_err(other)?;
         }
@@ -250,8 +279,8 @@ impl Attempt {
         let at = verdict.at;
         // The first prediction or an earlier solution determines the grade, whatever this verdict
         // says.
-        let counts = self.settled.as_ref().unwrap_or(&verdict);
-        let meaning = match (self.prediction(), counts.passed, verdict.passed) {
+        let graded = self.settled.as_ref().unwrap_or(&verdict);
+        let meaning = match (self.prediction(), graded.passed, verdict.passed) {
             (Some(_), true, true) => format!("Solved.\n{moral}"),
             (Some(first), true, false) => {
                 format!(
@@ -275,7 +304,7 @@ impl Attempt {
             (None, true, false) => format!(
                 "Solved. The goal does not hold at {at} s, but you hand in the run in which it held at \
                  {} s.",
-                counts.at
+                graded.at
             ),
             (None, false, false) => {
                 format!("Not yet, at {at} s. Go on, `rewind`, or ask for a `hint`.")
@@ -307,18 +336,18 @@ impl Attempt {
     }
 
     /// Replaces the run by one with the same moves and without the bug.
-    fn mend(&mut self, debugger: &mut Debugger) -> Result<String, Failure> {
+    fn fix(&mut self, debugger: &mut Debugger) -> Result<String, Failure> {
         let Some(bug) = &self.lesson.bug else {
             return Err(other("the servers of this lesson have no bug"));
         };
         let present = self.whole_run(debugger)?;
         let moves = self.solution.as_ref().unwrap_or(&present);
-        let right = format!("\n{moves}").replacen(&format!("\nbug {bug}\n"), "\nbug none\n", 1);
-        let right = Scenario::parse(right.as_bytes()).map_err(other)?;
-        debugger.restart(timeline(&right)).map_err(other)?;
-        // A move may fail now, such as one with a message that the right code does not send.
-        debugger.finish_unseen(right.steps.len());
-        self.before_mending = Some(present);
+        let fixed = format!("\n{moves}").replacen(&format!("\nbug {bug}\n"), "\nbug none\n", 1);
+        let fixed = Scenario::parse(fixed.as_bytes()).map_err(other)?;
+        debugger.restart(timeline(&fixed)).map_err(other)?;
+        // Ignore failures: a move may refer to a message that the correct code does not send.
+        debugger.finish_unseen(fixed.steps.len());
+        self.before_fix = Some(present);
         Ok(if debugger.violated()() {
             "A property is violated without the bug, too. Please report this run.".into()
         } else {
@@ -330,9 +359,10 @@ impl Attempt {
         })
     }
 
+    /// Restarts the lesson, and runs its set-up silently.
     fn again(&mut self, debugger: &mut Debugger) -> Result<(), Failure> {
         self.latest = None;
-        self.before_mending = None;
+        self.before_fix = None;
         debugger.restart(timeline(&self.setup)).map_err(other)?;
         debugger.finish_unseen(self.setup.steps.len()).map_or(Ok(()), Err)
     }

@@ -53,8 +53,8 @@ impl Lesson {
         plain(text).lines().find(|line| !is_remark(line)).is_some_and(|line| line.starts_with("=="))
     }
 
-    /// Returns the file of a lesson without what may give its answer away: the solution, the hints,
-    /// the moral and the comments.
+    /// Returns the text of a lesson file without the parts that may reveal the answer: the
+    /// solution, the hints, the moral and the comments.
     pub fn for_exam(text: &str) -> String {
         let mut exam = String::new();
         let mut part = String::new();
@@ -72,6 +72,7 @@ impl Lesson {
         exam
     }
 
+    /// Adds one part of the file to the lesson, given its `==` line and the lines below it.
     fn add(&mut self, heading: &str, body: &[&str]) -> Result<(), String> {
         let Some(heading) = heading.strip_prefix("==").map(str::trim) else {
             return Err("a lesson begins with a line like `== title Split a vote`".to_owned());
@@ -109,7 +110,7 @@ impl Lesson {
         Ok(())
     }
 
-    /// Finds the mistakes of the author before a student does.
+    /// Checks for the author's mistakes: a missing title or goal, or commands that do not parse.
     fn check(&self) -> Result<(), String> {
         let goals = match self.kind {
             Kind::Predict => &self.outcomes[..],
@@ -126,7 +127,7 @@ impl Lesson {
     }
 }
 
-/// Parses these runs of lines as one scenario.
+/// Concatenates these lists of lines, and parses them as one scenario.
 pub(super) fn scenario(parts: &[&[String]]) -> Result<Scenario, String> {
     Scenario::parse(parts.concat().join("\n").as_bytes()).map_err(|error| {
         let mistakes = error.errors.iter().map(|it| format!("`{}`: {}", it.text, it.error));
@@ -134,26 +135,28 @@ pub(super) fn scenario(parts: &[&[String]]) -> Result<Scenario, String> {
     })
 }
 
+/// Returns the timeline of a lesson's scenario. With a bug switched on, it expects a violation.
 pub(super) fn timeline(scenario: &Scenario) -> Timeline {
     let mut timeline = Timeline::new(scenario, Path::new("lesson"));
     timeline.expects_violation |= scenario.steps.iter().any(|step| step.text.starts_with("bug "));
     timeline
 }
 
-/// Returns a text without a byte order mark, and with the line ends of Unix.
+/// Removes a byte order mark, and converts the line endings to `\n`.
 fn plain(text: &str) -> String {
     text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n")
 }
 
-/// Cuts a command at its comment. In a text without quotes, which is the rest of its line, `#` is a
-/// letter.
+/// Removes a trailing comment from a command. A `#` does not begin a comment inside quotes, nor in
+/// an unquoted text argument, which extends to the end of the line.
 fn without_comment(line: &str) -> &str {
     let mut is_quoted = false;
     let mut is_escaped = false;
     for (place, letter) in line.char_indices() {
         let before = &line[..place];
         if letter == '#' && !is_quoted && before.ends_with(char::is_whitespace) {
-            // The line may begin with its part, and any number does for a variable.
+            // Parses a line as a command. Skips a leading `== NAME`, and puts a number in place of
+            // each variable.
             let meaning = |line: &str| {
                 let words = line.trim_start_matches('=').split_whitespace();
                 let words = words.skip(usize::from(line.starts_with("==")));
@@ -161,11 +164,12 @@ fn without_comment(line: &str) -> &str {
                     words.map(|it| if it.contains('$') { "1" } else { it }).collect();
                 jangada_script::internal::parse(&words.join(" "), &Variables::new()).ok()?
             };
-            // In the label of a choice, `#2` is no comment.
-            let is_comment = meaning(line).map_or_else(
-                || !line[place + 1..].starts_with(|it: char| it.is_ascii_digit()),
-                |whole| meaning(before) == Some(whole),
-            );
+            let is_comment = match meaning(line) {
+                // In a command, the rest is a comment if the command means the same without it.
+                Some(whole) => meaning(before) == Some(whole),
+                // In other text, such as the label of a choice, `#2` is not a comment.
+                None => !line[place + 1..].starts_with(|it: char| it.is_ascii_digit()),
+            };
             if is_comment {
                 return before.trim_end();
             }
@@ -176,6 +180,7 @@ fn without_comment(line: &str) -> &str {
     line
 }
 
+/// Whether a line is blank or a comment.
 fn is_remark(line: &str) -> bool {
     line.trim().is_empty() || line.trim().starts_with('#')
 }

@@ -1,8 +1,8 @@
-//! Grading runs the moves that a student hands in, and checks whether the lesson's goal holds
-//! afterwards.
+//! Grading runs the commands, or *moves*, that a student hands in, and checks whether the lesson's
+//! goal holds afterwards.
 //!
-//! Settings, set-up and goal are always the lesson's own. Of the student's file only the moves
-//! count, and only those that the lesson allows.
+//! The settings, the set-up and the goal always come from the lesson. Only the moves come from the
+//! student's file, and only those that the lesson allows.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -30,26 +30,32 @@ pub struct Verdict {
     pub goals: Vec<(String, Option<String>)>,
     /// How many orders the student gave.
     pub orders: usize,
-    /// When the whole goal has held, or else when the moves have ended.
+    /// The time at which the whole goal held or, if it did not, at which the moves ended.
     pub at: Time,
-    /// The letter of the prediction that it is about.
+    /// The letter of the prediction that was graded, in a prediction lesson.
     pub prediction: Option<char>,
 }
 
 impl Lesson {
-    /// Grades a scenario: what [`Attempt::hand_in`](super::Attempt::hand_in) gave, or just moves.
+    /// Grades a scenario, which is either the output of
+    /// [`Attempt::hand_in`](super::Attempt::hand_in) or a plain list of moves.
     ///
     /// # Errors
-    /// Why it does not count: it is no scenario, is for another lesson or breaks this one's rules.
+    /// If the text is not a scenario, is for another lesson, or breaks this lesson's rules.
     pub fn grade(&self, text: &str) -> Result<Verdict, String> {
         let Work { prediction, lines, orders, mistake, .. } = self.moves(text)?;
         let verdict = match self.kind {
             Kind::Predict => self.judge_prediction(prediction),
             Kind::Make | Kind::Break => self.verdict(&lines, &self.goal, orders),
         }?;
-        mistake.filter(|_| !verdict.passed).map_or(Ok(verdict), Err)
+        // A line that was rejected matters only if the other lines do not solve the lesson.
+        match mistake {
+            Some(mistake) if !verdict.passed => Err(mistake),
+            _ => Ok(verdict),
+        }
     }
 
+    /// Runs the lesson's `then` lines, and checks the outcome that this choice predicts.
     pub(super) fn judge_prediction(&self, choice: Option<usize>) -> Result<Verdict, String> {
         let Some(choice) = choice else {
             let goals = vec![("a prediction".to_owned(), Some("no line like `predict a`".into()))];
@@ -61,7 +67,7 @@ impl Lesson {
                 at: Time::default(),
             });
         };
-        // The student sees these lines as typed ones.
+        // At the prompt, these lines run as if the student had typed them. Run them the same way.
         let then = [&[Statement::AsTyped.to_string()], &self.then[..]].concat();
         let verdict = self.verdict(&then, &self.outcomes[choice], 0)?;
         Ok(Verdict { prediction: Some(letter(choice)), ..verdict })
@@ -70,7 +76,10 @@ impl Lesson {
     /// Returns the set-up, followed by the moves of a text.
     pub(super) fn run_of(&self, text: &str) -> Result<Scenario, String> {
         let Work { lines, mistake, .. } = self.moves(text)?;
-        mistake.map_or_else(|| scenario(&[&self.setup, &lines]), Err)
+        if let Some(mistake) = mistake {
+            return Err(mistake);
+        }
+        scenario(&[&self.setup, &lines])
     }
 
     /// Runs the set-up alone, and returns the moment at which the student begins.
@@ -82,7 +91,7 @@ impl Lesson {
         timeline(&scenario(&[&self.setup])?).finish().map_err(|error| error.to_string())
     }
 
-    /// The place of the choice with this letter.
+    /// The position in `choices` of the choice with this letter.
     pub(super) fn choice(&self, given: &str) -> Result<usize, String> {
         let Some(last) = self.choices.len().checked_sub(1) else {
             return Err("this lesson asks for no prediction; `lesson` shows its task".to_owned());
@@ -107,9 +116,11 @@ impl Lesson {
         Ok(work)
     }
 
+    /// Runs the set-up, the moves and the goal's `expect` lines in a new sandbox.
     fn verdict(&self, moves: &[String], goal: &[String], orders: usize) -> Result<Verdict, String> {
         let run = scenario(&[&self.setup, moves, goal])?;
         let first_goal = run.steps.len() - goal.len();
+        let first_move = first_goal - moves.len();
         let timeline = timeline(&run);
         let mut replayer = timeline.replayer(None).map_err(|error| error.to_string())?;
         let steps = &timeline.steps()[..run.steps.len()];
@@ -119,7 +130,7 @@ impl Lesson {
         let mut goals: Vec<_> = goal.iter().map(|line| (line.clone(), None)).collect();
         loop {
             match replayer.follow(steps, &BTreeSet::new(), until) {
-                StopReason::Failed { step, failure } if step < first_goal - moves.len() => {
+                StopReason::Failed { step, failure } if step < first_move => {
                     return Err(format!("the lesson cannot be set up: {failure}"));
                 }
                 // As at the prompt, a failed move does not end the run.
@@ -144,13 +155,10 @@ impl Lesson {
         // A failing verdict is dated at the end of the moves, which is when the goal's checks
         // began.
         let passed = goals.iter().all(|(_, unmet)| unmet.is_none());
-        let unmet = replayer.played().get(first_goal).filter(|_| !passed);
-        Ok(Verdict {
-            passed,
-            goals,
-            orders,
-            prediction: None,
-            at: unmet.map_or(replayer.now(), |it| it.began),
-        })
+        let at = match replayer.played().get(first_goal) {
+            Some(first_check) if !passed => first_check.began,
+            _ => replayer.now(),
+        };
+        Ok(Verdict { passed, goals, orders, prediction: None, at })
     }
 }

@@ -22,7 +22,7 @@ pub use attempt::Attempt;
 pub use grade::Verdict;
 pub use work::Work;
 
-/// A task for a student, with all that it takes to set it up, help with it and check it.
+/// A task for a student, with its set-up, its hints and its goal.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize)]
 #[non_exhaustive]
 pub struct Lesson {
@@ -36,19 +36,20 @@ pub struct Lesson {
     pub section: String,
     /// The situation and the task: paragraphs, with commands in backticks.
     pub text: String,
-    /// The keywords of the commands that the student may give, besides those that look and wait.
+    /// The keywords of the commands that the student may use. Commands that only inspect the
+    /// cluster or wait are always allowed.
     pub allowed: Vec<String>,
-    /// The `expect` lines that must hold after the student's moves.
+    /// The `expect` lines that must hold after the student's commands, or *moves*.
     pub goal: Vec<String>,
-    /// What can be predicted; the first is `a`.
+    /// The possible predictions, which are named by letters from `a`.
     pub choices: Vec<String>,
-    /// Hints, from the slightest on.
+    /// The hints, from the least revealing to the most.
     pub hints: Vec<String>,
-    /// Lines that solve it.
+    /// The commands of a sample solution.
     pub solution: Vec<String>,
     /// What the lesson teaches. It is shown once the lesson is solved.
     pub moral: String,
-    /// The bug of the museum that the set-up switches on.
+    /// The name of the deliberate Raft bug that the set-up switches on, if any.
     pub bug: Option<String>,
     /// The scenario that leads to the situation.
     #[serde(skip)]
@@ -66,12 +67,12 @@ pub struct Lesson {
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum Kind {
-    /// Says what will happen.
+    /// The student predicts what will happen.
     Predict,
-    /// Makes something happen.
+    /// The student makes something happen.
     #[default]
     Make,
-    /// Makes servers that have a bug violate a property.
+    /// The student makes servers that have a bug violate a property.
     Break,
 }
 
@@ -118,7 +119,7 @@ impl Kind {
     }
 }
 
-/// The letter of the choice at this place.
+/// The letter of the choice at this position.
 fn letter(place: usize) -> char {
     ('a'..='z').nth(place).expect("invariant: a lesson has no more choices than there are letters")
 }

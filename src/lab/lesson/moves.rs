@@ -7,6 +7,7 @@ use jangada_script::internal::{Binding, Content, Expectation, FileCall, FileComm
 use super::Lesson;
 use super::file::scenario;
 
+/// What a student's line does, as far as the rules of a lesson are concerned.
 #[derive(PartialEq, Eq, Debug)]
 pub(super) enum Move {
     /// The line inspects the cluster, or travels in time.
@@ -17,8 +18,8 @@ pub(super) enum Move {
     Let(String),
     /// The line acts on the cluster, with this keyword.
     Order(String),
-    /// The line reads or writes a file of the host, which no student's line may do on a teacher's
-    /// machine.
+    /// The line reads or writes a local file. This is never allowed, because students' lines are
+    /// graded on the teacher's machine.
     Host,
 }
 
@@ -93,14 +94,15 @@ impl Move {
         }
     }
 
-    /// The first word of the canonical text, whichever other name was typed.
+    /// Classifies a statement as an order. The keyword is the first word of its canonical text,
+    /// even if the student typed an alias.
     fn keyword(statement: &impl ToString) -> Self {
         Self::Order(statement.to_string().split(' ').next().unwrap_or_default().to_owned())
     }
 }
 
 impl Lesson {
-    /// Says why this move is not allowed, if it is not.
+    /// Checks that the lesson allows this move. The error tells the student why it does not.
     pub(super) fn permit(&self, it: &Move) -> Result<(), String> {
         match it {
             Move::Look | Move::Wait => Ok(()),

@@ -1,5 +1,5 @@
 //! A student may hand in a file that `save` has written, or lines copied from a terminal. This
-//! module extracts the prediction and the moves from either.
+//! module extracts the prediction and the *moves*, the student's own commands, from either.
 
 use std::collections::BTreeMap;
 
@@ -23,13 +23,14 @@ pub struct Work {
     pub lines: Vec<String>,
     /// Whether some of them, such as `play` or `check`, are understood at a prompt only.
     pub needs_prompt: bool,
-    /// What is wrong with the first other line. It matters only if the accepted lines do not pass.
+    /// The error in the first rejected line. It matters only if the accepted lines do not pass.
     pub mistake: Option<String>,
+    /// The number of moves that act on the cluster.
     pub(super) orders: usize,
 }
 
 impl Lesson {
-    /// Returns the name of the lesson that a text says it is the work on.
+    /// Returns the name of the lesson that a text's heading refers to, as in `# lesson commit`.
     pub fn named_in(text: &str) -> Option<&str> {
         let lines = text.trim_start_matches('\u{feff}').lines();
         let mut heading = lines.take_while(|line| !is_command(line));
@@ -45,69 +46,23 @@ impl Lesson {
     pub fn read(&self, text: &str) -> Result<Work, String> {
         self.check_name(text)?;
 
-        // First take out the lines that only a prompt understands. Each is replaced by an empty
-        // line, so that the rest keeps its line numbers.
-        let mut work = Work::default();
         // These map line numbers to the accepted lines, and to the mistakes.
         let mut lines = BTreeMap::new();
         let mut mistakes = BTreeMap::new();
-        let mut rest = commands(text);
-        let is_of_terminal = text.lines().any(|it| after_prompt(it).is_some());
-        for (number, line) in (1..).zip(&mut rest) {
-            let is_comment = line.starts_with('#');
-            let lower = line.to_lowercase();
-            let bare = lower.trim_start_matches('#').split('#').next().unwrap_or_default();
-            match jangada_text::words(bare).collect::<Vec<_>>()[..] {
-                ["predict", choice] => match self.choice(choice) {
-                    Ok(choice) => work.prediction = work.prediction.or(Some(choice)),
-                    Err(_) if is_comment => {}
-                    Err(why) => _ = mistakes.insert(number, why),
-                },
-                _ if is_comment => {}
-                ["lesson" | "hint" | "solution" | "why", ..] => {}
-                [word @ ("check" | "again" | "fix" | "mend")] => {
-                    _ = lines.insert(number, word.to_owned());
-                }
-                _ => match jangada_script::internal::parse(line, &Variables::new()) {
-                    Ok(Some(Statement::TimeTravel(_))) => {
-                        lines.insert(number, line.to_string());
-                    }
-                    // Keep every line of a terminal transcript. If the prompt refused it when the
-                    // student typed it, it will refuse it again.
-                    _ if is_of_terminal && !line.is_empty() => {
-                        lines.insert(number, line.to_string());
-                    }
-                    _ => continue,
-                },
-            }
-            *line = "";
-        }
-        work.needs_prompt = !lines.is_empty();
 
-        // Parse the rest as a scenario, and record each line that does not parse as a mistake. The
-        // moves may use the set-up's variables even if the text omits the set-up, so prepend the
-        // missing `let`s.
+        // First take out the lines that only a prompt understands.
+        let mut rest = commands(text);
+        let is_transcript = text.lines().any(|it| after_prompt(it).is_some());
+        let prediction =
+            self.take_prompt_lines(&mut rest, is_transcript, &mut lines, &mut mistakes);
+        let mut work = Work { prediction, needs_prompt: !lines.is_empty(), ..Work::default() };
+
+        // Parse the rest as a scenario. The moves may use the set-up's variables even if the text
+        // omits the set-up, so prepend the missing `let`s.
         let is_missing =
             |line: &&str| line.starts_with("let ") && !rest.iter().any(|it| it.starts_with(line));
         let bound: Vec<&str> = self.setup.iter().map(String::as_str).filter(is_missing).collect();
-        let parse =
-            |lines: &[&str]| Scenario::parse([&bound, lines].concat().join("\n").as_bytes());
-        let given = parse(&rest).or_else(|error| {
-            for it in &error.errors {
-                let number = it.number.saturating_sub(bound.len()).max(1);
-                mistakes.entry(number).or_insert(it.error.to_string());
-                if let Some(line) = rest.get_mut(number - 1) {
-                    *line = "";
-                }
-            }
-            // The parser reports a limited number of errors. If more remain, ignore the text from
-            // the next one on.
-            parse(&rest).or_else(|error| {
-                let Some(first) = error.errors.first() else { return Err(error) };
-                parse(&rest[..rest.len().min(first.number.saturating_sub(bound.len() + 1))])
-            })
-        });
-        let given = given.map_err(|error| error.to_string())?;
+        let given = parse_skipping_mistakes(&bound, &mut rest, &mut mistakes)?;
 
         // Skip the steps that repeat the set-up, and keep the moves that the lesson allows.
         let repeated = self.setup_steps_in(&given)?.max(bound.len());
@@ -120,7 +75,7 @@ impl Lesson {
                     break;
                 }
                 (Statement::AsTyped, _) => {}
-                // The student has copied the line that was to write this file.
+                // This `save` was meant to write the file that is handed in. Treat it as a `check`.
                 (Statement::Save(_), _) if work.orders > 0 => {
                     work.needs_prompt = true;
                     lines.insert(number, "check".to_owned());
@@ -135,8 +90,7 @@ impl Lesson {
         if self.kind == Kind::Predict {
             // Nothing but the prediction counts.
             let prediction = work.prediction;
-            let mistake = work.mistake;
-            let mistake = mistake.filter(|_| prediction.is_none());
+            let mistake = if prediction.is_none() { work.mistake } else { None };
             return Ok(Work { prediction, mistake, ..Work::default() });
         }
         match lines.len() {
@@ -145,8 +99,55 @@ impl Lesson {
         }
     }
 
-    /// Whether a text that was handed in is for this lesson. The title counts, too, because the
-    /// file of a lesson may get another name on its way to the student.
+    /// Handles the lines of `rest` that only a prompt understands, and returns the first
+    /// prediction.
+    ///
+    /// Those that must be replayed go to `lines`, and invalid predictions go to `mistakes`. Each
+    /// handled line, and each comment, is replaced by an empty line, so that the others keep their
+    /// line numbers.
+    fn take_prompt_lines(
+        &self,
+        rest: &mut [&str],
+        is_transcript: bool,
+        lines: &mut BTreeMap<usize, String>,
+        mistakes: &mut BTreeMap<usize, String>,
+    ) -> Option<usize> {
+        let mut prediction = None;
+        for (number, line) in (1..).zip(rest) {
+            let is_comment = line.starts_with('#');
+            let lower = line.to_lowercase();
+            let bare = lower.trim_start_matches('#').split('#').next().unwrap_or_default();
+            match jangada_text::words(bare).collect::<Vec<_>>()[..] {
+                // `save` writes the prediction as a comment, so it counts in a comment, too.
+                ["predict", choice] => match self.choice(choice) {
+                    Ok(choice) => prediction = prediction.or(Some(choice)),
+                    Err(_) if is_comment => {}
+                    Err(why) => _ = mistakes.insert(number, why),
+                },
+                _ if is_comment => {}
+                ["lesson" | "hint" | "solution" | "why", ..] => {}
+                [word @ ("check" | "again" | "fix" | "mend")] => {
+                    lines.insert(number, word.to_owned());
+                }
+                _ => match jangada_script::internal::parse(line, &Variables::new()) {
+                    Ok(Some(Statement::TimeTravel(_))) => {
+                        lines.insert(number, line.to_string());
+                    }
+                    // Keep every line of a terminal transcript. If the prompt refused it when the
+                    // student typed it, it will refuse it again.
+                    _ if is_transcript && !line.is_empty() => {
+                        lines.insert(number, line.to_string());
+                    }
+                    _ => continue,
+                },
+            }
+            *line = "";
+        }
+        prediction
+    }
+
+    /// Whether a text that was handed in is for this lesson. A matching title is enough, because
+    /// the lesson's file may have been renamed before it reached the student.
     pub fn is_named_in(&self, text: &str) -> bool {
         let [_, title] = self.heading();
         Self::named_in(text).is_some_and(|name| name.eq_ignore_ascii_case(&self.name))
@@ -160,7 +161,8 @@ impl Lesson {
         })
     }
 
-    /// Fails if the text is the work on another lesson. A heading such as `# lesson 4` names none.
+    /// Fails if the text is for another lesson. A handwritten heading such as `# lesson 4`, which
+    /// names no lesson of the course, is ignored.
     fn check_name(&self, text: &str) -> Result<(), String> {
         let was_saved = text.lines().any(|line| line.starts_with("# title: "));
         match Self::named_in(text).filter(|name| was_saved || Self::named(name).is_ok()) {
@@ -171,7 +173,8 @@ impl Lesson {
         }
     }
 
-    /// Returns how many steps of a scenario repeat the set-up: all of those, or none.
+    /// Returns the number of steps in the set-up if the scenario begins with the whole set-up, and
+    /// 0 otherwise. Fails if the scenario has a setting that the lesson does not have.
     fn setup_steps_in(&self, given: &Scenario) -> Result<usize, String> {
         let setup = scenario(&[&self.setup])?;
         let mut own = setup.settings();
@@ -180,7 +183,8 @@ impl Lesson {
         if let Some(other) = given.settings().iter().find(|it| !own.contains(it)) {
             return Err(format!("`{other}` is not a setting of this lesson"));
         }
-        // In a line that ends with a text, a comment would be part of that.
+        // Compare without comments, whitespace and case. A comment after an unquoted text argument
+        // would otherwise count as part of that text.
         let words = |scenario: &Scenario| -> Vec<String> {
             let bare = scenario.steps.iter().filter_map(|step| step.text.split('#').next());
             bare.map(|line| jangada_text::words(line).collect::<String>().to_lowercase()).collect()
@@ -189,15 +193,50 @@ impl Lesson {
     }
 }
 
+/// Parses the lines `prefix` and `rest` as one scenario. Each line of `rest` that does not parse is
+/// added to `mistakes` under its line number, and is replaced by an empty line.
+fn parse_skipping_mistakes(
+    prefix: &[&str],
+    rest: &mut [&str],
+    mistakes: &mut BTreeMap<usize, String>,
+) -> Result<Scenario, String> {
+    let parse = |lines: &[&str]| Scenario::parse([prefix, lines].concat().join("\n").as_bytes());
+    let error = match parse(&*rest) {
+        Ok(given) => return Ok(given),
+        Err(error) => error,
+    };
+    for mistake in &error.errors {
+        let number = mistake.number.saturating_sub(prefix.len()).max(1);
+        mistakes.entry(number).or_insert(mistake.error.to_string());
+        if let Some(line) = rest.get_mut(number - 1) {
+            *line = "";
+        }
+    }
+
+    // The parser reports a limited number of errors. If more remain, ignore the text from the next
+    // one on.
+    let error = match parse(&*rest) {
+        Ok(given) => return Ok(given),
+        Err(error) => error,
+    };
+    let Some(first) = error.errors.first() else { return Err(error.to_string()) };
+    let valid_lines = rest.len().min(first.number.saturating_sub(prefix.len() + 1));
+    parse(&rest[..valid_lines]).map_err(|error| error.to_string())
+}
+
 /// Returns the lines of a text, with an empty one in place of each that is not meant as a command.
 fn commands(text: &str) -> Vec<&str> {
     let lines = || text.trim_start_matches('\u{feff}').lines().map(str::trim_start);
+
+    // In a terminal transcript, only what follows a prompt is a command.
     if lines().any(|line| after_prompt(line).is_some()) {
         return lines().map(|line| after_prompt(line).unwrap_or_default()).collect();
     }
+
+    // Otherwise, drop the headings before the first command, code fences and `//` comments.
     let first = lines().position(is_command).unwrap_or(0);
     let command = |(place, line): (usize, &str)| {
-        // What begins with a small letter is rather a command with a typing error.
+        // A line that begins in lower case is more likely a mistyped command than a heading.
         let is_heading =
             place < first && !line.starts_with(|it: char| it.is_lowercase() || it == '#');
         !is_heading && !line.starts_with("```") && !line.starts_with("//")

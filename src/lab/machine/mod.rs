@@ -1,12 +1,14 @@
 //! This module checks that the calls to a custom state machine are linearizable, with the state
 //! machine itself as the specification.
 //!
-//! No order has to be searched for, because the log proposes one. It is a valid order if
+//! The check does not have to search for an order of the calls, because the committed log supplies
+//! one. That order is valid if both of these hold:
 //!
-//! - a new copy of the state machine, which never sees a snapshot, gives every response that the
-//!   clients got, and reaches the states that the servers have (`replay.rs`);
-//! - it applies each acknowledged command once, each of unknown outcome at most once, and no other,
-//!   and no call sees an older state than an earlier call saw (`order.rs`).
+//! - A new copy of the state machine, which applies the log and never restores a snapshot, gives
+//!   every response that the clients got, and reaches the states that the servers have
+//!   (`replay.rs`).
+//! - The log applies each acknowledged command once, each command with unknown outcome at most
+//!   once, and no other command. No call sees an older state than an earlier call saw (`order.rs`).
 //!
 //! This takes linear time, and the state machine need not be `Clone`.
 
@@ -40,25 +42,27 @@ pub(crate) struct Answered {
 #[derive(Clone, Debug)]
 pub(crate) struct MachineCall {
     pub(crate) client: u64,
-    /// Its line.
+    /// The line of the scenario that made the call.
     pub(crate) text: String,
     pub(crate) request: Bytes,
     /// The consistency of a query; a command has none.
     pub(crate) read: Option<Consistency>,
-    /// Ticks of one counter, which order the calls even within one moment of virtual time.
+    /// When the call began and ended, by a shared counter, which orders the calls even within one
+    /// moment of virtual time.
     pub(crate) began: u64,
     pub(crate) ended: Option<u64>,
-    /// When it began.
+    /// The virtual time at which the call began.
     pub(crate) at: Time,
     pub(crate) outcome: MachineOutcome,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) enum MachineOutcome {
-    /// It has not ended, or may have been applied.
+    /// The call has not ended, or it ended without telling whether it was applied.
     Unknown,
     NotApplied,
-    /// The index is that of the command's entry, or of the last one that the answer includes.
+    /// For a command, `index` is its log entry. For a query, it is the last entry that the answer
+    /// includes.
     Answered {
         index: Index,
         reply: Bytes,
@@ -67,9 +71,11 @@ pub(crate) enum MachineOutcome {
 
 /// The most bytes of the log that are kept.
 const MAX_LOG_BYTES: usize = 256 << 20;
-/// A short log is replayed on many copies, because few items of a `HashMap` often come in the same
-/// order by chance: on as many as apply this many entries together, but at most on `MAX_COPIES`.
+/// The total number of entries to replay. A short log is replayed on several copies until this
+/// total is reached. One replay could miss nondeterminism, because a small `HashMap` often iterates
+/// in the same order by chance.
 const REPLAYED_ENTRIES: usize = 512;
+/// The maximum number of copies on which a log is replayed.
 const MAX_COPIES: usize = 32;
 
 /// A running server, the last entry that it has applied, and the digest of its state.
@@ -104,6 +110,8 @@ impl CommittedLog {
         committed_log
     }
 
+    /// Records an entry that a server has committed, or compares it with the recorded one. Sets
+    /// `flaw` if the entries conflict, leave a gap, or exceed the size limit.
     fn see(&mut self, index: Index, command: Option<&Bytes>) {
         if self.flaw.is_some() {
             return;
@@ -119,6 +127,7 @@ impl CommittedLog {
             None => {
                 self.bytes += size_of::<Bytes>() + command.map_or(0, Bytes::len);
                 self.entries.push(command.cloned());
+                // The machine's time never goes back, and entries without a timestamp keep it.
                 let time = command.and_then(|it| wire::time_of(it)).max(self.times.last().copied());
                 self.times.push(time.unwrap_or(0));
                 let too_long = || format!("the log has more than {} MiB", MAX_LOG_BYTES >> 20);
@@ -135,7 +144,7 @@ impl CommittedLog {
         (1..).map(Index).zip(self.entries.iter().map(Option::as_ref))
     }
 
-    /// Returns why nothing can be checked, if that is so.
+    /// Returns the reason why the recorded log is unusable for checks, if it is.
     pub(crate) fn flaw(&self) -> Option<&str> {
         self.flaw.as_deref()
     }
@@ -152,7 +161,8 @@ impl CommittedLog {
         Duration::from_millis(self.times[..known].last().copied().unwrap_or(0))
     }
 
-    /// Returns the last entry up to this one that a leader has not logged for an alarm alone.
+    /// Returns the last entry up to `index` that is not a mere tick, which a leader logs only to
+    /// trigger an alarm.
     pub(crate) fn before_alarms(&self, index: Index) -> Index {
         let is_alarm = |entry: &&Option<Bytes>| {
             entry.as_ref().is_some_and(|it| Message::parse(it) == Some(Message::Tick))
@@ -161,11 +171,11 @@ impl CommittedLog {
         Index(index.0 - entries.iter().rev().take_while(is_alarm).count() as u64)
     }
 
-    /// Checks these calls, which are in the order in which they began, and the states of the
-    /// servers. Returns what was checked.
+    /// Checks these calls, which must be sorted by when they began, and the states of the servers.
+    /// Returns a summary of what was checked.
     ///
     /// # Errors
-    /// What is wrong, in the terms of the machine.
+    /// A description of the first violation, with the state machine's commands and replies.
     pub(crate) fn check(
         &self,
         machine: &Blueprint,
@@ -175,8 +185,12 @@ impl CommittedLog {
         let replay = || replay::replay(self, machine, calls, states);
         let executions = replay()?;
         order::check(machine, calls, &executions)?;
+
+        // Replay a short log again, to expose a nondeterministic state machine.
         let copies = (REPLAYED_ENTRIES / self.entries.len().max(1)).min(MAX_COPIES);
-        (1..copies).try_for_each(|_| replay().map(drop))?;
+        for _ in 1..copies {
+            replay()?;
+        }
         Ok(format!(
             "linearizable: a new `{}` that applies the {} of the log agrees with {} and {}",
             machine.name(),

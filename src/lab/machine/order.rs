@@ -1,5 +1,7 @@
-//! This half of the linearizability check compares the log with the clients' calls. Each executed
-//! command must belong to a call, in an order that agrees with when the calls began and ended.
+//! This half of the linearizability check for custom state machines compares the committed log with
+//! the clients' calls; `replay.rs` is the other half. An *execution* is a command that the log
+//! applied. Each execution must belong to a call, in an order that agrees with when the calls began
+//! and ended.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,14 +12,15 @@ use jangada_raft::Index;
 use super::replay::Execution;
 use super::{MachineCall, MachineOutcome};
 
-/// How many commands an answered call has seen, including its own.
+/// An answered call, with the number of executions that its answer reflects, including its own.
 #[derive(Clone, Copy)]
 struct Sighting<'a> {
     commands: usize,
     call: &'a MachineCall,
 }
 
-/// A call, and the one that had seen most of those that ended before it began.
+/// A call and its *predecessor*. Of the calls that ended before this call began, the predecessor is
+/// the one that saw the most executions.
 type Timed<'a> = (&'a MachineCall, Option<Sighting<'a>>);
 
 /// Checks the order of `calls`, which must be sorted by when they began. The replay has already
@@ -37,23 +40,29 @@ fn sighting<'a>(call: &'a MachineCall, executions: &[Execution<'_>]) -> Option<S
     Some(Sighting { commands: executions.partition_point(|it| it.index <= index), call })
 }
 
+/// Pairs each call with its predecessor.
 fn with_predecessors<'a>(calls: &'a [MachineCall], executions: &[Execution<'_>]) -> Vec<Timed<'a>> {
     let ended = calls.iter().filter_map(|call| Some((call.ended?, sighting(call, executions)?)));
     let mut ended: Vec<_> = ended.collect();
     ended.sort_by_key(|(at, _)| *at);
     let mut ended = ended.into_iter().peekable();
-    let mut most = None::<Sighting<'_>>;
-    let timed = calls.iter().map(|call| {
+
+    // Sweep over the calls by start time, and keep the best of those that have ended so far.
+    let mut predecessor = None::<Sighting<'_>>;
+    let mut timed = Vec::with_capacity(calls.len());
+    for call in calls {
         while let Some((_, seen)) = ended.next_if(|(at, _)| *at < call.began) {
-            most = most.filter(|most| most.commands >= seen.commands).or(Some(seen));
+            if predecessor.is_none_or(|best| seen.commands > best.commands) {
+                predecessor = Some(seen);
+            }
         }
-        (call, most)
-    });
-    timed.collect()
+        timed.push((call, predecessor));
+    }
+    timed
 }
 
-/// Checks that no query, unless it is stale, misses a command that another call had seen before the
-/// query began.
+/// Checks that each query sees every command that another call had seen before the query began.
+/// Queries with `Consistency::Stale` are exempt.
 fn check_queries(
     machine: &Blueprint,
     calls: &[Timed<'_>],
@@ -129,13 +138,14 @@ fn check_commands(
     }
 
     // An answered call that is left over shares its execution with another call.
-    let twin = unused.iter().find_map(|((_, index), calls)| index.zip(calls.front()));
-    twin.map_or(Ok(()), |(index, (call, _))| {
-        Err(format!(
+    let left_over = unused.iter().find_map(|((_, index), calls)| index.zip(calls.front()));
+    if let Some((index, (call, _))) = left_over {
+        return Err(format!(
             "{} received the reply of entry {index}, which belongs to another call",
             describe(call)
-        ))
-    })
+        ));
+    }
+    Ok(())
 }
 
 /// Says why no call is left for an execution of this command.

@@ -1,6 +1,6 @@
-//! This half of the linearizability check applies the committed log to a new copy of the state
-//! machine. The copy must give the responses that the clients got, and reach the states of the
-//! servers.
+//! This half of the linearizability check for custom state machines applies the committed log to a
+//! new copy of the state machine, the *reference*; `order.rs` is the other half. The reference must
+//! give the responses that the clients got, and reach the states of the servers.
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -23,24 +23,29 @@ pub(super) struct Execution<'a> {
     reply: Option<Vec<u8>>,
 }
 
-/// Something that depends on the state after one entry.
+/// An observation that depends on the state after one entry.
 enum Seen<'a> {
+    /// A client's command got this reply.
     Reply(&'a MachineCall, &'a [u8]),
+    /// A client's query got this answer.
     Answer(&'a MachineCall, &'a [u8]),
+    /// A server's state had this digest.
     State(ServerId, [u8; 32]),
 }
 
 struct Reference<'a> {
     blueprint: &'a Blueprint,
     machine: Box<dyn StateMachine>,
-    /// A copy of the program that this one is an upgrade of, as long as servers may run that.
+    /// During a rolling upgrade, a copy of the old version of the state machine. It is dropped once
+    /// the log shows that no server can run that version.
     earlier: Option<Box<dyn StateMachine>>,
-    /// The entry that it applies, or has applied last.
+    /// The entry that is being applied, or was applied last.
     index: Index,
     executions: Vec<Execution<'a>>,
 }
 
-/// Returns the commands that the log executes, or else the first difference.
+/// Replays the log, and returns the commands that it executes. The error describes the first
+/// difference from what the clients and servers observed.
 pub(super) fn replay<'a>(
     committed_log: &'a CommittedLog,
     blueprint: &'a Blueprint,
@@ -80,6 +85,7 @@ pub(super) fn replay<'a>(
     }
 }
 
+/// Groups the observations by the log index that they depend on.
 fn by_index<'a>(
     calls: &'a [MachineCall],
     states: &[ServerState],
@@ -100,6 +106,8 @@ fn by_index<'a>(
 }
 
 impl<'a> Reference<'a> {
+    /// Applies an entry, and records the commands that it executes. `None` stands for an entry that
+    /// is not for the state machine.
     fn apply(&mut self, index: Index, entry: Option<&'a Bytes>) {
         self.index = index;
         let Some(entry) = entry else { return self.machine.skip(index) };
@@ -110,12 +118,15 @@ impl<'a> Reference<'a> {
         {
             for (command, reply) in values(commands).zip(results(&outcome)) {
                 let reply = reply.map(<[u8]>::to_vec);
-                let execution = |command| Execution { index, request, command, reply };
-                self.executions.extend(command.map(execution));
+                if let Some(command) = command {
+                    self.executions.push(Execution { index, request, command, reply });
+                }
             }
         }
     }
 
+    /// Applies an entry to the old version's copy, or drops that copy if the entry raises the
+    /// cluster's version beyond it.
     fn apply_to_earlier(&mut self, index: Index, entry: &Bytes) {
         let Some((copy, program)) = self.earlier.as_mut().zip(self.blueprint.earlier()) else {
             return;
@@ -130,8 +141,9 @@ impl<'a> Reference<'a> {
         }
     }
 
-    /// Whether an answer is right because an upgrade is under way: the old program gives it, or
-    /// does not know the query, which may then read what is not stored yet.
+    /// Whether an upgrade in progress excuses an unexpected answer. It does if the old version
+    /// gives that answer. It also does if the old version does not know the query, because such a
+    /// query may read data that is not stored yet.
     fn is_allowed_by_upgrade(&self, query: &Bytes, got: &[u8]) -> bool {
         self.earlier.as_ref().is_some_and(|earlier| {
             let outcome = earlier.query(query);
@@ -139,6 +151,7 @@ impl<'a> Reference<'a> {
         })
     }
 
+    /// Compares an observation with the reference, which has just applied the observation's entry.
     fn compare(&self, seen: &Seen<'_>) -> Result<(), String> {
         let blueprint = self.blueprint;
         let index = self.index;
@@ -183,7 +196,7 @@ impl<'a> Reference<'a> {
     }
 }
 
-/// Returns the replies or the answer in what a machine has returned.
+/// Decodes a state machine's output into the replies to its commands, or the answer to its query.
 fn results(outcome: &[u8]) -> impl Iterator<Item = Option<&[u8]>> {
     values(match Outcome::parse(outcome) {
         Some(Outcome::Done { results, .. }) => results,

@@ -1,5 +1,6 @@
-//! This part of the model predicts what the settings of buckets do: which writes a quota refuses,
-//! what everybody may read, and what expires.
+//! The model is a simple reimplementation of the file store, against which tests compare the real
+//! one. This part predicts the effects of bucket settings: which writes a quota refuses, what can
+//! be read without an access key, and what expires.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -16,6 +17,7 @@ use super::state::{File, State, Upload};
 pub(crate) const DAY: i64 = 24 * 60 * 60;
 
 impl State {
+    /// Changes the settings of a bucket. Default settings are not stored.
     pub(super) fn configure(&mut self, name: &str, change: BucketChange) -> Verdict {
         let mut it = Rc::unwrap_or_clone(self.buckets.remove(name).unwrap_or_default());
         it.public_read = change.public_read.unwrap_or(it.public_read);
@@ -33,7 +35,7 @@ impl State {
         Ok(Seen::Plain(Answer::Done))
     }
 
-    /// Describes a bucket. Its bytes include those of its uploads in parts.
+    /// Describes a bucket. Its size includes its unfinished multipart uploads.
     pub(crate) fn bucket(&self, name: &str) -> Bucket {
         let FolderSize { files, bytes, .. } = self.folder_size(&format!("{name}/"), None);
         let uploads = self.uploads.values().filter(|it| split(&it.name).0 == name);
@@ -45,6 +47,8 @@ impl State {
         bucket
     }
 
+    /// Sums up the files below a prefix. With `after`, also lists the direct subfolders that sort
+    /// after that name.
     pub(super) fn folder_size(&self, prefix: &str, after: Option<&str>) -> FolderSize {
         let mut size = FolderSize::default();
         prefix.clone_into(&mut size.prefix);
@@ -63,7 +67,8 @@ impl State {
         size
     }
 
-    /// Checks that the bucket of this name can take `added` bytes in place of `freed` ones.
+    /// Checks that the bucket that contains the file `name` stays within its quota if it gains
+    /// `added` bytes and loses `freed` bytes. A quota of 0 means no limit.
     pub(super) fn check_quota(&self, name: &str, added: u64, freed: u64) -> Result<(), String> {
         let Bucket { bytes, settings, .. } = self.bucket(split(name).0);
         let fits = settings.quota == 0 || added <= freed || bytes + added - freed <= settings.quota;
@@ -82,7 +87,7 @@ impl State {
         let may_read = |name: &str| match self.files.get(name) {
             _ if settings.public_read.iter().any(|prefix| is_below(name, prefix)) => true,
             Some(file) => has_acls(name) && file.attributes.has_public_acl(),
-            // Whoever may list a name may know that it is missing.
+            // A client that may list a name may also learn that it is missing.
             None => may_list(name),
         };
         match query {
@@ -95,7 +100,8 @@ impl State {
         }
     }
 
-    /// Deletes those of these files and uploads that a rule selects now, and returns how many.
+    /// Deletes the files and uploads in `due` that an expiry rule selects now, and returns how
+    /// many.
     pub(super) fn expire_by_rules(&mut self, now: Timestamp, due: &[Uuid]) -> u64 {
         let mut count = 0;
         for uuid in due {
@@ -112,20 +118,24 @@ impl State {
         count
     }
 
+    /// Whether an expiry rule selects this file now.
     fn is_due(&self, file: &File, now: Timestamp) -> bool {
         let size = file.size();
         let tags = file.attributes.tags();
         self.rules_for(file.name.as_str()).any(|rule| {
             let is_old = rule.date.is_some_and(|date| date <= now.seconds())
                 || have_passed(rule.days, file.attributes.modified, now);
+            let is_large_enough = rule.larger_than.is_none_or(|minimum| size > minimum);
+            let is_small_enough = size < rule.smaller_than.unwrap_or(u64::MAX);
             is_old
-                && Some(size) > rule.larger_than
-                && size < rule.smaller_than.unwrap_or(u64::MAX)
+                && is_large_enough
+                && is_small_enough
                 && rule.tags.iter().all(|wanted| tags.iter().any(|tag| tag == wanted))
         })
     }
 
-    /// Returns the rules that are in force for a name. The record of a bucket has none.
+    /// Returns the enabled expiry rules that apply to a name. None apply to the bucket's own
+    /// record, whose key is empty.
     fn rules_for(&self, name: &str) -> impl Iterator<Item = &ExpiryRule> {
         let (bucket, key) = split(name);
         let rules = self.buckets.get(bucket).into_iter().flat_map(|it| &it.expiry);
@@ -138,7 +148,8 @@ pub(super) fn split(name: &str) -> (&str, &str) {
     name.split_once('/').unwrap_or(("", name))
 }
 
-/// Whether so many whole days of the calendar lie between two times.
+/// Whether at least `days` whole calendar days lie between `since` and `now`. Returns `false` if
+/// `days` or `since` is missing.
 fn have_passed(days: Option<u32>, since: Option<Timestamp>, now: Timestamp) -> bool {
     let (Some(days), Some(since)) = (days, since) else { return false };
     now.seconds() / DAY - since.seconds() / DAY > i64::from(days)

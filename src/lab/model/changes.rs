@@ -1,5 +1,7 @@
-//! This part of the model predicts what each command does to the files. It works on a copy of the
-//! state, so a command that is refused may leave that half changed.
+//! The model is a simple reimplementation of the file store, against which simulations compare the
+//! real one. This part predicts what each command does to the files. The caller passes a copy of
+//! the state and discards it after a refusal, so a refused command may leave that copy half
+//! changed.
 
 use std::rc::Rc;
 
@@ -14,19 +16,21 @@ use super::buckets::split;
 use super::seen::{Layout, Seen, Verdict, in_batch, require};
 use super::state::{File, State};
 
-/// The circumstances of a command.
+/// The context of a command: what its log entry supplies besides the command itself.
 #[derive(Clone, Copy)]
 pub(super) struct Entry<'a> {
     pub(super) session: u64,
     pub(super) time: Option<Timestamp>,
-    /// The number of other files, and their bytes.
+    /// The number and the total size of the files that the model does not track.
     pub(super) others: (u64, u64),
+    /// The content that was sent with the command.
     pub(super) data: &'a Bytes,
 }
 
 const DONE: Verdict = Ok(Seen::Plain(Answer::Done));
 
 impl State {
+    /// Executes a command, and returns the predicted answer or the name of the refusal.
     pub(super) fn execute(&mut self, entry: Entry<'_>, command: &Command) -> Verdict {
         match command {
             Command::If { file, revision, command } => {
@@ -41,8 +45,8 @@ impl State {
                 self.execute(entry, command)
             }
             Command::When { conditions, command } => {
-                // A repeated completion skips its conditions on the file, which its own first
-                // success would make false.
+                // If this command repeats the completion of a multipart upload, skip its conditions
+                // on the file, because its own first success may have made them false.
                 let repeated = self.completed(command).is_some();
                 for condition in conditions {
                     if !(repeated && matches!(condition, Condition::File { .. })) {
@@ -152,7 +156,7 @@ impl State {
         }
     }
 
-    /// Executes a command on the limits, the access keys or the uploads in parts.
+    /// Executes a command on the limits, the access keys or the multipart uploads.
     fn change_store(&mut self, entry: Entry<'_>, command: &Command) -> Verdict {
         match command {
             Command::SetCapacity { file_bytes, store_bytes, files } => {
@@ -180,8 +184,8 @@ impl State {
         }
     }
 
-    /// Adds a chunk to a staged content. Chunks arrive in order, because the clients send each only
-    /// after the one before has arrived.
+    /// Adds a chunk to a staged upload. Chunks arrive in order, because the simulated clients send
+    /// each chunk only after the previous one has arrived.
     fn stage(&mut self, entry: Entry<'_>, upload: Uuid, offset: u64) -> Verdict {
         let received = offset + entry.data.len() as u64;
         self.check_size(received)?;
@@ -195,6 +199,7 @@ impl State {
         require(size <= self.capacity.file_bytes, "FileTooLarge")
     }
 
+    /// Checks that the store has free space for this many more bytes.
     pub(super) fn check_room(&self, entry: Entry<'_>, bytes: u64) -> Result<(), String> {
         let (_, used) = self.usage(entry.others);
         require(bytes == 0 || used + bytes <= self.capacity.store_bytes, "StoreFull")
@@ -216,7 +221,9 @@ impl State {
         }
     }
 
-    /// Takes the content of a command: an upload, which has its room already, or else its data.
+    /// Returns the content that a command writes. If `upload` is given, this consumes that staged
+    /// upload, which already counts towards the store's size. Otherwise it is the entry's data,
+    /// which must fit once `freed` bytes are released.
     pub(super) fn content(
         &mut self,
         entry: Entry<'_>,
@@ -232,7 +239,7 @@ impl State {
         require(content.len() as u64 == size, "UploadIncomplete").map(|()| content)
     }
 
-    /// Adds a new file. Returns the one that it has replaced.
+    /// Adds a new file. Returns the UUID of the file that it replaces, if any.
     pub(super) fn add(
         &mut self,
         uuid: Uuid,
@@ -258,7 +265,7 @@ impl State {
         file
     }
 
-    /// Changes some attributes of a file, which keeps its time and its ETag.
+    /// Changes some attributes of a file. The file keeps its modification time and its ETag.
     fn amend(&mut self, file: &str, change: impl FnOnce(&mut Attributes)) -> Verdict {
         let mut file = self.file(file)?.clone();
         file.attributes.etag = Some(file.etag());
@@ -266,6 +273,7 @@ impl State {
         Ok(written(&self.revise(file, ChangeKind::AttributesSet), None))
     }
 
+    /// Records the change that watchers must see.
     fn announce(&mut self, file: &File, kind: ChangeKind) {
         let index = self.index;
         let File { uuid, revision, .. } = file;
@@ -409,7 +417,8 @@ pub(super) fn with_entry_time(attributes: &Attributes, entry: Entry<'_>) -> Attr
     attributes
 }
 
-/// Replaces the attributes of a file, but keeps what describes its content.
+/// Replaces the attributes of a file, but keeps its ETag and its checksum unless new ones are
+/// given.
 fn relabel(file: &mut File, attributes: &Attributes, entry: Entry<'_>) {
     let old = std::mem::replace(&mut file.attributes, with_entry_time(attributes, entry));
     file.attributes.etag = attributes.etag.clone().or(old.etag);

@@ -1,7 +1,8 @@
-//! This part of the model computes an upper bound on the servers' clocks from the injected clock
-//! faults. An expiry rule must not delete anything before a majority of the clocks has reached its
-//! date. The bound is conservative: it ignores backward jumps, assumes that all clocks run at the
-//! fastest rate seen, and accepts a majority of any past set of voters.
+//! The model is the reference against which simulations check the file store. This part computes an
+//! upper bound on the servers' clocks from the injected clock faults. An expiry rule must not
+//! delete anything before a majority of the clocks has reached its date. The bound is conservative:
+//! it ignores backward jumps, assumes that all clocks run at the fastest rate seen, and accepts a
+//! majority of any past set of voters.
 //!
 //! The model also checks that files which can expire never get their timestamps from a single slow
 //! clock.
@@ -19,31 +20,34 @@ pub(crate) const FIRST_DATE: i64 = 1_000_000_000;
 pub(crate) struct Clocks {
     true_time: Clock,
     fastest_rate: f64,
-    /// How far the clocks have jumped ahead: all together, and each one besides.
+    /// The sum of the forward jumps that are attributed to all clocks.
     common_jumps: Duration,
+    /// The sum of the further forward jumps of each server's clock.
     own_jumps: BTreeMap<ServerId, Duration>,
-    /// How far each clock has jumped back. `None` stands for orders that may have meant any.
+    /// How far each clock has jumped back. The key `None` has the jumps that may have affected any
+    /// server.
     jumps_back: BTreeMap<Option<ServerId>, Duration>,
-    /// Whether the cluster has been at a feature level at which servers tell no dates.
+    /// Whether the cluster has been at a feature level at which servers do not report their dates
+    /// to each other.
     pub(super) were_untold: bool,
-    /// Every set of voters that a server has gone by.
+    /// Every set of voters that any server has used.
     voters: BTreeSet<Vec<ServerId>>,
 }
 
 impl Clocks {
     pub(crate) fn new(true_time: Clock, founders: Vec<ServerId>) -> Self {
-        let (common_jumps, own_jumps, jumps_back, were_untold) = Default::default();
         Self {
             true_time,
             fastest_rate: 1.0,
-            common_jumps,
-            own_jumps,
-            jumps_back,
-            were_untold,
+            common_jumps: Duration::ZERO,
+            own_jumps: BTreeMap::new(),
+            jumps_back: BTreeMap::new(),
+            were_untold: false,
             voters: [founders].into(),
         }
     }
 
+    /// Updates the bounds for a clock fault or a membership change.
     pub(crate) fn follow(&mut self, event: &EventKind) {
         match event {
             EventKind::OrderIssued(Order::ClockRate { rate, .. }) => {
@@ -79,7 +83,8 @@ impl Clocks {
         }
     }
 
-    /// Whether only one clock can have shown so early a date, and the others must have outvoted it.
+    /// Whether this date is so early that it must come from the only clock that was set back, so
+    /// that a majority of correct clocks should have overruled it.
     pub(super) fn is_outvoted(&self, date: Timestamp) -> bool {
         const HOUR: i64 = 60 * 60;
         let behind: Vec<_> = self
@@ -87,14 +92,15 @@ impl Clocks {
             .iter()
             .filter(|(_, by)| by.as_secs().cast_signed() > HOUR / 3)
             .collect();
+        let is_one_server_behind = matches!(behind[..], [(Some(_), _)]);
+        let is_far_too_early = date.seconds() < FIRST_DATE - HOUR;
+        // With three or more voters that never changed, the other clocks are a majority.
         let has_fixed_majority =
             self.voters.len() == 1 && self.voters.iter().all(|it| it.len() > 2);
-        date.seconds() < FIRST_DATE - HOUR
-            && matches!(behind[..], [(Some(_), _)])
-            && has_fixed_majority
-            && !self.were_untold
+        is_far_too_early && is_one_server_behind && has_fixed_majority && !self.were_untold
     }
 
+    /// Whether the clocks of a majority can have reached this date by now.
     pub(super) fn majority_has_reached(&self, date: Timestamp) -> bool {
         let elapsed = self.true_time.now().since(Time::default()).as_secs_f64() * self.fastest_rate;
         let has_reached = |server: &&ServerId| {

@@ -1,17 +1,22 @@
-//! This module is a model of the file store. In simulations, it predicts every response to the
-//! clients of `run/workload/all_commands`, which exercise the whole API.
+//! This module is a reference model of the file store. In simulations, it predicts every response
+//! to the clients of `run/workload/all_commands`, which exercise the whole API. It works on plain
+//! maps and bytes, and shares no logic with the store.
 //!
-//! Their history needs no search for an order: the log proposes one. The model executes their
-//! requests as they are first applied, on plain maps and bytes, and shares no logic with the store.
-//! A change is linearizable if its client gets the response of an entry that was applied while it
-//! waited, and a query if the model would have given its response at some moment meanwhile.
+//! The model does not have to search for an order of the calls, because the log supplies one: the
+//! model executes each request when a server first applies it. A write is linearizable if its
+//! client gets the response of an entry that was applied during the call. A query is linearizable
+//! if the model would have given the same response at some moment during the call.
 //!
-//! The files of these clients begin with [`PREFIX`]. Of all others, the model only knows how much
-//! space they take.
+//! The names of these clients' files begin with [`PREFIX`]. Of all other files, the model knows
+//! only how much space they take.
 //!
-//! A refusal that the model does not predict is a violation, and a page of a watch must have
-//! exactly the model's changes between its two indexes. Only the refusal of a query about the past
-//! is not predicted, because each server prunes its history independently.
+//! A refusal that the model does not predict is a violation. A page of a watch must have exactly
+//! the model's changes between its two indexes. Only the refusal of a query about the past is not
+//! predicted, because each server prunes its history independently.
+//!
+//! A session does not remember that a command was refused for needing a higher feature level. The
+//! client may then send a *stand-in*: a placeholder command that records the refusal in the session
+//! and under the idempotency key.
 
 mod buckets;
 mod changes;
@@ -44,23 +49,24 @@ pub(crate) use self::state::{File, State, Upload};
 pub(crate) const PREFIX: &str = "model-";
 /// The most states that are kept. An answer that needs an older one is not checked.
 const MAX_STATES: usize = 4096;
-/// The only refusal that a session does not remember, unless its client sends a stand-in.
+/// The refusal of a command that needs a higher feature level. It is the only refusal that a
+/// session does not remember, unless the client sends a stand-in.
 const NEEDS_LEVEL: &str = "NeedsLevel";
 
 /// How often something has happened, by its name.
 pub(crate) type Counts = BTreeMap<&'static str, u64>;
 
 pub(crate) struct Model {
-    /// The last command that any server has applied.
+    /// The index of the last command that any server has applied.
     applied: u64,
     /// The state after each of the latest entries that concerned the model. Never empty.
     states: VecDeque<Rc<State>>,
-    /// The number of other files, and their bytes.
+    /// The number and the total size of the files that the model does not track.
     others: (u64, u64),
     sessions: BTreeMap<u64, Session>,
     /// The answers to idempotency keys, by the client that each key names.
     keys: BTreeMap<u64, Keys>,
-    /// The clocks of the servers; `None` beside a store that has no servers.
+    /// The clocks of the servers; `None` if the model checks a store without any servers.
     pub(crate) clocks: Option<Clocks>,
     /// The first difference from the store. From then on, nothing is checked.
     violation: Option<String>,
@@ -80,7 +86,9 @@ pub(crate) struct Call {
 /// A session, in which a client makes one call at a time.
 #[derive(Default)]
 struct Session {
+    /// The client has acknowledged the answers to all serial numbers below this one.
     acknowledged: u64,
+    /// The answers that are not acknowledged yet, by serial number.
     answers: BTreeMap<u64, Verdict>,
     /// The calls that may still be executed.
     open: Vec<Call>,
@@ -88,16 +96,18 @@ struct Session {
     applied: Vec<(Call, Verdict)>,
 }
 
+/// The idempotency keys of one client.
 #[derive(Default)]
 struct Keys {
+    /// The highest serial number that the client has used.
     highest: u64,
-    /// The answers and the fingerprints of their requests, by serial number. Those that the store
-    /// has forgotten are kept: a client may have recalled one just before.
+    /// Each request's fingerprint and answer, by serial number. The model keeps those that the
+    /// store has forgotten, because a client may have looked one up just before.
     answers: BTreeMap<u64, (u64, Verdict)>,
 }
 
 impl Keys {
-    /// Returns what a request with this key gets without being executed.
+    /// Returns the saved answer or the refusal for a key; `None` if the request must be executed.
     fn answer(&self, key: IdempotencyKey) -> Option<Verdict> {
         if key.serial + KEY_WINDOW <= self.highest {
             return Some(Err("KeyForgotten".to_owned()));
@@ -105,7 +115,7 @@ impl Keys {
         self.kept(key)
     }
 
-    /// Returns what a request with this key got while the store still remembered its answer.
+    /// Like `answer`, but ignores that the store forgets old keys.
     fn kept(&self, key: IdempotencyKey) -> Option<Verdict> {
         let (fingerprint, answer) = self.answers.get(&key.serial)?;
         Some(require(*fingerprint == key.fingerprint, "KeyReused").and(answer.clone()))
@@ -158,12 +168,16 @@ impl Model {
         session.open.push(call);
     }
 
-    /// Checks what the client of a session is told about its call.
+    /// Checks the result that the client of session `id` got for its call.
     pub(crate) fn end(&mut self, id: u64, call: &Call, told: &Result<ClientResponse, ClientError>) {
         let session = self.sessions.entry(id).or_default();
+
+        // The store has not answered. A call that is reported as not done must not have been
+        // applied.
         let Some(told) = Seen::of_result(told) else {
             if let Err(ClientError::NotDone(reason)) = told {
-                // A client holds back a refusal for the level until its stand-in is answered.
+                // The exception is a refusal for the feature level, which a client does not report
+                // until its stand-in is answered.
                 let refused = (call.clone(), Err(NEEDS_LEVEL.to_owned()));
                 match session.open.iter().position(|open| open == call) {
                     Some(place) => drop(session.open.remove(place)),
@@ -173,35 +187,42 @@ impl Model {
             }
             return;
         };
+
+        // Normally, the answer is that of an entry that was applied during the call.
         if session.applied.iter().any(|(applied, answer)| applied == call && *answer == told) {
             if told == Err(NEEDS_LEVEL.to_owned()) {
                 // The refused call must not be applied once the level is raised.
                 drop(session.open.pop_if(|open| open == call));
             } else {
-                // This request has acknowledged those that were given up.
+                // This request has acknowledged the abandoned ones, so they can no longer run.
                 session.open.clear();
             }
             return;
         }
+
+        // Otherwise, the client must have looked the answer up by its idempotency key.
         let applied = std::mem::take(&mut session.applied);
         if !call.key.is_some_and(|key| self.can_recall(key, &told)) {
             self.fail(format!("{call:?} is answered {told:?}; meanwhile the log had {applied:?}"));
         }
     }
 
-    /// Returns whether a query for the answer to a key can have said this.
+    /// Whether looking up this idempotency key can have returned `told`.
     fn can_recall(&self, key: IdempotencyKey, told: &Verdict) -> bool {
         let Some(keys) = self.keys.get(&key.client) else { return false };
         [keys.answer(key), keys.kept(key)].iter().flatten().any(|answer| answer == told)
     }
 
-    /// Follows a command that a server has applied, with its answer and the store after it. Other
-    /// properties ensure that all servers agree with the first.
+    /// Executes a command that a server has applied, and compares the server's answer and the usage
+    /// of its store with the model's. Only the first server to apply an entry is checked; the
+    /// invariant monitor ensures that the others agree with it.
     pub(crate) fn follow(&mut self, index: u64, payload: &Bytes, answer: &[u8], store: &FileStore) {
         if index <= self.applied || self.violation.is_some() {
             return;
         }
         self.applied = index;
+
+        // Predict the answer to a modelled client's request, or to an expiry.
         let logged = request_of(payload);
         self.check_time(logged.as_ref().and_then(|it| it.time), store.level());
         let expected = match logged.filter(|it| self.sessions.contains_key(&it.request.session)) {
@@ -212,6 +233,8 @@ impl Model {
                 _ => return self.follow_others(store),
             },
         };
+
+        // Compare the prediction with what the store did.
         let found = Seen::of_reply(&Answer::decode(answer));
         let usage = store.usage();
         let entry = || match request_of(payload) {
@@ -227,6 +250,7 @@ impl Model {
         }
     }
 
+    /// After a command of an unmodelled client, adopts the store's usage and limits.
     fn follow_others(&mut self, store: &FileStore) {
         let state = self.state(0);
         let usage = store.usage();
@@ -242,20 +266,28 @@ impl Model {
         let LoggedRequest { request, key, time, data } = logged;
         let Request { session: id, serial, acknowledged, command } = request;
         let call = Call { command, data, key };
+
+        // A command above the feature level has no effect, not even on the session.
         let session = self.sessions.entry(id).or_default();
         if level < level_of(&call.command) {
             session.applied.push((call, Err(NEEDS_LEVEL.to_owned())));
             return Err(NEEDS_LEVEL.to_owned());
         }
+
+        // Deduplicate retries.
         session.acknowledged = session.acknowledged.max(acknowledged);
         session.answers = session.answers.split_off(&session.acknowledged);
         require(serial >= session.acknowledged, "AlreadyAcknowledged")?;
         if let Some(answer) = session.answers.get(&serial) {
             return answer.clone();
         }
+
+        // A stand-in is encoded as an append to a name that begins with `//`.
         if matches!(&call.command, Command::Append { file } if file.starts_with("//")) {
             return self.stand_in(id, serial, key);
         }
+
+        // The request is new, so it must belong to an open call.
         match session.open.iter().position(|open| *open == call) {
             Some(place) => drop(session.open.remove(place)),
             None => self.fail(format!("the log has {call:?}, which no client waits for")),
@@ -268,12 +300,15 @@ impl Model {
         answer
     }
 
-    /// Remembers a refusal for the feature level, in the session and under the key, unless the key
-    /// has an answer. These clients send a stand-in for no other reason.
+    /// Executes a stand-in: records a refusal for the feature level in the session and under the
+    /// key, unless the key already has an answer. The modelled clients send stand-ins for no other
+    /// refusal.
     fn stand_in(&mut self, id: u64, serial: u64, key: Option<IdempotencyKey>) -> Verdict {
         let answer = key.and_then(|key| self.look_up(key)).unwrap_or_else(|| {
             let refused = Err(NEEDS_LEVEL.to_owned());
-            key.inspect(|key| self.remember(*key, refused.clone()));
+            if let Some(key) = key {
+                self.remember(key, refused.clone());
+            }
             refused
         });
         let session = self.sessions.entry(id).or_default();
@@ -283,10 +318,12 @@ impl Model {
         answer
     }
 
-    /// Executes a call, unless its key is known. It works on a copy, so a refusal changes nothing.
+    /// Executes a call, unless its idempotency key is known. The call runs on a copy of the state,
+    /// so a refusal changes nothing.
     fn execute(&mut self, entry: Entry<'_>, call: &Call) -> Verdict {
         let mut next = self.next_state();
         if let Some(answer) = call.key.and_then(|key| self.look_up(key)) {
+            // A retry returns the saved answer, but still consumes its staged uploads.
             for upload in uploads_of(&call.command) {
                 next.staged.remove(&(entry.session, upload));
             }
@@ -297,11 +334,13 @@ impl Model {
         if answer.is_ok() {
             self.push(next);
         }
-        // The client may stage its upload again, and use the same key.
+
+        // A refusal for a missing upload is not remembered, so that the client can stage the upload
+        // again and retry with the same key.
         let lacks_upload = answer.as_ref().is_err_and(|refusal| {
             refusal.ends_with("NoSuchUpload") || refusal.ends_with("UploadIncomplete")
         });
-        if let Some(key) = call.key.filter(|_| !lacks_upload) {
+        if !lacks_upload && let Some(key) = call.key {
             self.remember(key, answer.clone());
         }
         answer
@@ -312,12 +351,14 @@ impl Model {
         answers.insert(key.serial, (key.fingerprint, answer));
     }
 
+    /// Notes that the key is in use, and returns its saved answer or refusal, if any.
     fn look_up(&mut self, key: IdempotencyKey) -> Option<Verdict> {
         let keys = self.keys.entry(key.client).or_default();
         keys.highest = keys.highest.max(key.serial);
         keys.answer(key)
     }
 
+    /// Executes an entry that expires abandoned multipart uploads.
     fn expire(&mut self, now: Timestamp) -> Verdict {
         let mut next = self.next_state();
         let files = next.expire_uploads(now);
@@ -368,6 +409,7 @@ impl Model {
         self.states.push_back(Rc::new(state));
     }
 
+    /// Records a violation, unless there is an earlier one.
     fn fail(&mut self, mut text: String) {
         /// The most bytes of a violation's text, which may quote long contents.
         const SHOWN: usize = 4000;

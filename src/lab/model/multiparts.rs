@@ -1,4 +1,5 @@
-//! This part of the model predicts what the commands on multipart uploads do, and when an abandoned
+//! The model is a simple reimplementation of the file store, against which simulations compare the
+//! real one. This part predicts what the commands on multipart uploads do, and when an abandoned
 //! upload expires.
 
 use std::collections::BTreeMap;
@@ -61,16 +62,19 @@ impl State {
         open.map(Rc::as_ref).ok_or_else(|| "NoSuchMultipart".to_owned())
     }
 
-    /// Returns the file that this command has made already, if it completes an upload.
+    /// If the command completes a multipart upload that was already completed, returns the file
+    /// that resulted.
     pub(super) fn completed(&self, command: &Command) -> Option<&File> {
         let Command::CompleteMultipart { upload, completion } = command else { return None };
+        // The file inherits the upload's ID as its UUID.
         self.file(&upload.name).ok().filter(|file| {
-            (file.uuid, file.layout.len()) == (upload.id, completion.parts.len().max(1))
+            file.uuid == upload.id
+                && file.layout.len() == completion.parts.len().max(1)
                 && completion.etag.as_ref().is_none_or(|etag| *etag == file.etag())
         })
     }
 
-    /// Drops the abandoned uploads, and returns how many. One without a time gets this one.
+    /// Drops the abandoned uploads, and returns how many. An upload without a timestamp gets `now`.
     pub(super) fn expire_uploads(&mut self, now: Timestamp) -> u64 {
         let before = self.uploads.len();
         self.uploads.retain(|_, upload| {
@@ -104,6 +108,7 @@ impl State {
         Ok(Seen::Part(seen))
     }
 
+    /// Joins the listed parts of an upload into a file.
     fn complete(&mut self, entry: Entry<'_>, upload: &Multipart, wanted: &Completion) -> Verdict {
         let open = self.upload(upload)?;
         let ascends = wanted.parts.windows(2).all(|pair| pair[0].0 < pair[1].0);
@@ -116,8 +121,8 @@ impl State {
             content.extend_from_slice(&part.content);
             layout.push((part.content.len() as u64, part.label.checksum.clone()));
         }
-        let mut but_last = layout.iter().rev().skip(1);
-        require(but_last.all(|(size, _)| *size >= wanted.min_part_bytes), "PartTooSmall")?;
+        let mut all_but_last = layout.iter().rev().skip(1);
+        require(all_but_last.all(|(size, _)| *size >= wanted.min_part_bytes), "PartTooSmall")?;
         self.check_new(entry, &upload.name, content.len() as u64, wanted.replace)?;
         let mut attributes = with_entry_time(&open.attributes, entry);
         attributes.etag = wanted.etag.clone().or(attributes.etag);

@@ -1,5 +1,6 @@
-//! This part of the model checks the responses to queries, and the pages of changes that watchers
-//! get. A response must match one of the states that its query could have seen.
+//! The model is a simple reimplementation of the file store, against which simulations compare the
+//! real one. This part checks the responses to queries, and the pages of changes that watchers get.
+//! The model keeps its recent states, and a response must match one that its query could have seen.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -15,8 +16,8 @@ use super::state::{File, State};
 use super::{Model, PREFIX};
 
 impl Model {
-    /// Checks the response to a query. The response must reflect the entry `includes`; `None` means
-    /// that the query was stale.
+    /// Checks the response to a query. The response must reflect at least the entry `includes`,
+    /// which is `None` for a query that allows stale reads.
     pub(crate) fn check_query(
         &mut self,
         query: &Query,
@@ -46,15 +47,19 @@ impl Model {
                 Query::Changes { after, limit },
                 Ok(ClientResponse { answer: Answer::Changes { changes, next }, .. }),
             ) => {
-                // Only a full page may end before the entry that it must include.
+                // Only a full page may end before the entry that the response must include.
                 let is_full = changes.len() as u64 >= *limit;
                 self.fault_of_page(*after..*next, if is_full { 0 } else { first }, changes)
             }
             _ => {
                 let expected = states.iter().map(|state| self.answer(state, query));
-                let expected: Option<Vec<Verdict>> = expected.collect();
-                let expected = expected.filter(|expected| !expected.contains(&found));
-                expected.map(|expected| format!("{:?}", expected[0]))
+                match expected.collect::<Option<Vec<Verdict>>>() {
+                    Some(expected) if !expected.contains(&found) => {
+                        Some(format!("{:?}", expected[0]))
+                    }
+                    // The response matches, or the check needs a state that has been dropped.
+                    _ => None,
+                }
             }
         };
 
@@ -64,27 +69,34 @@ impl Model {
         }
     }
 
-    /// Returns the changes that a page should have had, if it has others. It moves its watcher from
-    /// one index to the next, and has to include an entry.
-    fn fault_of_page(&self, moves: Range<u64>, includes: u64, page: &[Change]) -> Option<String> {
-        let after = moves.start;
-        let until = moves.end.max(includes);
+    /// Checks a page of a watch. If the page is wrong, returns the changes that it should have had.
+    ///
+    /// The page advances its watcher from the index `cursor.start` to `cursor.end`. It must also
+    /// have all changes up to the entry `includes`.
+    fn fault_of_page(&self, cursor: Range<u64>, includes: u64, page: &[Change]) -> Option<String> {
+        let after = cursor.start;
+        let until = cursor.end.max(includes);
         let states = self.states.range(self.place_of(after)? + 1..);
         let expected = states.take_while(|it| it.index <= until).flat_map(|it| &it.changes);
         let expected: Vec<&Change> = expected.collect();
+
         let found = page.iter().filter(|change| change.name.as_str().starts_with(PREFIX));
-        let in_order = after <= moves.end
+        let in_order = after <= cursor.end
             && page.is_sorted_by_key(|it| it.index)
-            && page.iter().all(|it| (after + 1..=moves.end).contains(&it.index));
-        (!in_order || found.ne(expected.iter().copied())).then(|| format!("{expected:?}"))
+            && page.iter().all(|it| (after + 1..=cursor.end).contains(&it.index));
+        if in_order && found.eq(expected.iter().copied()) {
+            return None;
+        }
+        Some(format!("{expected:?}"))
     }
 
-    /// Returns where the state after an entry is, unless it has been dropped.
+    /// Returns the position in `states` of the state after an entry; `None` if it has been dropped.
     fn place_of(&self, index: u64) -> Option<usize> {
         self.states.partition_point(|state| state.index <= index).checked_sub(1)
     }
 
-    /// Answers a query in a state; `None` if that needs one which has been dropped.
+    /// Answers a query in a state. Returns `None` if the query is about a past state that has been
+    /// dropped.
     fn answer(&self, state: &State, query: &Query) -> Option<Verdict> {
         let page = |file: &File, offset: u64, limit: u64| Answer::Content {
             offset,
@@ -116,7 +128,8 @@ impl Model {
     }
 }
 
-/// Whether a refusal is right for some server: how far back its history reaches is its own matter.
+/// Whether some server may rightly refuse this query about the past. Each server decides by itself
+/// how much history it keeps, so the model cannot predict these refusals.
 fn is_excused(query: &Query, refusal: &Refusal, is_stale: bool, states: &[&State]) -> bool {
     match (query, refusal) {
         (Query::Changes { after, .. }, Refusal::HistoryGone { first }) => first > after,
@@ -194,7 +207,8 @@ impl State {
     }
 
     fn browse(&self, selection: &Selection) -> Seen {
-        // Each name or folder, whether it is a folder, and its first file.
+        // Map each listed name to whether it is a folder, and to its file or its folder's first
+        // file.
         let mut rows: BTreeMap<&str, (bool, &File)> = BTreeMap::new();
         for file in self.below(&selection.prefix) {
             let folder = folder_of(selection, file.name.as_str());
@@ -212,12 +226,14 @@ impl State {
             }
             last = Some((*name).to_owned());
         }
-        Seen::Listing { files, folders, next: last.filter(|_| rows.len() as u64 > selection.limit) }
+        let has_more = rows.len() as u64 > selection.limit;
+        let next = if has_more { last } else { None };
+        Seen::Listing { files, folders, next }
     }
 
     fn uploads(&self, selection: &Selection, after_id: Option<Uuid>) -> Seen {
         let after = selection.after.as_deref();
-        // Each upload by name and id, and each folder without one.
+        // A row is the name and the ID of an upload, or the name of a folder with `None`.
         let mut rows = Vec::new();
         for (id, open) in &self.uploads {
             let name = open.name.as_str();
@@ -225,8 +241,11 @@ impl State {
                 rows.push(folder_of(selection, name).map_or((name, Some(*id)), |it| (it, None)));
             }
         }
+
+        // Skip the rows up to the cursor. Uploads with the same name are ordered by ID.
         rows.retain(|(name, id)| {
-            Some(*name) > after || Some(*name) == after && after_id.is_some() && *id > after_id
+            let has_later_id = after_id.is_some() && *id > after_id;
+            Some(*name) > after || (Some(*name) == after && has_later_id)
         });
         rows.sort_unstable();
         rows.dedup();
@@ -238,12 +257,13 @@ impl State {
                 None => folders.push((*name).to_owned()),
             }
         }
-        let more = (1..rows.len() as u64).contains(&selection.limit);
+        let more = selection.limit > 0 && rows.len() as u64 > selection.limit;
         Seen::Uploads { uploads, folders, more }
     }
 }
 
-/// Returns the folder under which a selection lists a name.
+/// Returns the folder under which a selection lists a name: the name up to and including the first
+/// delimiter after the prefix. Returns `None` if there is no such delimiter.
 fn folder_of<'a>(selection: &Selection, name: &'a str) -> Option<&'a str> {
     let (_, behind) = name[selection.prefix.len()..].split_once(selection.delimiter.as_deref()?)?;
     name.strip_suffix(behind)

@@ -1,4 +1,5 @@
-//! The model cannot construct the store's newer response types, because they are
+//! The model is a simple reimplementation of the file store, against which simulations compare the
+//! real one. The model cannot construct the store's newer response types, because they are
 //! `#[non_exhaustive]`. So it converts the store's responses into the types of this module, and
 //! compares those.
 
@@ -17,6 +18,7 @@ use super::PREFIX;
 /// An answer, or the name of a refusal.
 pub(super) type Verdict = Result<Seen, String>;
 
+/// An answer in comparable form. `Plain` holds the answers that the model can construct itself.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) enum Seen {
     Plain(Answer),
@@ -31,7 +33,7 @@ pub(super) enum Seen {
     Capacity(Capacity),
 }
 
-/// The size and the checksum of each part of a joined file.
+/// The size and the checksum of each part of a file that a multipart upload created.
 pub(super) type Layout = Vec<(u64, Option<String>)>;
 
 #[derive(Clone, PartialEq, Debug)]
@@ -114,7 +116,7 @@ impl Seen {
     }
 }
 
-/// Refuses unless something holds.
+/// Returns the refusal with this name unless the condition holds.
 pub(super) fn require(holds: bool, refusal: &str) -> Result<(), String> {
     if holds { Ok(()) } else { Err(refusal.to_owned()) }
 }
@@ -123,6 +125,7 @@ pub(super) fn in_batch(place: u64, refusal: &str) -> String {
     format!("command {place}: {refusal}")
 }
 
+/// The name of the refusal's variant, without its fields.
 fn name_of(refusal: &Refusal) -> String {
     match refusal {
         Refusal::InBatch { place, reason } => in_batch(*place, &name_of(reason)),

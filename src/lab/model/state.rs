@@ -1,5 +1,6 @@
-//! The state of the model consists of plain maps of files, uploads, access keys and settings. This
-//! module defines it, and evaluates the conditions of commands against it.
+//! The model is a simple reimplementation of the file store, against which simulations compare the
+//! real one. Its state consists of plain maps of files, uploads, access keys and settings. This
+//! module defines the state, and evaluates the conditions of commands against it.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -15,11 +16,12 @@ use super::seen::{Details, Layout, require};
 
 #[derive(Clone, Default)]
 pub(crate) struct State {
-    /// The entry that led to it, and the changes of files that it made.
+    /// The index of the entry that produced this state.
     pub(crate) index: u64,
+    /// The changes to files that this entry made.
     pub(super) changes: Vec<Change>,
     pub(crate) files: BTreeMap<String, Rc<File>>,
-    /// What has arrived of each staged content, by session and upload.
+    /// The bytes received so far for each staged upload, by session and upload ID.
     pub(crate) staged: BTreeMap<(u64, Uuid), Bytes>,
     pub(crate) uploads: BTreeMap<Uuid, Rc<Upload>>,
     pub(super) access_keys: BTreeMap<String, AccessKey>,
@@ -39,7 +41,7 @@ pub(crate) struct File {
     pub(crate) layout: Layout,
 }
 
-/// An upload in parts.
+/// A multipart upload.
 #[derive(Clone)]
 pub(crate) struct Upload {
     pub(crate) name: String,
@@ -57,7 +59,8 @@ pub(crate) struct Part {
 }
 
 impl State {
-    /// Returns the number of files and their bytes, together with those of others.
+    /// Returns the number of files and the bytes in use, added to the given totals of unmodelled
+    /// files.
     pub(super) fn usage(&self, (files, bytes): (u64, u64)) -> (u64, u64) {
         let stored = self.files.values().map(|file| file.size());
         let staged = self.staged.values().map(|content| content.len() as u64);
@@ -126,13 +129,14 @@ impl File {
         Details { info: self.info(), attributes: self.attributes.clone(), parts: self.layout.len() }
     }
 
-    /// Returns as much of these bytes as it has.
+    /// Returns up to `limit` bytes from `offset` on, or fewer at the end of the file.
     pub(super) fn bytes(&self, offset: u64, limit: u64) -> Bytes {
         let within = |offset: u64| offset.min(self.size()) as usize;
         self.content.slice(within(offset)..within(offset.saturating_add(limit)))
     }
 
     pub(super) fn passes(&self, test: &Test) -> bool {
+        // A file without a modification time passes both tests of the time.
         let newer = |than: &Timestamp| Some(self.attributes.modified?.seconds() > than.seconds());
         match test {
             Test::Exists => true,

@@ -1,5 +1,11 @@
-//! The [`Debugger`] lets the prompt and the page move backwards and forwards in a run. It goes back
-//! by replaying from the start, and a new order in the past discards the recorded future.
+//! The [`Debugger`] lets the console and the browser laboratory move backwards and forwards in a
+//! run. It goes back by replaying the run from the start. A new order in the past discards the
+//! recorded future.
+//!
+//! The [`Timeline`] records the run's lines, or *steps*, and a [`Replayer`] executes them on a live
+//! sandbox. A *moment* is one instant of virtual time, in which several steps may run. To stop
+//! between two such steps, the debugger sets a *horizon*, which holds the later steps back until
+//! time moves on.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -33,7 +39,7 @@ pub struct Debugger {
     screen: Rc<dyn Screen>,
     watcher: Box<dyn Fn() -> Watcher>,
     observer: Option<Observer>,
-    /// Up to this moment, no more than this many steps begin.
+    /// The horizon `(time, steps)`: until the run passes `time`, only the first `steps` steps run.
     horizon: Option<(Time, usize)>,
 }
 
@@ -77,11 +83,11 @@ impl Debugger {
         })
     }
 
-    /// Goes back to before the beginning.
+    /// Replaces the replayer with a new one at time zero, whose output is hidden.
     fn begin_anew(&mut self) -> io::Result<()> {
-        // Hide the events with which the old servers end.
+        // Hide the events of the old servers' shutdown.
         self.replayer.show(false);
-        // At a horizon, the trace is not that of the whole run.
+        // With a horizon, the trace differs from that of the whole run, so it is not compared.
         let checkpoints = self.horizon.is_none().then(|| self.timeline.checkpoints.clone());
         let screen = self.screen.clone();
         let watcher = (self.watcher)();
@@ -101,8 +107,8 @@ impl Debugger {
         Ok(())
     }
 
-    /// Executes the first steps without showing them, and forgets the others. Returns the first
-    /// failure.
+    /// Truncates the timeline to its first `steps` steps, and executes them without showing them.
+    /// Returns the first failure.
     pub(crate) fn finish_unseen(&mut self, steps: usize) -> Option<Failure> {
         self.timeline.truncate(steps);
         self.replayer.show(false);
@@ -142,7 +148,7 @@ impl Debugger {
         self.goto(now).map(drop)
     }
 
-    /// Returns the live sandbox, to look at it.
+    /// Returns the replayer with the live sandbox, for inspection.
     pub fn present(&self) -> &Replayer {
         &self.replayer
     }
@@ -191,7 +197,7 @@ impl Debugger {
         (self.replayer.next(), self.replayer.under_way().is_some())
     }
 
-    /// Whether anything recorded lies ahead: a step, or time that has passed before.
+    /// Whether the timeline has a recorded future: a step to execute, or time that was rewound.
     pub fn has_future(&self) -> bool {
         self.has_steps() || self.now() < self.timeline.end
     }
@@ -201,7 +207,7 @@ impl Debugger {
         self.replayer.next() < self.timeline.steps.len() || self.replayer.under_way().is_some()
     }
 
-    /// Lets time pass.
+    /// Runs the timeline forwards until a stop condition holds or a step fails.
     pub fn go(&mut self, until: Until<'_>) -> StopReason {
         if self.now() >= Time::default() + LONGEST {
             let hours = LONGEST.as_secs() / 3600;
@@ -216,39 +222,44 @@ impl Debugger {
             };
         }
         let reason = self.follow(until);
+
+        // A typed step that failed on the host might succeed in a replay, so replays must skip it.
         if let StopReason::Failed { step, failure: Failure::Host(_) } = &reason {
             let step = &mut self.timeline.steps[*step];
             step.void = step.was_typed();
         }
-        // After any other stop, lines of the same moment may follow.
+        // After any other kind of stop, the current moment may still produce more trace lines.
         self.arrive(matches!(reason, StopReason::Reached | StopReason::Finished));
         reason
     }
 
-    /// Goes to this moment, by replaying the run from its start if it lies in the past. Nothing of
-    /// that is shown, but the first failure of a step that lay ahead is returned.
+    /// Goes to this time. If it is in the past, the run is replayed from its start. No output is
+    /// shown, but the first failure of a step that had not run before this call is returned.
     ///
     /// # Errors
     /// If a runtime cannot be created.
     pub fn goto(&mut self, time: Time) -> io::Result<Option<Failure>> {
         self.pass_horizon(time)?;
         let (begun, under_way) = self.progress();
-        let ahead = begun - usize::from(under_way);
+        let first_new_step = begun - usize::from(under_way);
         let mut failed = None;
         if time < self.replayer.now() {
             self.begin_anew()?;
         }
-        // The output of the moment that is left is dropped.
+        // Drop the queued output of the moment that the debugger is leaving.
         self.replayer.trace_sink.replace_queue(None);
         self.replayer.show(false);
-        // At time zero nothing has begun: a scenario does not begin before time passes.
+        // Going to time zero must not start a scenario, whose first step begins only once time
+        // passes.
         while time > Time::default() || !self.replayer.is_untouched(&self.timeline.steps) {
             match self.follow(Until::time(time)) {
                 StopReason::Reached => {
                     self.arrive(true);
                     break;
                 }
-                StopReason::Failed { step, failure } if step >= ahead && failed.is_none() => {
+                StopReason::Failed { step, failure }
+                    if step >= first_new_step && failed.is_none() =>
+                {
                     failed = Some(self.placed(step, failure));
                 }
                 _ => {}
@@ -258,8 +269,8 @@ impl Debugger {
         Ok(failed)
     }
 
-    /// Goes back to the beginning, and holds back all but the first `steps` until the run passes
-    /// `time`. That shows a place between two steps of one moment.
+    /// Goes back to the beginning, and holds back all but the first `steps` steps until the run
+    /// passes `time`. This lets the user see the state between two steps of one moment.
     ///
     /// # Errors
     /// If a runtime cannot be created.
@@ -268,7 +279,7 @@ impl Debugger {
         self.begin_anew()
     }
 
-    /// Replays the run with all of its steps, if it is to go beyond the horizon.
+    /// If `time` is beyond the horizon, removes the horizon and replays the run with all its steps.
     fn pass_horizon(&mut self, time: Time) -> io::Result<()> {
         if self.horizon.take_if(|(horizon, _)| time > *horizon).is_some() {
             let now = self.now();
@@ -299,8 +310,8 @@ impl Debugger {
         }
     }
 
-    /// Keeps the messages and events from now on for the next [`step`](Self::step). Results are
-    /// shown at once.
+    /// From now on, queues the messages and events for the next [`step`](Self::step). The results
+    /// of steps are still shown at once.
     pub fn keep_output(&self) {
         self.replayer.trace_sink.keep_lines();
     }
@@ -362,8 +373,8 @@ impl Debugger {
         Ok(StopReason::Reached)
     }
 
-    /// Discards what is recorded after this moment, and interrupts the step that is running.
-    /// Returns how many steps that were.
+    /// Discards the recorded future, and interrupts the step that is running. Returns the number of
+    /// steps that were discarded or interrupted.
     pub fn fork(&mut self) -> usize {
         let now = self.now();
         if self.horizon.take().is_some() {
@@ -389,6 +400,7 @@ impl Debugger {
         }
     }
 
+    /// Marks a step to be interrupted at the current time, in this run and in every replay.
     fn interrupt(&mut self, step: usize) {
         let now = self.replayer.now();
         if let Some(step) = self.timeline.steps.get_mut(step) {
@@ -419,12 +431,11 @@ impl Debugger {
             return Ok(saved.map(|()| Submitted::Inspected));
         }
 
-        if looks(statement) || reads(statement) && self.has_future() {
+        if looks(statement) || (reads(statement) && self.has_future()) {
             // The query must not change the recorded future, so it runs on a copy if it could
             // affect the run.
-            let leaves_a_mark =
-                reads(statement) || self.replayer.is_untouched(&self.timeline.steps);
-            let looked = if leaves_a_mark {
+            let affects_run = reads(statement) || self.replayer.is_untouched(&self.timeline.steps);
+            let looked = if affects_run {
                 self.scratch_copy()?.look(statement)
             } else {
                 self.replayer.look(statement)
@@ -445,8 +456,8 @@ impl Debugger {
         Ok(Ok(Submitted::Scheduled { forgotten }))
     }
 
-    /// Returns a scenario that has the same run up to this moment, and passes unless an invariant
-    /// is violated.
+    /// Returns a scenario that repeats the run up to this moment. The scenario passes unless an
+    /// invariant is violated.
     ///
     /// # Errors
     /// If it would be too long.
@@ -470,7 +481,7 @@ impl Debugger {
         script::write(&self.timeline, self.replayer.played(), self.now(), folder)
     }
 
-    /// Adds the place in the scenario to the failure of a step, if it has one.
+    /// Adds the scenario's file and line to the failure of a step, unless the step has no line.
     pub fn placed(&self, step: usize, failure: Failure) -> Failure {
         let Some(step) = self.timeline.steps.get(step) else { return failure };
         let Some(line) = step.line else { return failure };
@@ -479,13 +490,14 @@ impl Debugger {
         Failure::AtLine { file, line, text, cause: Box::new(failure) }
     }
 
-    /// Returns the line of the trace before which a replay differed from the run before, only once.
+    /// If a replay differed from an earlier run, returns the number of a trace line before which it
+    /// did. Each difference is returned only once.
     pub fn take_difference(&self) -> Option<u64> {
         self.timeline.checkpoints.borrow_mut().take_difference()
     }
 
-    /// Creates another replayer that has come as far, for a query that must leave no trace. A step
-    /// of this moment that has not begun does not begin there, either.
+    /// Creates a second replayer at the same point, for a query that must not affect the run. Steps
+    /// of this moment that have not begun yet do not begin in the copy either.
     fn scratch_copy(&self) -> io::Result<Replayer> {
         let mut copy = Replayer::new(&self.timeline, None, None, self.screen.clone(), |_, _| {})?;
         let begun = &self.timeline.steps[..self.replayer.next()];
@@ -496,22 +508,23 @@ impl Debugger {
         Ok(copy)
     }
 
-    /// Records how far the run has come. Only if its moment is complete (`whole`) does a run that
-    /// stops there again have the same trace.
-    fn arrive(&mut self, whole: bool) {
+    /// Records in the timeline how far the run has come. The trace's fingerprint is recorded or
+    /// compared only if the current moment is complete, because only then does every run that stops
+    /// here have the same trace.
+    fn arrive(&mut self, is_moment_complete: bool) {
         let now = self.replayer.now();
         self.timeline.end = self.timeline.end.max(now);
         let begun = self.timeline.steps.iter_mut().zip(self.replayer.played());
         for (step, played) in begun.rev().take_while(|(step, _)| step.began.is_none()) {
             step.began = Some(played.began);
         }
-        if whole && self.horizon.is_none() {
+        if is_moment_complete && self.horizon.is_none() {
             self.timeline.checkpoints.borrow_mut().stop(now, self.replayer.fingerprint());
         }
     }
 }
 
-/// Whether a statement needs nothing but the supervisor.
+/// Whether a statement only inspects the sandbox through its supervisor, without a client request.
 fn looks(statement: &Statement) -> bool {
     matches!(
         statement,
@@ -526,7 +539,7 @@ fn looks(statement: &Statement) -> bool {
     )
 }
 
-/// Whether a statement queries the cluster, without a change that matters to others.
+/// Whether a statement is a read-only query or check, which may send requests to the servers.
 fn reads(statement: &Statement) -> bool {
     match statement {
         Statement::File { call, background: false }

@@ -6,24 +6,24 @@ use std::collections::BTreeMap;
 use jangada_raft::Time;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// A trace so far: its lines, and a hash of them.
+/// The fingerprint of a trace so far: the number of its lines, and a hash of them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Fingerprint {
     /// How many lines there are.
     pub lines: u64,
-    /// The hash of the last one, with that of those before it as the seed.
+    /// The hash of the last line, seeded with the hash of the lines before it.
     pub hash: u64,
 }
 
-/// What is known about the trace of a timeline: 8 bytes for every 64 of its lines, and where it was
-/// stopped.
+/// Fingerprints from earlier runs of a timeline, with which replays are compared. They take 8 bytes
+/// for every 64 lines of the trace, plus a fingerprint for each time at which a run stopped.
 #[derive(Clone, Default, Debug)]
 pub(super) struct TraceCheckpoints {
     /// The hash after every [`DISTANCE`] lines.
     hashes: Vec<u64>,
     /// The fingerprints at the latest [`MAX_STOPS`] stops.
     stops: BTreeMap<Time, Fingerprint>,
-    /// A line of the trace before which another run differed.
+    /// The number of the line at which a difference between two runs was first detected.
     differs: Option<u64>,
 }
 
@@ -41,7 +41,8 @@ impl Fingerprint {
 }
 
 impl TraceCheckpoints {
-    /// Records that a run has come this far, or compares it with an earlier run.
+    /// Call this after each line. Every [`DISTANCE`] lines, it records the hash, or compares it
+    /// with that of an earlier run.
     pub(super) fn pass(&mut self, trace: Fingerprint) {
         if !trace.lines.is_multiple_of(DISTANCE) {
             return;
@@ -66,13 +67,13 @@ impl TraceCheckpoints {
         }
     }
 
-    /// Forgets what comes later, because it will be different.
+    /// Forgets the checkpoints after this point, because the run continues differently.
     pub(super) fn fork(&mut self, at: Time, trace: Fingerprint) {
         self.hashes.truncate((trace.lines / DISTANCE) as usize);
         self.stops.split_off(&at);
     }
 
-    /// Returns a line of the trace before which two runs differed, if they did, only once.
+    /// Returns and clears the number of the line at which a difference was detected, if any.
     pub(super) fn take_difference(&mut self) -> Option<u64> {
         self.differs.take()
     }

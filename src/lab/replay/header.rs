@@ -1,5 +1,8 @@
 //! A trace begins with a header that quotes its scenario, so that the run can be replayed from the
 //! trace alone. This module writes and reads the header.
+//!
+//! Each line of the header begins with `0.000000 scenario`. Then comes `file PATH`, or `0 SETTING`,
+//! or a step as `LINE_NUMBER TEXT`.
 
 use std::path::{Path, PathBuf};
 
@@ -14,7 +17,7 @@ use super::timeline::Timeline;
 /// newline. The scenario must contain all settings that it was run with.
 pub fn header(scenario: &Scenario, path: &Path) -> String {
     let line = |what: std::fmt::Arguments<'_>| format!("0.000000 scenario {what}\n");
-    // A line break in the name would begin a line of the trace.
+    // A line break in the path would begin a new line of the trace.
     let path = path.to_string_lossy().replace(['\n', '\r'], "?");
     let mut text = line(format_args!("file {path}"));
     for setting in scenario.settings() {
@@ -46,6 +49,7 @@ impl Header {
                 let comment = String::new();
                 self.steps.push(jangada_script::Step { number, text, comment });
             }
+            // The line `file PATH` has no number.
             (Err(_), _) => self.path = text.into(),
         }
         true

@@ -1,5 +1,5 @@
-//! A replayer notes when each step of its timeline began, and when and how it ended. Saving a
-//! session and answering `why` both rely on these notes.
+//! A replayer executes the lines, or *steps*, of a recorded run. It notes when each step began, and
+//! when and how it ended. Saving a session and answering `why` both rely on these notes.
 
 use jangada_raft::Time;
 use jangada_script::internal::Statement;
@@ -10,30 +10,33 @@ use crate::run::{Failure, Flow};
 #[derive(Clone, Debug)]
 pub(crate) struct Played {
     pub(crate) began: Time,
-    /// With the values that its variables had; `None` if it was left out, or does not parse.
+    /// The parsed line, with the values that its variables had. `None` if the step was skipped, or
+    /// does not parse.
     pub(crate) statement: Option<Statement>,
     /// When and how it ended, if it has.
     pub(crate) end: Option<(Time, Ending)>,
 }
 
+/// How a step ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Ending {
     Done,
-    /// It was left out, or failed before it reached the cluster.
+    /// The step was skipped, or failed before it reached the cluster.
     Void,
     Interrupted,
     /// The servers refused a file command.
     Refused,
     /// The outcome of a file command is unknown.
     Unknown,
-    /// It failed in another way.
+    /// The step failed in another way.
     Failed,
 }
 
 impl Ending {
     pub(super) fn of(done: &Result<Flow, Failure>) -> Self {
         match done {
-            // A violation is the fault of the servers, and must show again.
+            // A violation is the servers' fault. The step counts as done, so that a saved session
+            // repeats it unchanged and shows the violation again.
             Ok(_) | Err(Failure::Violated { .. }) => Self::Done,
             Err(Failure::Parse(_) | Failure::Scenario { .. } | Failure::Host(_)) => Self::Void,
             Err(failure) if failure.is_unknown() => Self::Unknown,

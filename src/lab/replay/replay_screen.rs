@@ -9,8 +9,8 @@ use jangada_script::Step;
 use super::trace_sink::{ReplayOutput, TraceSink};
 use crate::run::{Progress, Screen, Table};
 
-/// A screen that shows nothing while it is hidden. For someone who steps through the run, it queues
-/// its output among the lines of the trace.
+/// A wrapper around a screen, which drops all output while it is hidden. While the user steps
+/// through the run, it queues the output in order with the lines of the trace.
 pub(super) struct ReplayScreen {
     screen: Rc<dyn Screen>,
     trace_sink: TraceSink,

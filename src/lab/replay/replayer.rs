@@ -1,5 +1,10 @@
 //! A [`Replayer`] executes the steps of a timeline on a sandbox in virtual time. It can stop at any
 //! moment and be inspected there, without changing the rest of the run.
+//!
+//! A *step* is one line of the timeline, and a *moment* is one instant of virtual time. A step may
+//! be recorded with the time at which it must end (`Step::until`). In a changed run, such as one
+//! without some of the steps, it may need longer. If it has a timeout, it may then *overrun* that
+//! time, which delays all later steps.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -32,16 +37,17 @@ pub struct Replayer {
     /// The runner that executes the steps. It is `None` while a running step owns it.
     runner: Option<Runner>,
     under_way: Option<UnderWay>,
-    /// Runs queries, also during a step.
+    /// A second runner for inspection, which is available even while a step is running.
     pub(super) observer: Runner,
     clock: Clock,
     pub(super) trace_sink: TraceSink,
     replay_screen: Rc<ReplayScreen>,
     /// The steps that have begun.
     played: Vec<Played>,
-    /// From which moment of the timeline on the run is how much later, because steps have overrun.
+    /// The delays that overruns have caused. Each is a time in the timeline, and the total delay
+    /// from that time on.
     delays: Vec<(Time, Duration)>,
-    /// How many more steps may overrun in vain.
+    /// How many more overruns may fail before no step is allowed to overrun.
     overruns: u8,
     /// Whether nothing has happened yet, not even the start of the servers.
     fresh: bool,
@@ -49,13 +55,15 @@ pub struct Replayer {
     time: Rc<VirtualTime>,
 }
 
+/// The step that is running.
 struct UnderWay {
     work: Pin<Box<dyn Future<Output = Done>>>,
+    /// Interrupts the step; `None` once it has been used.
     interrupt: Option<oneshot::Sender<()>>,
 }
 
-/// After this many steps have used up their timeout, no other gets any.
-const VAIN_OVERRUNS: u8 = 3;
+/// After this many steps have overrun and still not succeeded, no other step may overrun.
+const MAX_FAILED_OVERRUNS: u8 = 3;
 
 /// The runner that has executed a step, and the result.
 type Done = (Runner, Result<Flow, Failure>);
@@ -109,8 +117,8 @@ impl Until<'_> {
 }
 
 impl Replayer {
-    /// Creates a sandbox at time zero. Its trace is compared with the checkpoints, and adds to
-    /// them. `watch` is called with every event, and whether it is shown.
+    /// Creates a sandbox at time zero. Its trace is compared with the checkpoints, and extends
+    /// them. `watch` is called with every event, and with whether that event is shown.
     ///
     /// # Errors
     /// If a runtime or the sandbox cannot be created.
@@ -123,9 +131,10 @@ impl Replayer {
     ) -> io::Result<Self> {
         let time = VirtualTime::start()?;
         let mut options = timeline.options();
-        // A run with a listener is compared only with other such runs, so it needs no monitor
-        // unless a line may wait for something that the monitor sees. An unnecessary monitor does
-        // not affect the run.
+        // A run with a listener is compared only with other such runs. It therefore needs no
+        // invariant monitor, unless a step may wait for something that only the monitor sees. The
+        // keyword test may give false positives, because an unnecessary monitor does not affect the
+        // run.
         let asks_monitor = |step: &Step| {
             let text = step.text.to_ascii_lowercase();
             ["entry", "split", "tied", "repeated", "violated", "submit"]
@@ -166,14 +175,14 @@ impl Replayer {
             replay_screen,
             played: Vec::new(),
             delays: Vec::new(),
-            overruns: VAIN_OVERRUNS,
+            overruns: MAX_FAILED_OVERRUNS,
             fresh: true,
             time: Rc::new(time),
         })
     }
 
-    /// Has orders go to those of their servers that can carry them out. Call it before the first
-    /// step.
+    /// Restricts each order to those of its servers that can carry it out. Call this before the
+    /// first step.
     pub(crate) fn narrow_orders(&mut self) {
         if let Some(runner) = &mut self.runner {
             runner.narrows_orders = true;
@@ -207,7 +216,7 @@ impl Replayer {
         &self.played
     }
 
-    /// Returns when this moment of the timeline is in this run, as far as it has come.
+    /// Converts a time in the timeline into a time in this run, by adding the delays so far.
     pub(crate) fn delayed(&self, moment: Time) -> Time {
         let earlier = self.delays.partition_point(|(from, _)| *from <= moment);
         moment + self.delays[..earlier].last().map_or(Duration::ZERO, |(_, delay)| *delay)
@@ -218,6 +227,7 @@ impl Replayer {
         self.under_way.is_some().then(|| self.next() - 1)
     }
 
+    /// Returns the index of the next step to begin.
     pub(super) fn next(&self) -> usize {
         self.played.len()
     }
@@ -228,8 +238,8 @@ impl Replayer {
         self.observer.set_host_writes(visible);
     }
 
-    /// Whether a query would change the run now, because a scenario begins before anything else
-    /// does.
+    /// Whether the run has not started and its first step is a scenario line. That line must begin
+    /// before anything else happens, so even a query would change the run now.
     pub(super) fn is_untouched(&self, steps: &[Step]) -> bool {
         self.fresh && steps.first().is_some_and(|step| step.at.is_none())
     }
@@ -302,12 +312,15 @@ impl Replayer {
                     continue;
                 }
                 match steps.get(self.next()).map(|step| (step, step.at)) {
+                    // A scenario line begins as soon as the previous step has ended.
                     Some((step, None)) => self.begin(step),
+                    // A pinned scenario line does, too, if its time has come.
                     Some((step, Some(at)))
                         if step.at_once && self.delayed(at) <= self.clock.now() =>
                     {
                         self.begin(step);
                     }
+                    // Any other step waits until its time, and until all tasks are idle.
                     Some((step, Some(at))) if at <= until.time => {
                         let woken = self.wait(self.delayed(at), until.seen).await;
                         if matches!(woken, WakeReason::Seen) {
@@ -320,6 +333,7 @@ impl Replayer {
                         self.begin(step);
                     }
                     None if until.finished => return None,
+                    // No step is due before the stop.
                     _ => {
                         return Some(match self.wait(self.delayed(until.time), until.seen).await {
                             WakeReason::Seen => StopReason::Seen,
@@ -333,7 +347,8 @@ impl Replayer {
             // same moment, unless its timeout lets it overrun.
             let step = steps.get(self.next() - 1);
             let cut = step.and_then(|step| step.until).filter(|cut| *cut <= until.time);
-            let mut woken = self.wait(self.delayed(cut.unwrap_or(until.time)), until.seen).await;
+            let wake_at = self.delayed(cut.unwrap_or(until.time));
+            let mut woken = self.wait(wake_at, until.seen).await;
             if let (WakeReason::Reached, Some(step), Some(cut)) = (&woken, step, cut) {
                 woken = self.overrun(cut, step.timeout).await;
             }
@@ -351,13 +366,23 @@ impl Replayer {
         }
     }
 
-    /// Lets the running step go on after the moment `cut` of the timeline, which delays the rest.
+    /// Lets the running step continue for up to `timeout` after `cut`, the time in the timeline at
+    /// which it should have ended. All later steps are delayed accordingly.
     async fn overrun(&mut self, cut: Time, timeout: Duration) -> WakeReason {
         if timeout.is_zero() || self.overruns == 0 {
             return WakeReason::Reached;
         }
         let woken = self.wait(self.clock.now() + timeout, None).await;
-        self.overruns -= u8::from(!matches!(&woken, WakeReason::Done(done) if done.1.is_ok()));
+        let succeeded = match &woken {
+            WakeReason::Done(done) => {
+                let (_, result) = &**done;
+                result.is_ok()
+            }
+            WakeReason::Reached | WakeReason::Seen => false,
+        };
+        if !succeeded {
+            self.overruns -= 1;
+        }
         self.delays.push((cut, self.clock.now().since(cut)));
         woken
     }
@@ -371,6 +396,8 @@ impl Replayer {
         if let Some(narrowed) = runner.narrowed.take() {
             self.played[step].statement = Some(narrowed);
         }
+
+        // Pass the runner's new state to the observer, and take the runner back.
         let may_bind = matches!(
             self.played[step].statement,
             Some(Statement::Let { .. } | Statement::Submit(_) | Statement::TryFor { .. })
@@ -380,7 +407,7 @@ impl Replayer {
         self.under_way = None;
         match flow {
             Ok(Flow::Next) => {}
-            // The scenario is done, but not what a person has added to it.
+            // `quit` skips the rest of the scenario, but not the lines that were typed after it.
             Ok(Flow::Quit) => {
                 while steps.get(self.next()).is_some_and(|step| step.at.is_none()) {
                     self.skip();
@@ -397,6 +424,7 @@ impl Replayer {
         self.played.push(Played { began: now, statement: None, end: Some((now, Ending::Void)) });
     }
 
+    /// Starts a step. It makes progress whenever `wait` polls it.
     fn begin(&mut self, step: &Step) {
         let runner = self.runner.take();
         let mut runner = runner.expect("invariant: a step begins when the one before has ended");
@@ -416,10 +444,13 @@ impl Replayer {
         // The step runs as a future that owns the runner, and returns it even if it is interrupted.
         let (interrupt, mut interrupted) = oneshot::channel();
         let text = step.text.clone();
-        let place = step.line.map(|number| format!("{}:{number}: ", step.file.display()));
-        // A typed line that found a leader in the original run now waits for one, as a scenario
-        // line does.
-        let place = place.or_else(|| (!step.timeout.is_zero()).then(String::new));
+        let place = match step.line {
+            Some(number) => Some(format!("{}:{number}: ", step.file.display())),
+            // A typed line with a timeout succeeded in the original run. It now runs like a
+            // scenario line, which waits for a leader.
+            None if !step.timeout.is_zero() => Some(String::new()),
+            None => None,
+        };
         let work = Box::pin(async move {
             let carry_out = async {
                 match place {
@@ -487,7 +518,7 @@ impl Replayer {
 /// The methods of [`Replayer`] that are for the other crates, and not for programs.
 #[ext(ReplayerExt)]
 pub impl Replayer {
-    /// Waits for questions to the sandbox that change nothing in it.
+    /// Runs a future that inspects the sandbox without changing it.
     fn inspect<T>(&self, questions: impl Future<Output = T>) -> T {
         self.time.block_on(questions)
     }

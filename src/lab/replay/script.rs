@@ -22,8 +22,8 @@ use super::replayer::Until;
 use super::timeline::{Step, StepExt, Timeline, TimelineExt};
 use crate::run::{Failure, readable, relocate, waits};
 
-/// Returns the scenario of a timeline that was `played` until `now`. If the scenario is to be saved
-/// in `folder`, its paths are relative to that.
+/// Returns a scenario that repeats a timeline up to `now`; `played` says how each step went. If the
+/// scenario is to be saved in `folder`, its paths are made relative to that directory.
 pub(super) fn write(
     timeline: &Timeline,
     played: &[Played],
@@ -60,6 +60,7 @@ pub(super) fn write(
             script.go_on_as_typed();
         }
         script.wait_until(played.began);
+        // Keep the original text of the line if the statement is unchanged.
         match repeated {
             Statement::AsTyped => script.go_on_as_typed(),
             Statement::Try(_) | Statement::TryIntervene(_) if timeline.narrows_orders => {
@@ -71,7 +72,7 @@ pub(super) fn write(
         script.reached = ended;
     }
 
-    // Without `as-typed`, the scenario would last until its jobs have ended.
+    // Without `as-typed`, the scenario would run on until its background jobs have ended.
     if script.has_lines || now > script.reached {
         script.go_on_as_typed();
     }
@@ -79,8 +80,8 @@ pub(super) fn write(
     readable(script.text)
 }
 
-/// Runs a scenario that is to be saved as `path`. If lines of it fail, returns one with the same
-/// run that passes, and how many they are.
+/// Runs a scenario that is to be saved as `path`. Returns a scenario that has the same run and
+/// passes, and the number of lines that failed. If none failed, the text is unchanged.
 ///
 /// # Errors
 /// If it does not parse, or a runtime cannot be created.
@@ -98,9 +99,10 @@ pub fn passing(text: String, path: &Path) -> Result<(String, usize), Failure> {
     }
 }
 
+/// A scenario that is being written.
 struct Script {
     text: String,
-    /// When its last line ends.
+    /// The time at which the last line ends.
     reached: Time,
     as_typed: bool,
     has_lines: bool,
@@ -112,8 +114,10 @@ impl Script {
         self.has_lines = true;
     }
 
+    /// Writes `as-typed`, unless it has been written before.
     fn go_on_as_typed(&mut self) {
-        if !std::mem::replace(&mut self.as_typed, true) {
+        if !self.as_typed {
+            self.as_typed = true;
             self.line(&Statement::AsTyped);
         }
     }
@@ -125,8 +129,8 @@ impl Script {
     }
 }
 
-/// Returns a statement that succeeds, and has the same effect on the cluster as this one had in the
-/// time that it `took`. Returns `None` if this one only let that time pass.
+/// Returns a statement that succeeds, but has the same effect on the cluster that `statement` had
+/// in the time that it `took`. Returns `None` if `statement` had no effect except to let time pass.
 fn repeat(statement: &Statement, step: &Step, ending: Ending, took: Duration) -> Option<Statement> {
     let again = |statement: &Statement| repeat(statement, step, ending, took);
     Some(match (statement, ending) {
@@ -135,6 +139,7 @@ fn repeat(statement: &Statement, step: &Step, ending: Ending, took: Duration) ->
         | (Statement::Setting(_) | Statement::Machine(_), _)
         | (Statement::Why(_) | Statement::WhyFailed | Statement::TimeTravel(_), _) => return None,
         (_, Ending::Done) => statement.clone(),
+        // The statement failed or was interrupted. Reduce it to the part that acted on the cluster.
         (Statement::Let { binding: Binding::Load(load), .. }, _) => {
             let call = FileCall { at: None, command: FileCommand::Load(load.clone()) };
             again(&Statement::File { call, background: false })?
@@ -147,6 +152,7 @@ fn repeat(statement: &Statement, step: &Step, ending: Ending, took: Duration) ->
             again(&Statement::File { call: call.clone(), background: *background })?
         }
         (Statement::Try(order), _) => again(&Statement::Order(order.clone()))?,
+        // A typed line that failed becomes a statement that tolerates or expects the failure.
         (Statement::Order(order), Ending::Failed) if step.was_typed() => {
             Statement::Try(order.clone())
         }
@@ -159,6 +165,7 @@ fn repeat(statement: &Statement, step: &Step, ending: Ending, took: Duration) ->
         (Statement::File { call, .. }, Ending::Unknown) if step.was_typed() => {
             Statement::Expect(Expectation::Unknown(call.clone()))
         }
+        // Anything else runs for as long as it did, whatever its result.
         _ => Statement::TryFor { time: took, line: Box::new(statement.clone()) },
     })
 }

@@ -28,23 +28,26 @@ use crate::run::{NoScreen, Runner, expects_violation};
 /// [`MAX_BYTES`](Self::MAX_BYTES) bytes.
 #[derive(Clone)]
 pub struct Timeline {
-    /// The settings of the sandbox. It has only the first steps, which may set the feature level.
+    /// The settings of the sandbox. This scenario keeps only its first two steps, which may set the
+    /// feature level.
     pub(super) settings: Scenario,
-    /// The user's own state machine, and how a runner gets it. That is a pointer, so that a program
-    /// without such a machine, as the page, does not contain its clients.
+    /// A custom state machine, with the function that attaches it to a runner. The function pointer
+    /// keeps the clients for custom state machines out of programs that never use one, such as the
+    /// browser laboratory.
     pub(super) machine: Option<(Blueprint, Attach)>,
     pub(super) steps: Vec<Step>,
-    /// What is known about its trace, as far as it has run.
+    /// Fingerprints of the trace so far, with which replays are compared.
     pub(super) checkpoints: Rc<RefCell<TraceCheckpoints>>,
-    /// How far it has run.
+    /// The latest time that any run of this timeline has reached.
     pub(super) end: Time,
-    /// Whether a violation is what the run is for, and so fails no step.
+    /// Whether the run is meant to show a violation, which therefore fails no step.
     pub(crate) expects_violation: bool,
-    /// Whether a listener needs the facts that the monitor is told.
+    /// Whether a trace listener needs the events that servers report to the invariant monitor.
     pub(crate) needs_facts: bool,
-    /// Whether orders go to those of their servers that can carry them out, because steps are left
-    /// out.
+    /// Whether each order is restricted to those of its servers that can carry it out. That is
+    /// needed when steps have been left out.
     pub(super) narrows_orders: bool,
+    /// The total length of the steps' texts.
     bytes: usize,
 }
 
@@ -59,23 +62,25 @@ pub struct Step {
     pub(super) comment: String,
     /// Its line number, if it is part of a scenario.
     pub line: Option<usize>,
-    /// The scenario file, next to which relative paths start; empty for a line that a person gave.
+    /// The scenario file, from whose directory relative paths start; empty for a typed line.
     pub(super) file: Rc<Path>,
     /// The earliest time at which it begins. By default, it begins as soon as the step before has
     /// ended.
     pub(super) at: Option<Time>,
-    /// If its time has come already, it begins before anything else happens.
+    /// Whether the step begins without waiting for idle tasks, if its time has already come.
     pub(super) at_once: bool,
     /// When it was interrupted, if it was.
     pub(super) until: Option<Time>,
-    /// Whether it failed on the host when it was typed. It might not in a replay, so that skips it.
+    /// Whether the step failed on the host when it was typed. Replays skip it, because it might
+    /// succeed there.
     pub(super) void: bool,
     /// How much longer than `until` it may take. All later steps are then delayed.
     pub(super) timeout: Duration,
-    /// When it began, as far as it has run.
+    /// When the step began, if it has run.
     pub began: Option<Time>,
 }
 
+/// The maximum length of a run, in virtual time.
 pub(super) const LONGEST: Duration = Duration::from_secs(48 * 60 * 60);
 
 impl Timeline {
@@ -95,14 +100,15 @@ impl Timeline {
 
         // A scenario ends when everything that it started in the background has ended, unless it
         // quits or runs as typed.
-        let begins = |step: &Step| {
+        let may_start_job = |step: &Step| {
             let word = step.text.split_whitespace().next().unwrap_or_default();
-            // `&` may come after `at 2`. A needless wait takes no time.
+            // `&` need not come first, as after `at 2`. A false positive is harmless, because
+            // waiting for no jobs takes no time.
             step.text.contains('&')
                 || ["clients", "submit"].iter().any(|it| word.eq_ignore_ascii_case(it))
         };
         let as_typed = |(_, statement): &(_, Statement)| *statement == Statement::AsTyped;
-        if steps.iter().any(begins) && !scenario.statements().iter().any(as_typed) {
+        if steps.iter().any(may_start_job) && !scenario.statements().iter().any(as_typed) {
             steps.push(Step { text: "wait jobs".to_owned(), ..Step::new(file) });
         }
 
@@ -130,7 +136,12 @@ impl Timeline {
         lines: &[(Time, String)],
     ) -> Option<Self> {
         let mut timeline = Self::interactive(servers, seed, disks);
-        lines.iter().all(|(at, line)| timeline.push(*at, line)).then_some(timeline)
+        for (at, line) in lines {
+            if !timeline.push(*at, line) {
+                return None;
+            }
+        }
+        Some(timeline)
     }
 
     /// Returns the steps.
@@ -161,8 +172,8 @@ impl Timeline {
         Ok((replayer, reason))
     }
 
-    /// Returns when it ends if nothing interrupts it: with its last step, or with the first that
-    /// fails, as `jangada run` does.
+    /// Runs the timeline, and returns the time at which it ends. As with `jangada run`, it ends
+    /// with its last step, or with the first step that fails.
     ///
     /// # Errors
     /// If a runtime cannot be created.
@@ -176,15 +187,15 @@ impl Timeline {
         Replayer::new(self, None, listener, Rc::new(NoScreen), |_, _| {})
     }
 
-    /// Returns the run as far as it was `played`, with every step pinned to the moments at which it
-    /// began and ended, whatever happens to the others. A step that succeeded gets `timeout` to do
-    /// so again, because later ones may rely on it.
+    /// Returns a timeline of the steps that were `played`, each pinned to the times at which it
+    /// began and ended, so that removing other steps does not shift it. A step that succeeded may
+    /// take up to `timeout` longer, because later steps may rely on its success.
     pub(crate) fn pinned(&self, played: &[Played], timeout: Duration) -> Self {
         let mut pinned = self.clone();
         pinned.checkpoints = Rc::default();
         pinned.truncate(played.len());
         for (step, played) in pinned.steps.iter_mut().zip(played) {
-            // A step that followed the one before it at once still does.
+            // A step that began directly after its predecessor must still do so.
             step.at_once = step.at.is_none();
             step.at = Some(played.began);
             if let Some((ended, ending)) = played.end {
@@ -195,7 +206,7 @@ impl Timeline {
         pinned
     }
 
-    /// Adds a line that a person gives at this moment. Returns whether there was room for it.
+    /// Adds a line that a person typed at this time. Returns `false` if the timeline is full.
     pub(super) fn push(&mut self, at: Time, text: &str) -> bool {
         if self.bytes + text.len() > Self::MAX_BYTES {
             return false;
@@ -251,7 +262,8 @@ pub impl Timeline {
         self.end
     }
 
-    /// Returns the run without these steps, which has not begun. Typed lines keep their moments.
+    /// Returns a copy of the timeline without these steps, in which no step has begun. Typed lines
+    /// keep their times.
     fn without(&self, steps: &BTreeSet<usize>) -> Self {
         let kept = self.steps.iter().enumerate().filter(|(place, _)| !steps.contains(place));
         let steps = kept.map(|(_, step)| Step { began: None, ..step.clone() }).collect();
@@ -281,7 +293,7 @@ impl Step {
 /// The methods of [`Step`] that are for the other crates, and not for programs.
 #[ext(StepExt)]
 pub impl Step {
-    /// Whether a person gave it, and it is not part of a scenario.
+    /// Whether a person typed the line, as opposed to it being part of a scenario.
     fn was_typed(&self) -> bool {
         self.file.as_os_str().is_empty()
     }

@@ -28,9 +28,10 @@ struct SinkState {
     sent: BTreeMap<u64, Message>,
     /// The output that was not taken yet, while someone steps through the run.
     queue: Option<VecDeque<ReplayOutput>>,
-    /// Whether the queue only keeps lines for later, and nobody steps yet.
-    keeps: bool,
-    /// Called at once with everything.
+    /// Whether the queue only collects trace lines for later stepping. The results of steps then
+    /// bypass it.
+    is_only_collecting: bool,
+    /// If set, receives every item at once, and no line is hashed or queued.
     listener: Option<TraceListener>,
 }
 
@@ -40,7 +41,7 @@ pub(crate) type TraceListener = Box<dyn FnMut(TraceItem<'_>)>;
 /// Shows something on a screen.
 pub(crate) type Show = Box<dyn FnOnce(&dyn Screen)>;
 
-/// An item for someone who steps through a run: a line of the trace for people, or the result of a
+/// An item of output for a user who steps through a run: a readable trace line, or the result of a
 /// step.
 pub enum ReplayOutput {
     /// A line that says that a message has arrived.
@@ -87,21 +88,21 @@ impl TraceSink {
         queue: Option<VecDeque<ReplayOutput>>,
     ) -> Option<VecDeque<ReplayOutput>> {
         let state = &mut *self.0.borrow_mut();
-        state.keeps = false;
+        state.is_only_collecting = false;
         std::mem::replace(&mut state.queue, queue)
     }
 
-    /// Starts a queue for the lines of the trace alone, until it is replaced.
+    /// Starts a queue that collects only trace lines, until `replace_queue` is called.
     pub(super) fn keep_lines(&self) {
         let state = &mut *self.0.borrow_mut();
         state.queue = Some(VecDeque::new());
-        state.keeps = true;
+        state.is_only_collecting = true;
     }
 
     /// Whether the results of steps must wait in the queue.
     pub(super) fn is_queueing(&self) -> bool {
         let state = self.0.borrow();
-        state.queue.is_some() && !state.keeps
+        state.queue.is_some() && !state.is_only_collecting
     }
 
     /// Queues an item, if output is queued.
@@ -113,19 +114,21 @@ impl TraceSink {
         self.0.borrow_mut().queue.as_mut()?.pop_front()
     }
 
+    /// Counts the queued items of this kind.
     pub(super) fn waiting(&self, kind: fn(&ReplayOutput) -> bool) -> usize {
         let state = self.0.borrow();
         state.queue.iter().flatten().filter(|item| kind(item)).count()
     }
 
-    /// Returns a function that counts the items of this kind in a queue that only grows. It looks
-    /// at each of them once.
+    /// Returns a function that counts the queued items of this kind. It examines each item only
+    /// once, so the queue must only grow while the function is in use.
     pub(super) fn counter(&self, kind: fn(&ReplayOutput) -> bool) -> impl Fn() -> usize {
         let looked_at = Cell::new(0);
         let found = Cell::new(0);
         move || {
             if let Some(queue) = &self.0.borrow().queue {
-                let new = queue.range(looked_at.replace(queue.len()).min(queue.len())..);
+                let first_new = looked_at.replace(queue.len()).min(queue.len());
+                let new = queue.range(first_new..);
                 found.set(found.get() + new.filter(|item| kind(item)).count());
             }
             found.get()
@@ -155,7 +158,8 @@ impl SinkState {
         let at = line.at;
         let sent = |number| self.sent.get(number).map_or("again".to_owned(), Message::to_string);
         let output = match &line.kind {
-            // Nobody steps through a run that is done for its outcome alone.
+            // A run without checkpoints is only run for its outcome, so nobody will step through
+            // it.
             _ if self.checkpoints.is_none() && self.queue.is_none() => return,
             TraceKind::Sent { number, message, .. } => {
                 self.sent.insert(*number, *message);

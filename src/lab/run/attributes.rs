@@ -14,9 +14,11 @@ use super::caller::{Caller, as_of, unknown_answer};
 use super::failure::Failure;
 use super::screen::Table;
 
+/// A file with its attributes.
 type Described = (FileInfo, Attributes);
 
 impl Caller {
+    /// Prints a file's details and attributes, and returns a summary line.
     pub(super) async fn show_file(&self, file: &str, how: Consistency) -> Result<String, Failure> {
         let ((file, attributes), index) = self.described(file, how).await?;
         let mut lines = vec![
@@ -24,12 +26,15 @@ impl Caller {
             ("uuid", file.uuid.to_string()),
             ("size", pluralize(file.size as usize, "byte")),
         ];
-        lines.extend(file.hash.is_known().then(|| ("blake3", file.hash.to_string())));
+        if file.hash.is_known() {
+            lines.push(("blake3", file.hash.to_string()));
+        }
         lines.push(("revision", file.revision.to_string()));
         self.show_lines(lines, &attributes);
         Ok(format!("that was `{}`{}", file.name, as_of(how, index)))
     }
 
+    /// Like `show_file`, for the version that the file had at the log index `at`.
     pub(super) async fn show_version(
         &self,
         file: &str,
@@ -40,6 +45,7 @@ impl Caller {
         let answer = self.client.with(how).query(query).await.map(|done| done.answer);
         let (version, attributes) = match answer {
             Ok(Answer::VersionAttributes { version, attributes }) => (version, *attributes),
+            // A server of an older release does not know this query.
             Err(ClientError::Refused(Refusal::Malformed { .. })) => {
                 (self.version(file, at, how).await?, Attributes::default())
             }
@@ -55,6 +61,7 @@ impl Caller {
         Ok(format!("that was `{}` at entry {at}", version.name))
     }
 
+    /// Prints these keys and values, followed by the attributes, as two aligned columns.
     fn show_lines<'a>(&self, mut lines: Vec<(&'a str, String)>, attributes: &'a Attributes) {
         let date =
             attributes.modified.and_then(|it| jiff::Timestamp::from_second(it.seconds()).ok());
@@ -64,7 +71,8 @@ impl Caller {
         self.screen.print(&lines.collect::<Vec<_>>().join("\n"));
     }
 
-    /// Shows a table of the files, and below it the attributes of those that have more than a time.
+    /// Shows a table of the files. Below it, lists the attributes of each file that has any besides
+    /// its modification time.
     pub(super) async fn show_files(&self, how: Consistency) -> Result<String, Failure> {
         let (files, index) = self.all_described(how).await?;
         self.screen.table(&Table::Files(files.iter().map(|(file, _)| file.clone()).collect()));
@@ -78,7 +86,8 @@ impl Caller {
         Ok(pluralize(files.len(), "file") + &as_of(how, index))
     }
 
-    /// Sets one attribute, unless somebody changes the file meanwhile.
+    /// Sets one attribute, or removes it if `value` is empty. Fails if the file changes between
+    /// reading and writing its attributes.
     pub(super) async fn set_attribute(
         &self,
         file: &str,
@@ -106,6 +115,7 @@ impl Caller {
         Ok(format!("`{}` has revision {} now", file.name, file.revision + 1))
     }
 
+    /// Sets the store's limits if any is given, and otherwise prints the current ones.
     pub(super) async fn limits(
         &self,
         file_bytes: Option<u64>,
@@ -120,7 +130,7 @@ impl Caller {
         Ok(text)
     }
 
-    /// Returns a file with its attributes, and the index that the answer includes.
+    /// Returns a file with its attributes, and the log index that the answer reflects.
     async fn described(&self, file: &str, how: Consistency) -> Result<(Described, Index), Failure> {
         let query = Query::Get { file: file.to_owned(), span: Span::From(0), limit: 0 };
         match self.client.with(how).query(query).await {
@@ -141,7 +151,7 @@ impl Caller {
         }
     }
 
-    /// Returns every file with its attributes, and an index that every page includes.
+    /// Returns every file with its attributes, and the log index that the first page reflects.
     async fn all_described(&self, how: Consistency) -> Result<(Vec<Described>, Index), Failure> {
         let client = self.client.with(how);
         let mut selection = Selection::new("");
@@ -157,6 +167,7 @@ impl Caller {
                         return Ok((files, index));
                     }
                 }
+                // A server of an older release does not know this query.
                 Err(ClientError::Refused(Refusal::Malformed { .. })) => {
                     let (index, files) = client.list_with_index().await?;
                     let files = files.into_iter().map(|file| (file, Attributes::default()));
@@ -168,7 +179,7 @@ impl Caller {
     }
 }
 
-/// Returns the attributes but the time, each with its name.
+/// Returns all attributes except the modification time, each with its name.
 fn labels(attributes: &Attributes) -> impl Iterator<Item = (&str, String)> {
     let Attributes { mode, content_type, headers, metadata, etag, checksum, .. } = attributes;
     let texts = [("type", content_type), ("etag", etag), ("checksum", checksum)];

@@ -1,5 +1,9 @@
 //! The timeline of a diagram groups the lines of a trace by their timestamps. It also joins the
 //! messages that are drawn in one row, such as a broadcast or the replies to it.
+//!
+//! The lines with one timestamp form a [`Moment`], and each row of a moment is a [`Step`].
+//! Redundant events, such as repeated heartbeats, are *folded*: they are counted instead of drawn.
+//! A message is identified by its number in the trace.
 
 mod redundancy;
 
@@ -22,7 +26,7 @@ pub(super) struct Timeline {
     /// All messages by number, including those that were in flight at the beginning and arrive
     /// later.
     pub(super) messages: BTreeMap<u64, Transmission>,
-    /// The time of the first omitted line.
+    /// The time of the first line that was omitted because of `MAX_LINES`.
     pub(super) rest: Option<Time>,
     pub(super) end: Time,
 }
@@ -49,11 +53,13 @@ pub(super) struct Moment {
 pub(super) struct FoldedActivity {
     /// Heartbeat rounds.
     pub(super) rounds: u64,
-    /// The number of their messages, and how many of those were lost.
+    /// The number of heartbeat messages.
     pub(super) sent: u64,
+    /// The number of heartbeat messages that were lost.
     pub(super) lost: u64,
     /// Pre-votes with the same outcome as the previous one.
     pub(super) attempts: u64,
+    /// The time of the latest heartbeat. Heartbeats with the same time are one round.
     latest: Option<Time>,
 }
 
@@ -90,6 +96,7 @@ pub(super) enum Step {
     Note(String),
 }
 
+/// A message, with its sender, its receiver and its fate.
 #[derive(Debug)]
 pub(super) struct Transmission {
     pub(super) from: ServerId,
@@ -98,6 +105,7 @@ pub(super) struct Transmission {
     /// When it was sent, and when it was first delivered or lost.
     sent: Time,
     ended: Option<Time>,
+    /// The reason for the loss, if the message was lost.
     pub(super) lost: Option<String>,
 }
 
@@ -128,6 +136,7 @@ impl State {
 }
 
 impl Transmission {
+    /// Whether the message arrived or was lost at the instant at which it was sent.
     fn at_once(&self) -> bool {
         self.ended == Some(self.sent)
     }
@@ -194,6 +203,7 @@ impl Timeline {
         Ok(timeline)
     }
 
+    /// Groups the shown lines by timestamp. Redundant lines are only counted, in the next moment.
     fn build_moments(&mut self, lines: Vec<Line>, redundant: &Redundant) {
         let mut folded: BTreeMap<ServerId, FoldedActivity> = BTreeMap::new();
         let mut lines = lines.into_iter().enumerate().peekable();
@@ -220,6 +230,7 @@ impl Timeline {
         }
     }
 
+    /// Counts a redundant line as a heartbeat or as a pre-vote attempt of its server.
     fn count_folded(
         &self,
         content: &Content,
@@ -259,7 +270,7 @@ impl Timeline {
     /// group of replies at its last one, so that no step precedes its cause.
     fn steps(&self, lines: Vec<Content>) -> Vec<Step> {
         let mut placed: BTreeMap<usize, Step> = BTreeMap::new();
-        // Messages whose arrival or loss is already part of a step.
+        // The messages that are already part of a step, and those whose arrival or loss is, too.
         let mut grouped = BTreeSet::<u64>::new();
         let mut ended = BTreeSet::<u64>::new();
 
@@ -274,6 +285,7 @@ impl Timeline {
             let at_once = transmission.at_once();
             let near = &lines[at..lines.len().min(at + NEAR)];
             let numbers = self.broadcast(near, *from, transmission);
+            // A single message that arrives at once may be one of several equal replies.
             let (answers, last) = match &numbers[..] {
                 [_] if at_once && transmission.lost.is_none() => self.answers(near, transmission),
                 _ => (Vec::new(), 0),
@@ -317,8 +329,8 @@ impl Timeline {
         placed.into_values().collect()
     }
 
-    /// The messages that `from` sends in a row, beginning with the first line: nothing else happens
-    /// to it in between.
+    /// Returns the messages of the broadcast that begins in the first line: the consecutive
+    /// messages like `first` that `from` sends before anything else happens to that server.
     fn broadcast(&self, lines: &[Content], from: ServerId, first: &Transmission) -> Vec<u64> {
         let mut numbers = Vec::new();
         for line in lines {
@@ -339,8 +351,9 @@ impl Timeline {
         numbers
     }
 
-    /// The messages with the same content to the receiver of the first one, before anything else
-    /// happens to it or to their senders; and the position of the last of them.
+    /// Returns the replies that equal `first` and go to the same receiver, and the position of the
+    /// last one in `lines`. The group ends when anything else happens to the receiver or to a
+    /// sender.
     fn answers(&self, lines: &[Content], first: &Transmission) -> (Vec<u64>, usize) {
         let mut numbers = Vec::new();
         let mut senders = BTreeSet::new();
@@ -382,7 +395,7 @@ struct InitialState {
 }
 
 impl InitialState {
-    /// Records what a line, shown or not, says of a message.
+    /// Records the sending, arrival or loss of a message, whether the line is shown or not.
     fn record(&mut self, line: &Line) {
         match &line.content {
             Content::Sent { number, from, to, message } => {
@@ -408,7 +421,7 @@ impl InitialState {
         }
     }
 
-    /// Applies a line that is not shown, after it was recorded.
+    /// Updates the initial state with a line from before the view. Call `record` for it first.
     fn apply(&mut self, content: &Content) {
         match content {
             Content::Server { id, event } => {

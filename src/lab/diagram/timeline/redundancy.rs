@@ -12,22 +12,24 @@ use crate::diagram::trace::{Content, Event, Line};
 #[derive(Default)]
 pub(super) struct Redundant {
     messages: BTreeSet<u64>,
-    /// The positions of lines about a server.
+    /// The positions of the lines in which a server begins a redundant pre-vote attempt.
     lines: BTreeSet<usize>,
 }
 
-/// The content of the latest message on each link, and whether it was lost.
+/// The latest `AppendEntries` and the latest reply on each link. Maps (sender, receiver, whether it
+/// is a reply) to (term, reported index, whether it was lost).
 #[derive(Default)]
 pub(super) struct LinkHistory(BTreeMap<(ServerId, ServerId, bool), (Term, Index, bool)>);
 
 /// A server's request for pre-votes.
 struct Attempt {
+    /// The position of the line in which the server became a pre-candidate.
     line: usize,
     term: Term,
     /// The requests and their replies.
     messages: Vec<u64>,
-    /// For each other server, and for request and reply, the label of the message or the reason for
-    /// its loss.
+    /// Maps (other server, whether the message is a reply) to the label of the message, or to the
+    /// reason for its loss.
     outcome: BTreeMap<(ServerId, bool), String>,
 }
 
@@ -107,12 +109,13 @@ pub(super) fn find(
 }
 
 impl Redundant {
-    /// Completes an attempt that is followed by another. It is redundant if it went like the
-    /// previous one.
+    /// Completes an attempt that is followed by another, and returns it. Marks it as redundant if
+    /// it had the same term and outcome as the attempt `before` it.
     fn settle(&mut self, (attempt, before): (Attempt, Option<Attempt>)) -> Attempt {
-        let same =
-            |before: &Attempt| (before.term, &before.outcome) == (attempt.term, &attempt.outcome);
-        if before.as_ref().is_some_and(same) {
+        if let Some(before) = &before
+            && before.term == attempt.term
+            && before.outcome == attempt.outcome
+        {
             self.lines.insert(attempt.line);
             self.messages.extend(&attempt.messages);
         }
