@@ -19,10 +19,11 @@ pub struct PersistentState {
     pub base: Position,
     /// The log after `base`.
     pub log: Vec<EntryMeta>,
-    /// The disk was formatted for a server that joins, or rejoins, an existing cluster: what it
-    /// voted for and acknowledged before is not known. It neither votes nor acknowledges entries
-    /// until a quorum has committed an entry without it. An initial member that may be in the same
-    /// situation votes in the first election, between servers whose logs are empty.
+    /// Set if the disk was formatted for a server that joins, or rejoins, an existing cluster. The
+    /// server does not know what it voted for and acknowledged before. So it neither votes nor
+    /// acknowledges entries until a quorum has committed an entry without it. As an exception, an
+    /// initial member with this mark votes in the first election, between servers whose logs are
+    /// empty.
     pub recovering: bool,
 }
 
@@ -51,8 +52,8 @@ impl PersistentState {
 /// API.
 #[ext(PersistentStateExt)]
 pub impl PersistentState {
-    /// Drops the entries that the snapshot covers, except for the tail that `limits` allows: the
-    /// disk may have more of them.
+    /// Drops the entries that the snapshot covers, except for the last few that `limits` keeps for
+    /// slow followers. The disk may have preserved more entries than that.
     fn trim(&mut self, limits: &Limits) {
         let end = self.snapshot.last_included;
         let mut log = Log::new(self.base, &self.snapshot);

@@ -136,6 +136,7 @@ pub enum ChangeRefusal {
     },
 }
 
+/// Formats the responding voters for an error message: "none", or "only" and their IDs.
 fn only(servers: &[ServerId]) -> String {
     match servers {
         [] => "none".to_owned(),

@@ -25,8 +25,8 @@ pub struct SnapshotMeta {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub struct ChunkId(pub [u8; 32]);
 
-/// Ordered by bytes. The first eight, compared as one number, nearly always decide: each snapshot
-/// may sort and look up hundreds of thousands of IDs.
+/// IDs are ordered by their bytes. For speed, the first eight bytes are compared as one number,
+/// which nearly always decides: each snapshot may sort and look up hundreds of thousands of IDs.
 impl Ord for ChunkId {
     fn cmp(&self, other: &Self) -> Ordering {
         let first = |id: &Self| id.0.first_chunk().copied().map(u64::from_be_bytes);

@@ -1,6 +1,11 @@
 //! A [`Node`] holds the whole state of one Raft server, and [`Node::step`] passes each input to the
 //! module that handles it. The rule on terms (section 5.1) is applied here, before a message
 //! reaches its handler.
+//!
+//! The *driver* is the code that owns a node. It feeds the node with inputs, and executes the
+//! effects that the node returns. "Section" and "figure" refer to the Raft paper, and "TRAPS 21" to
+//! an entry of `docs/traps.md`. Code under `is_on(Bug::..)` is a deliberate bug, which tests enable
+//! to show that they detect it.
 
 pub(crate) mod busy_links;
 mod election;
@@ -64,8 +69,9 @@ pub struct Node {
     pub(super) commit_index: Index,
     /// Volatile: the last index that the state machine has applied.
     pub(super) applied: Index,
-    /// The promise to elect no other leader for a while. It was made to a leader that this server
-    /// no longer follows, or has not heard from since its timings were changed.
+    /// A promise to elect no other leader for a while (`promise.rs`). This server no longer follows
+    /// the leader that got the promise, or has not heard from that leader since the timings
+    /// changed.
     pub(super) promise: Promise,
     /// The end of fast failover, which begins when the leader's process is found to have exited.
     /// Until then, a failed election is retried quickly, because the other voters will soon notice
@@ -75,8 +81,8 @@ pub struct Node {
     /// backwards.
     pub(super) latest_time: Time,
     pub(super) role: Role,
-    /// Whether the driver distinguishes busy links from failures (`busy_links.rs`). It describes
-    /// the driver, and is not stored with the state.
+    /// Whether the driver distinguishes busy links from failures (`busy_links.rs`). This is a
+    /// property of the driver, so it is not serialized with the state.
     #[serde(skip)]
     pub(super) links_watched: bool,
 }
@@ -124,15 +130,15 @@ impl Node {
         log.append(&persistent.log);
         let durable_index = log.last().index;
 
-        // The log may have entries of a term that the separate term record did not preserve.
-        let logged = log.last().term;
-        let (mut current_term, mut voted_for) = if logged > persistent.current_term {
-            (logged, None)
+        // After a crash, the log may have entries of a later term than the separately saved term.
+        let last_log_term = log.last().term;
+        let (mut current_term, mut voted_for) = if last_log_term > persistent.current_term {
+            (last_log_term, None)
         } else {
             (persistent.current_term, persistent.voted_for)
         };
         if is_on(Bug::ForgetsTermAtRestart) {
-            current_term = logged;
+            current_term = last_log_term;
             voted_for = None;
         }
         if is_on(Bug::ForgetsVoteAtRestart) {
@@ -140,8 +146,8 @@ impl Node {
         }
 
         // The commit index is not stored, so only the snapshot is known to be committed.
-        let included = persistent.snapshot.last_included.index;
-        let mut commit_index = included;
+        let snapshot_index = persistent.snapshot.last_included.index;
+        let mut commit_index = snapshot_index;
         if is_on(Bug::CommitsItsLogAtRestart) {
             commit_index = durable_index;
         }
@@ -149,11 +155,12 @@ impl Node {
         // Before a restart, this server may have promised a leader to elect no other. It keeps that
         // promise for the minimum election timeout (see `promise.rs`).
         let election_deadline = now + random_election_timeout(&options.timing, rng);
-        let mut lived_before = current_term > Term(0);
+        let mut may_have_promised = current_term > Term(0);
         if is_on(Bug::RestartEndsPromises) {
-            lived_before = false;
+            may_have_promised = false;
         }
-        let bound = if lived_before { options.timing.election_timeout_min } else { Duration::ZERO };
+        let promise_duration =
+            if may_have_promised { options.timing.election_timeout_min } else { Duration::ZERO };
 
         let recovery = persistent.recovering.then(|| Recovery::new(Ticket(rng.next_u64())));
         Self {
@@ -167,8 +174,8 @@ impl Node {
             durable_index,
             truncated_in: Term(0),
             commit_index,
-            applied: included,
-            promise: Promise { to: None, until: now + bound },
+            applied: snapshot_index,
+            promise: Promise { to: None, until: now + promise_duration },
             fast_failover_until: now,
             latest_time: now,
             role: Role::Follower(Follower { election_deadline, leader: None }),
@@ -240,7 +247,9 @@ impl Node {
             return; // Treated as lost (TRAPS 21).
         }
 
-        // Both values must be computed before a higher term makes this server forget its leader.
+        // For a vote request, find out whether leader stickiness refuses it, and whether a vote
+        // would be `early`, that is, break a promise to a leader. Both must be computed before a
+        // higher term makes this server forget its leader.
         let mut stickiness_refusal = None;
         let mut early = false;
         if let Message::RequestVote(request) = &message {
@@ -349,8 +358,11 @@ impl Node {
                 None => Refusal::ElectionRunning,
             }),
             Role::PreCandidate(campaign) | Role::Candidate(campaign) => {
+                // The election is hopeless if neither this attempt nor the previous one has reached
+                // a majority.
                 let voters = self.log.configuration().voters().len();
-                Some(match campaign.heard_before.map(|heard| heard.max(campaign.votes.len())) {
+                let most_heard = campaign.heard_before.map(|heard| heard.max(campaign.votes.len()));
+                Some(match most_heard {
                     Some(heard) if heard <= voters / 2 => Refusal::NoQuorum { heard, voters },
                     _ => Refusal::ElectionRunning,
                 })

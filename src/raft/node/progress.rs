@@ -1,5 +1,9 @@
 //! A leader keeps a [`Progress`] for each peer. It records how much of the log the peer has
 //! (`nextIndex` and `matchIndex` of figure 2), and limits how much may be in flight to it.
+//!
+//! Messages belong to numbered heartbeat *rounds*, and a reply names the latest round that the peer
+//! has seen. An *incarnation* of a peer lasts until its disk is lost or rolled back, and `life`
+//! identifies it (`rejoin.rs`).
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -98,7 +102,7 @@ pub(crate) enum ProgressState {
 pub(crate) struct InFlight {
     pub(crate) last: Index,
     pub(crate) payload_bytes: u64,
-    /// The latest round when it was sent.
+    /// The leader's latest round when the message was sent.
     pub(crate) round: Round,
 }
 
@@ -123,9 +127,9 @@ impl Progress {
         }
     }
 
-    /// Assumes that the peer's log equals the leader's until the peer disagrees: proposals right
-    /// after an election need not wait for the reply to the no-op, a round trip during which
-    /// nothing could be committed.
+    /// Assumes that the peer's log equals the leader's until the peer disagrees. Otherwise,
+    /// proposals right after an election would wait a round trip for the reply to the no-op, and
+    /// nothing could be committed in that time.
     pub(crate) fn become_replicate(&mut self) {
         self.state = ProgressState::Replicate { in_flight: VecDeque::new() };
     }
@@ -137,6 +141,8 @@ impl Progress {
         self.match_index = self.match_index.max(index);
         self.next_index = self.next_index.max(index.next());
         match &mut self.state {
+            // A match before the end of the offered snapshot does not make the snapshot
+            // unnecessary.
             ProgressState::Snapshot { last_included, .. } if index < last_included.index => {}
             // The peer has `prev_log`, even if not on disk yet: nothing needs to be resent.
             ProgressState::Probe { .. } | ProgressState::Snapshot { .. } => {
@@ -151,7 +157,8 @@ impl Progress {
         advanced
     }
 
-    /// Handles a rejection of `prev`, unless it is a late one; the logs may agree up to `agreed`.
+    /// Moves `next_index` back after the peer has rejected a message whose previous entry is
+    /// `prev`. The logs may agree up to `agreed`. A stale rejection is ignored.
     pub(crate) fn on_rejected(&mut self, prev: Index, agreed: Index) {
         if is_on(Bug::LostEntriesStayLost) && matches!(self.state, ProgressState::Replicate { .. })
         {
@@ -160,12 +167,12 @@ impl Progress {
         if is_on(Bug::ManyConflictsLivelock) && self.next_index - agreed > 50 {
             return;
         }
-        let current = match self.state {
+        let is_current = match self.state {
             ProgressState::Probe { .. } => prev == self.next_index.previous(),
             ProgressState::Replicate { .. } => prev > self.match_index && prev < self.next_index,
             ProgressState::Snapshot { .. } => false,
         };
-        if current {
+        if is_current {
             let next = agreed.max(self.match_index).next();
             // A peer that rejects an entry that it acknowledged may have lost it. It is probed
             // again with the next heartbeat, not immediately in an endless loop.
@@ -200,8 +207,8 @@ impl Progress {
         };
     }
 
-    /// Whether another message with this many payload bytes may be sent to the peer. One that is
-    /// larger than the window is sent alone.
+    /// Whether another message with this many payload bytes may be sent to the peer. A message that
+    /// is larger than the window is sent when nothing else is in flight.
     pub(crate) fn has_room(&self, bytes: u64, log: &Log, limits: &Limits) -> bool {
         match &self.state {
             ProgressState::Probe { waiting } => !waiting,
@@ -267,9 +274,9 @@ impl Progress {
 
     /// Switches to the snapshot, because the log no longer has the entries that the peer lacks.
     pub(crate) fn become_snapshot(&mut self, last_included: Position) {
-        let again = matches!(self.state, ProgressState::Snapshot { last_included: offered, .. }
+        let is_offered = matches!(self.state, ProgressState::Snapshot { last_included: offered, .. }
             if offered == last_included);
-        if !again {
+        if !is_offered {
             self.state = ProgressState::Snapshot { last_included, have: Fetched::default() };
         }
     }
@@ -356,10 +363,10 @@ impl Progress {
         matches!(self.quorum_status, QuorumStatus::Counted | QuorumStatus::Recovered { .. })
     }
 
-    /// Whether a future voter has caught up and does not lag again: the latest catch-up round was
-    /// fast enough, and the current one has not taken longer than that yet.
-    pub(crate) fn keeps_up(&self, now: Time, quick: Duration) -> bool {
-        self.caught_up && self.catching_up.is_some_and(|(_, began)| now.since(began) <= quick)
+    /// Whether a future voter has caught up and has not fallen behind again: the latest catch-up
+    /// round was fast enough, and the current one has not yet taken longer than `round_limit`.
+    pub(crate) fn keeps_up(&self, now: Time, round_limit: Duration) -> bool {
+        self.caught_up && self.catching_up.is_some_and(|(_, began)| now.since(began) <= round_limit)
     }
 
     /// Whether the peer was heard from within `timeout`.

@@ -2,9 +2,12 @@
 //! timeout (leader stickiness, thesis 4.2.3). The leader's lease (thesis 6.4.1) relies on this
 //! promise, so the promise still applies in a new term and after a restart.
 //!
-//! A server whose timeouts are shortened keeps the longer promise. The lease ends 0.9 of the
-//! minimum election timeout after the latest confirmed round began, and a leader that transfers
-//! leadership has none.
+//! A server whose timeouts are shortened keeps the longer promise. The lease lasts for 90% of the
+//! minimum election timeout, counted from the start of the latest heartbeat round that a quorum has
+//! confirmed. A leader that transfers leadership has no lease.
+//!
+//! The promise to the current leader follows from the time when that leader was last heard from. A
+//! `Promise` records only what is left of earlier promises.
 
 use serde::{Deserialize, Serialize};
 
@@ -23,12 +26,14 @@ pub(crate) struct Promise {
 }
 
 impl Node {
-    /// Why electing `candidate` would break a promise: this server leads itself, or has heard from
-    /// another leader within the minimum election timeout, or may have before it restarted.
+    /// Returns a refusal if electing `candidate` would break a promise. That is so if this server
+    /// is itself the leader, or has heard from another leader within the minimum election timeout,
+    /// or may have done so before it restarted.
     pub(super) fn promise_broken_by(&self, candidate: ServerId, now: Time) -> Option<VoteRefusal> {
         match &self.role {
             _ if !self.options.check_quorum => None,
             Role::Leader(_) if candidate != self.id => Some(VoteRefusal::LeaderAlive(self.id)),
+            // Without leases, nothing relies on the promise to a leader whose process is gone.
             Role::Follower(Follower { leader: Some(leader), .. })
                 if leader.id != candidate
                     && (!leader.gone || self.options.leases)
@@ -40,36 +45,40 @@ impl Node {
         }
     }
 
-    /// Why electing `candidate` would break a promise to a leader that this server no longer
-    /// follows, or a promise made under earlier timings.
+    /// Returns a refusal if electing `candidate` would break a promise to a leader that this server
+    /// no longer follows, or a promise made under earlier timings.
     pub(super) fn earlier_promise_broken_by(
         &self,
         candidate: ServerId,
         now: Time,
     ) -> Option<VoteRefusal> {
         let Promise { to, until } = self.promise;
-        let bound = self.options.check_quorum && now < until && to != Some(candidate);
-        bound.then(|| to.map_or(VoteRefusal::JustStarted, VoteRefusal::LeaderAlive))
+        let is_binding = self.options.check_quorum && now < until && to != Some(candidate);
+        if !is_binding {
+            return None;
+        }
+        Some(to.map_or(VoteRefusal::JustStarted, VoteRefusal::LeaderAlive))
     }
 
-    /// Records the promise to the leader that is about to be forgotten, or under the timings that
-    /// are about to change. An earlier promise to another leader still applies: until both have
-    /// expired, this server elects neither.
+    /// Records the promise to the current leader, before this server forgets that leader or changes
+    /// its timings. An earlier promise to another leader still applies: until both promises have
+    /// expired, this server elects neither leader.
     pub(super) fn record_promise(&mut self, now: Time) {
         if let Role::Follower(Follower { leader: Some(leader), .. }) = &self.role
             && self.options.check_quorum
             && (!leader.gone || self.options.leases)
         {
             let until = leader.heard_at + self.options.timing.election_timeout_min;
-            let before = self.promise;
-            let alone = now >= before.until || before.to == Some(leader.id);
-            let to = alone.then_some(leader.id);
-            self.promise = Promise { to, until: until.max(before.until) };
+            let earlier = self.promise;
+            let is_only_promise = now >= earlier.until || earlier.to == Some(leader.id);
+            let to = is_only_promise.then_some(leader.id);
+            self.promise = Promise { to, until: until.max(earlier.until) };
         }
     }
 
-    /// Why a vote request is ignored altogether: another leader relies on this server, and did not
-    /// tell the candidate to start an election. An operator may override this.
+    /// Returns a refusal if leader stickiness makes this server ignore a vote request altogether.
+    /// That is so if another leader relies on this server's promise, and did not tell the candidate
+    /// to start an election. An operator may override this.
     pub(super) fn stickiness_refusal(
         &self,
         candidate: ServerId,

@@ -67,22 +67,24 @@ impl Node {
     /// (TRAPS 26).
     fn has_lease(&self, now: Time) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        let (round, began) = leader.confirmed;
-        let mut held = leader.handover.is_none() && round > leader.last_round_without_lease;
-        let mut fresh = now.since(began) < self.options.timing.lease();
+        let (confirmed_round, began) = leader.confirmed;
+        let mut is_lease_allowed =
+            leader.handover.is_none() && confirmed_round > leader.last_round_without_lease;
+        let mut is_unexpired = now.since(began) < self.options.timing.lease();
         if is_on(Bug::LeaseOutlivesHandover) {
-            held = true;
+            is_lease_allowed = true;
         }
         if is_on(Bug::LeaseNeverEnds) {
-            fresh = true;
+            is_unexpired = true;
         }
         self.options.check_quorum
             && self.options.leases
             && self.commit_index >= leader.no_op_index
-            && held
-            && fresh
+            && is_lease_allowed
+            && is_unexpired
     }
 
+    /// Completes a read that this follower has forwarded to the leader.
     pub(super) fn on_read_index_reply(&mut self, reply: ReadIndexReply, context: &mut Context<'_>) {
         let Role::Follower(Follower { leader: Some(leader), .. }) = &mut self.role else { return };
         let ticket = reply.ticket;
@@ -107,6 +109,7 @@ impl Node {
             round = leader.confirmed.0;
         }
         leader.reads.push_back(PendingRead { ticket, from, round });
+
         // If a round is in progress, the read waits for the next one, which begins when this one is
         // answered. During a leadership transfer, it waits for the outcome.
         let idle = leader.confirmed.0 == leader.round;
@@ -122,11 +125,12 @@ impl Node {
     /// rest.
     pub(super) fn serve_reads(&mut self, context: &mut Context<'_>) {
         let Role::Leader(leader) = &mut self.role else { return };
-        let mut behind = self.commit_index < leader.no_op_index;
+        // The commit index may be out of date until the no-op of this term is committed.
+        let mut is_no_op_pending = self.commit_index < leader.no_op_index;
         if is_on(Bug::ReadsBeforeNoOp) {
-            behind = false;
+            is_no_op_pending = false;
         }
-        if leader.reads.is_empty() || behind {
+        if leader.reads.is_empty() || is_no_op_pending {
             return;
         }
         let index = self.commit_index;
@@ -142,8 +146,8 @@ impl Node {
         }
     }
 
-    /// Refuses reads whose request or reply seems to be lost. A follower with a live leader calls
-    /// this with every heartbeat, so they do not wait long.
+    /// Refuses the forwarded reads whose request or reply seems to be lost. A follower calls this
+    /// on every heartbeat from its leader, so such reads do not wait long.
     pub(super) fn expire_reads(&mut self, context: &mut Context<'_>) {
         let timeout = self.options.timing.election_timeout_max;
         let Role::Follower(Follower { leader: Some(leader), .. }) = &mut self.role else { return };

@@ -2,20 +2,18 @@
 //! votes or counts towards a quorum (TRAPS 34 and 45).
 //!
 //! The server may have voted and acknowledged entries before, but no longer remembers doing so. To
-//! recover, the server sends `Rejoin` to the leader, the leader appends an entry, and a majority
-//! without the server commits it. Then
-//! - no server that lacks the entry can be elected any more, even if it still holds a vote of the
-//!   recovering server from before: the servers that have the entry are a majority, and refuse;
-//! - everything that was committed with the help of the server's old disk precedes the entry in the
-//!   log, so once the entry is on the new disk, all of that is, too.
+//! recover, the server sends `Rejoin` to the leader, the leader appends a *recovery entry*, and a
+//! majority without the server commits it. That restores safety for two reasons:
+//! - No server that lacks the entry can be elected any more, even with an old vote of the
+//!   recovering server. The servers that have the entry are a majority, and refuse to vote for it.
+//! - Every entry that was committed with the help of the server's old disk precedes the recovery
+//!   entry. So once the recovery entry is on the new disk, those entries are, too.
 //!
 //! **Initial members recover as well** if their disk is marked as recovering. `jangada init` sets
 //! that mark, because an operator may run it again after losing a disk. The logs of the other
 //! members show whether the cluster is really new.
 //! - In a new cluster, all logs are empty. Servers with empty logs grant each other pre-votes and
-//!   votes. A server that wins the pre-votes of a majority, or votes for one that did, bootstraps
-//!   the cluster and has nothing to recover. So the first leader is elected by a majority that does
-//!   not depend on the other members, and that recovers those that start late.
+//!   votes. A server that wins the pre-votes of a majority, or votes for one that did, bootstraps the cluster and has nothing to recover. So a majority elects the first leader without waiting for the other members. Members that start late then recover through that majority.
 //! - While a majority of the initial members has entries on disk, no server with an empty log wins
 //!   the pre-votes of a majority. It may start an election without them, if told to or if pre-vote
 //!   is off. It is refused then, and a reinitialized server recovers like any other.
@@ -25,11 +23,14 @@
 //!   bootstrap if any of them refuses.
 //!
 //! This assumes that no message from before the loss of the disk is still in flight: connections
-//! end with their process, and when nothing arrives for seconds. There is no protection if none of
-//! the initial members that have entries can be reached, or if the only initial member is
-//! initialized again: a second cluster begins. Nor does a refusal stop a server that took part in
-//! the first election and never received an entry: it has recovered, and does not wait. Together
-//! with reinitialized servers, it can be a majority.
+//! end with their process, and when nothing arrives for seconds.
+//!
+//! A second cluster can still begin in these cases:
+//! - None of the initial members that have entries can be reached.
+//! - The only initial member is initialized again.
+//! - A server took part in the first election, but never received an entry. It has recovered, so it
+//!   does not wait for all replies, and a refusal does not stop it. Together with reinitialized
+//!   servers, it can form a majority.
 //!
 //! A server that starts late cannot be distinguished from a reinitialized one. So it cannot replace
 //! an initial member that fails before the late server has recovered.
@@ -50,7 +51,7 @@ use crate::{
 pub(crate) struct Recovery {
     /// Identifies this incarnation of the server; never used before.
     life: Ticket,
-    /// The entry that the leader has appended for it.
+    /// The recovery entry that the leader has appended for this incarnation.
     entry: Option<Position>,
 }
 
@@ -70,18 +71,18 @@ impl Node {
     /// the server's recovery, so it votes only for a candidate that has won the pre-vote. Other
     /// candidates do not know whether a majority has empty logs.
     pub(super) fn may_bootstrap_with(&self, request: &RequestVote) -> bool {
-        let has_won_them = self.options.pre_vote && request.forced.is_none();
+        let has_won_pre_vote = self.options.pre_vote && request.forced.is_none();
         self.may_bootstrap()
             && request.last_log == Position::default()
-            && (request.pre_vote || has_won_them)
+            && (request.pre_vote || has_won_pre_vote)
     }
 
     /// Whether no member opposes bootstrapping the cluster: all have granted their pre-votes, or
     /// have not replied within the election timeout.
     pub(super) fn is_unopposed(&self, campaign: &Campaign, now: Time) -> bool {
-        let is_over = now >= campaign.election_deadline;
+        let has_timed_out = now >= campaign.election_deadline;
         let voters = self.log.configuration().voters();
-        voters.into_iter().all(|voter| campaign.vote_of(voter).unwrap_or(is_over))
+        voters.into_iter().all(|voter| campaign.vote_of(voter).unwrap_or(has_timed_out))
     }
 
     /// Ends the recovery: a quorum has recovered this server, or a majority of the initial members
@@ -100,6 +101,7 @@ impl Node {
         context.send(leader.id, Rejoin { term: self.current_term, life });
     }
 
+    /// On the leader, tells a recovering peer its recovery entry, and appends one if necessary.
     pub(super) fn on_rejoin(
         &mut self,
         from: ServerId,
@@ -137,8 +139,8 @@ impl Node {
     }
 
     /// Appends the entry that a recovering server waits for: a no-op, or the initial configuration
-    /// if the log does not contain one. The lost disk of an initial member had that outside the
-    /// log.
+    /// if the log does not contain a configuration. An initial member stores the initial
+    /// configuration outside the log, and so has lost it with its disk.
     fn append_for_recovery(&mut self, context: &mut Context<'_>) {
         if self.log.configured_at() > Index(0) {
             self.append_no_op(context);

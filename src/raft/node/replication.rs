@@ -6,6 +6,10 @@
 //! would wait behind them, and a leader would be deposed by its own writes. An entry is in flight
 //! until the follower has acknowledged it, or has replied to a later heartbeat. So a follower with
 //! a full disk, which acknowledges nothing, still receives the deletions that free its space.
+//!
+//! A *round* is a numbered heartbeat to all peers. The *base* of a log is the position just before
+//! its first entry. "TRAPS 5" refers to an entry of `docs/traps.md`. Code under `is_on(Bug::..)` is
+//! a deliberate bug, which tests enable to show that they detect it.
 
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
@@ -51,46 +55,53 @@ impl Node {
     fn accepted_count(&self, sizes: &[u32]) -> usize {
         let limits = &self.options.limits;
         let last = self.log.last().index;
-        // The next leader must be sent everything before it starts an election, at most a window at
-        // a time.
+        // The target of a leadership transfer must receive the whole log before it starts an
+        // election. So keep the uncommitted entries small enough to fit into one send window.
         let max_bytes = match &self.role {
             Role::Leader(Leader { handover: Some(_), .. }) => {
                 limits.uncommitted_bytes.min(limits.window_bytes).min(MIN_WINDOW_BYTES)
             }
             _ => limits.uncommitted_bytes,
         };
-        let entries = limits.uncommitted_entries.saturating_sub(last - self.commit_index);
-        let mut tail = self.log.bytes_between(self.commit_index, last);
-        let fits = |bytes: &&u32| {
-            let alone = tail == 0;
-            tail += u64::from(**bytes);
-            alone || tail <= max_bytes
-        };
-        let free = usize::try_from(entries).unwrap_or(usize::MAX);
-        sizes.iter().take(free).take_while(fits).count()
+        let free_entries = limits.uncommitted_entries.saturating_sub(last - self.commit_index);
+        let free_entries = usize::try_from(free_entries).unwrap_or(usize::MAX);
+
+        let mut uncommitted_bytes = self.log.bytes_between(self.commit_index, last);
+        let mut count = 0;
+        for &size in sizes.iter().take(free_entries) {
+            // A command that exceeds the limit is accepted if no other payload is uncommitted.
+            let is_alone = uncommitted_bytes == 0;
+            uncommitted_bytes += u64::from(size);
+            if !is_alone && uncommitted_bytes > max_bytes {
+                break;
+            }
+            count += 1;
+        }
+        count
     }
 
     /// Sends each peer the entries that it lacks.
     pub(super) fn replicate(&mut self, context: &mut Context<'_>) {
         let Role::Leader(leader) = &mut self.role else { return };
-        for place in 0..leader.peers.len() {
-            self.replicate_to(place, context);
+        for peer_index in 0..leader.peers.len() {
+            self.replicate_to(peer_index, context);
         }
     }
 
     /// Sends a peer the entries from `next_index` on (figure 2, leaders), as far as its window
     /// allows.
-    fn replicate_to(&mut self, place: usize, context: &mut Context<'_>) {
-        if self.needs_snapshot(place) {
-            return self.offer_snapshot_to(place, false, context);
+    fn replicate_to(&mut self, peer_index: usize, context: &mut Context<'_>) {
+        if self.needs_snapshot(peer_index) {
+            let again = false; // Only heartbeats repeat an offer.
+            return self.offer_snapshot_to(peer_index, again, context);
         }
 
         let Role::Leader(Leader { peers, round, .. }) = &mut self.role else { return };
-        let peer = &mut peers[place];
+        let peer = &mut peers[peer_index];
         peer.cancel_snapshot();
         let limits = &self.options.limits;
         let last = self.log.last().index;
-        let before = peer.next_index.previous();
+        let initial_prev = peer.next_index.previous();
 
         // Send one message per iteration, until the peer has been sent everything or a limit
         // applies.
@@ -102,13 +113,15 @@ impl Node {
 
             // Committed entries may have to be read from disk, which blocks the leader, so only
             // about one message of them is sent at a time. The next reply or heartbeat sends more.
-            let is_old = prev < self.commit_index;
-            if limits.window_messages == 0 {
+            let is_committed = prev < self.commit_index;
+            let is_pipelining_off = limits.window_messages == 0;
+            if is_pipelining_off {
                 if !peer.supersede_in_flight(sent) {
                     return;
                 }
             } else if !peer.has_room(payload_bytes, &self.log, limits)
-                || is_old && self.log.bytes_between(before, prev) > limits.message_bytes
+                || (is_committed
+                    && self.log.bytes_between(initial_prev, prev) > limits.message_bytes)
             {
                 return;
             } else {
@@ -139,13 +152,14 @@ impl Node {
             leader.rounds.push_back((leader.round, context.now));
         }
         leader.heartbeat_due = context.now + heartbeat;
-        for place in 0..leader.peers.len() {
-            let sent = context.effects.len();
-            let is_retry = self.is_retry_due(place);
-            self.replicate_to(place, context);
+        for peer_index in 0..leader.peers.len() {
+            let effects_before = context.effects.len();
+            let is_retry = self.expire_unanswered_request(peer_index);
+            self.replicate_to(peer_index, context);
+            let sent_nothing = context.effects.len() == effects_before;
             // A retry does not replace the heartbeat, because it may be lost for the same reason.
-            if is_retry || context.effects.len() == sent {
-                self.heartbeat_to(place, context);
+            if is_retry || sent_nothing {
+                self.heartbeat_to(peer_index, context);
             }
         }
         self.confirm_round(context);
@@ -154,20 +168,22 @@ impl Node {
         self.maybe_hand_over(context);
     }
 
-    /// Without pipelining, a leader retries a request that gets no reply in time (section 5.1).
-    fn is_retry_due(&mut self, place: usize) -> bool {
+    /// Without pipelining, gives up on a request that got no reply in time, so that it is sent
+    /// again (section 5.1). Returns whether there was such a request.
+    fn expire_unanswered_request(&mut self, peer_index: usize) -> bool {
         let Role::Leader(Leader { peers, round, .. }) = &mut self.role else { return false };
-        self.options.limits.window_messages == 0 && peers[place].expire_in_flight(*round)
+        self.options.limits.window_messages == 0 && peers[peer_index].expire_in_flight(*round)
     }
 
     /// Sends an `AppendEntries` without entries. Its `prev_log` is the entry before the next one to
     /// send, so that a lost message is noticed within one heartbeat.
-    fn heartbeat_to(&mut self, place: usize, context: &mut Context<'_>) {
-        if self.needs_snapshot(place) {
-            return self.offer_snapshot_to(place, true, context);
+    fn heartbeat_to(&mut self, peer_index: usize, context: &mut Context<'_>) {
+        if self.needs_snapshot(peer_index) {
+            let again = true; // A heartbeat repeats an earlier offer.
+            return self.offer_snapshot_to(peer_index, again, context);
         }
         let Role::Leader(leader) = &self.role else { return };
-        let peer = &leader.peers[place];
+        let peer = &leader.peers[peer_index];
         let prev = peer.next_index.previous();
         let term = self.log.term_at(prev).expect("invariant: next_index is in the log");
         let append = AppendEntries {
@@ -211,17 +227,21 @@ impl Node {
         self.maybe_end_recovery(context);
     }
 
-    /// Whether a leader can have sent this message (TRAPS 9): it carries the entries that it names,
-    /// their terms never decrease, and the one at the base, if any, is the one that was committed.
+    /// Whether a correct leader can have sent this message (TRAPS 9). The message must carry as
+    /// many entries as it says, and their terms must never decrease. If it has an entry at the base
+    /// of this server's log, that must be the committed entry.
     fn is_plausible(&self, append: &AppendEntries, entries: &[EntryMeta]) -> bool {
         let AppendEntries { term, prev_log, last, .. } = *append;
         let base = self.log.base();
-        let at_base = (base.index - prev_log.index).checked_sub(1);
-        let at_base = at_base.and_then(|place| entries.get(place as usize));
-        let terms = entries.iter().map(|entry| entry.term);
-        prev_log.index.0.checked_add(entries.len() as u64) == Some(last.0)
-            && std::iter::once(prev_log.term).chain(terms).chain([term]).is_sorted()
-            && at_base.is_none_or(|entry| entry.term == base.term)
+        let base_offset = (base.index - prev_log.index).checked_sub(1);
+        let entry_at_base = base_offset.and_then(|offset| entries.get(offset as usize));
+        let entry_terms = entries.iter().map(|entry| entry.term);
+        let all_terms = std::iter::once(prev_log.term).chain(entry_terms).chain([term]);
+
+        let has_all_entries = prev_log.index.0.checked_add(entries.len() as u64) == Some(last.0);
+        has_all_entries
+            && all_terms.is_sorted()
+            && entry_at_base.is_none_or(|entry| entry.term == base.term)
     }
 
     /// Whether the log agrees with the leader's up to `prev_log` (log matching, section 5.3).
@@ -236,8 +256,8 @@ impl Node {
         prev_log.index < self.log.base().index || self.log.contains(*prev_log)
     }
 
-    /// Records that the log agrees with the leader's up to `last`, and acknowledges it, unless
-    /// something was `written` that the disk has yet to report.
+    /// Records that the log agrees with the leader's up to `last`, and acknowledges the durable
+    /// part. If entries were just `written`, the reply waits until their fsync has completed.
     pub(super) fn acknowledge_up_to(
         &mut self,
         last: Index,
@@ -299,23 +319,23 @@ impl Node {
     ) -> bool {
         let base = self.log.base().index;
         let last = self.log.last().index;
-        let at = |place: usize| Index(prev.0 + 1 + place as u64);
+        let index_at = |offset: usize| Index(prev.0 + 1 + offset as u64);
 
         // Count the leading entries that the log already has. Those up to the base are committed,
         // so they cannot conflict.
-        let has = |place: &usize| {
-            let term = self.log.term_at(at(*place));
+        let is_in_log = |&offset: &usize| {
+            let term = self.log.term_at(index_at(offset));
             if is_on(Bug::DeletesAfterPrevLog) {
-                return at(*place) <= base;
+                return index_at(offset) <= base;
             }
             if is_on(Bug::KeepsConflictingEntries) && term.is_some() {
                 return true;
             }
-            at(*place) <= base || term == Some(entries[*place].term)
+            index_at(offset) <= base || term == Some(entries[offset].term)
         };
-        let known = (0..entries.len()).take_while(has).count();
+        let known = (0..entries.len()).take_while(is_in_log).count();
         let mut has_all = known == entries.len();
-        if is_on(Bug::CutsWhatFollows) && at(known) <= last {
+        if is_on(Bug::CutsWhatFollows) && index_at(known) <= last {
             has_all = false;
         }
         if has_all {
@@ -324,7 +344,7 @@ impl Node {
 
         // Remove the conflicting entry and all that follow it. `truncated_in` makes `on_persisted`
         // ignore late reports about the removed entries.
-        let first = at(known);
+        let first = index_at(known);
         if first <= last {
             assert!(first > self.commit_index, "invariant: committed entries are never removed");
             self.log.truncate(first);
@@ -362,10 +382,12 @@ impl Node {
         }
     }
 
-    /// Records that the disk has the requested entries up to `last`, unless they were replaced
-    /// since: even the same entries may have been appended again (TRAPS 15). The write that
-    /// replaced them is reported later and covers them. Within one term, no requested entry is
-    /// replaced.
+    /// Records that the entries up to `last`, whose write was requested in `term`, are durable.
+    ///
+    /// The report is ignored if entries were replaced since then, even if the same entries were
+    /// appended again (TRAPS 15). The write that replaced them is reported later and covers them.
+    /// Comparing terms is enough, because no entry is replaced in the term in which its write was
+    /// requested.
     pub(super) fn on_persisted(&mut self, term: Term, last: Index, context: &mut Context<'_>) {
         let mut replaced = term < self.truncated_in;
         if is_on(Bug::TrustsStaleDiskReports) {
@@ -415,12 +437,11 @@ impl Node {
         }
         let late = leader.is_quorum_late(timeout, context.now);
         let Some(peer) = leader.peer_mut(from) else { return };
-        let counted = peer.counts_for_quorum();
+        let counted_before = peer.counts_for_quorum();
         let in_flight = peer.bytes_in_flight();
         peer.on_reply(&reply, last, committed, context.now);
-        // Whether the peer's entries begin to count towards a quorum with this reply.
-        let joins = peer.counts_for_quorum() && !counted;
-        let heard = peer.on_round_answered(answered);
+        let starts_to_count = peer.counts_for_quorum() && !counted_before;
+        let answers_new_round = peer.on_round_answered(answered);
 
         // A match may advance the commit index. A rejection moves `next_index` back.
         match reply.outcome {
@@ -433,7 +454,7 @@ impl Node {
                 if advanced {
                     peer.matched_round = latest_round;
                 }
-                if joins || advanced && index > committed {
+                if starts_to_count || (advanced && index > committed) {
                     self.advance_commit(context);
                 }
             }
@@ -445,20 +466,20 @@ impl Node {
                     peer.match_index = peer.match_index.min(agreed);
                 }
                 // Figure 2 decrements `nextIndex`; the hint is the optimization of section 5.3.
-                let is_plain = self.options.limits.window_messages == 0;
-                peer.on_rejected(prev, if is_plain { prev.previous() } else { agreed });
+                let is_pipelining_off = self.options.limits.window_messages == 0;
+                peer.on_rejected(prev, if is_pipelining_off { prev.previous() } else { agreed });
             }
         }
 
         // Look the peer up again: committing a configuration may have removed it.
         if let Role::Leader(leader) = &self.role
-            && let Some(place) = leader.peers.iter().position(|peer| peer.id == from)
+            && let Some(peer_index) = leader.peers.iter().position(|peer| peer.id == from)
         {
-            self.replicate_to(place, context);
+            self.replicate_to(peer_index, context);
         }
 
         // The reply may also confirm a round, or let a leadership transfer or a new voter proceed.
-        if heard {
+        if answers_new_round {
             self.confirm_round(context);
         }
         self.advance_handover(from, context);
@@ -494,6 +515,7 @@ impl Node {
         }
     }
 
+    /// Raises the commit index to `index`, and reports the latest configuration that this commits.
     pub(super) fn commit_to(&mut self, index: Index, context: &mut Context<'_>) {
         if index <= self.commit_index {
             return;

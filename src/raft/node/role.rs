@@ -1,6 +1,9 @@
 //! A server is a follower, a candidate or a leader (figure 4), or a pre-candidate while it asks for
 //! pre-votes. Each role owns the state that only it needs, so that no state of an old role survives
 //! a change.
+//!
+//! A *round* is a numbered heartbeat from the leader to all peers. A quorum's replies to a round
+//! confirm that the leader still leads.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -76,7 +79,7 @@ pub(crate) struct Leader {
     pub(crate) heartbeat_due: Time,
     /// The latest round that has begun.
     pub(crate) round: Round,
-    /// When each round began that no quorum has replied to yet, oldest first; at most
+    /// The rounds that no quorum has replied to yet, with their start times, oldest first; at most
     /// `MAX_PENDING_ROUNDS`.
     pub(crate) rounds: VecDeque<(Round, Time)>,
     /// The latest round that a quorum has replied to, and when it began. The time is moved forward
@@ -98,8 +101,9 @@ pub(crate) struct Leader {
     pub(crate) priority_backoff_until: Time,
     /// The latest trial of servers with a higher priority.
     pub(crate) trial: Option<Trial>,
-    /// Whether its disk and its state machine make progress.
+    /// Detects whether the leader's own disk has stalled.
     pub(crate) disk: StallDetector,
+    /// Detects whether the leader's own state machine has stalled.
     pub(crate) machine: StallDetector,
 }
 
@@ -145,9 +149,9 @@ impl Leader {
         self.rounds.front().is_some_and(|(_, began)| now.since(*began) > timeout)
     }
 
-    /// Maximum rounds that wait for a quorum. With check-quorum, a leader steps down long before.
-    /// Without it, the oldest rounds are dropped, which is safe because a later round confirms all
-    /// earlier ones.
+    /// The maximum number of rounds that wait for a quorum. With check-quorum, a leader steps down
+    /// long before it has that many. Without check-quorum, the oldest rounds are dropped, which is
+    /// safe because a later round confirms all earlier ones.
     pub(crate) const MAX_PENDING_ROUNDS: usize = 1024;
 }
 
@@ -211,7 +215,8 @@ impl StallDetector {
         Self { reached: Index(0), since: now }
     }
 
-    /// Returns how long the component has been stalled at `reached`, with work to do up to `goal`.
+    /// Records that the component has `reached` this index and has work up to `goal`. Returns how
+    /// long it has had work without making progress.
     pub(crate) fn stalled_for(&mut self, now: Time, reached: Index, goal: Index) -> Duration {
         if reached > self.reached || reached >= goal || now < self.since {
             *self = Self { reached, since: now };

@@ -29,7 +29,9 @@ impl Node {
     ) -> bool {
         let AppendOutcome::Rejected { hint, .. } = reply.outcome else { return false };
         if self.refusal().is_some() {
-            return false; // The transfer's target must not fall behind; the peer will reject again.
+            // The new no-op would make the target of the leadership transfer fall behind. Detection
+            // can wait, because the peer will reject again.
+            return false;
         }
 
         // The rejection is proof only if the peer lacks an entry that it has acknowledged, is not
@@ -37,11 +39,12 @@ impl Node {
         let last = self.log.last().index;
         let Role::Leader(leader) = &mut self.role else { return false };
         let Some(peer) = leader.peer_mut(from) else { return false };
-        let had = peer.match_index;
+        let acknowledged = peer.match_index;
         // If the peer still had that entry, its hint would be that entry or a later one.
-        let lacks = hint.index < had || self.log.term_at(had) > Some(hint.term);
+        let has_lost_entry =
+            hint.index < acknowledged || self.log.term_at(acknowledged) > Some(hint.term);
         let is_recovering = !peer.counts_for_quorum() || reply.recovering;
-        if !lacks || is_recovering || reply.round <= peer.matched_round {
+        if !has_lost_entry || is_recovering || reply.round <= peer.matched_round {
             return false;
         }
 
@@ -49,13 +52,18 @@ impl Node {
         // and the other servers have committed that entry.
         peer.reset(last);
         peer.heard_at = Some(context.now);
-        // A random ticket differs from that of any incarnation that asks for an entry itself.
+        // `life` identifies the peer's recovery. A random value differs from any that the peer
+        // itself sends in a `Rejoin`.
         let life = Ticket(context.rng.next_u64());
         let entry = Position::new(self.current_term, last.next());
         peer.quorum_status = QuorumStatus::Recovering { life, entry };
 
-        let first = hint.index.min(had.previous()).next();
-        context.effects.push(Effect::RolledBack { peer: from, first, last: had });
+        let first_lost = hint.index.min(acknowledged.previous()).next();
+        context.effects.push(Effect::RolledBack {
+            peer: from,
+            first: first_lost,
+            last: acknowledged,
+        });
         self.append_no_op(context);
         self.replicate(context);
         true

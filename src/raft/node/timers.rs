@@ -18,9 +18,11 @@ impl Node {
             Role::Follower(follower) => follower.election_deadline,
             Role::PreCandidate(campaign) | Role::Candidate(campaign) => campaign.election_deadline,
             Role::Leader(leader) => {
+                // A leader has up to four deadlines, and the earliest one counts.
+                let earliest = leader.heartbeat_due.min(self.check_quorum_deadline(leader));
                 let handover = leader.handover.as_ref().map(|handover| handover.until);
-                let others = [handover, leader.no_commit_before].into_iter().flatten();
-                others.fold(leader.heartbeat_due.min(self.check_quorum_deadline(leader)), Time::min)
+                let optional = [handover, leader.no_commit_before].into_iter().flatten();
+                optional.fold(earliest, Time::min)
             }
         }
     }
@@ -69,12 +71,14 @@ impl Node {
         self.promise.until.max(context.now + timeout)
     }
 
+    /// Returns when the leader steps down unless a quorum confirms another heartbeat round. There
+    /// is no such deadline once it has sent `TimeoutNow`, because it then begins no rounds.
     pub(super) fn check_quorum_deadline(&self, leader: &Leader) -> Time {
-        let mut asks = !leader.has_sent_timeout_now();
+        let mut expects_replies = !leader.has_sent_timeout_now();
         if is_on(Bug::NoCheckQuorum) {
-            asks = false;
+            expects_replies = false;
         }
-        let timeout = if self.options.check_quorum && asks {
+        let timeout = if self.options.check_quorum && expects_replies {
             self.options.timing.election_timeout_max
         } else {
             Duration::MAX
@@ -82,6 +86,7 @@ impl Node {
         leader.confirmed.1 + timeout
     }
 
+    /// Switches to new timings, and adjusts the running timers to them.
     pub(super) fn set_timing(&mut self, timing: Timing, context: &mut Context<'_>) {
         // The leader may not know the new timings yet, and rely on the promise under the old ones.
         if self.options.leases {

@@ -109,13 +109,14 @@ impl Node {
     /// recovering. A server that is being removed may do so until its removal is committed, because
     /// its log may be the most complete (thesis 4.2.2).
     pub(super) fn may_campaign(&self) -> bool {
-        let wanted = |it: &Configuration| it.is_voter(self.id) && it.priority(self.id) > 0;
-        let at = self.log.configured_at();
-        let leaves = || {
-            let (_, before) = self.log.configuration_at(at.previous());
-            at > self.commit_index && wanted(before)
+        let is_eligible = |it: &Configuration| it.is_voter(self.id) && it.priority(self.id) > 0;
+        let configured_at = self.log.configured_at();
+        let is_removal_uncommitted = || {
+            let (_, previous) = self.log.configuration_at(configured_at.previous());
+            configured_at > self.commit_index && is_eligible(previous)
         };
-        self.recovery.is_none() && (wanted(self.log.configuration()) || leaves())
+        self.recovery.is_none()
+            && (is_eligible(self.log.configuration()) || is_removal_uncommitted())
     }
 
     /// Starts to lead the current term, after winning its election. Committing the no-op also
@@ -171,13 +172,15 @@ impl Node {
         self.begin_round(context);
     }
 
-    /// Until when the previous leader may serve reads under its lease: one that transfers
-    /// leadership gives up its lease, but one that an operator deposes does not.
+    /// Returns the time until which the previous leader may still serve reads under its lease, if
+    /// it may. A leader that transfers leadership gives up its lease, but a leader that an operator
+    /// deposes does not.
     fn end_of_deposed_lease(&self, campaign: &Campaign, now: Time) -> Option<Time> {
         if is_on(Bug::ForcedElectionsBreakLeases) {
             return None;
         }
         let deposes = campaign.early && campaign.forced == Some(ForcedBy::Operator);
+        // The promise that the lease relies on, with an allowance for clock drift.
         let lease = self.options.timing.election_timeout_min.saturating_mul(10) / 9;
         (deposes && self.options.leases).then(|| now + lease)
     }
@@ -189,6 +192,7 @@ impl Node {
         context.effects.push(Effect::Became { role, term, leader, why });
     }
 
+    /// Sets the term and the vote, and tells the driver to make them durable.
     pub(super) fn save_vote(
         &mut self,
         term: Term,
@@ -198,8 +202,8 @@ impl Node {
         if is_on(Bug::VotesTwice) || is_on(Bug::PreVoteIsAVote) {
             self.voted_for = None;
         }
-        let unset = term > self.current_term || self.voted_for.is_none();
-        assert!(unset || self.voted_for == voted_for, "invariant: one vote a term");
+        let has_not_voted = term > self.current_term || self.voted_for.is_none();
+        assert!(has_not_voted || self.voted_for == voted_for, "invariant: one vote a term");
         self.current_term = term;
         self.voted_for = voted_for;
         if is_on(Bug::OwnVoteNotSaved) && voted_for == Some(self.id) {
