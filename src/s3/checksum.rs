@@ -72,6 +72,7 @@ impl Algorithm {
         }
     }
 
+    /// Returns S3's name of the algorithm, such as `CRC32`.
     pub(crate) fn name(self) -> &'static str {
         &self.names().1["Checksum".len()..]
     }
@@ -96,12 +97,14 @@ impl Algorithm {
     pub(crate) fn requested(head: &Head) -> S3Result<Option<Self>> {
         let name = head.header("x-amz-checksum-algorithm");
         let name = name.or_else(|| head.header("x-amz-sdk-checksum-algorithm"));
-        let name = name.filter(|name| !name.is_empty());
-        let unknown = |name| s3_error!(NotImplemented, "the checksum {name:?} is not supported");
-        name.map(|name| Self::named(name).ok_or_else(|| unknown(name))).transpose()
+        let Some(name) = name.filter(|name| !name.is_empty()) else { return Ok(None) };
+        match Self::named(name) {
+            Some(algorithm) => Ok(Some(algorithm)),
+            None => Err(s3_error!(NotImplemented, "the checksum {name:?} is not supported")),
+        }
     }
 
-    /// The CRC and its length in bytes, if it is one.
+    /// Returns the CRC variant and its length in bytes; `None` if this algorithm is not a CRC.
     fn crc(self) -> Option<(CrcAlgorithm, usize)> {
         match self {
             Self::Crc32 => Some((CrcAlgorithm::Crc32IsoHdlc, 4)),
@@ -111,8 +114,8 @@ impl Algorithm {
         }
     }
 
-    /// Returns the kind of checksum that this algorithm gives an object from parts, taking the
-    /// `requested` kind into account.
+    /// Returns the kind of checksum that a multipart object gets with this algorithm. Fails if the
+    /// algorithm does not support the `requested` kind.
     pub(crate) fn kind(self, requested: Option<Kind>) -> S3Result<Kind> {
         match (self, requested) {
             (Self::Sha1 | Self::Sha256, Some(kind @ Kind::FullObject))
@@ -127,7 +130,9 @@ impl Algorithm {
         }
     }
 
-    /// The checksum of an object from the checksums and sizes of its parts.
+    /// Computes the checksum of a multipart object from the checksums and sizes of its parts.
+    /// Returns `None` if a part's checksum is not base64, or if a full-object checksum is not a
+    /// CRC.
     pub(crate) fn join(self, kind: Kind, parts: &[(Checksum, u64)]) -> Option<Checksum> {
         if kind == Kind::Composite {
             let mut hasher = Hasher::with([self]);
@@ -137,6 +142,8 @@ impl Algorithm {
             let value = format!("{}-{}", hasher.finish().checksum(self)?.value, parts.len());
             return Some(Checksum { algorithm: self, value });
         }
+
+        // A full-object CRC can be combined from those of the parts, without reading the content.
         let (crc, length) = self.crc()?;
         // The CRC of no bytes is 0 in all three algorithms.
         let mut whole = 0;
@@ -163,9 +170,12 @@ impl Kind {
     }
 
     pub(crate) fn requested(head: &Head) -> S3Result<Option<Self>> {
-        let unknown = |name| s3_error!(InvalidRequest, "{name:?} is not a valid checksum type");
-        let name = head.header("x-amz-checksum-type").filter(|name| !name.is_empty());
-        name.map(|name| Self::named(name).ok_or_else(|| unknown(name))).transpose()
+        let name = head.header("x-amz-checksum-type");
+        let Some(name) = name.filter(|name| !name.is_empty()) else { return Ok(None) };
+        match Self::named(name) {
+            Some(kind) => Ok(Some(kind)),
+            None => Err(s3_error!(InvalidRequest, "{name:?} is not a valid checksum type")),
+        }
     }
 }
 
@@ -192,6 +202,7 @@ impl Checksum {
         Some(Self { algorithm: Algorithm::named(name)?, value: value.to_owned() })
     }
 
+    /// Whether this is the checksum of an empty content.
     pub(crate) fn is_of_nothing(&self) -> bool {
         Hasher::with([self.algorithm]).finish().checksum(self.algorithm).as_ref() == Some(self)
     }

@@ -1,4 +1,5 @@
-//! An error of S3 has a code, an HTTP status, and a message for people.
+//! Defines `S3Error`, the error that an S3 client receives. It has a code such as `NoSuchKey`, an
+//! HTTP status, and a message for people. The table below gives each code its usual status.
 
 use std::fmt;
 
@@ -23,6 +24,7 @@ macro_rules! s3_error {
 }
 pub(crate) use s3_error;
 
+/// Defines `S3ErrorCode` from a table of codes and their usual HTTP statuses.
 macro_rules! codes {
     ($($name:ident => $status:ident,)*) => {
         #[derive(Clone, PartialEq, Eq, Debug)]

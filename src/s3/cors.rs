@@ -1,4 +1,5 @@
-//! Tells browsers which pages of other origins may use a bucket (CORS), by the rules in its settings.
+//! Implements cross-origin resource sharing (CORS) for the S3 API. The CORS rules in a bucket's
+//! settings say which web pages of other origins may use the bucket.
 
 use std::time::Duration;
 
@@ -12,13 +13,13 @@ use crate::gate::Head;
 use crate::host::Host;
 use crate::response::{Response, WithHeader, empty};
 
-/// How long the rules are waited for. Then this server's own copy counts, so that a page can still
-/// read the error of a cluster without a leader.
+/// The timeout for reading the rules. If the leader does not answer in time, this server's local
+/// copy is used, so that a page can still read the error of a cluster without a leader.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 const REQUEST_METHOD: &str = "access-control-request-method";
 
-/// Answers the request with which a browser asks whether it may send another.
+/// Answers a preflight request, with which a browser asks whether it may send the actual request.
 pub(crate) async fn preflight(host: &dyn Host, head: &Head) -> S3Result<Response> {
     let (Some(origin), Some(method)) = (head.header("origin"), head.header(REQUEST_METHOD)) else {
         return Err(s3_error!(
@@ -28,7 +29,8 @@ pub(crate) async fn preflight(host: &dyn Host, head: &Head) -> S3Result<Response
     };
     let headers = head.header("access-control-request-headers").unwrap_or_default().split(',');
     let headers: Vec<_> = headers.map(str::trim).filter(|name| !name.is_empty()).collect();
-    let rules = rules(host, &head.bucket, true).await;
+    let asks_leader = true;
+    let rules = rules(host, &head.bucket, asks_leader).await;
     let rule = rules.iter().find(|rule| rule.allows(origin, method, &headers)).ok_or_else(|| {
         s3_error!(
             AccessForbidden,
@@ -44,8 +46,11 @@ pub(crate) async fn preflight(host: &dyn Host, head: &Head) -> S3Result<Response
     Ok(response)
 }
 
-/// Lets the page that has sent a request read the response, also an error, if a rule allows that.
-/// Only a request that was signed or counted `may_ask_leader`.
+/// Adds the CORS headers that let the requesting page read the response, if a rule allows that.
+/// Error responses get them, too.
+///
+/// `may_ask_leader` must be set only for a request that was signed, or was counted against the rate
+/// limit for anonymous requests.
 pub(crate) async fn share(
     host: &dyn Host,
     head: &Head,
@@ -54,18 +59,21 @@ pub(crate) async fn share(
     response: &mut Response,
 ) {
     let method = head.header(REQUEST_METHOD).unwrap_or(head.method.as_str());
-    let rules =
-        rules(host, &head.bucket, may_ask_leader && !response.status().is_server_error()).await;
+    let asks_leader = may_ask_leader && !response.status().is_server_error();
+    let rules = rules(host, &head.bucket, asks_leader).await;
     if let Some(rule) = rules.iter().find(|rule| rule.allows(origin, method, &[])) {
         allow(response, rule, origin);
     }
 }
 
-/// Keeps a cache from giving a page the response to a request that came from no page.
+/// Sets `Vary: Origin`, so that a cache does not serve a page the response to a request without an
+/// `Origin`, which lacks the CORS headers.
 pub(crate) fn vary(response: &mut Response) {
     response.headers_mut().insert(VARY, HeaderValue::from_static("Origin"));
 }
 
+/// Reads the bucket's CORS rules. They come from the leader if `asks_leader` is set and the leader
+/// answers, and otherwise from this server's local copy. A missing bucket has no rules.
 async fn rules(host: &dyn Host, bucket: &str, asks_leader: bool) -> Vec<CorsRule> {
     let ask = async |client: Client| match client.with_timeout(TIMEOUT).bucket_details(bucket).await
     {
@@ -79,6 +87,7 @@ async fn rules(host: &dyn Host, bucket: &str, asks_leader: bool) -> Vec<CorsRule
     ask(host.local()).await.unwrap_or_default()
 }
 
+/// Sets the `Access-Control-*` headers that grant `origin` what the rule allows.
 fn allow(response: &mut Response, rule: &CorsRule, origin: &str) {
     if rule.origins.iter().any(|allowed| allowed == "*") {
         response.set("access-control-allow-origin", "*");

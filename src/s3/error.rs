@@ -45,7 +45,7 @@ fn of_refusal(refusal: &Refusal) -> S3Error {
         Refusal::BucketNotEmpty { .. } => S3ErrorCode::BucketNotEmpty,
         Refusal::NoSuchFile { .. } => return no_such_key(),
         Refusal::ConditionFailed { .. } => return precondition_failed(),
-        // Only appends demand a size, or create a file without replacing one.
+        // Only an append requires a certain size, or creates a file without replacing one.
         Refusal::WrongSize { .. } | Refusal::NameExists { .. } => {
             return custom(StatusCode::BAD_REQUEST, "InvalidWriteOffset", refusal);
         }
@@ -109,7 +109,7 @@ pub(crate) fn out_of_memory() -> S3Error {
     )
 }
 
-/// The error of an operation of several steps, between which another write has got.
+/// The error for a multi-step operation that a concurrent write has interfered with.
 pub(crate) fn changed_meanwhile() -> S3Error {
     s3_error!(ServiceUnavailable, "a concurrent write interfered with this request: try again")
 }

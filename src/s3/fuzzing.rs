@@ -37,8 +37,8 @@ impl Stream for Pieces {
 /// Parses `data` as a request: `METHOD TARGET`, a line for each header, an empty line, the body.
 ///
 /// # Panics
-/// If the request counts as signed, is taken for a plain write although it asks for more, or has a
-/// content that depends on how it arrives.
+/// If the request's signature is accepted, if it is admitted as a plain `PutObject` although it
+/// asks for more, or if its decoded content depends on how the body is split into pieces.
 pub fn gate(data: &[u8]) {
     let end = data.windows(2).position(|pair| pair == b"\n\n").unwrap_or(data.len());
     let head = &data[..end];
@@ -80,10 +80,11 @@ pub fn gate(data: &[u8]) {
     assert_eq!(whole, bytewise);
 }
 
-/// Takes `data` for the body of a form with the boundary `B`, for a policy, and for the file in a form.
+/// Uses `data` in three ways: as a form's policy, as the body of a form with the boundary `B`, and
+/// as the file inside a valid form.
 ///
 /// # Panics
-/// If what is read depends on how the body arrives, or a file does not come out as it went in.
+/// If the result depends on how the body is split into pieces, or the file is not read back intact.
 pub fn form(data: &[u8]) {
     drop(Policy::parse(data));
     let read = |body: &[u8], size| {
@@ -108,6 +109,7 @@ pub fn form(data: &[u8]) {
     }
 }
 
+/// Parses the request line and the header lines.
 fn parts_of(head: &[u8]) -> Option<Parts> {
     let mut lines = head.split(|&byte| byte == b'\n');
     let (method, target) = str::from_utf8(lines.next()?).ok()?.split_once(' ')?;
@@ -119,6 +121,7 @@ fn parts_of(head: &[u8]) -> Option<Parts> {
     Some(request.body(()).ok()?.into_parts().0)
 }
 
+/// Returns the output of a future that never has to wait.
 fn at_once<T>(future: impl Future<Output = T>) -> T {
     match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(output) => output,

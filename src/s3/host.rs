@@ -27,11 +27,12 @@ pub type Reservation = Box<dyn Any>;
 pub enum Direction {
     /// The body that the server receives.
     Request,
-    /// The same for a content that goes to the cluster in several chunks.
+    /// Like `Request`, for a content that is sent to the cluster in several chunks.
     ChunkedRequest,
     /// The body that the server sends.
     Response,
-    /// The same for a request without a signature. Such bodies must leave memory for the others.
+    /// Like `Response`, for an anonymous request. Such bodies must leave memory for signed
+    /// requests.
     PublicResponse,
 }
 
@@ -43,17 +44,18 @@ pub trait Host {
     /// Returns a client that reads from this server alone, which may be behind.
     fn local(&self) -> Client;
 
-    /// Returns a client whose session has space for a change; `None` if too many are under way.
+    /// Returns a client whose session has room for another write; `None` if too many writes are in
+    /// progress.
     fn writer(&self) -> Option<Client>;
 
-    /// Returns whether all servers understand changes that name their authors.
+    /// Returns whether all servers support writes that record their author.
     fn keeps_authors(&self) -> bool {
         false
     }
 
-    /// Waits for memory, from 1 to `MAX_RESERVATION` bytes; `None` if the server is overloaded.
-    /// Only requests that are signed or public ask, and before their body is read. The memory
-    /// counts towards the share of the access key.
+    /// Waits until `bytes` of memory, from 1 to `MAX_RESERVATION`, are reserved. Returns `None` if
+    /// the server is overloaded. This is called only for signed or public requests, before their
+    /// body is read. The memory counts towards the share of the access key.
     fn reserve(
         &self,
         access_key: &str,
@@ -78,8 +80,9 @@ pub trait Host {
         Box::pin(async { None })
     }
 
-    /// Counts a request without a signature. Returns whether it is within the rate for those.
-    /// Preflights are counted apart, so that a popular picture does not stop uploads.
+    /// Counts an anonymous request, and returns whether it is within the rate limit. CORS
+    /// preflights have a separate limit, so that a popular public image does not block browser
+    /// uploads.
     fn admit_anonymous(&self, _is_preflight: bool) -> bool {
         true
     }
@@ -94,7 +97,7 @@ pub trait Host {
     fn now(&self) -> Duration;
 }
 
-/// The response to a request, and what the request was.
+/// The response to a request, with details for the host's metrics and log.
 pub struct Answer {
     /// One of the names in `gate/operation.rs`.
     pub operation: &'static str,
@@ -113,8 +116,8 @@ pub enum Body {
     Omitted(u64),
     /// The whole body, in memory.
     Full(Bytes),
-    /// Exactly so many bytes. After an error, the connection must be broken.
+    /// A stream of exactly this many bytes. After an error, the host must abort the connection.
     Stream(u64, RequestBody),
-    /// The same for a body whose length is not known yet.
+    /// Like `Stream`, for a body whose length is not known yet.
     Chunked(RequestBody),
 }

@@ -1,4 +1,5 @@
-//! Keeps a client waiting while a copy or a completion verifies many stored bytes.
+//! Keeps an S3 client from timing out while a copy or a `CompleteMultipartUpload` verifies many
+//! stored bytes.
 //!
 //! Like Amazon S3, the server then sends the status 200 early, and white space from time to time.
 //! The document follows in the end. It may be an error, which the SDKs expect for these operations.
@@ -18,7 +19,8 @@ use crate::host::Body;
 use crate::response::{Response, WithHeader, of_error};
 use crate::xml::DECLARATION;
 
-/// The longest silence. The most impatient SDKs wait for 30 seconds.
+/// The longest time without sending anything. The shortest read timeout among the SDKs is 30
+/// seconds.
 const MAX_SILENCE: Duration = Duration::from_secs(20);
 
 type RunningOperation = Pin<Box<dyn Future<Output = S3Result<Response>>>>;

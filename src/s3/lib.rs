@@ -4,15 +4,16 @@
 //! `Host` has the connections and the clients, and the cluster has buckets, objects and keys. A
 //! bucket is a top-level folder, and an object a file in it. A request passes through these stages:
 //!
-//! 1. `gate` finds its operation and its one signature;
-//! 2. `gate/signature.rs` verifies that with a secret that is derived from the `RootKey`;
-//! 3. `gate/admission.rs` refuses a write if a part of its meaning would be ignored;
-//! 4. `operations` read the body through `payload`, with all its checksums, and turn the
-//!    request into one command or query, which carries the access key, the bucket and the
-//!    conditions, so the state machine tests them in the same step in which it acts.
+//! 1. `gate` finds the request's operation and its signature.
+//! 2. `gate/signature.rs` verifies the signature with a secret that is derived from the `RootKey`.
+//! 3. `gate/admission.rs` refuses a write if a part of its meaning would be ignored.
+//! 4. `operations` reads the body through `payload`, which verifies its checksums, and turns the
+//!    request into one command or query. That carries the access key, the bucket and the
+//!    preconditions, so the state machine checks them atomically with the operation.
 //!
-//! Browsers add three kinds of requests without a signature in their head: a `form` has it in its
-//! body, a preflight is answered by `cors`, and a public read is one that the store grants to all.
+//! Browsers send three kinds of request without a signature in the headers or the URL. A `form` has
+//! its signature in the body, `cors` answers a preflight, and a public read needs no signature
+//! because the bucket allows it to everybody.
 //!
 //! This crate logs nothing, because the headers and the URL of a request are enough to replay it. A
 //! `Refusal` contains the details that are safe to log.

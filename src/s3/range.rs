@@ -17,7 +17,7 @@ impl ByteRange {
     /// Returns `None` for a malformed range, and for several.
     pub(crate) fn parse(header: &str) -> Option<Self> {
         let header = header.to_ascii_lowercase().replace(' ', "");
-        // Amazon's offsets are signed numbers.
+        // Amazon parses offsets as signed 64-bit numbers, so larger ones are malformed.
         let offset = |text| number::<i64>(text).map(i64::unsigned_abs);
         match header.strip_prefix("bytes=")?.split_once('-')? {
             ("", length) => number(length).map(Self::Last),

@@ -5,11 +5,11 @@ use http02::StatusCode;
 use crate::codes::S3Error;
 use crate::gate::Head;
 
-/// The most characters of a text.
+/// The maximum number of characters that are logged of each text.
 const MAX_TEXT: usize = 300;
 
-/// Why a request was not carried out. No text has a secret or a signature, but any may have
-/// characters of the client's, which a logger must escape.
+/// Why a request was not carried out. No field contains a secret or a signature, but any field may
+/// contain text from the client, which a logger must escape.
 #[derive(Debug)]
 pub struct Refusal {
     /// The S3 error code.
@@ -24,8 +24,8 @@ pub struct Refusal {
 }
 
 impl Refusal {
-    /// Returns `None` for the errors that are answers in ordinary work: what is asked for is not
-    /// there, or a condition does not hold.
+    /// Describes an error for the log. Returns `None` for errors that are normal answers: a read
+    /// finds nothing, a precondition fails, or a range is outside the object.
     pub(crate) fn of(
         error: &S3Error,
         head: Option<&Head>,
@@ -36,12 +36,16 @@ impl Refusal {
             StatusCode::PRECONDITION_FAILED | StatusCode::RANGE_NOT_SATISFIABLE => true,
             _ => false,
         };
+        if is_answer {
+            return None;
+        }
+
         let request = |head: &Head| {
             shortened(
                 format!("{} /{}/{}", head.method, head.bucket, head.key).trim_end_matches('/'),
             )
         };
-        (!is_answer).then(|| Self {
+        Some(Self {
             code: error.code.as_str().to_owned(),
             reason: shortened(&error.message),
             request: head.map(request).unwrap_or_default(),
@@ -50,8 +54,8 @@ impl Refusal {
     }
 }
 
-/// Cuts off a long text. A presigned URL that was encoded twice has its signature in the
-/// key or in the name of a parameter, so the text also ends where one would begin.
+/// Truncates a text after `MAX_TEXT` characters, or where a signature would begin. A presigned URL
+/// that was encoded twice has its signature in the key or in the name of a parameter.
 fn shortened(text: &str) -> String {
     let lowercase = text.to_ascii_lowercase();
     let signature = ["signature=", "signature%"].iter().filter_map(|it| lowercase.find(it)).min();

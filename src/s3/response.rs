@@ -15,14 +15,14 @@ use crate::xml::Xml;
 /// The region of every bucket. A signature may name any.
 pub(crate) const REGION: &str = "us-east-1";
 
-/// How many headers most responses have at most.
+/// The number of headers to reserve space for, which is enough for most responses.
 const USUAL_HEADERS: usize = 12;
 
 pub(crate) type Response = http02::Response<Body>;
 
 /// Adds headers to a response.
 pub(crate) trait WithHeader: Sized {
-    /// Sets a header, unless HTTP cannot carry it.
+    /// Sets a header. An invalid name or value is ignored.
     fn set(&mut self, name: &str, value: &str);
 
     fn with(mut self, name: &str, value: &str) -> Self {
@@ -61,7 +61,9 @@ pub(crate) fn of_error(error: &S3Error, head: Option<&Head>, request_id: Option<
     let mut response = of_xml(Xml::without_namespace("Error", |xml| {
         xml.text("Code", error.code.as_str());
         xml.text("Message", &error.message);
-        head.inspect(|head| write_subject(xml, error, head));
+        if let Some(head) = head {
+            write_subject(xml, error, head);
+        }
         xml.optional("RequestId", request_id);
         xml.optional("HostId", request_id);
     }));
@@ -100,11 +102,11 @@ pub fn slow_down(message: &str) -> http02::Response<Body> {
     of_error(&s3_error!(SlowDown, "{message}"), None, None)
 }
 
-/// Keeps a stored page or SVG from acting in the server's name: a browser gives it an origin of its
-/// own, runs none of its scripts, and takes nothing else for a page. A sound or a video keeps the
-/// server's origin, without which the browser's player may not fetch it.
+/// Prevents a stored HTML page or SVG from acting with the server's origin. The headers make a
+/// browser give it a separate origin, run none of its scripts, and not sniff other content as HTML.
+/// Audio and video keep the server's origin, without which the browser's player may not fetch them.
 pub(crate) fn restrict_browsers(response: &mut Response) {
-    // A browser would replace the policy that it has stored with the content.
+    // On a 304, a browser would replace the policy that it has cached with the content.
     if response.status() == StatusCode::NOT_MODIFIED {
         return;
     }

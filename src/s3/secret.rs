@@ -27,7 +27,8 @@ impl RootKey {
         let mut bytes = [0; 40];
         let mut hasher = blake3::Hasher::new_keyed(&self.0);
         hasher.update(access_key_id.as_bytes()).finalize_xof().fill(&mut bytes);
-        // Eight characters are a little likelier than the others, which leaves more than 220 bits.
+        // The modulo makes eight characters slightly likelier than the others. The secret still has
+        // more than 220 bits of entropy.
         bytes.iter().map(|&byte| char::from(ALPHABET[usize::from(byte) % ALPHABET.len()])).collect()
     }
 }

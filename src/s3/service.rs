@@ -35,12 +35,13 @@ pub struct Service {
     chosen: BTreeMap<String, ChosenKey>,
     verifier: Verifier,
     remembered: Remembered,
-    /// The id of the last request. Each service begins at the nanosecond of its start.
+    /// The ID of the last request. It starts at the service's creation time in nanoseconds.
     request_id: Cell<u64>,
 }
 
 impl Service {
-    /// With `s3.example.org` among the `domains`, the host `BUCKET.s3.example.org` names a bucket.
+    /// Creates the service. With `s3.example.org` among the `domains`, the host
+    /// `BUCKET.s3.example.org` names a bucket.
     pub fn new(host: Rc<dyn Host>, root: RootKey, domains: &[String]) -> Self {
         let request_id = Cell::new(host.now().as_nanos() as u64);
         Self {
@@ -180,6 +181,7 @@ impl Service {
         self.call(head, AccessKey::ANONYMOUS, now).run(operation, Wire::empty()).await
     }
 
+    /// Handles `PostObject`: verifies the form's signature and policy, and then stores its file.
     async fn respond_to_form(
         &self,
         head: &mut Head,
@@ -191,7 +193,9 @@ impl Service {
         let secret_of = async |id: &str| Ok(self.secret(self.root_of(id).await?, id));
         let (access_key, verified) = form.verify(secret_of).await?;
         if let Err(error) = verified {
-            self.admit_anonymous(false)?;
+            // A request with a wrong signature counts against the anonymous rate limit.
+            let is_preflight = false;
+            self.admit_anonymous(is_preflight)?;
             return Err(self.explain(error, access_key).await);
         }
         *signer = Some(access_key.to_owned());
@@ -203,7 +207,7 @@ impl Service {
         Ok(form.respond(head, &written))
     }
 
-    /// Answers a preflight, or a read of what may be public.
+    /// Answers a request that is not authenticated: a CORS preflight, or a read of public content.
     async fn respond_to_anybody(
         &self,
         head: &Head,
@@ -221,7 +225,7 @@ impl Service {
             return cors::preflight(&*self.host, head).await;
         }
         operation.admit(head)?;
-        // Otherwise a link could have any public object served as a page.
+        // Refuse `response-*` parameters, or a link could have any public object served as HTML.
         if head.query.keys().any(|name| name.starts_with("response-")) {
             return Err(s3_error!(
                 InvalidRequest,
@@ -233,6 +237,7 @@ impl Service {
         read.map_err(|error| if is_denial(&error) { unsigned() } else { error })
     }
 
+    /// Counts an unauthenticated request, and fails if it exceeds the rate limit.
     fn admit_anonymous(&self, is_preflight: bool) -> S3Result {
         if self.host.admit_anonymous(is_preflight) {
             Ok(())
@@ -249,7 +254,8 @@ impl Service {
         Call { host: &*self.host, head, access_key, chosen, now, remembered: &self.remembered }
     }
 
-    /// Returns the access key that has signed the request, and what verifies its chunks.
+    /// Verifies the request's signature. Returns the access key, and the `Chain` that verifies the
+    /// chunks of the body.
     async fn authenticate(&self, head: &mut Head, now: u64) -> S3Result<(String, Option<Chain>)> {
         let claim = Claim::of(head, now)?;
         let access_key = claim.access_key.to_owned();
@@ -279,9 +285,10 @@ impl Service {
     ///
     /// Trying both root keys would let the holder of the previous one sign for new access keys.
     async fn root_of(&self, access_key: &str) -> S3Result<&RootKey> {
-        let previous =
-            self.previous_root.as_ref().filter(|_| !self.chosen.contains_key(access_key));
-        let Some(previous) = previous else { return Ok(&self.root) };
+        let Some(previous) = &self.previous_root else { return Ok(&self.root) };
+        if self.chosen.contains_key(access_key) {
+            return Ok(&self.root);
+        }
         Ok(match Box::pin(self.find_key(access_key)).await? {
             Some(key) if key.check == previous.check() => previous,
             _ => &self.root,
@@ -293,18 +300,21 @@ impl Service {
         if let Ok(Some(key)) = self.host.local().access_key(id).await {
             return Ok(Some(key));
         }
-        // This server may be behind the leader.
-        self.admit_anonymous(false)?;
+        // This server may be behind, so ask the leader. Anybody can cause that query, so it is
+        // rate-limited.
+        let is_preflight = false;
+        self.admit_anonymous(is_preflight)?;
         self.host.reader().access_key(id).await.or_s3()
     }
 
-    /// Finds out why a signature is wrong. Every id has a secret, so the signature cannot tell.
+    /// Returns a more specific error for a wrong signature, if the access key is unknown or was
+    /// created with another root key. A secret can be derived for any ID, so verification alone
+    /// cannot tell.
     async fn explain(&self, error: S3Error, access_key: &str) -> S3Error {
         if self.chosen.contains_key(access_key) {
             return error;
         }
-        // A request without a valid signature gets here, so only this server is asked, and not the
-        // leader.
+        // The sender is not authenticated, so ask only this server, and put no load on the leader.
         let mut roots = self.previous_root.iter().chain([&self.root]);
         match self.host.local().access_key(access_key).await {
             Ok(None) => unknown_key(),
@@ -317,8 +327,8 @@ impl Service {
     }
 }
 
-/// Whether a read without a key was refused.
+/// Whether an anonymous read was denied.
 fn is_denial(error: &S3Error) -> bool {
-    // The second is the answer of a leader from before public reads.
+    // A leader of a version without public reads answers with `InvalidAccessKeyId`.
     matches!(error.code, S3ErrorCode::AccessDenied | S3ErrorCode::InvalidAccessKeyId)
 }

@@ -22,6 +22,7 @@ pub struct Request {
     /// The time of the signature, in seconds since 1970.
     pub(crate) time: u64,
     pub(crate) region: &'static str,
+    /// Whether `finish` is to add no signature, because there is one already or none is wanted.
     pub(crate) is_signed: bool,
     /// The size of the pieces in which the body arrives, and the error that follows them.
     #[cfg(test)]
@@ -59,7 +60,7 @@ impl Request {
         }
     }
 
-    /// Has the time of the signature in this header, and in this form.
+    /// Sets the header `name` to the time of the signature, formatted by `form`.
     pub(crate) fn dated(self, name: &str, form: fn(u64) -> String) -> Self {
         let date = form(self.time);
         self.header(name, date)
@@ -92,7 +93,8 @@ impl Request {
         Self { is_signed: true, ..self }
     }
 
-    /// Signs in the header, with the hash of the body unless it has a mode already.
+    /// Signs in the `Authorization` header. The signature covers the hash of the body, unless
+    /// `x-amz-content-sha256` is already set.
     pub(crate) fn signed(self) -> Self {
         self.with_signature().0
     }
@@ -111,7 +113,8 @@ impl Request {
         self.anonymous()
     }
 
-    /// Signs with version 2, which works here only without a query, a type and an MD5.
+    /// Signs with Signature Version 2. The request must have no query, `Content-Type` or
+    /// `Content-MD5`.
     pub fn signed_v2(self) -> Self {
         let this = if self.is_dated() { self } else { self.dated("date", http_date) };
         let date = this.canonical_headers().remove("date").unwrap_or_default();
@@ -144,11 +147,11 @@ impl Request {
             .encode(format!(r#"{{"expiration":"{end}","conditions":[{covered},{conditions}]}}"#));
         let signature = self.sign_text(&policy);
         let signed = [("policy", &*policy), ("x-amz-signature", &signature)];
+
         let start = "--form-boundary\r\nContent-Disposition: form-data; name=";
         let fields = fields.iter().chain(&signing).chain(&signed);
-        let fields = Vec::from_iter(
-            fields.map(|(name, value)| format!("{start}\"{name}\"\r\n\r\n{value}\r\n")),
-        );
+        let fields: Vec<_> =
+            fields.map(|(name, value)| format!("{start}\"{name}\"\r\n\r\n{value}\r\n")).collect();
         let front = format!("{}{start}\"file\"; filename=\"a; b.png\"\r\n\r\n", fields.concat());
         let body = [front.as_bytes(), &self.body, b"\r\n--form-boundary--\r\n"].concat();
         self.header("content-type", "multipart/form-data; boundary=form-boundary")
@@ -177,7 +180,9 @@ impl Request {
             previous = request.sign("AWS4-HMAC-SHA256-PAYLOAD", &hashes);
             framed.extend(format!("{:x};chunk-signature={previous}\r\n", chunk.len()).bytes());
             framed.extend_from_slice(chunk);
-            if let Some(trailer) = trailer.filter(|_| chunk.is_empty()) {
+            if chunk.is_empty()
+                && let Some(trailer) = trailer
+            {
                 let hashes = format!("{previous}\n{}", sha256(format!("{trailer}\n").as_bytes()));
                 let signature = request.sign("AWS4-HMAC-SHA256-TRAILER", &hashes);
                 framed.extend(
@@ -204,6 +209,7 @@ impl Request {
         self.target.push_str(query);
     }
 
+    /// Sets the headers that announce a chunked body: its mode, its trailer and its decoded length.
     fn announce(self, mode: &str, trailer: Option<&str>) -> Self {
         let mut request = self.header("x-amz-content-sha256", mode);
         if let Some((name, _)) = trailer.and_then(|trailer| trailer.split_once(':')) {
@@ -213,6 +219,7 @@ impl Request {
         request.header("x-amz-decoded-content-length", length)
     }
 
+    /// Adds the `Authorization` header of Signature Version 4, and also returns the signature.
     fn with_signature(self) -> (Self, String) {
         let known = self.canonical_headers().remove("x-amz-content-sha256");
         let hash = known.unwrap_or_else(|| sha256(&self.body));
@@ -241,6 +248,7 @@ impl Request {
         headers.into_iter().map(|(name, values)| (name, values.join(","))).collect()
     }
 
+    /// Builds the canonical request, with `hash` as the hash of the body, and signs it.
     fn signature(&self, hash: &str) -> String {
         let (path, query) = self.target.split_once('?').unwrap_or((&self.target, ""));
         let pairs = query.split('&').filter(|pair| !pair.is_empty());
@@ -263,6 +271,7 @@ impl Request {
         self.sign_text(&format!("{kind}\n{date}\n{scope}\n{hashes}"))
     }
 
+    /// Derives the signing key with one HMAC for each part of the scope. A last HMAC signs `text`.
     fn sign_text(&self, text: &str) -> String {
         let secret = format!("AWS4{}", self.key.1).into_bytes();
         hex(&self.scope().split('/').chain([text]).fold(secret, |key, text| {

@@ -17,7 +17,10 @@ const ESCAPED: &AsciiSet =
 
 /// Parses decimal digits, and nothing else.
 pub(crate) fn number<T: FromStr>(text: &str) -> Option<T> {
-    text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok())?
+    if !text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    text.parse().ok()
 }
 
 /// Formats bytes as lowercase hexadecimal digits.
@@ -30,11 +33,14 @@ pub fn hex(bytes: &[u8]) -> String {
     text
 }
 
+/// Parses exactly `N` bytes from hexadecimal digits.
 pub(crate) fn unhex<const N: usize>(text: &str) -> Option<[u8; N]> {
     let mut digits = text.chars().map(|digit| digit.to_digit(16));
     let mut bytes = [0; N];
     for byte in &mut bytes {
-        *byte = (digits.next()?? << 4 | digits.next()??) as u8;
+        let high = digits.next().flatten()?;
+        let low = digits.next().flatten()?;
+        *byte = (high << 4 | low) as u8;
     }
     digits.next().is_none().then_some(bytes)
 }
@@ -53,15 +59,15 @@ pub(crate) fn form_decode(text: &str) -> S3Result<String> {
     url_decode(&text.replace('+', " ")).map(String::from)
 }
 
-/// Parses a date in any form of HTTP, of mail or of ISO 8601, to seconds since 1970; `None` before
-/// then, too.
+/// Parses a date in a format of HTTP, RFC 2822 or ISO 8601 to seconds since 1970. Returns `None` if
+/// the date is invalid or before 1970.
 pub(crate) fn parse_date(text: &str) -> Option<u64> {
     let parsed = OffsetDateTime::parse(text, &Iso8601::DEFAULT)
         .or_else(|_| OffsetDateTime::parse(&as_mail_date(text), &Rfc2822));
     parsed.ok()?.unix_timestamp().try_into().ok()
 }
 
-/// Rewrites the other forms of RFC 9110, and other ways to name a zone, as RFC 2822 has them.
+/// Converts the date formats of RFC 9110, and other spellings of the time zone, to RFC 2822.
 fn as_mail_date(text: &str) -> String {
     let mut words: Vec<_> = text.split([' ', ',']).filter(|word| !word.is_empty()).collect();
     if words.first().is_some_and(|weekday| weekday.starts_with(char::is_alphabetic)) {
@@ -109,6 +115,7 @@ fn fill_in_date(pattern: &str, seconds: u64) -> String {
     String::from_utf8(text).expect("dates are ASCII")
 }
 
+/// Converts seconds to a duration, capped so that the year has four digits.
 fn since_1970(seconds: u64) -> Duration {
     /// The end of the year 9999. The native API accepts any time.
     const LATEST: u64 = 253_402_300_799;

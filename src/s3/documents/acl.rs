@@ -1,4 +1,5 @@
-//! Reads and writes ACLs, of which there are two: `private` and `public-read`. As at Amazon, the
+//! Parses and generates S3's access control lists (ACLs). Only two ACLs are supported, `private`
+//! and `public-read`, so an ACL is represented by the boolean `is_public`. As at Amazon, the
 //! ownership controls of a bucket say whether ACLs apply to it.
 
 use jangada_files::BucketChange;
@@ -18,19 +19,21 @@ const GROUP: &str = r#" xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance" xs
 pub(super) const ENFORCED: &str = "BucketOwnerEnforced";
 const WITH_ACLS: [&str; 2] = ["BucketOwnerPreferred", "ObjectWriter"];
 
-/// Whether the headers of a request ask for `public-read`. The gate has refused other public ACLs.
+/// Whether the headers of a request ask for `public-read`. `gate/admission.rs` has already refused
+/// other public ACLs.
 pub(crate) fn is_public(head: &Head) -> bool {
     head.header("x-amz-acl").is_some_and(|acl| acl.eq_ignore_ascii_case("public-read"))
 }
 
-/// Returns whether the ACL in the headers of a request is `public-read`, if they have an ACL.
+/// Returns whether the ACL in the request's headers is `public-read`; `None` if they have no ACL.
 pub(crate) fn requested(head: &Head) -> Option<bool> {
     let is_acl = |name: &str| name == "x-amz-acl" || name.starts_with("x-amz-grant-");
     let has_acl = head.all_headers().any(|(name, value)| is_acl(name) && !value.is_empty());
     has_acl.then(|| is_public(head))
 }
 
-/// Refuses a request that cannot change an ACL, but asks for another than the present one.
+/// For an operation that cannot change the ACL, fails if the request asks for an ACL other than the
+/// current one, `is_public`.
 pub(crate) fn require_unchanged(head: &Head, is_public: bool) -> S3Result {
     if requested(head).is_none_or(|requested| requested == is_public) {
         return Ok(());
@@ -56,7 +59,7 @@ pub(crate) fn parse(head: &Head, body: &[u8]) -> S3Result<bool> {
         ));
     }
 
-    let other =
+    let unsupported =
         || s3_error!(NotImplemented, "only the ACLs `private` and `public-read` are supported");
     let mut root = Node::parse(
         body,
@@ -64,7 +67,7 @@ pub(crate) fn parse(head: &Head, body: &[u8]) -> S3Result<bool> {
         &["Owner", "AccessControlList", "Grant", "Grantee"],
     )?;
     if !root.optional("Owner").is_none_or(|owner| is_owner(&owner)) {
-        return Err(other());
+        return Err(unsupported());
     }
 
     // The only grants that are supported are `READ` for everybody and `FULL_CONTROL` for the owner.
@@ -75,7 +78,7 @@ pub(crate) fn parse(head: &Head, body: &[u8]) -> S3Result<bool> {
         match grant.text_of("Permission").trim().to_ascii_uppercase().as_str() {
             "READ" if grantee.text_of("URI").trim() == EVERYBODY => is_public = true,
             "FULL_CONTROL" if is_owner(&grantee) => {}
-            _ => return Err(other()),
+            _ => return Err(unsupported()),
         }
         grant.finish()?;
     }
@@ -87,13 +90,14 @@ pub(crate) fn parse(head: &Head, body: &[u8]) -> S3Result<bool> {
     Ok(is_public)
 }
 
-/// Whether an element names nobody but the one owner that there is.
+/// Whether an `Owner` or `Grantee` element names nobody other than `OWNER`, who owns everything.
 fn is_owner(person: &Node) -> bool {
     person.children.iter().all(|Node { name, text, .. }| {
         name == "DisplayName" || name == "ID" && text.trim().eq_ignore_ascii_case(OWNER)
     })
 }
 
+/// Returns the `AccessControlPolicy` document of a private or a public ACL.
 pub(crate) fn show(is_public: bool) -> Response {
     document("AccessControlPolicy", |xml| {
         write_owner(xml, "Owner");
@@ -115,12 +119,13 @@ pub(crate) fn show(is_public: bool) -> Response {
     })
 }
 
-/// Sets the ACL of a bucket. An administrator who makes it public thereby lets ACLs count.
+/// Sets the ACL of a bucket. Making the bucket public also enables ACLs for it.
 pub(crate) fn set(change: &mut BucketChange, is_public: bool) {
     change.has_public_acl = Some(is_public);
     change.public_acls = is_public.then_some(true);
 }
 
+/// Applies an `ObjectOwnership` value, which enables or disables ACLs for the bucket.
 pub(crate) fn set_ownership(change: &mut BucketChange, ownership: &str) -> S3Result {
     let with_acls = WITH_ACLS.into_iter().find(|it| it.eq_ignore_ascii_case(ownership));
     if with_acls.is_none() {
@@ -130,7 +135,9 @@ pub(crate) fn set_ownership(change: &mut BucketChange, ownership: &str) -> S3Res
                 "the object ownership must be {ENFORCED:?} or one of {WITH_ACLS:?}"
             ));
         }
-        if change.has_public_acl.replace(false) == Some(true) {
+        // Disabling ACLs makes the bucket's own ACL private.
+        let requested_public_acl = change.has_public_acl.replace(false);
+        if requested_public_acl == Some(true) {
             return Err(s3_error!(
                 AccessControlListNotSupported,
                 "{ENFORCED:?} cannot be combined with a public ACL"
@@ -151,6 +158,7 @@ pub(super) fn parse_ownership(body: &[u8]) -> S3Result<String> {
     rule.finish().and(root.finish()).map(|()| ownership)
 }
 
+/// Returns the `OwnershipControls` document. `wording` is the value that the client last put.
 pub(super) fn show_ownership(has_acls: bool, wording: &str) -> Response {
     let ownership = if !has_acls {
         ENFORCED

@@ -1,4 +1,4 @@
-//! Reads and writes the document `CORSConfiguration`.
+//! Converts between S3's XML document `CORSConfiguration` and the CORS rules of a bucket.
 
 use jangada_files::CorsRule;
 
@@ -8,11 +8,12 @@ use crate::text::number;
 use crate::xml::Node;
 
 const ROOT: &str = "CORSConfiguration";
-/// The elements that a rule may repeat. It needs the first two.
+/// The elements that may occur several times in a rule. The first two are required.
 const LISTS: [&str; 4] = ["AllowedOrigin", "AllowedMethod", "AllowedHeader", "ExposeHeader"];
 
 pub(super) fn parse(body: &[u8]) -> S3Result<Vec<CorsRule>> {
     let mut root = Node::parse(body, ROOT, &["CORSRule"])?;
+    // At least one rule is required.
     let rules = [root.required("CORSRule")?].into_iter().chain(root.all("CORSRule"));
     root.finish()?;
     rules.map(parse_rule).collect()

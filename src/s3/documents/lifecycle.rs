@@ -1,5 +1,9 @@
-//! Reads and writes the document `LifecycleConfiguration`. Transitions are refused. What a rule says
-//! about earlier versions is accepted, and does nothing, as in any bucket without versions.
+//! Converts between S3's XML document `LifecycleConfiguration` and the expiry rules of a bucket.
+//! Transitions between storage classes are refused. Actions on noncurrent versions are accepted and
+//! do nothing, as in any bucket without versioning.
+//!
+//! The *wording* is the document as the client put it. It is stored with the rules, because some
+//! tools compare what they read back with what they put.
 
 use jangada_files::ExpiryRule;
 use jangada_files::internal::MAX_TAGS;
@@ -15,6 +19,7 @@ const ROOT: &str = "LifecycleConfiguration";
 const ABORT: &str = "AbortIncompleteMultipartUpload";
 const NONCURRENT: &str = "NoncurrentVersionExpiration";
 const TRANSITIONS: [&str; 2] = ["Transition", "NoncurrentVersionTransition"];
+/// The elements that may have child elements.
 const PARENTS: &[&str] = &[
     "Rule",
     "Filter",
@@ -30,10 +35,12 @@ const PARENTS: &[&str] = &[
 /// Returns the rules, and their wording. As at Amazon, a rule without an ID gets one.
 pub(super) fn parse(body: &[u8]) -> S3Result<(Vec<ExpiryRule>, String)> {
     let mut root = Node::parse(body, ROOT, PARENTS)?;
-    let stem = hex(&md5(body)[..4]);
-    for (place, rule) in (1..).zip(&mut root.children) {
+    // A generated ID consists of a hash of the document and the number of the rule.
+    let hash = hex(&md5(body)[..4]);
+    for (ordinal, rule) in (1..).zip(&mut root.children) {
         let id = rule.optional("ID").filter(|id| !id.text.is_empty());
-        rule.children.insert(0, id.unwrap_or_else(|| Node::leaf("ID", &format!("{stem}-{place}"))));
+        let id = id.unwrap_or_else(|| Node::leaf("ID", &format!("{hash}-{ordinal}")));
+        rule.children.insert(0, id);
     }
     let wording = Xml::document(ROOT, |xml| root.write_children(xml));
     let rules = [root.required("Rule")?].into_iter().chain(root.all("Rule"));
@@ -86,7 +93,8 @@ fn parse_rule(mut node: Node) -> S3Result<ExpiryRule> {
     actions.into_iter().try_for_each(Node::finish).map(|()| rule)
 }
 
-/// Reads the tests of a filter, all of which must hold, whether they are within `And` or beside it.
+/// Reads the conditions of a filter into `rule`. All must hold, whether they are inside `And` or
+/// not.
 fn parse_filter(mut filter: Node, rule: &mut ExpiryRule) -> S3Result {
     let and = filter.optional("And").unwrap_or_default();
     filter.children.extend(and.children);
@@ -97,6 +105,7 @@ fn parse_filter(mut filter: Node, rule: &mut ExpiryRule) -> S3Result {
     filter.finish()
 }
 
+/// Returns the client's wording if it still describes `rules`, and otherwise a generated document.
 pub(super) fn show(rules: &[ExpiryRule], wording: &str) -> Response {
     let response = match parse(wording.as_bytes()) {
         Ok((worded, text)) if worded == rules => of_xml(text.into()),
@@ -113,14 +122,18 @@ pub(super) fn show(rules: &[ExpiryRule], wording: &str) -> Response {
 fn write_rule(xml: &mut Xml, rule: &ExpiryRule) {
     xml.text("ID", &rule.id);
     xml.text("Status", if rule.disabled { "Disabled" } else { "Enabled" });
-    let tests = |xml: &mut Xml| {
+    let write_conditions = |xml: &mut Xml| {
         xml.text("Prefix", &rule.prefix);
         tagging::write(xml, &rule.tags);
         xml.optional("ObjectSizeGreaterThan", rule.larger_than);
         xml.optional("ObjectSizeLessThan", rule.smaller_than);
     };
-    let is_single = rule.tags.is_empty() && rule.larger_than.or(rule.smaller_than).is_none();
-    xml.element("Filter", |xml| if is_single { tests(xml) } else { xml.element("And", tests) });
+    // Several conditions must be wrapped in `And`.
+    let has_only_prefix =
+        rule.tags.is_empty() && rule.larger_than.is_none() && rule.smaller_than.is_none();
+    xml.element("Filter", |xml| {
+        if has_only_prefix { write_conditions(xml) } else { xml.element("And", write_conditions) }
+    });
     if let Some(days) = rule.upload_days {
         xml.element(ABORT, |xml| xml.text("DaysAfterInitiation", days));
     }
@@ -129,7 +142,7 @@ fn write_rule(xml: &mut Xml, rule: &ExpiryRule) {
         (Some(days), ..) => xml.element("Expiration", |xml| xml.text("Days", days)),
         (_, Some(date), _) => xml.element("Expiration", |xml| xml.text("Date", date)),
         (.., Some(_)) => {}
-        // A rule needs an action to be put again, and this one does nothing.
+        // A client can put the rule back only if it has an action, so add one that does nothing.
         _ => xml.element("Expiration", |xml| xml.text("ExpiredObjectDeleteMarker", true)),
     }
 }

@@ -19,7 +19,7 @@ use crate::error::{custom, not_implemented};
 use crate::gate::Head;
 use crate::response::{Response, document};
 
-/// Returns the response that shows one subresource of a bucket.
+/// Returns the response to a `GET` of a bucket's subresource, such as `?cors`.
 pub(crate) fn show(
     subresource: &str,
     bucket: &str,
@@ -70,9 +70,12 @@ pub(crate) fn parse(subresource: &str, head: &Head, body: &[u8]) -> S3Result<Buc
         "tagging" => change.tags = Some(tagging::parse(body, MAX_BUCKET_TAGS)?),
         _ => return Err(not_implemented()),
     }
-    // The store checks this, too, but does not know which code Amazon has for each document.
-    let checked = BucketSettings::default().changed(change.clone());
-    checked.map(|_| change).map_err(|refusal| S3Error::new(code, refusal.to_string()))
+
+    // The store validates the change, too, but does not know Amazon's error code for each document.
+    match BucketSettings::default().changed(change.clone()) {
+        Ok(_) => Ok(change),
+        Err(refusal) => Err(S3Error::new(code, refusal.to_string())),
+    }
 }
 
 /// Returns the change that a `DELETE` of a subresource asks for.
@@ -90,13 +93,14 @@ pub(crate) fn removal(subresource: &str) -> S3Result<BucketChange> {
         "tagging" => change.tags = Some(Default::default()),
         _ => return Err(s3_error!(NotImplemented, "`{subresource}` cannot be deleted")),
     }
-    // As at Amazon, a new bucket has ownership controls. Terraform waits until deleted ones are not found.
+    // As at Amazon, a new bucket has ownership controls. After deleting them, Terraform waits until
+    // a `GET` returns 404, so the deletion is recorded in the wording.
     let wording = if subresource == "ownershipControls" { DELETED } else { "" };
     change.s3_wording.insert(subresource.to_owned(), wording.to_owned());
     Ok(change)
 }
 
-/// Returns the error for a setting that was never made.
+/// Returns the 404 error for a setting that the bucket does not have.
 pub(crate) fn missing(subresource: &str, code: &str) -> S3Error {
     custom(StatusCode::NOT_FOUND, code, &format!("the bucket has no `{subresource}` configuration"))
 }

@@ -20,6 +20,8 @@ struct Grants {
     list: Vec<String>,
 }
 
+/// Parses a policy into the change that sets the bucket's public prefixes. The change also stores
+/// the policy's text, its *wording*, so that a client reads back what it put.
 pub(super) fn parse(bucket: &str, body: &[u8]) -> S3Result<BucketChange> {
     if body.len() > MAX_POLICY {
         return Err(s3_error!(MalformedPolicy, "a policy may have at most {MAX_POLICY} bytes"));
@@ -27,14 +29,14 @@ pub(super) fn parse(bucket: &str, body: &[u8]) -> S3Result<BucketChange> {
     let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
     let policy: Value = serde_json::from_slice(body)
         .map_err(|error| s3_error!(MalformedPolicy, "the policy is not JSON: {error}"))?;
-    // Of a repeated field, the parser keeps the last, and would lose a `Deny` before it.
+    // The JSON parser keeps only the last value of a duplicate field, which could drop a `Deny`.
     if count_fields(body) != count_fields(policy.to_string().as_bytes()) {
         return Err(s3_error!(
             MalformedPolicy,
             "a JSON object in the policy has a duplicate field"
         ));
     }
-    object(&policy, &["Version", "Id", "Statement"])?;
+    check_object(&policy, &["Version", "Id", "Statement"])?;
     let mut grants = Grants::default();
     for statement in one_or_more(&policy["Statement"]) {
         grants.add(bucket, statement)?;
@@ -50,6 +52,7 @@ pub(super) fn parse(bucket: &str, body: &[u8]) -> S3Result<BucketChange> {
 }
 
 impl Grants {
+    /// Adds the prefixes that one statement makes public.
     fn add(&mut self, bucket: &str, statement: &Value) -> S3Result {
         // Only a statement that allows something to everybody is supported.
         let negations = ["NotPrincipal", "NotAction", "NotResource"];
@@ -58,7 +61,10 @@ impl Grants {
         {
             return Err(unsupported("a denial or an exception"));
         }
-        object(statement, &["Sid", "Effect", "Principal", "Action", "Resource", "Condition"])?;
+        check_object(
+            statement,
+            &["Sid", "Effect", "Principal", "Action", "Resource", "Condition"],
+        )?;
         let principal = &statement["Principal"];
         let condition = &statement["Condition"];
         if statement["Effect"] != "Allow" || principal.is_null() {
@@ -110,7 +116,8 @@ impl Grants {
         Ok(())
     }
 
-    /// Whoever may list exactly one prefix learns all names below it, so both operators mean the same.
+    /// Adds the prefixes that a statement lets everybody list. `StringEquals` grants as much as
+    /// `StringLike` with a final `*`, because listing a prefix reveals all names below it.
     fn add_listing(&mut self, condition: &Value) -> S3Result {
         if is_empty(condition) {
             self.list.push(String::new());
@@ -129,19 +136,24 @@ impl Grants {
     }
 }
 
-/// The characters that mean something in a pattern, and how a policy has them stand for themselves.
+/// The special characters of a pattern, each with its escape sequence in a policy.
 const ESCAPES: [(&str, &str); 3] = [("$", "${$}"), ("*", "${*}"), ("?", "${?}")];
 
 /// Returns the prefix in a pattern whose only wildcard is at its end.
 fn prefix_of(pattern: &str) -> S3Result<String> {
     let prefix = pattern.trim_end_matches('*');
-    let bare = ESCAPES.iter().fold(prefix.to_owned(), |text, (_, code)| text.replace(code, " "));
-    if prefix == pattern || bare.contains(['*', '?']) || bare.contains("${") {
+    let without_escapes =
+        ESCAPES.iter().fold(prefix.to_owned(), |text, (_, code)| text.replace(code, " "));
+    let has_inner_wildcard = without_escapes.contains(['*', '?']);
+    let has_variable = without_escapes.contains("${");
+    if prefix == pattern || has_inner_wildcard || has_variable {
         return Err(unsupported(&format!("the pattern {pattern:?}")));
     }
     Ok(ESCAPES.iter().rfold(prefix.to_owned(), |text, (plain, code)| text.replace(code, plain)))
 }
 
+/// Returns the policy as the client put it, if that `wording` still describes the settings.
+/// Otherwise returns a generated policy.
 pub(super) fn show(bucket: &str, settings: &BucketSettings, wording: &str) -> Response {
     let BucketSettings { public_read, public_list, .. } = settings;
     let is_current = parse(bucket, wording.as_bytes()).is_ok_and(|worded| {
@@ -172,7 +184,7 @@ fn generate(bucket: &str, settings: &BucketSettings) -> Value {
 }
 
 /// Checks that a value is an object with no other fields than these.
-fn object(value: &Value, fields: &[&str]) -> S3Result {
+fn check_object(value: &Value, fields: &[&str]) -> S3Result {
     if value.as_object().is_some_and(|it| it.keys().all(|key| fields.contains(&key.as_str()))) {
         Ok(())
     } else {
@@ -180,16 +192,18 @@ fn object(value: &Value, fields: &[&str]) -> S3Result {
     }
 }
 
-/// Counts the colons of valid JSON that are not within a text.
+/// Counts the fields in valid JSON, by counting the colons outside strings.
 fn count_fields(json: &[u8]) -> usize {
     let unescaped = String::from_utf8_lossy(json).replace(r"\\", "").replace(r#"\""#, "");
     unescaped.split('"').step_by(2).map(|outside| outside.matches(':').count()).sum()
 }
 
+/// Treats a single value as a list of one, as policies do.
 fn one_or_more(value: &Value) -> &[Value] {
     value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice)
 }
 
+/// Returns the strings of a field that is a string or a list of strings.
 fn texts<'a>(object: &'a Value, field: &str) -> S3Result<Vec<&'a str>> {
     let texts: Option<_> = one_or_more(&object[field]).iter().map(Value::as_str).collect();
     texts.ok_or_else(|| {

@@ -9,7 +9,8 @@ use crate::response::{Response, document};
 use crate::text::form_decode;
 use crate::xml::{Node, Xml};
 
-/// The most bytes of a tag, on average. Ten such tags leave room among the headers of an object.
+/// The maximum average size of a tag, in bytes. Ten such tags fit into the space for an object's
+/// headers, with room to spare.
 const TAG_BYTES: usize = 128 + 256;
 
 /// Reads a `Tagging` document with at most `limit` tags.
@@ -20,7 +21,7 @@ pub(crate) fn parse(body: &[u8], limit: usize) -> S3Result<Tags> {
     set.finish().and(root.finish()).map(|()| tags)
 }
 
-/// Takes the elements `Tag` out of another.
+/// Removes the `Tag` elements from `parent`, and returns them as at most `limit` tags.
 pub(crate) fn take(parent: &mut Node, limit: usize) -> S3Result<Tags> {
     let pairs = parent.all("Tag").into_iter().map(|mut tag| {
         let pair = (tag.required("Key")?.text, tag.text_of("Value"));
@@ -29,7 +30,7 @@ pub(crate) fn take(parent: &mut Node, limit: usize) -> S3Result<Tags> {
     collect(pairs, limit)
 }
 
-/// Reads the header `x-amz-tagging`, which is written like a query.
+/// Reads the header `x-amz-tagging`, which has the format of a URL query.
 pub(crate) fn of_request(head: &Head) -> S3Result<Tags> {
     let decode = |text| {
         form_decode(text)
@@ -41,6 +42,7 @@ pub(crate) fn of_request(head: &Head) -> S3Result<Tags> {
     collect(pairs.map(|(key, value)| Ok((decode(key)?, decode(value)?))), MAX_TAGS)
 }
 
+/// Collects key-value pairs into tags. Fails on duplicate keys, invalid tags, or too many bytes.
 fn collect(
     pairs: impl Iterator<Item = S3Result<(String, String)>>,
     limit: usize,

@@ -25,14 +25,16 @@ const V4_FIELDS: [&str; 4] =
 
 /// In any field, this stands for the name of the uploaded file.
 const FILE_NAME: &str = "${filename}";
-/// How often a form may have that. Without a limit, a small form could take megabytes.
+/// The most occurrences of `FILE_NAME` in a form. Without a limit, a small form could expand to
+/// megabytes.
 const MAX_NAMES: usize = 32;
 
 /// The fields of a form.
 pub(crate) struct Form(Fields);
 
 impl Form {
-    /// Reads a form up to its file, and puts its key into `head`.
+    /// Reads the fields that precede the file, and sets the object key in `head`. The returned body
+    /// continues with the content of the file.
     pub(crate) async fn read(head: &mut Head, body: RequestBody) -> S3Result<(Self, FormBody)> {
         let mut body = FormBody::new(head.header("content-type").unwrap_or_default(), body)?;
         body.length = head.number_header("content-length")?.unwrap_or(0);
@@ -48,11 +50,10 @@ impl Form {
         }
         form.insert_file_name(name)?;
         head.key = form.field("key")?.to_owned();
-        if form
-            .0
-            .insert("bucket".to_owned(), head.bucket.clone())
-            .is_some_and(|it| it != head.bucket)
-        {
+
+        // The policy checks the bucket like a field, whether or not the form has sent one.
+        let bucket_field = form.0.insert("bucket".to_owned(), head.bucket.clone());
+        if bucket_field.is_some_and(|bucket| bucket != head.bucket) {
             return Err(s3_error!(
                 AccessDenied,
                 "the form field `bucket` does not match the bucket in the URL"
@@ -110,10 +111,9 @@ impl Form {
             ));
         };
 
-        Ok((
-            access_key,
-            verify_policy(self.field("policy")?, scope, signature, &secret_of(access_key).await?),
-        ))
+        let policy = self.field("policy")?;
+        let secret = secret_of(access_key).await?;
+        Ok((access_key, verify_policy(policy, scope, signature, &secret)))
     }
 
     /// Checks the fields against the policy, and has `body` check the size of the file.
@@ -123,8 +123,8 @@ impl Form {
         policy.check(&self.0, now)
     }
 
-    /// Returns the `PutObject` that the fields stand for. The request's own headers are not signed,
-    /// so it has none of them.
+    /// Returns the `PutObject` request that the fields stand for. It has none of the headers of the
+    /// original request, because those are not signed.
     pub(crate) fn to_put(&self, head: &Head) -> S3Result<Head> {
         let mut headers = HeaderMap::new();
         for (field, value) in &self.0 {
@@ -189,6 +189,7 @@ impl Form {
         response.with("location", &location)
     }
 
+    /// Returns the value of a field, or an error if the field is missing or empty.
     fn field(&self, name: &str) -> S3Result<&str> {
         let value = self.0.get(name).map(String::as_str).filter(|value| !value.is_empty());
         value.ok_or_else(|| {
@@ -197,6 +198,7 @@ impl Form {
     }
 }
 
+/// Encodes pairs as the query of a URL.
 fn query<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
     let pairs = pairs.into_iter().map(|(name, value)| [name, value].map(url_encode).join("="));
     pairs.collect::<Vec<_>>().join("&")

@@ -1,6 +1,6 @@
-//! The policy of a form is what its signer allows: until when it may be sent, which values its fields
-//! may have, and how large its file may be. A condition that is not understood is refused, and so
-//! is a field that no condition covers.
+//! Parses and checks the policy of a browser upload form (`PostObject`). The signed policy says
+//! until when the form may be sent, which values its fields may have, and how large its file may
+//! be. An unknown condition is refused, and so is a field that no condition covers.
 
 use std::ops::RangeInclusive;
 
@@ -14,17 +14,18 @@ use crate::text::{number, parse_date};
 
 /// The fields that a policy cannot cover, because they sign it.
 const UNCOVERED: [&str; 4] = ["policy", "signature", "x-amz-signature", "awsaccesskeyid"];
-/// The beginnings of the fields that it need not cover. A checksum only adds a check.
+/// The prefixes of the fields that a policy need not cover. A checksum only adds a check.
 const HARMLESS: [&str; 2] = ["x-ignore-", "x-amz-checksum-"];
 
 pub(crate) struct Policy {
-    /// The second since 1970 from which the form is refused.
+    /// The Unix time, in seconds, from which the form is refused.
     expiration: u64,
     conditions: Vec<Condition>,
+    /// The allowed sizes of the file, in bytes.
     pub(super) sizes: RangeInclusive<u64>,
 }
 
-/// Demands that a field has a value, or begins with it. A missing field is empty.
+/// Requires that a field equals `value`, or begins with it. A missing field counts as empty.
 struct Condition {
     field: String,
     value: String,
@@ -45,13 +46,19 @@ impl Policy {
             json["expiration"].as_str().filter(|it| !it.contains(' ')).and_then(parse_date);
         let expiration = expiration
             .ok_or_else(|| invalid("`expiration` must be a time such as 2030-12-01T12:00:00Z"))?;
-        let conditions = json["conditions"]
-            .as_array()
-            .filter(|_| json.as_object().is_some_and(|it| it.len() == 2));
+
+        let has_two_fields = json.as_object().is_some_and(|object| object.len() == 2);
+        let conditions = match json["conditions"].as_array() {
+            Some(conditions) if has_two_fields => conditions,
+            _ => {
+                return Err(invalid(
+                    "it must have a list `conditions`, and no other field except `expiration`",
+                ));
+            }
+        };
+
         let mut policy = Self { expiration, conditions: Vec::new(), sizes: 0..=u64::MAX };
-        for condition in conditions.ok_or_else(|| {
-            invalid("it must have a list `conditions`, and no other field except `expiration`")
-        })? {
+        for condition in conditions {
             policy
                 .add(condition)
                 .ok_or_else(|| invalid(&format!("the condition {condition} is invalid")))?;
@@ -59,6 +66,8 @@ impl Policy {
         Ok(policy)
     }
 
+    /// Adds a condition, which is `{"field": "value"}` or a list such as `["starts-with", "$field",
+    /// "value"]`. Returns `None` if the condition is invalid.
     fn add(&mut self, condition: &Value) -> Option<()> {
         let (field, value, is_prefix) = match condition {
             Value::Object(object) if object.len() == 1 => {
@@ -83,6 +92,8 @@ impl Policy {
         Some(())
     }
 
+    /// Restricts the allowed file sizes to a range. Returns `None` if a bound is not a number, or
+    /// if no size remains.
     fn narrow_sizes(&mut self, least: &Value, most: &Value) -> Option<()> {
         let [least, most] = [least, most].map(|size| number::<u64>(&text(size)?));
         self.sizes = least?.max(*self.sizes.start())..=most?.min(*self.sizes.end());
@@ -110,10 +121,10 @@ impl Policy {
                 || HARMLESS.iter().any(|start| name.starts_with(start))
                 || self.conditions.iter().any(|condition| condition.field == *name)
         };
-        fields
-            .keys()
-            .find(|name| !is_covered(name))
-            .map_or(Ok(()), |name| denied(format!("Extra input fields: {name}")))
+        match fields.keys().find(|name| !is_covered(name)) {
+            Some(name) => denied(format!("Extra input fields: {name}")),
+            None => Ok(()),
+        }
     }
 }
 
@@ -122,7 +133,8 @@ impl Condition {
         let found = fields.get(&self.field).map_or("", String::as_str);
         match self.field.as_str() {
             _ if !self.is_prefix => found == self.value,
-            // A browser takes the last type of a list, so `image/png, text/html` is a page.
+            // Check every type in a list: a browser uses the last one, so it would render
+            // `image/png, text/html` as HTML.
             "content-type" => found.split(',').all(|kind| kind.trim().starts_with(&self.value)),
             _ => found.starts_with(&self.value),
         }

@@ -15,8 +15,9 @@ use crate::error::no_versions;
 /// The owner of every bucket and object.
 pub(crate) const OWNER: &str = "jangada";
 
-/// The headers that any write may have. Either they say how it is sent, or they mean nothing to an
-/// operation that does not read them: clients use one set of headers for all steps of an upload.
+/// The headers that any write may have. Some describe how the request is sent. The others have no
+/// effect on an operation that does not read them, and are allowed because clients send the same
+/// headers in all steps of an upload.
 const COMMON_HEADERS: Names = "x-amz-date x-amz-content-sha256 x-amz-decoded-content-length \
     x-amz-trailer x-amz-sdk-checksum-algorithm x-amz-user-agent x-amz-api-version x-amz-te \
     x-amz-security-token x-amz-request-payer x-amz-expected-bucket-owner \
@@ -35,8 +36,9 @@ const RENAME: Names = "x-amz-client-token x-amz-rename-source x-amz-rename-sourc
     x-amz-rename-source-if-none-match x-amz-rename-source-if-modified-since \
     x-amz-rename-source-if-unmodified-since";
 
-/// Headers that any write may have with the values that ask for nothing, in any case.
-/// An empty value asks for nothing either. Every bucket and object has the same owner.
+/// Headers that any write may have if their value asks only for the default behaviour. Each entry
+/// has the header names and those values, which are compared case-insensitively. An empty value is
+/// always allowed. A grant to `jangada` changes nothing, because that is the owner of everything.
 const DEFAULTS: [(Names, &[&str]); 10] = [
     ("x-amz-acl", &["private", "bucket-owner-full-control", "bucket-owner-read"]),
     ("x-amz-grant-*", &["id=jangada", "id=\"jangada\""]),
@@ -53,11 +55,11 @@ const DEFAULTS: [(Names, &[&str]); 10] = [
     ("x-amz-tagging x-amz-mfa", &[]),
 ];
 
-/// The parameters of the first version of the listing.
+/// The parameters of `ListObjects` (version 1).
 const LISTING: Names = "prefix delimiter encoding-type max-keys marker list-type";
 
 impl Operation {
-    /// Refuses the request if carrying out this operation would not be what it asks for.
+    /// Refuses the request if it asks for something that this operation would ignore.
     pub(crate) fn admit(self, head: &Head) -> S3Result {
         if self == Self::Unknown {
             return Err(unknown(head));
@@ -103,7 +105,7 @@ impl Operation {
             Self::PutBucketSetting | Self::DeleteBucketSetting => "id",
             _ => "",
         };
-        // The one subresource that a request can have is that of its operation.
+        // Any subresource is fine: a request has at most one, and that has selected the operation.
         contains(own, name) || is_subresource(name) || is_common_parameter(name)
     }
 
@@ -172,16 +174,18 @@ impl Operation {
     }
 }
 
-/// S3 leaves `x-*` to its users, and SDKs put the name of the operation into `x-id`. In a URL of
-/// version 2, boto3 notes the two other headers that its signature demands.
+/// Whether any request may have this parameter. S3 leaves `x-*` to its users, and SDKs put the name
+/// of the operation into `x-id`. In a presigned URL of Signature Version 2, boto3 adds the two
+/// signed headers `Content-Type` and `Content-MD5` as parameters.
 fn is_common_parameter(name: &str) -> bool {
     contains("x-* X-* response-* versionId content-type content-md5 Content-Type Content-MD5", name)
         || V4_PARAMETERS.contains(&name)
         || V2_PARAMETERS.contains(&name)
 }
 
-/// Finds a name without a value in a request that has nothing of a listing, which is how a
-/// subresource looks that Amazon has added. An SDK would read a listing as its empty configuration.
+/// Finds a parameter that looks like a subresource that Amazon has added since this was written: it
+/// has no value, and the request has no listing parameters. If such a request were answered with a
+/// listing, an SDK would take that for an empty configuration.
 fn future_subresource(head: &Head) -> Option<&str> {
     if head.query.keys().any(|name| contains(LISTING, name)) {
         return None;
@@ -190,7 +194,8 @@ fn future_subresource(head: &Head) -> Option<&str> {
     bare.find(|name| name.starts_with(char::is_alphabetic) && !is_common_parameter(name))
 }
 
-/// There are no accounts here, so a bucket is nobody else's, whichever account a client names.
+/// Whether an expected bucket owner is acceptable. jangada has no accounts, so any AWS account ID
+/// is.
 fn may_be_owner(expected: &str) -> bool {
     let is_account = expected.len() == 12 && expected.bytes().all(|byte| byte.is_ascii_digit());
     is_account || ["", OWNER].contains(&expected)
@@ -204,6 +209,7 @@ fn unsupported(head: &Head, subresource: &str) -> S3Error {
     )
 }
 
+/// Returns the error that explains why a request matches no operation.
 fn unknown(head: &Head) -> S3Error {
     let mut subresources = head.query.keys().filter(|name| is_subresource(name));
     match (subresources.next(), subresources.next()) {

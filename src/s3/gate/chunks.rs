@@ -3,6 +3,10 @@
 //!
 //! A chunk may be as large as the object, so its data is passed on piece by piece, before its
 //! signature is verified. Nothing is committed unless the body has ended without an error.
+//!
+//! Each chunk is a line `SIZE` or `SIZE;chunk-signature=SIGNATURE`, with the size in hexadecimal,
+//! followed by the data and a line break. A chunk of size 0 ends the content, and trailers may
+//! follow.
 
 use std::mem;
 
@@ -15,7 +19,7 @@ use crate::codes::{S3Error, S3Result, s3_error};
 /// The longest line before a chunk, and the most bytes after the last one.
 const MAX_TEXT: usize = 1024;
 
-/// A decoder, which takes the body in any pieces.
+/// An incremental decoder. The body may arrive in pieces of any size.
 pub(crate) struct Chunks {
     /// `None` if the chunks have no signatures.
     signed: Option<Box<Signed>>,
@@ -24,6 +28,7 @@ pub(crate) struct Chunks {
     text: Vec<u8>,
 }
 
+/// The state for verifying the signatures of the chunks.
 struct Signed {
     chain: Chain,
     /// The signature of the current chunk, and the hash of what has arrived of its data.
@@ -31,11 +36,13 @@ struct Signed {
     hash: Context,
 }
 
+/// What the decoder expects next.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     Size,
-    /// So many bytes of the chunk are to come.
+    /// This many more bytes of the chunk's data.
     Data(u64),
+    /// The line break after the data.
     EndOfData,
     Trailers,
 }
@@ -49,7 +56,8 @@ impl Chunks {
         Self { signed, state: State::Size, text: Vec::new() }
     }
 
-    /// Consumes `input` up to the end of the next data, and returns that; empty if it has none.
+    /// Consumes `input` up to the end of the next piece of content, and returns that piece. The
+    /// result is empty if `input` runs out before any content.
     pub(crate) fn decode(&mut self, input: &mut Bytes) -> S3Result<Bytes> {
         while !input.is_empty() {
             if let State::Data(left) = self.state {
@@ -75,6 +83,7 @@ impl Chunks {
         Ok(Bytes::new())
     }
 
+    /// Handles the complete line in `text`, and returns the next state.
     fn after_line(&mut self) -> S3Result<State> {
         let line = str::from_utf8(&self.text).ok().and_then(|line| line.strip_suffix("\r\n"));
         let line = line.ok_or_else(malformed)?;
@@ -107,8 +116,8 @@ impl Chunks {
         Ok(next)
     }
 
-    /// Checks that the body has ended with its last chunk and with the trailer that was
-    /// `announced`, if any, and returns the value of that.
+    /// Checks that the body has ended with its last chunk, and with the `announced` trailer if
+    /// there is one. Returns the value of that trailer.
     pub(crate) fn finish(&mut self, announced: Option<&str>) -> S3Result<Option<String>> {
         if self.state != State::Trailers {
             return Err(s3_error!(IncompleteBody, "the body ends before its last chunk"));

@@ -34,13 +34,14 @@ pub(crate) struct Claim<'a> {
 
 /// The version of a signature, and what that version signs besides the request.
 pub(crate) enum Scheme<'a> {
-    /// `date` is the line that the signed text has for the time.
+    /// `date` is the date line of the string to sign.
     V2 {
         date: &'a str,
     },
     V4(V4<'a>),
 }
 
+/// What Signature Version 4 signs besides the request.
 pub(crate) struct V4<'a> {
     /// The time of signing in the form `20060301T120000Z`, however the request writes it.
     pub(crate) time: String,
@@ -157,8 +158,11 @@ impl<'a> Claim<'a> {
         };
         recent_date(head, now)?;
         // `x-amz-date` is signed among the other headers, and then `Date` is not.
-        let date = head.header("date").filter(|_| head.header("x-amz-date").is_none());
-        Ok(Self { access_key, signature, scheme: Scheme::V2 { date: date.unwrap_or_default() } })
+        let date = match head.header("x-amz-date") {
+            Some(_) => "",
+            None => head.header("date").unwrap_or_default(),
+        };
+        Ok(Self { access_key, signature, scheme: Scheme::V2 { date } })
     }
 
     fn v2_url(head: &'a Head, signature: &'a str, now: u64) -> S3Result<Self> {
@@ -201,15 +205,18 @@ fn recent_date(head: &Head, now: u64) -> S3Result<u64> {
 pub(crate) fn split_credential<'a>(credential: &'a str, time: &str) -> Option<(&'a str, &'a str)> {
     let (access_key, scope) = credential.split_once('/')?;
     let (day, _) = time.split_once('T')?;
+    // The scope is `DAY/REGION/s3/aws4_request`, and any region is accepted.
     let mut parts = scope.split('/');
     let is_valid = parts.next() == Some(day) && parts.skip(1).eq(["s3", "aws4_request"]);
     is_valid.then_some((access_key, scope))
 }
 
-/// Version 4 covers only the headers that the signer lists. Whoever has a URL for an upload could
-/// add `x-amz-copy-source`, and read any object of the signer.
+/// Checks that the `signed` headers include all that matter. Version 4 covers only the headers that
+/// the signer lists. Without this check, anyone with a presigned upload URL could add
+/// `x-amz-copy-source`, and read any object of the signer.
 fn check_coverage(head: &Head, signed: &str) -> S3Result {
-    // The hash of the body and the time are signed in any case, or else only add a check.
+    // The body's hash and the time need not be listed: each is either part of the signature anyway,
+    // or only adds a check.
     let must_be_signed = head.headers.keys().map(http02::HeaderName::as_str).filter(|name| {
         name.starts_with("x-amz-")
             && !["x-amz-content-sha256", "x-amz-date"].contains(name)

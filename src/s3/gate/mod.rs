@@ -52,7 +52,7 @@ pub(crate) struct Head {
     from_parameters: Vec<HeaderName>,
 }
 
-/// The domains below which a host names a bucket.
+/// The domains for virtual-hosted addressing, in which the host `BUCKET.DOMAIN` names a bucket.
 pub(crate) struct Domains(pub(crate) Vec<String>);
 
 impl Head {
@@ -81,9 +81,13 @@ impl Head {
         Ok(head)
     }
 
-    /// Returns the request as it is if each `+` in its path stands for a space; `None` without any.
+    /// Returns a copy of the request in which each `+` in the path is read as a space; `None` if
+    /// the path has no `+`.
     pub(crate) fn with_plus_as_space(&self) -> Option<Self> {
-        let path = Some(self.uri.path()).filter(|path| path.contains('+'))?.replace('+', "%20");
+        if !self.uri.path().contains('+') {
+            return None;
+        }
+        let path = self.uri.path().replace('+', "%20");
         let in_host = self.has_bucket_in_host.then_some(self.bucket.as_str());
         let (_, key) = parse_path(in_host, &url_decode(&path).ok()?).ok()?;
         let uri = format!("{path}?{}", self.uri.query().unwrap_or_default()).parse().ok()?;
@@ -92,7 +96,8 @@ impl Head {
 
     /// The URL of the object, as the client has addressed it.
     pub(crate) fn url(&self) -> String {
-        // A load balancer that ends TLS says so. A client that lies misleads only itself.
+        // A load balancer that terminates TLS reports the original scheme in this header. A client
+        // that forges it misleads only itself.
         let forwarded = self.header("x-forwarded-proto").and_then(|all| all.split(',').next());
         let is_secure = forwarded
             .map_or(self.is_over_tls, |scheme| scheme.trim().eq_ignore_ascii_case("https"));
@@ -160,7 +165,8 @@ impl Head {
         Ok(())
     }
 
-    /// Returns the `PutObject` for which a form stands.
+    /// Returns a `PutObject` request for the same object, with these headers. A form upload becomes
+    /// such a request.
     pub(crate) fn as_put(&self, headers: HeaderMap) -> Self {
         Self {
             method: Method::PUT,
@@ -173,18 +179,20 @@ impl Head {
 }
 
 impl Domains {
+    /// Returns the bucket that a `Host` header names, if it is a subdomain of one of the domains.
     fn bucket<'a>(&self, host: &'a str) -> Option<&'a str> {
         let name = host.split_once(':').map_or(host, |(name, _port)| name).trim_end_matches('.');
         if name.parse::<std::net::IpAddr>().is_ok() {
             return None;
         }
         // The longest domain wins, if one is below another.
-        let rests = self.0.iter().filter_map(|domain| {
-            let (rest, end) = name.split_at_checked(name.len().checked_sub(domain.len())?)?;
-            let rest = if rest.is_empty() { rest } else { rest.strip_suffix('.')? };
-            end.eq_ignore_ascii_case(domain).then_some(rest)
+        let subdomains = self.0.iter().filter_map(|domain| {
+            let domain_start = name.len().checked_sub(domain.len())?;
+            let (front, suffix) = name.split_at_checked(domain_start)?;
+            let subdomain = if front.is_empty() { front } else { front.strip_suffix('.')? };
+            suffix.eq_ignore_ascii_case(domain).then_some(subdomain)
         });
-        rests.min_by_key(|rest| rest.len()).filter(|bucket| !bucket.is_empty())
+        subdomains.min_by_key(|subdomain| subdomain.len()).filter(|bucket| !bucket.is_empty())
     }
 }
 
@@ -197,7 +205,8 @@ fn whole_number(name: &str, text: Option<&str>) -> S3Result<Option<u64>> {
     text.map(|text| number(text).ok_or_else(invalid)).transpose()
 }
 
-/// Joins the values of each header, as a signer does. Those that S3 reads must be UTF-8.
+/// Joins the values of each repeated header with commas, as a signer does. Fails if a header that
+/// the S3 API reads is not UTF-8.
 fn join_repeated_headers(headers: HeaderMap) -> S3Result<HeaderMap> {
     const READ: names::Names = "x-amz-* if-* content-* cache-control expires range host";
     let is_binary = |(name, value): &(&HeaderName, &HeaderValue)| {
@@ -226,8 +235,8 @@ pub(crate) fn parameters_of(uri: &Uri) -> impl Iterator<Item = S3Result<(String,
     })
 }
 
-/// Parses a query. If a parameter is repeated, a read takes its first value. A write must have only
-/// one.
+/// Parses a query. If a parameter is repeated with different values, a read uses the first value,
+/// and a write is refused.
 fn parse_query(uri: &Uri, is_read: bool) -> S3Result<BTreeMap<String, String>> {
     let mut parameters = BTreeMap::new();
     for (count, pair) in parameters_of(uri).enumerate() {
@@ -235,6 +244,7 @@ fn parse_query(uri: &Uri, is_read: bool) -> S3Result<BTreeMap<String, String>> {
             return Err(s3_error!(InvalidURI, "the URL has more than {MAX_PARAMETERS} parameters"));
         }
         let (name, value) = pair?;
+        // The parameters of a presigned URL are case-insensitive, and get their standard spelling.
         let standard = claim::V4_PARAMETERS.iter().find(|it| it.eq_ignore_ascii_case(&name));
         let name = standard.map_or(name, |&standard| standard.to_owned());
         match parameters.get(&name) {
@@ -248,7 +258,8 @@ fn parse_query(uri: &Uri, is_read: bool) -> S3Result<BTreeMap<String, String>> {
     Ok(parameters)
 }
 
-/// Returns the bucket and the key of a decoded path, which is not normalized.
+/// Returns the bucket and the key of a decoded path, which is not normalized. `bucket` is the
+/// bucket that the host names, if any; then the whole path is the key.
 pub(crate) fn parse_path(bucket: Option<&str>, path: &str) -> S3Result<(String, String)> {
     let Some(path) = path.strip_prefix('/') else {
         return Err(s3_error!(InvalidURI, "the path must begin with `/`"));

@@ -1,6 +1,6 @@
 //! A compact notation for the long lists of headers and parameters that the gate accepts.
 
-/// Names, separated by blanks. One that ends in `*` stands for all that begin so.
+/// Names separated by spaces. A name that ends in `*` matches every name with that prefix.
 pub(super) type Names = &'static str;
 
 pub(super) fn contains(names: Names, name: &str) -> bool {

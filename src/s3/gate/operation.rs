@@ -28,8 +28,9 @@ operations! {
 }
 
 impl Operation {
-    /// A request with a subresource that is not supported is `Unknown`, and never taken for one
-    /// without it.
+    /// Returns the operation that a request asks for. A *subresource* is a parameter such as `?acl`
+    /// that selects the operation. A request with an unsupported subresource, or with several, is
+    /// `Unknown`, and is never treated as if it had none.
     pub(crate) fn of(head: &Head) -> Self {
         if head.method == http02::Method::OPTIONS {
             return Self::Preflight;
@@ -102,12 +103,13 @@ impl Operation {
         }
     }
 
-    /// Whether it makes an object or a part of stored bytes, which the server verifies first.
+    /// Whether the operation builds an object or a part from stored bytes, which the server
+    /// verifies first.
     pub(crate) fn reuses_stored_bytes(self) -> bool {
         matches!(self, Self::CopyObject | Self::UploadPartCopy | Self::CompleteMultipartUpload)
     }
 
-    /// Whether a bucket can let everybody ask for this.
+    /// Whether a bucket's settings can allow this operation without a signature.
     pub(crate) fn can_be_public(self) -> bool {
         matches!(
             self,
@@ -125,6 +127,7 @@ impl Operation {
     }
 }
 
+/// Whether the request's body is an HTML form.
 pub(crate) fn is_form(head: &Head) -> bool {
     let kind = head.header("content-type").and_then(|kind| kind.split(';').next());
     kind.is_some_and(|kind| kind.trim().eq_ignore_ascii_case("multipart/form-data"))

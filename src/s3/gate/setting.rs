@@ -4,8 +4,8 @@
 
 use super::names::{Names, contains};
 
-/// The parameters that make a request be about something else than the object or the listing. The
-/// last line has those of MinIO.
+/// The subresources: the parameters that make a request address something other than the object or
+/// the listing. The last line has MinIO's extensions.
 const SUBRESOURCES: Names = "abac accelerate acl analytics annotation attributes cors delete \
     encryption intelligent-tiering inventory legal-hold lifecycle location logging \
     metadataConfiguration metadataInventoryTable metadataJournalTable metadataTable metrics \
@@ -23,7 +23,7 @@ pub(crate) struct Setting {
     pub(crate) default: Unset,
 }
 
-/// How Amazon answers for a bucket on which a setting was never made.
+/// How Amazon responds to a `GET` of a setting that was never configured.
 pub(crate) enum Unset {
     /// With 404 and this code. Deleting such a setting succeeds.
     Missing(&'static str),

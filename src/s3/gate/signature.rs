@@ -23,12 +23,13 @@ const V2_SUBRESOURCES: &str = "accelerate acl analytics cors delete inventory li
     logging metrics notification object-lock partNumber policy replication requestPayment restore \
     select select-type tagging torrent uploadId uploads versionId versioning versions website";
 
-/// Verifies the signatures of version 4 in one request. Those of its chunks each cover the one
-/// before.
+/// Verifies the Version 4 signatures of one request. They form a chain: the signature of each chunk
+/// of the body covers the previous signature.
 pub(crate) struct Chain {
     key: hmac::Key,
-    /// The time and the scope, which every signed text has.
+    /// The lines with the time and the scope, which are part of every string to sign.
     context: String,
+    /// The last signature that was verified.
     previous: [u8; 32],
 }
 
@@ -50,9 +51,11 @@ struct SigningKey {
 }
 
 impl Verifier {
-    /// Verifies the signature of a request, and returns what verifies its chunks if the version of
-    /// the signature has any. Whether the access key exists is not checked, and its `secret` must
-    /// never change.
+    /// Verifies the signature of a request. For Version 4, returns the `Chain` that verifies the
+    /// chunks of its body.
+    ///
+    /// This does not check that the access key exists. The key's `secret` must never change,
+    /// because the signing keys derived from it are cached.
     pub(crate) fn verify(
         &self,
         head: &Head,
@@ -103,12 +106,14 @@ fn wrong_signature() -> S3Error {
     )
 }
 
+/// Derives the Version 4 signing key, with one HMAC for each part of the scope.
 fn signing_key(scope: &str, secret: &str) -> hmac::Key {
     let key = |bytes: &[u8]| hmac::Key::new(hmac::HMAC_SHA256, bytes);
     let derive = |from, part: &str| key(hmac::sign(&from, part.as_bytes()).as_ref());
     scope.split('/').fold(key(["AWS4", secret].concat().as_bytes()), derive)
 }
 
+/// Tries each canonical request that the client may have signed. Returns the chain if one matches.
 fn verify_v4(head: &Head, v4: &V4<'_>, signature: &str, key: hmac::Key) -> Option<Chain> {
     let mut chain = Chain { key, context: [&v4.time, "\n", v4.scope].concat(), previous: [0; 32] };
     let query = canonical_query(head)?;
@@ -118,6 +123,7 @@ fn verify_v4(head: &Head, v4: &V4<'_>, signature: &str, key: hmac::Key) -> Optio
     let encoded = url_encode(&decoded);
     // Some clients sign the path as they send it, and not as the specification encodes it.
     let paths = [Some(&*encoded), (sent != encoded).then_some(sent)];
+    // A presigned URL usually does not sign the body, but may sign its hash.
     let unsigned = v4.is_presigned.then_some("UNSIGNED-PAYLOAD");
     for payload in unsigned.into_iter().chain(head.header("x-amz-content-sha256")) {
         for path in paths.into_iter().flatten() {
@@ -163,8 +169,10 @@ fn canonical_headers(head: &Head, signed: &str) -> Vec<u8> {
         text.push(b':');
         let value = head.headers.get(*name).map(HeaderValue::as_bytes).unwrap_or_default();
         let words = value.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
-        for (place, word) in words.enumerate() {
-            text.extend((place > 0).then_some(b' '));
+        for (position, word) in words.enumerate() {
+            if position > 0 {
+                text.push(b' ');
+            }
             text.extend_from_slice(word);
         }
         text.push(b'\n');
@@ -178,10 +186,10 @@ impl Chain {
     /// Verifies the signature of the next chunk, whose data has this SHA-256.
     pub(crate) fn verify_chunk(&mut self, hash: &[u8], signature: &str) -> S3Result {
         let hashes = format!("{}\n{EMPTY_HASH}\n{}", hex(&self.previous), hex(hash));
-        let is_valid = self.advance("AWS4-HMAC-SHA256-PAYLOAD", &hashes, signature);
-        is_valid
-            .then_some(())
-            .ok_or_else(|| s3_error!(SignatureDoesNotMatch, "a chunk is not signed correctly"))
+        if !self.advance("AWS4-HMAC-SHA256-PAYLOAD", &hashes, signature) {
+            return Err(s3_error!(SignatureDoesNotMatch, "a chunk is not signed correctly"));
+        }
+        Ok(())
     }
 
     /// Verifies the signature of the trailer, which follows the last chunk.
@@ -189,24 +197,32 @@ impl Chain {
         let line = format!("{}:{value}\n", name.to_ascii_lowercase());
         let hash = digest::digest(&SHA256, line.as_bytes());
         let hashes = format!("{}\n{}", hex(&self.previous), hex(hash.as_ref()));
-        let is_valid = self.advance("AWS4-HMAC-SHA256-TRAILER", &hashes, signature);
-        is_valid
-            .then_some(())
-            .ok_or_else(|| s3_error!(SignatureDoesNotMatch, "the trailer is not signed correctly"))
+        if !self.advance("AWS4-HMAC-SHA256-TRAILER", &hashes, signature) {
+            return Err(s3_error!(SignatureDoesNotMatch, "the trailer is not signed correctly"));
+        }
+        Ok(())
     }
 
-    /// Returns whether the signature is valid, and if so makes it the one that the next covers.
+    /// Returns whether the signature is valid. If so, it becomes the previous signature of the
+    /// chain.
     fn advance(&mut self, kind: &str, hashes: &str, signature: &str) -> bool {
         let text = [kind, &self.context, hashes].join("\n");
-        let valid = unhex(signature)
-            .filter(|signature| hmac::verify(&self.key, text.as_bytes(), signature).is_ok());
-        valid.map(|signature| self.previous = signature).is_some()
+        let Some(signature) = unhex::<32>(signature) else { return false };
+        let is_valid = hmac::verify(&self.key, text.as_bytes(), &signature).is_ok();
+        if is_valid {
+            self.previous = signature;
+        }
+        is_valid
     }
 }
 
+/// Returns whether a Version 2 signature matches one of the strings that the client may have
+/// signed.
 fn verify_v2(head: &Head, date: &str, signature: &str, secret: &str) -> bool {
     // A `+` that was not escaped in a URL has been read as a space.
     let Ok(signature) = BASE64.decode(signature.replace(' ', "+")) else { return false };
+
+    // Build the string to sign, up to the end of the path.
     let header = |name| head.header(name).unwrap_or_default();
     let mut start =
         [head.method.as_str(), header("content-md5"), header("content-type"), date, ""].join("\n");
@@ -217,6 +233,8 @@ fn verify_v2(head: &Head, date: &str, signature: &str, secret: &str) -> bool {
         start.extend(["/", &head.bucket]);
     }
     start.push_str(head.uri.path());
+
+    // Try each variant of the rest.
     let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret.as_bytes());
     // boto3 sends `/bucket` but signs `/bucket/`, which means the same.
     let slash = (head.key.is_empty() && !start.ends_with('/')).then_some("/");

@@ -48,10 +48,13 @@ pub(super) fn of_request(head: &Head) -> S3Result<Attributes> {
             _ if is_stored(name) => value.to_owned(),
             _ => continue,
         };
-        match name {
-            _ if value.is_empty() => {}
-            "content-type" => attributes.content_type = Some(value),
-            _ => drop(attributes.headers.insert(name.to_owned(), value)),
+        if value.is_empty() {
+            continue;
+        }
+        if name == "content-type" {
+            attributes.content_type = Some(value);
+        } else {
+            attributes.headers.insert(name.to_owned(), value);
         }
     }
 

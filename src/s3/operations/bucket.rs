@@ -93,7 +93,8 @@ impl Call<'_> {
 
         // Create the bucket, and apply the settings only if it is new.
         let created = self.once(self.administrator()?, &[]).create_bucket(bucket).await.or_s3();
-        // A top-level folder that another API has filled is not new, although its record is.
+        // A top-level folder that another API has put files into is not a new bucket, even if its
+        // record was just created.
         if has_settings
             && matches!(created, Ok(true))
             && self.reader(Access::Admin).bucket_details(bucket).await.or_s3()?.files == 0
@@ -144,14 +145,15 @@ impl Call<'_> {
         [&self.head.bucket, "/"].concat()
     }
 
-    /// Carries out a deletion of objects, and sees to it that the bucket outlasts them. A top
-    /// folder that another API has made has no record, and would end with its last file.
+    /// Runs a deletion of objects, and makes sure that the bucket still exists afterwards. A
+    /// top-level folder that another API has created has no record, and would disappear with its
+    /// last file, so the record is created first.
     pub(super) async fn keeping_bucket<T>(
         &self,
         deletion: impl Future<Output = S3Result<T>>,
     ) -> S3Result<T> {
         let bucket = &self.head.bucket;
-        // This server's own state will do, so a bucket with a record costs no further round.
+        // A local read is enough, so a bucket that has a record costs no extra round trip.
         let mut has_record = self.host.local().details(&self.record()).await.is_ok();
         if is_on(Bug::BucketEndsWithObject) {
             has_record = true;
@@ -170,7 +172,8 @@ impl Call<'_> {
                 }
                 Ok(deleted)
             }
-            // The deletion meets any other refusal again, unless it is a retry that has its answer.
+            // The record exists now, or was refused for another reason. The deletion then gets the
+            // same refusal, unless it is a retry whose result is already saved.
             _ => deletion.await,
         }
     }

@@ -1,5 +1,7 @@
-//! A cache that saves frequent requests an extra query. No authorization and no deletion depends on
-//! it.
+//! Caches two things that frequent S3 requests would otherwise have to query: whether the cluster's
+//! feature level supports bucket settings, and the expiry rules of buckets. The rules only serve
+//! the response header `x-amz-expiration`, so no authorization and no deletion depends on the
+//! cache.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -18,14 +20,17 @@ use crate::text::{http_date, url_encode};
 /// For how long expiry rules are remembered, and for how many buckets.
 const LIFETIME: Duration = Duration::from_secs(1);
 const MAX_BUCKETS: usize = 256;
-/// How long this server's own copy of the state is waited for, where it only saves a round.
+/// The timeout for an optional read, such as a local one that only saves a round trip to the
+/// leader.
 pub(super) const LOCAL_READ_TIMEOUT: Duration = Duration::from_millis(100);
 
 type Rules = Rc<[ExpiryRule]>;
 
+/// The contents of the cache.
 #[derive(Default)]
 pub(crate) struct Remembered {
-    /// Whether the cluster was found to be at the feature level of settings, which never falls.
+    /// Whether the cluster's feature level was found to support settings. The level never
+    /// decreases.
     has_settings: Cell<bool>,
     /// The expiry rules of buckets, and when they were read.
     rules: RefCell<BTreeMap<String, (Duration, Rules)>>,
@@ -41,10 +46,14 @@ impl Call<'_> {
             )
         };
         let known = &self.remembered.has_settings;
-        if !known.get()
-            && (ask(self.host.local().with_timeout(LOCAL_READ_TIMEOUT)).await.unwrap_or(false)
-                || ask(self.host.reader()).await?)
-        {
+        if known.get() {
+            return Ok(true);
+        }
+
+        // The local state may be behind, so only its "yes" is final.
+        let is_known_locally =
+            ask(self.host.local().with_timeout(LOCAL_READ_TIMEOUT)).await.unwrap_or(false);
+        if is_known_locally || ask(self.host.reader()).await? {
             known.set(true);
         }
         Ok(known.get())
@@ -77,7 +86,8 @@ impl Call<'_> {
         }
     }
 
-    /// Tells the client when an object will expire whose tags were not in the request.
+    /// Like `set_expiration`, for a write whose request did not carry the object's tags. If a rule
+    /// needs the tags, they are read first; if that fails, the header is left out.
     pub(super) async fn set_expiration_of(&self, response: &mut Response, written: &Written) {
         let mut tags = Tags::new();
         if self.rules().await.iter().any(|rule| !rule.tags.is_empty()) {
@@ -90,6 +100,7 @@ impl Call<'_> {
         self.set_expiration(response, &written.file, written.modified, &tags).await;
     }
 
+    /// Returns the bucket's expiry rules, from the cache if they are recent enough.
     async fn rules(&self) -> Rules {
         let known = self.remembered.rules.borrow().get(&self.head.bucket).cloned();
         match known {

@@ -1,5 +1,5 @@
 //! Evaluates conditional headers such as `If-Match` (RFC 9110, section 13). A read checks them
-//! here. For a write they become tests, which the store makes in the same step as the change.
+//! here. For a write they become `Test`s, which the store checks atomically with the change.
 
 use jangada_engine::Client;
 use jangada_files::{Test, Timestamp};
@@ -17,8 +17,9 @@ pub(super) struct Conditions {
     changed: Option<Version>,
 }
 
-/// What a client knows of an object.
+/// The version of an object that a condition compares with.
 enum Version {
+    /// `*`, which matches any existing object.
     Any,
     /// Entity tags without their quotes. A weak tag begins with `W/`.
     Etags(Vec<String>),
@@ -27,9 +28,10 @@ enum Version {
 }
 
 impl Conditions {
-    /// Reads the headers that begin with `prefix`: nothing for the object of the request.
+    /// Reads the conditional headers whose names begin with `prefix`, such as `x-amz-copy-source-`.
+    /// The prefix is empty for the conditions on the request's own object.
     pub(super) fn of(head: &Head, prefix: &str) -> S3Result<Self> {
-        // Most requests have no condition, and need not have the names put together.
+        // Most requests have no condition. Return early, without allocating the header names.
         let is_condition =
             |name: &str| name.strip_prefix(prefix).is_some_and(|it| it.starts_with("if-"));
         if !head.headers.keys().any(|name| is_condition(name.as_str())) {
@@ -54,7 +56,7 @@ impl Conditions {
         })
     }
 
-    /// Returns the tests that the store must make before it carries out a change.
+    /// Returns the preconditions that the store must check before it applies a change.
     pub(super) fn tests(self) -> impl Iterator<Item = Test> {
         let unchanged = self.unchanged.map(|version| match version {
             Version::Any => Test::Exists,
@@ -71,22 +73,29 @@ impl Conditions {
         unchanged.into_iter().chain(changed)
     }
 
-    /// Returns the client, whose change demands these conditions of the file.
+    /// Adds these conditions to `client`, as preconditions on the file `name`.
     pub(super) fn on(self, client: Client, name: &str) -> Client {
         self.tests().fold(client, |client, test| client.when(name, test))
     }
 
-    /// Returns whether a reading client wants the object, rather than having this version already.
+    /// Checks the conditions of a read against the object's ETag and modification time. Returns
+    /// `false` if the client already has this version (304), and an error if a precondition fails
+    /// (412).
     pub(super) fn wants(&self, etag: &str, modified: u64) -> S3Result<bool> {
-        let is = |version: &Version, compared: fn(&str) -> &str| match version {
+        let is_match = |version: &Version, normalize: fn(&str) -> &str| match version {
             Version::Any => true,
-            Version::Etags(etags) => etags.iter().any(|known| compared(known) == etag),
+            Version::Etags(etags) => etags.iter().any(|known| normalize(known) == etag),
             Version::At(time) => modified <= *time,
         };
-        if self.unchanged.as_ref().is_some_and(|version| !is(version, |etag| etag)) {
+
+        // `If-Match` uses the strong comparison, in which a weak tag never matches.
+        if self.unchanged.as_ref().is_some_and(|version| !is_match(version, |etag| etag)) {
             return Err(precondition_failed());
         }
-        Ok(!self.changed.as_ref().is_some_and(|version| is(version, strong)))
+
+        // `If-None-Match` uses the weak comparison, which ignores `W/`.
+        let client_has_it = self.changed.as_ref().is_some_and(|version| is_match(version, strong));
+        Ok(!client_has_it)
     }
 }
 
@@ -104,6 +113,7 @@ pub(super) fn unquoted(etag: &str) -> String {
     etag.trim().replace('"', "")
 }
 
+/// Removes the marker `W/` from a weak ETag.
 fn strong(etag: &str) -> &str {
     etag.strip_prefix("W/").unwrap_or(etag)
 }

@@ -25,9 +25,10 @@ use crate::gate::{Head, parse_path};
 use crate::response::{Response, document, empty, quoted};
 use crate::text::{form_decode, hex, number, unhex, url_decode, xml_date};
 
-/// The object that is copied.
+/// The source object of a copy.
 struct Original {
     bucket: String,
+    /// The name of the object's file, including the bucket.
     name: String,
 }
 
@@ -72,7 +73,9 @@ impl Call<'_> {
         let mut response = document("CopyObjectResult", |xml| {
             xml.text("LastModified", xml_date(seconds(written.modified)));
             xml.text("ETag", quoted(&written.etag));
-            checksum.inspect(|checksum| checksum.write_with_kind(xml));
+            if let Some(checksum) = checksum {
+                checksum.write_with_kind(xml);
+            }
         });
         self.set_expiration_of(&mut response, &written).await;
         Ok(response)
@@ -88,18 +91,21 @@ impl Call<'_> {
         algorithm: Option<Algorithm>,
     ) -> S3Result<(Change, Option<(String, Checksum)>)> {
         let directive = self.head.header("x-amz-tagging-directive").unwrap_or_default();
-        let tags =
-            directive.eq_ignore_ascii_case("REPLACE").then(|| tagging::of_request(self.head));
-        let tags = tags.transpose()?;
+        let tags = if directive.eq_ignore_ascii_case("REPLACE") {
+            Some(tagging::of_request(self.head)?)
+        } else {
+            None
+        };
         let is_public = acl::is_public(self.head);
         self.check_tags_and_acl(&tagging::of_request(self.head)?, is_public).await?;
 
-        // A copy onto itself must change something. A missing object or right is reported first.
-        let changes = attributes.is_some()
+        // A copy onto itself must change something. A missing object or permission is reported
+        // first.
+        let changes_something = attributes.is_some()
             || tags.is_some()
             || algorithm.is_some()
             || self.head.header("x-amz-storage-class").is_some();
-        if original.name == name && !changes {
+        if original.name == name && !changes_something {
             self.reader(Access::Write).details(name).await.or_s3()?;
             return Err(s3_error!(InvalidRequest, "a copy onto itself must replace the metadata"));
         }
@@ -129,10 +135,11 @@ impl Call<'_> {
             Command::Copy { file, uuid, name: name.to_owned(), replace: true, attributes }
         };
         let conditions = tests.map(|test| Condition::on(name, test));
-        Ok((self.copying(original, hashed.as_ref(), conditions, copy)?, computed))
+        Ok((self.guard_copy(original, hashed.as_ref(), conditions, copy)?, computed))
     }
 
-    /// The checksum of an object that an earlier attempt has written, if that is still there.
+    /// Returns the stored checksum of the object that an earlier attempt has `written`; `None` if
+    /// that object was deleted or replaced since.
     pub(super) async fn checksum_as(&self, written: &Written) -> Option<Checksum> {
         let file = self.reader(Access::Write).details(written.file.name.as_str()).await.ok()?;
         checksum_of(&file).filter(|_| file.info.uuid == written.file.uuid)
@@ -150,10 +157,13 @@ impl Call<'_> {
         Ok(document("CopyPartResult", |xml| {
             xml.text("LastModified", xml_date(seconds(part.modified)));
             xml.text("ETag", quoted(&part.label.etag));
-            Checksum::from_stored(part.label.checksum.as_deref()).inspect(|it| it.write(xml));
+            if let Some(checksum) = Checksum::from_stored(part.label.checksum.as_deref()) {
+                checksum.write(xml);
+            }
         }))
     }
 
+    /// Hashes the range of the original, and builds the command that makes it part `number`.
     async fn prepare_part_copy(
         &self,
         original: &Original,
@@ -174,14 +184,16 @@ impl Call<'_> {
         let (md5, checksum) = self.digests_of(&file, range.clone(), algorithm).await?;
         let mut label = PartLabel::new(number, md5);
         label.checksum = checksum.as_ref().map(Checksum::to_stored);
+        // The command needs no range if it copies the whole object.
         let range = (range != (0..file.info.size)).then_some(range);
         let upload = info.upload;
         let source = format!("/{}", original.name);
         let copy = Command::CopyPart { upload, label, file: source, range };
-        self.copying(original, Some(&file), [], copy)
+        self.guard_copy(original, Some(&file), [], copy)
     }
 
-    /// Renames within the bucket, in one step, and replaces what has the new name.
+    /// Renames an object within its bucket, atomically. An object that has the new name is
+    /// replaced.
     pub(super) async fn rename_object(&self) -> S3Result<Response> {
         let name = self.name()?;
         let prepared = async {
@@ -197,8 +209,9 @@ impl Call<'_> {
         Ok(empty(StatusCode::OK))
     }
 
-    /// The source is a key, with or without a `/` before it, or `/BUCKET/KEY`. What it means never
-    /// depends on the objects that exist: two requests with one source must race for one object.
+    /// Returns the file name of the source of a rename. The header has `KEY`, `/KEY` or
+    /// `/BUCKET/KEY`. Its meaning never depends on which objects exist, because two requests with
+    /// the same source must race for the same object.
     fn rename_source(&self) -> S3Result<String> {
         let missing = || s3_error!(InvalidArgument, "`x-amz-rename-source` is missing");
         let source = decode_source(self.head.header("x-amz-rename-source").ok_or_else(missing)?)?;
@@ -207,12 +220,13 @@ impl Call<'_> {
         file_name(bucket, key.unwrap_or(&source))
     }
 
-    /// A change that also demands the bucket of the original, the right to read it, the conditions
-    /// on it, and then these conditions.
+    /// Adds the preconditions of a copy to `command`: the original's bucket exists, the access key
+    /// may read it, the `x-amz-copy-source-if-*` headers hold, and the `conditions` on the target
+    /// hold.
     ///
-    /// If the original was `hashed`, it must still be at that revision, which counts renames, too.
-    /// That refusal is no 412, so the client tries again.
-    fn copying(
+    /// If the original was `hashed`, it must also still be at the same revision; a rename changes
+    /// the revision, too. That failure is not reported as 412, so the client retries.
+    fn guard_copy(
         &self,
         original: &Original,
         hashed: Option<&FileDetails>,
@@ -236,7 +250,8 @@ impl Call<'_> {
         reader.details(&original.name).await.or_s3()
     }
 
-    /// Returns the MD5 of a range in hex, and its checksum. It is read unless both are known.
+    /// Returns the MD5 of a range in hex, and its checksum by `algorithm`. The content is read and
+    /// hashed unless both are already stored.
     async fn digests_of(
         &self,
         file: &FileDetails,
@@ -245,9 +260,10 @@ impl Call<'_> {
     ) -> S3Result<(String, Option<Checksum>)> {
         let known = checksum_of(file)
             .filter(|known| Some(known.algorithm) == algorithm && known.kind() == Kind::FullObject);
-        if range == (0..file.info.size)
-            && unhex::<16>(&file.etag()).is_some()
-            && known.is_some() == algorithm.is_some()
+        let is_whole_file = range == (0..file.info.size);
+        if is_whole_file
+        && unhex::<16>(&file.etag()).is_some() // The ETag is a plain MD5.
+        && known.is_some() == algorithm.is_some()
         {
             return Ok((file.etag(), known));
         }

@@ -1,6 +1,6 @@
 //! The S3 operations that delete one object or many. A missing object counts as deleted, unless
-//! `If-Match` demands that it exists: if clients race to delete a version, only one may be told
-//! that it has.
+//! `If-Match` requires that it exists: if clients race to delete a version, only one may be told
+//! that it has succeeded.
 
 use http02::StatusCode;
 use jangada_files::{Deletion, MAX_DELETIONS, Removal, Test};
@@ -37,14 +37,24 @@ impl Call<'_> {
         Ok(empty(StatusCode::NO_CONTENT))
     }
 
-    /// Deletes all in one step, with an answer for each.
+    /// Deletes all listed objects with one command, and reports a result for each.
     pub(super) async fn delete_objects(&self, body: &[u8]) -> S3Result<Response> {
         let (objects, is_quiet) = parse(body)?;
+
+        // An invalid object gets its own error, and is left out of the command.
         let mut deletions = Vec::new();
         let mut checked = Vec::new();
         for object in &objects {
-            checked.push(object.deletion(&self.head.bucket).map(|it| deletions.push(it)));
+            match object.deletion(&self.head.bucket) {
+                Ok(deletion) => {
+                    deletions.push(deletion);
+                    checked.push(Ok(()));
+                }
+                Err(error) => checked.push(Err(error)),
+            }
         }
+
+        // `removals` has one result for each valid object, in the same order.
         let mut removals = self.delete_each(deletions, body).await?.into_iter();
         Ok(document("DeleteResult", |xml| {
             for (object, checked) in objects.iter().zip(checked) {
@@ -126,20 +136,21 @@ pub(super) fn parse(body: &[u8]) -> S3Result<(Vec<ObjectToDelete>, bool)> {
     parsed.map(|()| (objects, is_quiet.unwrap_or(false)))
 }
 
-/// The tests that an object was last changed in this very second.
+/// Returns the preconditions that an object was last modified in exactly this second.
 fn modified_at(date: &str) -> Option<[Test; 2]> {
     let second = parse_date(date)?;
     let before = timestamp(second.saturating_sub(1));
     Some([Test::ModifiedSince(before), Test::UnmodifiedSince(timestamp(second))])
 }
 
+/// Converts the store's result of one deletion, whose preconditions were `tests`, into S3's.
 fn outcome(removal: Option<Removal>, tests: &[Test]) -> S3Result {
     if is_on(Bug::DeleteMatchesMissing) && removal == Some(Removal::Missing) {
         return Ok(());
     }
-    let is_demanded = tests.iter().any(|test| matches!(test, Test::Exists | Test::EtagIn(_)));
+    let must_exist = tests.iter().any(|test| matches!(test, Test::Exists | Test::EtagIn(_)));
     match removal {
-        Some(Removal::Missing) if is_demanded => Err(no_such_key()),
+        Some(Removal::Missing) if must_exist => Err(no_such_key()),
         Some(Removal::Deleted | Removal::Missing) => Ok(()),
         Some(Removal::ConditionFailed) => Err(precondition_failed()),
         _ => Err(s3_error!(

@@ -23,14 +23,16 @@ use crate::response::Response;
 /// The largest body that needs no reservation, in bytes.
 pub(super) const SMALL_BODY: usize = 64 << 10;
 
-/// A range of a content, and the memory for it.
+/// A range of a file's content that is read page by page, with the memory reserved for it.
 pub(super) struct Paged {
     pages: Download,
     _memory: Option<Reservation>,
 }
 
-/// The offset from which the store expects an excerpt to be read on. An S3 client cannot ask for a
-/// deleted object, so the store is told when this is dropped.
+/// Marks the offset at which the store expects a read to continue, after it has returned the
+/// beginning of a range (an `Excerpt`). The store keeps the content for that read even if the file
+/// is deleted. An S3 client cannot continue reading a deleted object, so dropping the bookmark
+/// tells the store to release the content.
 pub(super) struct Bookmark(Option<(Client, Uuid, u64)>);
 
 /// A body that is complete in memory.
@@ -40,7 +42,8 @@ struct Held {
 }
 
 impl Call<'_> {
-    /// Reads a range of a file that the key was found to have access to. `loaded` is its beginning.
+    /// Starts to read a range of a file. The caller has already checked the access key's
+    /// permission. `loaded` is the beginning of the range, if that was read before.
     pub(super) async fn download(
         &self,
         uuid: Uuid,
@@ -52,6 +55,8 @@ impl Call<'_> {
         Ok(Paged { pages: Download::new(source, range, loaded).without_resumption(), _memory })
     }
 
+    /// Returns the bookmark for the rest of an excerpt. It is inactive if the store expects no
+    /// further read.
     pub(super) fn bookmark(&self, Excerpt { file, span, bytes, .. }: &Excerpt) -> Bookmark {
         let next = span.start + bytes.len() as u64;
         let is_expected = !bytes.is_empty() && next < span.end;
@@ -73,7 +78,7 @@ impl Call<'_> {
 }
 
 impl Bookmark {
-    /// Leaves the rest to a download that has begun.
+    /// Deactivates the bookmark, because a download has taken over the rest of the range.
     pub(super) fn hand_over(mut self) {
         self.0 = None;
     }
@@ -88,6 +93,7 @@ impl Drop for Bookmark {
 }
 
 impl Paged {
+    /// Reads the whole range into `hasher`.
     pub(super) async fn hash(self, mut hasher: Hasher) -> S3Result<Digests> {
         let read = self.pages.for_each(|bytes| hasher.update(bytes)).await;
         read.map_err(|error| match error.get_ref().and_then(|it| it.downcast_ref()) {

@@ -99,6 +99,8 @@ impl Call<'_> {
         Ok(response)
     }
 
+    /// Reads the object's metadata and the first bytes of what is wanted, at most `SMALL_BODY`,
+    /// with one query.
     async fn excerpt(&self, wanted: Wanted) -> S3Result<Excerpt> {
         let (span, length) = match wanted {
             Wanted::Whole => (Span::From(0), None),
@@ -121,7 +123,8 @@ impl Call<'_> {
         }
     }
 
-    /// Sets the checksum of what is sent, if that has one: clients compare it.
+    /// Sets the checksum header for the bytes that are sent, which clients verify. The whole object
+    /// and its parts may have a stored checksum, but a range has none.
     async fn set_checksum(
         &self,
         response: &mut Response,
@@ -146,9 +149,10 @@ impl Call<'_> {
         Ok(())
     }
 
+    /// Returns the parts from which a multipart object was assembled.
     async fn layout(&self, file: &FileDetails) -> S3Result<Vec<JoinedPart>> {
         let parts = self.reader(Access::Read).layout(file.info.uuid).await.or_s3()?;
-        // An append keeps the uuid, and forgets the parts.
+        // An append keeps the file's UUID, but discards its list of parts.
         if parts.len() != file.parts as usize {
             return Err(s3_error!(ServiceUnavailable, "the object has changed while it was read"));
         }
@@ -200,7 +204,8 @@ impl Wanted {
     fn of(head: &Head) -> S3Result<Self> {
         match (head.header("range"), head.parameter("partNumber")) {
             (None, None) => Ok(Self::Whole),
-            // As S3 does, and HTTP allows: several ranges, or a malformed one, give the whole.
+            // Several ranges, or a malformed range, select the whole object. Amazon does the same,
+            // and HTTP allows it.
             (Some(range), None) => Ok(ByteRange::parse(range).map_or(Self::Whole, Self::Range)),
             (None, Some(_)) => part_number(head).map(Self::Part),
             _ => Err(s3_error!(InvalidRequest, "ask for a range or for a part, not for both")),
@@ -220,11 +225,14 @@ fn not_modified(head: &Head, file: &FileDetails) -> Response {
     for name in ["cache-control", "expires"] {
         let stored = file.attributes.headers.get(name).map(String::as_str);
         let value = head.parameter(&format!("response-{name}")).or(stored);
-        value.inspect(|value| response.set(name, value));
+        if let Some(value) = value {
+            response.set(name, value);
+        }
     }
     response
 }
 
+/// Whether `If-Range` is absent, or matches the object's ETag or modification time.
 fn if_range_holds(head: &Head, file: &FileDetails) -> bool {
     head.header("if-range").is_none_or(|known| {
         unquoted(known) == file.etag()
@@ -253,7 +261,7 @@ pub(super) fn unsatisfiable(size: u64) -> S3Error {
     error
 }
 
-/// Writes the parts whose places, counted from 0, are in `page`.
+/// Writes the parts whose zero-based indexes are in `page`.
 fn write_parts(xml: &mut Xml, parts: &[JoinedPart], page: Range<u64>, has_checksums: bool) {
     let count = parts.len() as u64;
     xml.text("PartsCount", count);
@@ -261,12 +269,14 @@ fn write_parts(xml: &mut Xml, parts: &[JoinedPart], page: Range<u64>, has_checks
     xml.text("NextPartNumberMarker", page.end.min(count));
     xml.text("MaxParts", page.end - page.start);
     xml.text("IsTruncated", page.end < count);
-    for (place, part) in (0..).zip(parts).filter(|(place, _)| page.contains(place)) {
+    for (index, part) in (0..).zip(parts).filter(|(index, _)| page.contains(index)) {
         xml.element("Part", |xml| {
-            xml.text("PartNumber", place + 1);
+            xml.text("PartNumber", index + 1);
             xml.text("Size", part.size);
-            let stored = part.checksum.as_deref().filter(|_| has_checksums);
-            Checksum::from_stored(stored).inspect(|checksum| checksum.write(xml));
+            if has_checksums && let Some(checksum) = Checksum::from_stored(part.checksum.as_deref())
+            {
+                checksum.write(xml);
+            }
         });
     }
 }

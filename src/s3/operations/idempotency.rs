@@ -5,6 +5,14 @@
 //! may refuse a request before it sends its command, based on the state at that time. Such a
 //! refusal passes through this module, and is returned only if no other response is recorded for
 //! the key.
+//!
+//! In this module, a *key* is an idempotency key, and an *attempt* is one HTTP request of a write.
+//! The *head* of a request is its URL and headers, and its *content* is the uploaded data. To
+//! *decline* is to record a refusal under a key, and to *recall* is to read what is recorded.
+//!
+//! A key has a serial number, which starts at 0. An attempt that loses a race with another write is
+//! told to retry, but the store has recorded its refusal. So the retry skips to the next serial
+//! number. All attempts try the numbers in the same order, so only one of them is applied.
 
 use http02::StatusCode;
 use jangada_engine::internal::prelude::*;
@@ -29,29 +37,31 @@ pub(super) type Outcome = Result<ClientResponse, ClientError>;
 pub(super) struct Change {
     pub(super) writer: Client,
     pub(super) command: Command,
-    /// The file and the revision that it was prepared from, if the command demands them.
+    /// The UUID and the revision of the file that the command was prepared from, if the command
+    /// requires that they are unchanged.
     pub(super) pinned: Option<(String, u64)>,
 }
 
 /// What has become of the content of a request.
 #[expect(clippy::large_enum_variant, reason = "the large one is the usual one, and is not stored")]
 pub(super) enum Received {
-    /// It waits for its command. The writer has its key, and the reservation is for its memory.
+    /// The content is uploaded, and waits for the command that commits it. The client carries the
+    /// idempotency key, and the reservation holds the content's memory.
     Staged(Client, Staged, Option<Reservation>),
-    /// It was dropped, because an earlier attempt has got this answer.
+    /// The content was discarded, because an earlier attempt already got this answer.
     Answered(Box<Answer>),
 }
 
 /// Why the command of a write is not sent.
 struct Failure {
     error: S3Error,
-    /// What the store is to remember, unless the error says "try again".
+    /// The refusal to record under the key; `None` if the error is temporary.
     refusal: Option<Refusal>,
 }
 
 impl Call<'_> {
-    /// Lets a retry of this request get the first answer, if the client says that it is one.
-    /// `content` stands for what the head does not have.
+    /// Adds the request's idempotency key to `client`, if it has one, so that a retry gets the
+    /// first answer. `content` is what identifies the request besides its head, such as its body.
     pub(super) fn once(&self, client: Client, content: &[u8]) -> Client {
         match self.key(content) {
             Some(key) => client.with_key(key),
@@ -59,7 +69,8 @@ impl Call<'_> {
         }
     }
 
-    /// Makes a change once, or refuses it once if it could not be prepared.
+    /// Sends a prepared command under the request's idempotency key. If the preparation has failed,
+    /// that error is returned, unless an earlier attempt has another answer.
     pub(super) async fn change(
         &self,
         content: &[u8],
@@ -72,15 +83,15 @@ impl Call<'_> {
         match prepared.map_err(Failure::from) {
             Ok(Change { writer, command, pinned }) => loop {
                 let done = writer.with_key(key).change(command.clone(), &[]).await;
-                if !moves_on(&mut key, &done, pinned.as_ref()) {
+                if !advance_serial(&mut key, &done, pinned.as_ref()) {
                     return answer(done);
                 }
             },
             Err(failure) => loop {
-                let Some(done) = self.standing_answer(key, &failure).await? else {
+                let Some(done) = self.decline_or_recall(key, &failure).await? else {
                     return Err(failure.error);
                 };
-                if !moves_on(&mut key, &done, None) {
+                if !advance_serial(&mut key, &done, None) {
                     return answer(done);
                 }
             },
@@ -161,8 +172,9 @@ impl Call<'_> {
         }
     }
 
-    /// Refuses a content that was not read to its end, unless an earlier attempt has another
-    /// answer. With a `head_key`, it is not known yet whether an attempt was admitted.
+    /// Refuses a request whose content was not read to its end, unless an earlier attempt has
+    /// another answer. `head_key` is given if it is not yet known whether an earlier attempt was
+    /// admitted.
     async fn refuse_content(
         &self,
         payload: &mut Payload,
@@ -173,23 +185,29 @@ impl Call<'_> {
         if self.id().is_none() || !failure.may_contradict() {
             return Err(failure.error);
         }
+
+        // If no earlier attempt was admitted, none can have succeeded, so the content is not
+        // needed.
         if let Some(key) = head_key {
-            let Some(first) = self.standing_answer(key, &failure).await? else {
+            let Some(first) = self.decline_or_recall(key, &failure).await? else {
                 return Err(failure.error);
             };
             admission(first)?;
         }
+
+        // Read and discard the rest of the content, because the key depends on its MD5.
         let _memory = self.reserve(Direction::Request, payload.memory()).await?;
         while payload.next().await.map_err(ClientError::Source).or_s3()?.is_some() {}
         let first = match self.key_of_content(payload, part).await? {
-            Some(key) => self.standing_answer(key, &failure).await?,
+            Some(key) => self.decline_or_recall(key, &failure).await?,
             None => None,
         };
-        Ok(Received::Answered(Box::new(self.answer_to_content(first.ok_or(failure.error)?)?)))
+        let first = first.ok_or(failure.error)?;
+        Ok(Received::Answered(Box::new(self.answer_to_content(first)?)))
     }
 
     /// Returns the key of a content that was read to its end. It skips the serial numbers of
-    /// attempts that were [overtaken](Self::is_overtaken), as [`moves_on`] does for copies.
+    /// attempts that were [overtaken](Self::is_overtaken), as [`advance_serial`] does for copies.
     async fn key_of_content(
         &self,
         payload: &Payload,
@@ -214,8 +232,10 @@ impl Call<'_> {
         }
     }
 
-    /// Returns the answer that stands for a key after a failure; `None` if it has none.
-    async fn standing_answer(
+    /// Returns the first answer under `key`, which takes precedence over `failure`. A final refusal
+    /// is recorded, and so becomes that answer if there was none. Returns `None` if nothing is
+    /// recorded, or if the failure cannot contradict an earlier answer.
+    async fn decline_or_recall(
         &self,
         key: IdempotencyKey,
         failure: &Failure,
@@ -230,7 +250,8 @@ impl Call<'_> {
         })
     }
 
-    /// The name that the client has given the write, and whether that is a token.
+    /// Returns the ID that the client has given the write, and whether that is a client token
+    /// rather than an SDK invocation ID.
     fn id(&self) -> Option<(&str, bool)> {
         if is_on(Bug::PartsHaveNoKey) && self.head.parameter("partNumber").is_some() {
             return None;
@@ -239,17 +260,19 @@ impl Call<'_> {
         Some((token.or_else(|| self.head.header("amz-sdk-invocation-id"))?, token.is_some()))
     }
 
+    /// Returns the request's idempotency key; `None` if the client has given the write no ID.
     fn key(&self, content: &[u8]) -> Option<IdempotencyKey> {
         let (id, is_token) = self.id()?;
         let fingerprint = self.fingerprint(content);
-        // S3 refuses a token that is used again for another request. It promises nothing about ids
-        // of invocations, so there the other request counts on its own.
+        // S3 refuses a client token that is reused for a different request. It promises nothing
+        // about invocation IDs, so a different request with the same one gets a key of its own.
         let scope = if is_token { 0 } else { fingerprint };
         let who = hash([self.access_key.as_bytes(), id.as_bytes(), &scope.to_le_bytes()]);
         Some(IdempotencyKey { client: who | IdempotencyKey::ONE_SHOT, serial: 0, fingerprint })
     }
 
-    /// The key for what is known of a request before its content is read.
+    /// Returns the key under which the admission of an upload is recorded. It depends only on what
+    /// is known before the content is read.
     fn key_of_head(&self, part: &str, length: Option<u64>) -> Option<IdempotencyKey> {
         let (id, _) = self.id()?;
         let fingerprint = self.fingerprint(part.as_bytes());
@@ -259,7 +282,8 @@ impl Call<'_> {
         Some(IdempotencyKey { client: who | IdempotencyKey::ONE_SHOT, serial: 0, fingerprint })
     }
 
-    /// Hashes what the request does. A retry may go to another server, at another time.
+    /// Hashes what the request asks for. Headers that may differ in a retry are left out, because a
+    /// retry may go to another server, at another time.
     fn fingerprint(&self, content: &[u8]) -> u64 {
         let head = self.head;
         let matters = |&(name, _): &(&str, &str)| match name.strip_prefix("x-amz-") {
@@ -276,7 +300,8 @@ impl Call<'_> {
 }
 
 impl Failure {
-    /// Returns whether a client would conclude from this failure that the write was not made.
+    /// Returns whether a client would conclude from this failure that the write was not applied.
+    /// That conclusion would be wrong if an earlier attempt has succeeded.
     fn may_contradict(&self) -> bool {
         if is_on(Bug::S3RefusesOwnRetry) {
             return false;
@@ -288,6 +313,7 @@ impl Failure {
 /// Converts an error that an operation has found before it sent its command.
 impl From<S3Error> for Failure {
     fn from(error: S3Error) -> Self {
+        // Only a 4xx error is final. Its status is recorded with its code, for `to_s3`.
         let refusal = Some(error.status).filter(StatusCode::is_client_error).map(|status| {
             let code = format!("{} {}", status.as_u16(), error.code.as_str());
             Refusal::Declined { code, detail: error.message.clone() }
@@ -296,8 +322,8 @@ impl From<S3Error> for Failure {
     }
 }
 
-/// Converts the error of an upload. If its body was at fault, the next attempt may bring a sound
-/// one.
+/// Converts the error of an upload. A faulty body is not recorded as a refusal, because the next
+/// attempt may send an intact one.
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         let refusal = match &error {
@@ -316,7 +342,8 @@ async fn admit(writer: &Client, key: IdempotencyKey) -> S3Result<bool> {
     Ok(admission(writer.with_key(key).decline(admitted).await)? == attempt)
 }
 
-/// Returns the attempt that was admitted first, from the answer to the key of a head.
+/// Interprets the answer under the key of a request's head. Returns the ID of the first admitted
+/// attempt, or the error with which the first attempt was refused.
 fn admission(first: Outcome) -> S3Result<String> {
     match first {
         Err(ClientError::Refused(Refusal::Declined { code, detail })) if code == ADMITTED => {
@@ -327,10 +354,17 @@ fn admission(first: Outcome) -> S3Result<String> {
     }
 }
 
-/// Goes on to the next serial number of a key if its answer is that the file which another attempt
-/// had pinned has changed. That attempt was told to try again, but the store remembers the refusal.
-/// All attempts go through the same numbers, so only one of them is applied.
-fn moves_on(key: &mut IdempotencyKey, done: &Outcome, pinned: Option<&(String, u64)>) -> bool {
+/// Advances `key` to its next serial number if `done` says that a pinned file has changed. Returns
+/// whether to send the command again under the new number.
+///
+/// That is the case if the refusal was recorded for an earlier attempt, which had pinned another
+/// revision and was told to retry. If this attempt's own revision is out of date, or the numbers
+/// are used up, the refusal stands.
+fn advance_serial(
+    key: &mut IdempotencyKey,
+    done: &Outcome,
+    pinned: Option<&(String, u64)>,
+) -> bool {
     let Err(ClientError::Refused(Refusal::RevisionChanged { file, expected, .. })) = done else {
         return false;
     };
@@ -338,7 +372,8 @@ fn moves_on(key: &mut IdempotencyKey, done: &Outcome, pinned: Option<&(String, u
     key.serial < KEY_WINDOW && pinned != Some(&(file.clone(), *expected))
 }
 
-/// What stands for a content in its key. It must have been read to its end.
+/// Returns the bytes that identify a content in its key: its MD5 and its part number. The content
+/// must have been read to its end.
 fn content_of(payload: &Payload, part: &str) -> S3Result<Vec<u8>> {
     Ok([&payload.digests()?.md5[..], part.as_bytes()].concat())
 }
@@ -352,6 +387,8 @@ pub(super) fn unexpected() -> S3Error {
     failed(&"the cluster returned an unexpected response")
 }
 
+/// Converts an error of the cluster's client. A recorded S3 refusal gets its original status and
+/// code back.
 fn to_s3(error: ClientError) -> S3Error {
     if let ClientError::Refused(Refusal::Declined { code, detail }) = &error
         && let Some((status, code)) = code.split_once(' ')
@@ -362,7 +399,8 @@ fn to_s3(error: ClientError) -> S3Error {
     Err::<(), _>(error).or_s3().expect_err("invariant: an error stays one")
 }
 
-/// Idempotency keys are stored, so this and what it is given must not change between releases.
+/// Hashes a list of fields. Idempotency keys are stored, so neither this function nor its inputs
+/// may change between releases.
 fn hash<'a>(fields: impl IntoIterator<Item = &'a [u8]>) -> u64 {
     let mut hasher = blake3::Hasher::new();
     for field in fields {

@@ -18,7 +18,7 @@ use crate::response::{Response, document, quoted, write_owner};
 use crate::text::{url_encode, xml_date};
 use crate::xml::Xml;
 
-/// What all listings have in common.
+/// The parameters that all listings have in common.
 struct Page<'a> {
     bucket: &'a str,
     prefix: &'a str,
@@ -107,10 +107,12 @@ impl Call<'_> {
         let marker = self.head.parameter("key-marker").unwrap_or_default();
         let id_marker = self.head.parameter("upload-id-marker").unwrap_or_default();
         // As in S3, `upload-id-marker` is ignored without a `key-marker`.
-        let after_id = (!id_marker.is_empty() && !marker.is_empty()).then(|| {
-            parse_id(id_marker)
-                .ok_or_else(|| s3_error!(InvalidArgument, "the upload ID is not valid"))
-        });
+        let after_id = if id_marker.is_empty() || marker.is_empty() {
+            None
+        } else {
+            let invalid = || s3_error!(InvalidArgument, "the upload ID is not valid");
+            Some(parse_id(id_marker).ok_or_else(invalid))
+        };
 
         let reader = self.reader(Access::Read);
         let listing = reader.multiparts(page.after(marker), after_id.transpose()?).await.or_s3()?;
@@ -146,7 +148,7 @@ impl Call<'_> {
 }
 
 impl<'a> Page<'a> {
-    /// `limit` is the parameter that has the size of the page.
+    /// Reads the parameters of a listing. `limit` is the name of the parameter with the page size.
     fn of(head: &'a Head, limit: &str) -> S3Result<Self> {
         let encoding = head.parameter("encoding-type").filter(|encoding| !encoding.is_empty());
         if encoding.is_some_and(|encoding| !encoding.eq_ignore_ascii_case("url")) {
@@ -161,7 +163,8 @@ impl<'a> Page<'a> {
         })
     }
 
-    /// Selects what follows a key. Even the empty key leaves out the record of the bucket.
+    /// Selects the files after a key. The bucket's record, the file `BUCKET/`, is never selected,
+    /// because it has the empty key.
     fn after(&self, key: &str) -> Selection {
         let mut selection = Selection::new([self.bucket, "/", self.prefix].concat());
         selection.delimiter = self.delimiter.map(str::to_owned);
@@ -170,11 +173,12 @@ impl<'a> Page<'a> {
         selection
     }
 
+    /// Returns the object key of a file, which is its name without `BUCKET/`.
     fn raw_key<'n>(&self, name: &'n str) -> &'n str {
         &name[self.bucket.len() + 1..]
     }
 
-    /// The key of a file, as the client wants it.
+    /// Returns the object key of a file, URL-encoded if the client has asked for that.
     fn key<'n>(&self, name: &'n str) -> Cow<'n, str> {
         self.encode(self.raw_key(name))
     }
@@ -183,8 +187,9 @@ impl<'a> Page<'a> {
         if self.is_url_encoded { url_encode(key) } else { key.into() }
     }
 
-    /// Encodes only what a decoder would change, or XML cannot carry: boto3 asks for the encoding
-    /// by itself, but does not decode the prefix in the first version of the listing.
+    /// Encodes only the characters that a decoder would change, or that XML cannot carry. boto3
+    /// always asks for URL encoding, but does not decode the prefix in a `ListObjects` (version 1)
+    /// response.
     fn encode_sparingly<'k>(&self, key: &'k str) -> Cow<'k, str> {
         const ESCAPED: &AsciiSet = &CONTROLS.remove(b'\n').add(b'%').add(b'+');
         if self.is_url_encoded { utf8_percent_encode(key, ESCAPED).into() } else { key.into() }
@@ -197,7 +202,8 @@ impl<'a> Page<'a> {
         xml.text("IsTruncated", is_truncated);
     }
 
-    /// Writes an `element` for each object, with what `more` adds, and the common prefixes.
+    /// Writes an `element` for each object, and then the common prefixes. `more` adds further
+    /// children to each object's element.
     fn write_listing(
         &self,
         xml: &mut Xml,

@@ -32,20 +32,23 @@ use crate::payload::{Payload, Wire};
 use crate::response::Response;
 pub(crate) use cache::Remembered;
 
-/// The largest XML body, in bytes. That of 10,000 parts with their checksums has half as many.
+/// The largest XML body, in bytes. A list of 10,000 parts with their checksums is half as large.
 const MAX_XML: usize = 4 << 20;
 
-/// A request with a valid signature, or an anonymous one. Whether its key still exists, and what it
-/// may do, is tested by the cluster: so every operation has to use one of the clients below, which
-/// tell it the key.
+/// A request with a valid signature, or an anonymous one.
+///
+/// The cluster checks that the access key still exists and has the required permission. So every
+/// operation must use `reader`, `writer` or `administrator`, whose clients send the key along.
 pub(crate) struct Call<'a> {
     pub(crate) host: &'a dyn Host,
     pub(crate) head: &'a Head,
     pub(crate) access_key: &'a str,
-    /// The rights of the key, if it is in the server's settings instead of the store.
+    /// The key's permissions, if an operator has defined the key in the server's settings. `None`
+    /// for a key in the store.
     pub(crate) chosen: Option<&'a AccessKey>,
     /// When the request arrived, since 1970.
     pub(crate) now: Duration,
+    /// The cache that the requests of this thread share.
     pub(crate) remembered: &'a Remembered,
 }
 
@@ -63,6 +66,7 @@ impl Call<'_> {
         self.hold_memory(response).await
     }
 
+    /// Carries out a read other than `GetObject` and `HeadObject`.
     async fn query(&self, operation: Operation) -> S3Result<Response> {
         match operation {
             Operation::ListBuckets => self.list_buckets().await,
@@ -115,24 +119,26 @@ impl Call<'_> {
         }
     }
 
-    /// A client whose queries demand that the bucket exists, and that the key has this access.
+    /// Returns a client whose queries fail unless the bucket exists and the key has this access.
     fn reader(&self, access: Access) -> Client {
         self.requiring_access(&self.host.reader(), &self.head.bucket, access)
     }
 
-    /// A client whose changes demand that the bucket exists, and that the key may write to it.
+    /// Returns a client whose writes fail unless the bucket exists and the key may write to it.
     fn writer(&self) -> S3Result<Client> {
         let writer = self.unchecked_writer().ok_or_else(overloaded)?;
         Ok(self.requiring_access(&writer, &self.head.bucket, Access::Write))
     }
 
-    /// A client whose changes demand that the key may create, configure and delete the bucket.
+    /// Returns a client whose writes fail unless the key may create, configure and delete the
+    /// bucket.
     fn administrator(&self) -> S3Result<Client> {
         let writer = self.unchecked_writer().ok_or_else(overloaded)?;
         Ok(self.granted(&writer, &self.head.bucket, Access::Admin))
     }
 
-    /// A client whose changes name the key as their author, but demand no right of it.
+    /// Returns a client whose writes name the key as their author, but do not check its
+    /// permissions.
     fn unchecked_writer(&self) -> Option<Client> {
         let writer = self.host.writer()?;
         let author = Author::new(Via::S3, self.access_key, self.head.client);
@@ -152,7 +158,8 @@ impl Call<'_> {
         match self.chosen {
             None => client.granted(self.access_key, bucket, access),
             Some(key) if key.access(bucket) >= Some(access) => client.clone(),
-            // Nobody has this right. The store must refuse, so that a retry gets the same response.
+            // The chosen key lacks the permission. Require one that nobody has, so that the store
+            // refuses the request and records the refusal for retries.
             Some(_) => client.granted(AccessKey::ANONYMOUS, bucket, Access::Admin),
         }
     }
@@ -166,6 +173,7 @@ impl Call<'_> {
         lookup_name(&self.head.bucket, &self.head.key)
     }
 
+    /// Reserves memory for a body from the host. Returns `None` if `bytes` is 0.
     async fn reserve(&self, direction: Direction, bytes: usize) -> S3Result<Option<Reservation>> {
         if bytes == 0 {
             return Ok(None);
@@ -183,8 +191,8 @@ pub(crate) fn parse_documents(body: &[u8]) {
     drop((delete::parse(body), multipart::parse_completion(body)));
 }
 
-/// Returns the name of the file that stores an object. A key that makes no valid name is refused,
-/// never rewritten.
+/// Returns the name of the file that stores an object. A key that is not a valid file name is
+/// refused, never rewritten.
 fn file_name(bucket: &str, key: &str) -> S3Result<String> {
     let name = [bucket, "/", key].concat();
     match FileName::extended(&name) {
@@ -204,8 +212,9 @@ fn file_name(bucket: &str, key: &str) -> S3Result<String> {
     }
 }
 
-/// The name under which an object is read or deleted. No file has the name of a key such as `a//b`,
-/// so that object is missing. Clients ask for such keys to find out whether they are folders.
+/// Like `file_name`, for reading or deleting an object. A key such as `a//b` is accepted, and is
+/// then not found, because no file can have that name. Clients ask for such keys to find out
+/// whether they are folders.
 fn lookup_name(bucket: &str, key: &str) -> S3Result<String> {
     match file_name(bucket, key) {
         Err(error) if !key.is_empty() && error.code != S3ErrorCode::KeyTooLongError => {
@@ -215,7 +224,7 @@ fn lookup_name(bucket: &str, key: &str) -> S3Result<String> {
     }
 }
 
-/// A time as S3 has it, in whole seconds since 1970. Files from before times were kept have 0.
+/// Converts a timestamp to whole seconds since 1970. Old files that have no timestamp get 0.
 fn seconds(time: Option<Timestamp>) -> u64 {
     time.and_then(|time| time.seconds().try_into().ok()).unwrap_or(0)
 }

@@ -26,14 +26,16 @@ use crate::xml::{self, Invalid, Parsed, Parser, Xml};
 /// The smallest part, other than the last, in bytes.
 const MIN_PART: u64 = 5 << 20;
 
-/// The checksum that the object of an upload is to have.
+/// The algorithm and the kind of checksum that the completed object will have. The client chooses
+/// them when it creates the upload.
 #[derive(Clone, Copy)]
 pub(super) struct Plan {
     pub(super) algorithm: Algorithm,
     kind: Kind,
 }
 
-/// A `Part` of a `CompleteMultipartUpload` document.
+/// A part that the client has chosen for the object: a `Part` of a `CompleteMultipartUpload`
+/// document.
 pub(super) struct Chosen {
     number: u32,
     etag: String,
@@ -92,10 +94,12 @@ impl Call<'_> {
         // it.
         let info = self.upload_info().await;
         let planned = info.as_ref().ok().and_then(Plan::of).map(|plan| plan.algorithm);
-        planned.inspect(|&algorithm| payload.also_compute(algorithm));
+        if let Some(algorithm) = planned {
+            payload.also_compute(algorithm);
+        }
 
-        // This guess of the part's offset is right for all parts but the last, if they have one
-        // size.
+        // Guess the part's offset in the object. If the parts have equal sizes, the guess is right
+        // for all but the last.
         let at = payload.length().unwrap_or(0).saturating_mul(u64::from(number - 1));
         let send = async |writer: &Client, payload: &mut Payload| {
             writer.upload_part(at, payload.length(), payload).await
@@ -136,6 +140,8 @@ impl Call<'_> {
         let Answer::Written(written) = self.change(body, prepared).await? else {
             return Err(unexpected());
         };
+
+        // On a retry, the upload is gone, and the checksum is read from the completed object.
         let checksum = match computed {
             Some(checksum) => checksum,
             None => self.checksum_as(&written).await,
@@ -145,13 +151,16 @@ impl Call<'_> {
             xml.text("Bucket", &head.bucket);
             xml.text("Key", &head.key);
             xml.text("ETag", quoted(&written.etag));
-            checksum.inspect(|checksum| checksum.write_with_kind(xml));
+            if let Some(checksum) = checksum {
+                checksum.write_with_kind(xml);
+            }
         });
         self.set_expiration_of(&mut response, &written).await;
         Ok(response)
     }
 
-    /// If the upload is still open, what is to be the checksum of its object is returned, too.
+    /// Builds the command that completes an upload. Also returns the object's checksum: `None` if
+    /// the upload no longer exists, and `Some(None)` if the object gets no checksum.
     async fn prepare_completion(
         &self,
         upload: &Multipart,
@@ -160,7 +169,8 @@ impl Call<'_> {
         let head = self.head;
         let reader = self.reader(Access::Write);
         let listing = match reader.parts(upload, 0, MAX_PARTS as u64).await.or_s3() {
-            // Only the command can tell whether this very request has completed it before.
+            // The upload may be gone because an earlier attempt of this request has completed it.
+            // Only sending the command can tell.
             Err(error) if error.code == S3ErrorCode::NoSuchUpload => None,
             listing => Some(listing?),
         };
@@ -168,7 +178,8 @@ impl Call<'_> {
             acl::require_unchanged(head, listing.upload.attributes.has_public_acl())?;
         }
 
-        // If a part is replaced from now on, the command finds that its MD5 is another.
+        // If a part is replaced after this check, the command fails, because the part's MD5
+        // differs.
         let checksum = listing.map(|listing| check_parts(head, &listing, &chosen)).transpose()?;
         let etag = joined_etag(&chosen);
         let mut completion =
@@ -217,21 +228,23 @@ impl Call<'_> {
                     xml.text("LastModified", xml_date(seconds(part.modified)));
                     xml.text("ETag", quoted(&part.label.etag));
                     xml.text("Size", part.size);
-                    Checksum::from_stored(part.label.checksum.as_deref())
-                        .inspect(|it| it.write(xml));
+                    if let Some(checksum) = Checksum::from_stored(part.label.checksum.as_deref()) {
+                        checksum.write(xml);
+                    }
                 });
             }
         }))
     }
 
-    /// The upload that the request names. A malformed id becomes one that no upload has, so that a
-    /// missing right or bucket is reported first.
+    /// Returns the upload that the request names. A malformed ID becomes one that no upload has, so
+    /// that a missing permission or bucket is reported first.
     fn upload(&self) -> S3Result<Multipart> {
         let id = self.head.parameter("uploadId").ok_or_else(no_such_upload)?;
         Ok(Multipart::new(self.name()?, parse_id(id).unwrap_or_default()))
     }
 
-    /// Looks up the upload, for a key that may write to it. The request may repeat its ACL.
+    /// Looks up the upload, which requires write access. Fails if the request has an ACL that
+    /// differs from the upload's.
     pub(super) async fn upload_info(&self) -> S3Result<MultipartInfo> {
         let info = self.reader(Access::Write).parts(&self.upload()?, 0, 0).await.or_s3()?.upload;
         acl::require_unchanged(self.head, info.attributes.has_public_acl())?;
@@ -251,7 +264,7 @@ impl Plan {
     }
 }
 
-/// Writes what both listings say about an upload.
+/// Writes the elements that describe an upload in `ListParts` and `ListMultipartUploads`.
 pub(super) fn write_plan(xml: &mut Xml, info: &MultipartInfo) {
     xml.text("UploadId", info.upload.id.simple());
     write_owner(xml, "Initiator");
@@ -303,7 +316,8 @@ pub(super) fn parse_completion(body: &[u8]) -> S3Result<Vec<Chosen>> {
             return Err(Invalid::Structure);
         }
         let part = Chosen::parse(parser)?;
-        // A client that lists each attempt at a part means the later one, which replaced the other.
+        // If a part number is listed twice with different ETags, the client has listed each
+        // attempt. The later attempt has replaced the earlier one.
         chosen.pop_if(|last| last.number == part.number && last.etag != part.etag);
         chosen.push(part);
         Ok(())
@@ -320,9 +334,10 @@ pub(super) fn parse_completion(body: &[u8]) -> S3Result<Vec<Chosen>> {
     Ok(chosen)
 }
 
-/// The MD5 of the MD5s of the parts, and their number.
+/// Returns the ETag of a multipart object: the MD5 of the parts' MD5s, `-`, and the number of
+/// parts.
 fn joined_etag(chosen: &[Chosen]) -> String {
-    // Parts from the native API have other ETags.
+    // The ETag of a part from the native API is not an MD5, so it is hashed.
     let of_part = |part: &Chosen| unhex(&part.etag).unwrap_or_else(|| md5(part.etag.as_bytes()));
     let all: Vec<u8> = chosen.iter().flat_map(of_part).collect();
     format!("{}-{}", hex(&md5(&all)), chosen.len())
@@ -385,6 +400,8 @@ fn check_parts(
         parts.and_then(|parts| plan.algorithm.join(plan.kind, &parts)).ok_or_else(|| {
             s3_error!(InvalidRequest, "not every part was sent with a {}", plan.algorithm.name())
         })?;
-    given.map_or(Ok(()), |given| checksum.verify(&given.value))?;
+    if let Some(given) = given {
+        checksum.verify(&given.value)?;
+    }
     Ok(Some(checksum))
 }

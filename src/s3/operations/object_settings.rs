@@ -29,7 +29,8 @@ impl Call<'_> {
 
     pub(super) async fn put_object_tagging(&self, body: &[u8]) -> S3Result<Response> {
         let tags = tagging::parse(body, MAX_TAGS)?;
-        let allowed = self.check_tags_and_acl(&tags, false).await;
+        let is_public = false;
+        let allowed = self.check_tags_and_acl(&tags, is_public).await;
         self.amend(body, allowed, |file| Command::SetTags { file, tags }).await?;
         Ok(empty(StatusCode::OK))
     }
@@ -58,7 +59,7 @@ impl Call<'_> {
         Ok(())
     }
 
-    /// Refuses a request that keeps the ACL of an object, but asks for another one.
+    /// For an operation that keeps the object's ACL, fails if the request asks for a different ACL.
     pub(super) async fn require_present_acl(&self, name: &str) -> S3Result {
         if acl::requested(self.head).is_none() {
             return Ok(());
@@ -68,8 +69,11 @@ impl Call<'_> {
         acl::require_unchanged(self.head, object.attributes.has_public_acl())
     }
 
-    /// Sends a command for the object. Below its feature level, only the defaults are `allowed`,
-    /// which every object has already.
+    /// Sends a command that changes the object's tags or ACL. `allowed` is the result of
+    /// `check_tags_and_acl`.
+    ///
+    /// If the cluster's feature level has no settings, that check allows only the defaults, which
+    /// every object has already. Then it is enough to check that the object exists and is writable.
     async fn amend(
         &self,
         body: &[u8],

@@ -20,11 +20,13 @@ use crate::text::hex;
 /// What a `PutObject` does with its content.
 #[derive(Clone, Copy)]
 enum Mode {
+    /// An ordinary write, which creates or overwrites the object.
     Replace,
     /// An append at 0 to an object that does not exist.
     Create,
-    /// An append at 0 with new attributes.
+    /// An append at 0 with new attributes, which replaces the existing empty object.
     ReplaceEmpty,
+    /// An append to an object that must have this size.
     Append(u64),
 }
 
@@ -94,11 +96,11 @@ impl Call<'_> {
         Ok(response)
     }
 
-    /// Decides whether the request creates, replaces or appends. What is read here only chooses the
-    /// command, which tests it again.
+    /// Decides whether the request creates, replaces or appends. The state that is read here only
+    /// selects the command; the command checks that state again.
     async fn mode(&self, name: &str, attributes: &Attributes) -> S3Result<Mode> {
         // The content type does not count, because many clients send one without being asked.
-        let describes = !attributes.metadata.is_empty() || !attributes.headers.is_empty();
+        let has_metadata = !attributes.metadata.is_empty() || !attributes.headers.is_empty();
         match self.head.number_header("x-amz-write-offset-bytes")? {
             None => Ok(Mode::Replace),
             Some(0) => {
@@ -108,9 +110,9 @@ impl Call<'_> {
                 }
                 let is_public = found?.attributes.has_public_acl();
                 let changes_acl = acl::requested(self.head).is_some_and(|it| it != is_public);
-                Ok(if describes || changes_acl { Mode::ReplaceEmpty } else { Mode::Append(0) })
+                Ok(if has_metadata || changes_acl { Mode::ReplaceEmpty } else { Mode::Append(0) })
             }
-            Some(_) if describes => {
+            Some(_) if has_metadata => {
                 Err(s3_error!(NotImplemented, "an append cannot change the metadata"))
             }
             Some(offset) => self.require_present_acl(name).await.map(|()| Mode::Append(offset)),
@@ -135,23 +137,32 @@ impl Call<'_> {
         }
     }
 
-    /// Chunks carry no key, so the right to send them is checked before. A refusal from here does
-    /// not reach the retry of a request that has succeeded: see [`receive`](Self::receive).
+    /// Checks the permission, the size limit, the quota and the free space before a large content
+    /// is uploaded. The chunks of an upload carry no access key, so the store cannot check them.
+    /// The retry of a request that has succeeded does not get such a refusal: see
+    /// [`receive`](Self::receive).
     pub(super) async fn admit_upload(&self, length: u64) -> S3Result {
         let most = self.reader(Access::Write).capacity().await.or_s3()?.capacity.file_bytes;
         if length > most {
             return Err(s3_error!(EntityTooLarge, "an object has at most {most} bytes"));
         }
-        // This server answers at once, but may be behind.
+
+        // Check the quota locally first, which is fast. The local state may be behind, so a
+        // linearizable read must confirm a refusal.
         if self.excess(&self.host.local().with_timeout(LOCAL_READ_TIMEOUT), length).await.is_some()
             && let Some(refusal) = self.excess(&self.host.reader(), length).await
         {
             return Err(refusal.into()).or_s3();
         }
-        self.host.check_free_space(length).await.map_or(Ok(()), |reason| Err(full(&reason)))
+
+        match self.host.check_free_space(length).await {
+            Some(reason) => Err(full(&reason)),
+            None => Ok(()),
+        }
     }
 
-    /// Returns the refusal that a content of this length is going to get for the bucket's quota.
+    /// Returns the refusal that a content of this length would get for exceeding the bucket's
+    /// quota.
     async fn excess(&self, client: &Client, length: u64) -> Option<Refusal> {
         // A part may replace another one, and is checked only when it has arrived.
         if self.head.parameter("uploadId").is_some() {
@@ -161,7 +172,7 @@ impl Call<'_> {
     }
 }
 
-/// Makes the change.
+/// Sends the command that turns the uploaded content into the object, or appends it.
 async fn commit(
     writer: &Client,
     mode: Mode,
@@ -174,13 +185,14 @@ async fn commit(
             writer.when(&name, Test::Size(offset)).append_staged(&name, content).await
         }
         Mode::Replace | Mode::Create | Mode::ReplaceEmpty => {
-            let sized =
+            // `ReplaceEmpty` has the precondition that the object is still empty.
+            let if_empty =
                 matches!(mode, Mode::ReplaceEmpty).then(|| writer.when(&name, Test::Size(0)));
             let uuid = writer.new_uuid();
             let attributes = Box::new(attributes);
             let replace = !matches!(mode, Mode::Create);
             let put = |size, upload| Command::Put { uuid, name, size, upload, replace, attributes };
-            sized.as_ref().unwrap_or(writer).commit(content, put).await
+            if_empty.as_ref().unwrap_or(writer).commit(content, put).await
         }
     }
 }

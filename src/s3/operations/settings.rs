@@ -1,6 +1,9 @@
 //! The S3 operations on the settings of buckets. A setting that jangada supports is changed with a
 //! command to the file store. Tools also ask for the others, such as versioning, which can be read,
 //! and be set to their defaults.
+//!
+//! Some tools wait until they can read back a setting that has no effect here. Such a setting is
+//! stored as a *note*: a metadata entry of the bucket's *record*, the empty file `BUCKET/`.
 
 use http02::StatusCode;
 use jangada_engine::ClientError;
@@ -15,15 +18,17 @@ use crate::gate::{Element, Setting, Unset};
 use crate::response::{Response, document, empty};
 use crate::xml::{self, Invalid, Parsed, Parser};
 
-/// The entry in the metadata of a bucket's record that says that versioning was suspended.
+/// The name of the note that says that versioning was suspended.
 const VERSIONING: &str = "versioning";
 const SUSPENDED: &str = "Suspended";
 
-/// The entry that says that [`NO_BLOCK`] was put, and the subresource and the root of that document.
+/// The name of the note that says that [`NO_BLOCK`] was put.
 const BLOCK_NOTE: &str = "public-access-block";
+/// The subresource of the public access block, and the root element of its document.
 const BLOCK: &str = "publicAccessBlock";
 const BLOCK_ROOT: &str = "PublicAccessBlockConfiguration";
-/// The public access block that blocks nothing, which recipes for Amazon put before a policy.
+/// The public access block that blocks nothing. Instructions for Amazon S3 put it before a public
+/// policy.
 const NO_BLOCK: &[Element] = &[
     ("BlockPublicAcls", "false"),
     ("IgnorePublicAcls", "false"),
@@ -75,7 +80,7 @@ impl Call<'_> {
         Ok(empty(if has_no_content { StatusCode::NO_CONTENT } else { StatusCode::OK }))
     }
 
-    /// Succeeds if the setting is not there.
+    /// Resets a setting. This also succeeds if the bucket does not have the setting.
     pub(super) async fn delete_setting(&self) -> S3Result<Response> {
         let Setting { subresource, default } = self.setting()?;
         match default {
@@ -100,7 +105,8 @@ impl Call<'_> {
     }
 
     /// Changes the settings of the bucket. Applications set them whenever they start, so a request
-    /// that changes nothing needs only the right to write, and no feature level.
+    /// that changes nothing needs only write access, and works at any feature level. `content`
+    /// identifies the request for its idempotency key.
     pub(super) async fn configure(&self, change: BucketChange, content: &[u8]) -> S3Result {
         let changed = async {
             self.require_settings().await?;
@@ -121,13 +127,18 @@ impl Call<'_> {
         if !matches!(refused.code, S3ErrorCode::AccessDenied | S3ErrorCode::NotImplemented) {
             return Err(refused);
         }
+
+        // The key is no administrator, or the feature level is too low. Succeed anyway if the
+        // change would leave the settings as they are, apart from the stored text of the documents.
         let old = self.settings(Access::Write).await?;
         let mut change = change;
         change.s3_wording.clear();
-        if old.clone().changed(change) == Ok(old) { Ok(()) } else { Err(refused) }
+        let changes_nothing = old.clone().changed(change) == Ok(old);
+        if changes_nothing { Ok(()) } else { Err(refused) }
     }
 
-    /// The retention and the legal hold of an object, which only a bucket with object lock has.
+    /// Answers `GetObjectRetention` and `GetObjectLegalHold`. Both fail, because no bucket has S3
+    /// Object Lock.
     pub(super) async fn get_object_lock(&self) -> S3Result<Response> {
         self.attributes(Access::Read).await?;
         // The message has Amazon's words, because clients look for them.
@@ -147,7 +158,7 @@ impl Call<'_> {
         }))
     }
 
-    /// Suspending changes nothing about objects.
+    /// Accepts only suspending versioning, which is noted but has no effect on objects.
     pub(super) async fn put_bucket_versioning(&self, body: &[u8]) -> S3Result<Response> {
         const OFF: &[Element] = &[("Status", SUSPENDED), ("MfaDelete", "Disabled")];
         let found = check_document(body, VERSIONING, "VersioningConfiguration", OFF)?;
@@ -158,17 +169,18 @@ impl Call<'_> {
         self.set_note(VERSIONING, Some(SUSPENDED)).await.map(|()| empty(StatusCode::OK))
     }
 
-    /// Returns an entry in the metadata of the bucket's record.
+    /// Returns the value of a note.
     async fn note(&self, name: &str) -> S3Result<Option<String>> {
         let record = self.reader(Access::Read).details(&self.record()).await.or_s3();
         Ok(if is_missing(&record) { None } else { record?.attributes.metadata.remove(name) })
     }
 
-    /// Notes a setting that has no effect, because tools wait until they can read it back.
+    /// Stores a note, or removes it if `value` is `None`.
     async fn set_note(&self, name: &str, value: Option<&str>) -> S3Result {
         let writer = self.administrator()?.in_bucket(&self.head.bucket);
         writer.create_bucket(&self.head.bucket).await.or_s3()?;
-        // OpenTofu sets several of them at the same time.
+        // OpenTofu sets several notes at the same time. To lose no update, require that the record
+        // is unchanged since it was read, if the feature level supports that.
         let is_guarded = self.has_settings().await?;
         let note = async {
             let FileDetails { info, mut attributes, .. } =
@@ -205,7 +217,8 @@ fn cannot_change(subresource: &str) -> S3Error {
     s3_error!(NotImplemented, "changing `{subresource}` from its default is not supported{advice}")
 }
 
-/// Checks that a document has nothing but `allowed`, and returns the names of those that it has.
+/// Checks that a document has only `allowed` elements and values, and returns the names of the
+/// elements that it has.
 fn check_document(
     body: &[u8],
     subresource: &str,
@@ -217,7 +230,11 @@ fn check_document(
     let parsed = xml::parse(body, root, |parser, name| {
         let read = read_element(parser, name, allowed);
         asks_for_more = matches!(read, Err(Invalid::Value));
-        read.map(|name| found.extend((!found.contains(&name)).then_some(name)))
+        let name = read?;
+        if !found.contains(&name) {
+            found.push(name);
+        }
+        Ok(())
     });
     if asks_for_more { Err(cannot_change(subresource)) } else { parsed.map(|()| found) }
 }

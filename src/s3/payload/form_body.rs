@@ -12,7 +12,7 @@ use crate::codes::{S3Error, S3Result, s3_error};
 use crate::host::RequestBody;
 use crate::payload::receive;
 
-/// The most bytes before the content of the file, and the most behind it.
+/// The maximum number of bytes before the content of the file, and also after it.
 const MAX_FIELDS: usize = 20 << 10;
 /// The most headers of one field.
 const MAX_HEADERS: usize = 8;
@@ -79,16 +79,15 @@ impl FormBody {
             let value = String::from_utf8(self.read_until(&delimiter).await?.into());
             let value =
                 value.map_err(|_| s3_error!(InvalidArgument, "the field {name:?} is not UTF-8"))?;
-            if fields
-                .insert(name.to_ascii_lowercase(), value.clone())
-                .is_some_and(|first| first != value)
-            {
+            let previous = fields.insert(name.to_ascii_lowercase(), value.clone());
+            if previous.is_some_and(|previous| previous != value) {
                 return Err(s3_error!(InvalidArgument, "the field {name:?} has two values"));
             }
         }
     }
 
-    /// Returns how many bytes the file has at least, unless its policy refuses it before.
+    /// Returns a lower bound for the size of the file, capped at the maximum that the policy
+    /// allows.
     pub(crate) fn least_size(&self) -> u64 {
         self.length.saturating_sub(2 * MAX_FIELDS as u64).min(*self.sizes.end())
     }
@@ -127,12 +126,13 @@ impl FormBody {
         {
             return Err(not_one_file());
         }
-        let behind = &self.buffer[self.delimiter.len()..];
+
+        // The buffer begins with the delimiter that has ended the file.
+        let after = &self.buffer[self.delimiter.len()..];
         let is_delimiter =
-            behind.starts_with(b"--") || behind.first().is_some_and(u8::is_ascii_whitespace);
-        if !is_delimiter
-            || memmem::find(&self.buffer, &[&self.delimiter, &b"--"[..]].concat()).is_none()
-        {
+            after.starts_with(b"--") || after.first().is_some_and(u8::is_ascii_whitespace);
+        let final_delimiter = [&self.delimiter, &b"--"[..]].concat();
+        if !is_delimiter || memmem::find(&self.buffer, &final_delimiter).is_none() {
             return Err(malformed("it does not end with its boundary"));
         }
         if self.read < *self.sizes.start() {
@@ -168,6 +168,7 @@ impl FormBody {
         }
     }
 
+    /// Appends the next piece of the body to the buffer. Fails at the end of the body.
     async fn fill(&mut self) -> S3Result {
         let piece = receive(&mut self.body).await?.ok_or_else(|| malformed("it ends too early"))?;
         self.buffer.extend_from_slice(&piece);
@@ -192,6 +193,8 @@ fn disposition(lines: &[u8]) -> S3Result<String> {
 /// a value as `%22`, and some libraries as `\"`.
 fn parameter(header: &str, wanted: &str) -> Option<String> {
     let header = header.replace("\\\"", "%22");
+
+    // Split at the semicolons outside quotes.
     let mut is_quoted = false;
     let parameters = header.split(|character| {
         is_quoted ^= character == '"';

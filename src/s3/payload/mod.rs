@@ -24,11 +24,14 @@ use crate::error::{custom, failed};
 use crate::gate::{Head, Operation};
 use crate::host::RequestBody;
 
+/// The content of a request, which is hashed as it is read and verified at its end.
 pub(crate) struct Payload {
     wire: Wire,
     /// The length that the request announces, if any.
     length: Option<u64>,
+    /// The number of bytes read so far.
     read: u64,
+    /// The value of `Content-MD5`.
     md5: Option<[u8; 16]>,
     /// The algorithm of the checksum that the client sends or asks for.
     algorithm: Option<Algorithm>,
@@ -54,25 +57,8 @@ impl Payload {
         wire: Wire,
         threads: Option<RunBlocking>,
     ) -> S3Result<Self> {
-        // The encoding of the body determines which header has the length of the content, if any
-        // does.
         let trailer = head.header("x-amz-trailer");
-        let decoded_length = head.number_header("x-amz-decoded-content-length")?;
-        let length = if matches!(wire.encoding, Encoding::Chunked(_)) {
-            Some(decoded_length.ok_or_else(|| missing("x-amz-decoded-content-length"))?)
-        } else if trailer.is_some() || decoded_length.is_some() {
-            // The framing would end up in the object.
-            let message = "the body is `aws-chunked`, but `x-amz-content-sha256` does not say so";
-            return Err(s3_error!(InvalidRequest, "{message}"));
-        } else if head.headers.contains_key("transfer-encoding")
-            || matches!(wire.encoding, Encoding::Form(_))
-        {
-            None
-        } else if matches!(operation, Operation::PutObject | Operation::UploadPart) {
-            Some(head.number_header("content-length")?.ok_or_else(|| missing("content-length"))?)
-        } else {
-            head.number_header("content-length")?.or(Some(0))
-        };
+        let length = announced_length(head, operation, &wire.encoding)?;
 
         let md5 = head.header("content-md5").map(|md5| {
             let md5 = BASE64.decode(md5).ok().and_then(|md5| md5.try_into().ok());
@@ -130,8 +116,8 @@ impl Payload {
         self.hasher.idle().expect("invariant: nothing has been read").add(algorithm);
     }
 
-    /// The least memory that it takes to pass the content on to the cluster, in bytes: that of one
-    /// chunk, and of the pieces that it was copied from, until they are hashed.
+    /// Returns the minimum memory for passing the content on to the cluster, in bytes. That is one
+    /// chunk, plus the pieces that the chunk was copied from, which are kept until they are hashed.
     pub(crate) fn memory(&self) -> usize {
         2 * self.length.unwrap_or(u64::MAX).min(CHUNK_BYTES as u64) as usize
     }
@@ -167,6 +153,7 @@ impl Payload {
         self.digests.as_ref()?.checksum(self.algorithm?)
     }
 
+    /// Returns the next piece of the content, or `None` once all of it is read and verified.
     async fn piece(&mut self) -> S3Result<Option<Bytes>> {
         while self.digests.is_none() {
             self.hasher.ready().await.map_err(|error| failed(&error))?;
@@ -188,6 +175,7 @@ impl Payload {
         Ok(None)
     }
 
+    /// Checks the length and the `digests` of the whole content against what the request says.
     fn verify(&mut self, digests: Digests) -> S3Result<Digests> {
         if let Some(length) = self.length.filter(|&length| self.read != length) {
             return Err(wrong_length(length));
@@ -218,6 +206,34 @@ impl Payload {
 impl Source for Payload {
     async fn next(&mut self) -> io::Result<Option<Bytes>> {
         self.piece().await.map_err(io::Error::other)
+    }
+}
+
+/// Returns the length of the content, if the request announces it. The encoding of the body
+/// determines which header has it.
+fn announced_length(
+    head: &Head,
+    operation: Operation,
+    encoding: &Encoding,
+) -> S3Result<Option<u64>> {
+    let decoded_length = head.number_header("x-amz-decoded-content-length")?;
+    if matches!(encoding, Encoding::Chunked(_)) {
+        return decoded_length.map(Some).ok_or_else(|| missing("x-amz-decoded-content-length"));
+    }
+    if head.header("x-amz-trailer").is_some() || decoded_length.is_some() {
+        // The framing would end up in the object.
+        let message = "the body is `aws-chunked`, but `x-amz-content-sha256` does not say so";
+        return Err(s3_error!(InvalidRequest, "{message}"));
+    }
+    if head.headers.contains_key("transfer-encoding") || matches!(encoding, Encoding::Form(_)) {
+        return Ok(None);
+    }
+
+    let is_upload = matches!(operation, Operation::PutObject | Operation::UploadPart);
+    match head.number_header("content-length")? {
+        Some(length) => Ok(Some(length)),
+        None if is_upload => Err(missing("content-length")),
+        None => Ok(Some(0)),
     }
 }
 

@@ -31,7 +31,8 @@ pub(crate) struct Wire {
 }
 
 impl Wire {
-    /// Without a `chain`, the chunks of the body cannot be signed.
+    /// Chooses the decoder for a body. `chain` verifies the signatures of chunks; without it, a
+    /// body with signed chunks is refused.
     pub(crate) fn new(head: &Head, chain: Option<Chain>, body: RequestBody) -> S3Result<Self> {
         let encoding = match head.header("x-amz-content-sha256") {
             None | Some("UNSIGNED-PAYLOAD") => Encoding::Unsigned,

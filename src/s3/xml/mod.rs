@@ -41,7 +41,7 @@ impl Xml {
         self.element_with(name, "", content);
     }
 
-    /// `attributes` are written as they are, and begin with a blank.
+    /// Writes an element with `attributes`, which are not escaped and must begin with a space.
     pub(crate) fn element_with(
         &mut self,
         name: &str,

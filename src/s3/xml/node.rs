@@ -1,5 +1,6 @@
-//! Holds a small document as a tree, for the settings whose elements nest and may come in any order.
-//! A reader takes out the elements that it knows, and then demands that none is left.
+//! Parses a small XML document into a tree, for the settings whose elements nest and may come in
+//! any order. The caller removes the elements that it knows, and then calls `finish`, which fails
+//! if any element is left.
 
 use super::{Invalid, Parsed, Parser, Xml, parse};
 use crate::codes::{S3Error, S3Result, s3_error};
@@ -17,7 +18,7 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Reads a document in which only the root and these `parents` have other elements.
+    /// Parses a document in which only the root and the elements named in `parents` have children.
     pub(crate) fn parse(document: &[u8], root: &str, parents: &[&str]) -> S3Result<Self> {
         if document.len() > MAX_BYTES {
             return Err(s3_error!(
@@ -50,7 +51,8 @@ impl Node {
             child.text = parser.text()?;
         }
         self.children.push(child);
-        // `<Filter>tmp/</Filter>` must not pass for a filter that selects everything.
+        // Refuse text between elements. Otherwise `<Filter>tmp/</Filter>` would be read as an empty
+        // filter, which selects everything.
         if parser.has_skipped_text { Err(Invalid::Structure) } else { Ok(()) }
     }
 

@@ -7,16 +7,17 @@ use quick_xml::events::{BytesRef, Event};
 
 use crate::codes::{S3Result, s3_error};
 
-/// Stands at the beginning of an element's content. Each method reads up to the end of the element.
+/// A parser that is positioned just after a start tag. Each method reads through the matching end
+/// tag.
 pub(crate) struct Parser<'a> {
     reader: Reader<&'a [u8]>,
-    /// Whether text has stood between elements, where it means nothing.
+    /// Whether there was text between elements, which the parser ignores.
     pub(super) has_skipped_text: bool,
 }
 
 /// Why a document is not accepted.
 pub(crate) enum Invalid {
-    /// It is no XML, or an element is unknown, missing or repeated.
+    /// It is not well-formed XML, or an element is unknown, missing or repeated.
     Structure,
     /// It has a value that is not allowed.
     Value,
@@ -30,6 +31,7 @@ pub(crate) fn parse<'a>(
     root: &str,
     mut child: impl FnMut(&mut Parser<'a>, &[u8]) -> Parsed,
 ) -> S3Result {
+    // `<!` may only begin a comment.
     if document.windows(3).any(|start| start.starts_with(b"<!") && start[2] != b'-') {
         return Err(s3_error!(MalformedXML, "CDATA and document types are not accepted"));
     }
@@ -37,7 +39,8 @@ pub(crate) fn parse<'a>(
     let mut has_root = false;
     parser.reader.config_mut().expand_empty_elements = true;
     let end = parser.read_elements(&mut |parser, name| {
-        if std::mem::replace(&mut has_root, true) || name != root.as_bytes() {
+        let is_second_root = std::mem::replace(&mut has_root, true);
+        if is_second_root || name != root.as_bytes() {
             return Err(Invalid::Structure);
         }
         parser.for_each_element(&mut child)
@@ -49,7 +52,8 @@ pub(crate) fn parse<'a>(
 }
 
 impl<'a> Parser<'a> {
-    /// Calls `child` with the name of each element within this one. It must read that, or fail.
+    /// Calls `child` with the name of each child element. `child` must consume that element, or
+    /// fail.
     pub(crate) fn for_each_element(
         &mut self,
         mut child: impl FnMut(&mut Self, &[u8]) -> Parsed,
@@ -105,14 +109,18 @@ fn character(reference: &BytesRef<'_>) -> Option<char> {
     reference.resolve_char_ref().ok()?.or_else(named).filter(is_xml)
 }
 
-/// Reads the text of an element that may occur only once.
+/// Parses the text of an element into `slot`. Fails if the slot is already filled, because the
+/// element may occur only once.
 pub(crate) fn field<T>(
     parser: &mut Parser<'_>,
     slot: &mut Option<T>,
     parse: impl FnOnce(&str) -> Option<T>,
 ) -> Parsed {
     let value = parse(&parser.text()?).ok_or(Invalid::Value)?;
-    slot.replace(value).map_or(Ok(()), |_| Err(Invalid::Structure))
+    match slot.replace(value) {
+        Some(_) => Err(Invalid::Structure),
+        None => Ok(()),
+    }
 }
 
 /// For a [`field`] that may be any text.
