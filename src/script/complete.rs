@@ -1,5 +1,9 @@
-//! This module completes the word at the cursor of the prompt. It takes the candidates from the
-//! table of keywords, and from the servers, files and variables that exist.
+//! Implements tab completion for the console. The candidates come from the table of keywords, and
+//! from the servers, files and variables that exist.
+//!
+//! The table describes each argument of a keyword as alternatives separated by `/`, such as
+//! `FILE-COMMAND/at`. An alternative in capitals is a placeholder that `Completion::add` expands,
+//! `_` has no candidates, and anything else is a literal word.
 
 use jangada_engine::internal::MESSAGE_KINDS;
 use jangada_invariants::Property;
@@ -40,6 +44,7 @@ pub struct Completion {
 
 /// Completes the word that ends at `cursor`, a byte offset in `line`.
 pub fn complete(line: &str, cursor: usize, context: &CompletionContext) -> Completion {
+    // Move the cursor back to a character boundary within the line.
     let cursor = (0..=cursor.min(line.len())).rev().find(|&at| line.is_char_boundary(at));
     let before = &line[..cursor.unwrap_or(0)];
     let lower = before.to_ascii_lowercase();
@@ -120,6 +125,8 @@ fn arguments_after(words: &[&str]) -> &'static str {
     }
 }
 
+/// Finds the keyword `word` among `words`, and returns the alternatives for its next argument,
+/// after those in `rest`.
 fn arguments_of(
     words: impl IntoIterator<Item = &'static Keyword>,
     word: &str,
@@ -130,7 +137,7 @@ fn arguments_of(
 }
 
 impl Completion {
-    /// Adds what may stand for an argument of the table of keywords.
+    /// Adds the candidates for one alternative of an argument that begin with `partial`.
     fn add(&mut self, argument: &'static str, partial: &str, context: &CompletionContext) {
         match argument {
             "" | "_" => {}
@@ -164,7 +171,7 @@ impl Completion {
             "FILE" => self.add_names(&context.files, partial),
             "HOLDER" => self.add_names(&context.holders, partial),
             "PATH" => self.paths = true,
-            // Any other text cannot be completed.
+            // This argument is a literal text or `@` and a path. Only the path can be completed.
             "@PATH" => {
                 if partial.starts_with('@') {
                     self.start += 1;
@@ -196,7 +203,8 @@ impl Completion {
         self.candidates.extend(matching.map(str::to_owned));
     }
 
-    /// Adds the numbers that are not yet in the list, each prefixed with the list so far.
+    /// Completes a comma-separated list of server numbers. Each candidate is the list so far,
+    /// followed by a number that is not yet in it.
     fn add_numbers(&mut self, partial: &str, context: &CompletionContext) {
         let (list, last) = partial.rfind(',').map_or(("", partial), |at| partial.split_at(at + 1));
         let last = last.trim_start_matches(['s', 'S']);

@@ -1,5 +1,5 @@
-//! The fuzz target and the property tests of the language share this check, which must pass for any
-//! line of text.
+//! A check of the console language's parser, completion and help that must pass for any line of
+//! text. The fuzz target and the property tests share it.
 
 use jangada_raft::ServerId;
 use uuid::Uuid;
@@ -9,9 +9,10 @@ use super::help::help_for;
 use crate::grammar::parse::parse;
 use crate::grammar::statement::{Value, Variables};
 
-/// Checks that a line is parsed, or rejected with an error that points at the mistake; that a
-/// statement, written as a line, parses to the same one; and that completion and help work at every
-/// position.
+/// Checks three properties of a line:
+/// - It either parses, or is rejected with an error that points into the line.
+/// - A parsed statement, formatted as a line, parses to the same statement.
+/// - Completion works at every position, and help does not panic.
 pub fn check_line(line: &str) {
     let variables = Variables::from([
         ("f".to_owned(), Value::File(Uuid::from_u128(0xf00d))),

@@ -4,7 +4,7 @@
 /// What a word means.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Definition {
-    /// The word, and others that lead to it.
+    /// The word, followed by its synonyms and related words.
     pub(crate) names: &'static [&'static str],
     /// A few sentences; `code` is in backticks.
     pub(crate) text: &'static str,
@@ -18,17 +18,21 @@ pub(crate) fn glossary() -> &'static [Definition] {
 }
 
 /// Finds a word however it is spelled: `next_index`, `nextIndex`, `next index`, or in the plural.
-/// Any entry such as `7@2` leads to the notation.
+/// A log position such as `7@2` finds the definition of that notation, which is listed as `4@1`.
 pub(crate) fn find(word: &str) -> Option<&'static Definition> {
     let is_number = |text: &str| text.parse::<u64>().is_ok();
     let word = match word.split_once('@') {
         Some((index, term)) if is_number(index) && is_number(term) => "4@1",
         _ => word,
     };
-    let plain = |word: &str| word.to_lowercase().replace(['-', '_', ' '], "");
-    let word = plain(word);
-    let named = |word: &str| GLOSSARY.iter().find(|it| it.names.iter().any(|n| plain(n) == word));
-    named(&word).or_else(|| named(word.strip_suffix('s')?))
+    let normalize = |word: &str| word.to_lowercase().replace(['-', '_', ' '], "");
+    let word = normalize(word);
+    let look_up = |word: &str| {
+        GLOSSARY
+            .iter()
+            .find(|definition| definition.names.iter().any(|name| normalize(name) == word))
+    };
+    look_up(&word).or_else(|| look_up(word.strip_suffix('s')?))
 }
 
 /// Returns every word that has a definition.

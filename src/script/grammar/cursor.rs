@@ -4,6 +4,9 @@
 //! There is no separate tokenizer, because the meaning of a character depends on the keyword before
 //! it: `->` connects two servers but may occur in a file's name, and the text of an `append` is
 //! taken verbatim.
+//!
+//! A *blank* is a character for which `is_blank` holds, such as a space, a tab or a no-break space.
+//! A *remark* is a note for the user on how a questionable part of the line was interpreted.
 
 use std::ops::Range;
 
@@ -33,9 +36,11 @@ impl Token {
     }
 }
 
+/// A position in a line of the console language. A parser looks ahead by cloning the cursor.
 #[derive(Clone)]
 pub(crate) struct Cursor<'a> {
     line: &'a str,
+    /// The byte offset of the next character.
     at: usize,
     variables: &'a Variables,
     semicolon_ends_word: bool,
@@ -70,24 +75,22 @@ impl<'a> Cursor<'a> {
             return Err(ParseError::new(at..at + c.len_utf8(), message));
         }
 
-        let semicolon_ends_word = false;
-        let any_blank_ends_word = false;
-        let remarks = Vec::new();
-        let blanks_separate_servers = false;
         Ok(Self {
             line,
             at: 0,
             variables,
-            semicolon_ends_word,
-            any_blank_ends_word,
-            blanks_separate_servers,
-            remarks,
+            semicolon_ends_word: false,
+            any_blank_ends_word: false,
+            blanks_separate_servers: false,
+            remarks: Vec::new(),
         })
     }
 
-    /// Parses the rest of the line. A no-break space inside a word belongs to it, because names may
-    /// have one; but if the line makes no sense that way, it separates words. Likewise, `1 2`
-    /// is a list of servers only if the line has no other meaning, as `speed 1 2` has.
+    /// Parses the rest of the line with `parse`, in up to three attempts:
+    /// 1. A no-break space inside a word belongs to the word, because names may contain one.
+    /// 2. If that fails, such a space separates words.
+    /// 3. If that fails, blanks also separate the servers of a list. This comes last because `1 2`
+    ///    may have another meaning, as in `speed 1 2`.
     pub(crate) fn read<T>(
         mut self,
         parse: impl Fn(&mut Self) -> Result<T>,
@@ -101,6 +104,7 @@ impl<'a> Cursor<'a> {
         if parsed.is_err() {
             let any_blank_ends_word = self.any_blank_ends_word;
             self = Self { blanks_separate_servers: true, any_blank_ends_word, ..start };
+            // If this attempt fails too, report the earlier error.
             parsed = parse(&mut self).or(parsed);
         }
         match parsed {
@@ -109,7 +113,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// Notes how a part of the line was read.
+    /// Records a remark, if there is one.
     pub(crate) fn remark(&mut self, remark: Option<Remark>) {
         self.remarks.extend(remark);
     }
@@ -127,6 +131,7 @@ impl<'a> Cursor<'a> {
         self.semicolon_ends_word
     }
 
+    /// Whether the part of the line that was consumed contains a comma.
     pub(crate) fn has_comma(&self) -> bool {
         self.line[..self.at].contains(',')
     }
@@ -139,6 +144,7 @@ impl<'a> Cursor<'a> {
         self.blanks_separate_servers
     }
 
+    /// Removes a question mark from the end of the line.
     pub(crate) fn ignore_question_mark(&mut self) {
         let line = self.line.trim_end_matches(is_blank);
         self.line = line.strip_suffix('?').unwrap_or(self.line);
@@ -146,8 +152,8 @@ impl<'a> Cursor<'a> {
 
     fn ends_word(&self, c: char) -> bool {
         matches!(c, ' ' | '\t')
-            || self.any_blank_ends_word && is_blank(c)
-            || self.semicolon_ends_word && c == ';'
+            || (self.any_blank_ends_word && is_blank(c))
+            || (self.semicolon_ends_word && c == ';')
     }
 
     fn rest(&self) -> &'a str {
@@ -208,7 +214,7 @@ impl<'a> Cursor<'a> {
         found
     }
 
-    /// Consumes this keyword, in any case, if it comes next. A quoted word is never a keyword.
+    /// Consumes this keyword if it comes next, ignoring case. A quoted word is never a keyword.
     pub(crate) fn eat_keyword(&mut self, keyword: &str) -> bool {
         self.skip_blanks();
         let found = self.peek_word().eq_ignore_ascii_case(keyword);
@@ -238,7 +244,7 @@ impl<'a> Cursor<'a> {
 
     /// Consumes the next word. `what` names it in error messages.
     pub(crate) fn next_word(&mut self, what: &str) -> Result<Token> {
-        if self.at_end() || self.semicolon_ends_word && self.rest().starts_with(';') {
+        if self.at_end() || (self.semicolon_ends_word && self.rest().starts_with(';')) {
             return Err(self.expected(what));
         }
         let start = self.at;
@@ -258,8 +264,8 @@ impl<'a> Cursor<'a> {
         Ok(Token { text, span })
     }
 
-    /// Consumes a value that may have blanks in it, such as `500 ms`: as many words as `parse`
-    /// accepts together. Returns them, too, as one token.
+    /// Consumes a value that may consist of several words, such as `500 ms`. It takes the longest
+    /// run of words that `parse` accepts. Returns the value, and those words as one token.
     pub(crate) fn value<T>(
         &mut self,
         what: &str,
@@ -275,8 +281,10 @@ impl<'a> Cursor<'a> {
             token.text = format!("{} {}", token.text, next.text);
             token.span.end = next.span.end;
             let parsed = parse(&token.text);
-            // A unit belongs to its number, even if they are wrong together.
-            if parsed.is_ok() || count == 2 && jangada_text::is_unit_of_time(&next.text) {
+            // A unit of time belongs to the number before it even if `parse` refuses the pair, so
+            // that the error is about both.
+            let is_number_with_unit = count == 2 && jangada_text::is_unit_of_time(&next.text);
+            if parsed.is_ok() || is_number_with_unit {
                 best = (parsed, token.clone());
                 self.at = ahead.at;
             }
@@ -342,6 +350,7 @@ impl<'a> Cursor<'a> {
         Some(c)
     }
 
+    /// Consumes unquoted characters for as long as `belongs` holds, and expands variables in them.
     fn bare(&mut self, belongs: impl Fn(&Self, char) -> bool) -> Result<Vec<u8>> {
         let mut bytes = Vec::new();
         while self.rest().starts_with(|c| belongs(self, c)) {
@@ -424,6 +433,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
+    /// Consumes an escape sequence such as `\n`, and returns the byte that it stands for.
     fn escape(&mut self) -> Result<u8> {
         let start = self.at;
         self.at += 1;
@@ -454,6 +464,7 @@ impl<'a> Cursor<'a> {
         u8::try_from(digit).ok()
     }
 
+    /// Checks that no word begins directly after a closing quote.
     fn after_quote(&mut self) -> Result<()> {
         if self.touches_word() {
             let span = self.at..self.at + self.peek_word().len();

@@ -43,10 +43,11 @@ pub struct MaybeQuoted<'a>(pub &'a str);
 
 impl Display for MaybeQuoted<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let plain = |c: char| !is_control(c) && !is_blank(c) && !matches!(c, '$' | ';');
-        let begins_well =
-            !self.0.starts_with(['"', '\'', '#', '@']) && !self.0.starts_with(TYPOGRAPHIC_QUOTES);
-        if !self.0.is_empty() && begins_well && self.0.chars().all(plain) {
+        let is_plain = |c: char| !is_control(c) && !is_blank(c) && !matches!(c, '$' | ';');
+        // These characters would begin a quotation, a comment or a path.
+        let has_special_start =
+            self.0.starts_with(['"', '\'', '#', '@']) || self.0.starts_with(TYPOGRAPHIC_QUOTES);
+        if !self.0.is_empty() && !has_special_start && self.0.chars().all(is_plain) {
             f.write_str(self.0)
         } else {
             Quoted(self.0.as_bytes()).fmt(f)
@@ -68,12 +69,16 @@ impl Display for Quoted<'_> {
                     '\t' => f.write_str("\\t")?,
                     '\\' | '"' | '$' => write!(f, "\\{c}")?,
                     c if is_control(c) => {
-                        c.encode_utf8(&mut [0; 4]).bytes().try_for_each(|b| hex(f, b))?;
+                        for byte in c.encode_utf8(&mut [0; 4]).bytes() {
+                            hex(f, byte)?;
+                        }
                     }
                     c => write!(f, "{c}")?,
                 }
             }
-            chunk.invalid().iter().try_for_each(|&byte| hex(f, byte))?;
+            for &byte in chunk.invalid() {
+                hex(f, byte)?;
+            }
         }
         f.write_str("\"")
     }
@@ -101,7 +106,10 @@ pub(super) struct Condition(pub(super) Option<u64>);
 
 impl Display for Condition {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        self.0.map_or(Ok(()), |revision| write!(f, " if revision {revision}"))
+        match self.0 {
+            Some(revision) => write!(f, " if revision {revision}"),
+            None => Ok(()),
+        }
     }
 }
 
@@ -125,7 +133,10 @@ impl Display for FileView {
             Self::At(index) => write!(f, " at {index}"),
             Self::Bytes { range, revision } => {
                 write!(f, " bytes {}..{}", range.start, range.end)?;
-                revision.map_or(Ok(()), |revision| write!(f, " revision {revision}"))
+                if let Some(revision) = revision {
+                    write!(f, " revision {revision}")?;
+                }
+                Ok(())
             }
         }
     }
@@ -157,7 +168,10 @@ impl Display for Wait {
             Self::Leader(Some(limit)) => write!(f, "wait leader within {}", Time(*limit)),
             Self::Members { voters, within } => {
                 write!(f, "wait members {}", numbers(voters))?;
-                within.map_or(Ok(()), |limit| write!(f, " within {}", Time(limit)))
+                if let Some(limit) = *within {
+                    write!(f, " within {}", Time(limit))?;
+                }
+                Ok(())
             }
             Self::Jobs => f.write_str("wait jobs"),
         }
@@ -262,8 +276,13 @@ impl Display for Bound {
 impl Display for WatchFiles {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.write_str("watch files")?;
-        self.from.map_or(Ok(()), |from| write!(f, " from {from}"))?;
-        self.time.map_or(Ok(()), |time| write!(f, " for {}", Time(time)))
+        if let Some(from) = self.from {
+            write!(f, " from {from}")?;
+        }
+        if let Some(time) = self.time {
+            write!(f, " for {}", Time(time))?;
+        }
+        Ok(())
     }
 }
 

@@ -8,8 +8,8 @@ use thiserror::Error;
 
 use super::keywords::Keyword;
 
-/// The most characters that are shown of a line. Of a longer one, those around the mistake are
-/// shown.
+/// The maximum number of characters of a line that an excerpt shows. A longer line is cut to the
+/// part around the mistake.
 const SHOWN: usize = 90;
 
 /// The most characters of a word that are shown.
@@ -44,6 +44,9 @@ impl ParseError {
     /// carets under the mistake, and the hint if there is one.
     pub fn excerpt(&self, line: &str) -> String {
         let line = line.trim_end_matches(['\n', '\r']);
+
+        // All of these quantities count characters. A long line is scrolled so that the mistake
+        // fits.
         let first = columns(line, self.span.start);
         let carets = (columns(line, self.span.end) - first).clamp(1, SHOWN);
         let skipped = (first + carets).saturating_sub(SHOWN);
@@ -65,8 +68,8 @@ fn columns(line: &str, byte: usize) -> usize {
     line.char_indices().take_while(|&(at, _)| at < byte).count()
 }
 
-/// Replaces a tab with one blank, and other control characters, which a terminal would obey or the
-/// console escape. So the carets line up.
+/// Replaces a tab with a space, and any other control character with U+FFFD, so that the carets
+/// line up. A terminal would interpret a control character, or the console would escape it.
 fn printable(character: char) -> char {
     match character {
         '\t' => ' ',

@@ -12,6 +12,7 @@ use super::{files, keywords, locks, machine, parse, value};
 use crate::grammar::cursor::{Cursor, Result};
 use crate::grammar::error::quoted;
 
+/// The keywords that may follow `expect`.
 pub(crate) const EXPECTATIONS: &[Keyword] = &[
     Keyword {
         names: &["leader"],
@@ -54,7 +55,7 @@ pub(crate) const EXPECTATIONS: &[Keyword] = &[
         help: "A term with several candidates has ended without a leader",
         example: "expect split vote within 1s",
         arguments: "vote within",
-        grammar: Grammar::Statement(|c| after(c, "vote", ClusterState::SplitVote)),
+        grammar: Grammar::Statement(|c| two_word_state(c, "vote", ClusterState::SplitVote)),
     },
     Keyword {
         names: &["tied"],
@@ -62,7 +63,7 @@ pub(crate) const EXPECTATIONS: &[Keyword] = &[
         help: "The votes of a term were split so that no candidate could win it",
         example: "expect tied vote within 1s",
         arguments: "vote within",
-        grammar: Grammar::Statement(|c| after(c, "vote", ClusterState::TiedVote)),
+        grammar: Grammar::Statement(|c| two_word_state(c, "vote", ClusterState::TiedVote)),
     },
     Keyword {
         names: &["repeated"],
@@ -70,7 +71,9 @@ pub(crate) const EXPECTATIONS: &[Keyword] = &[
         help: "A client has sent a command again, which is in the log twice, and was executed once",
         example: "expect repeated command within 1s",
         arguments: "command within",
-        grammar: Grammar::Statement(|c| after(c, "command", ClusterState::RepeatedCommand)),
+        grammar: Grammar::Statement(|c| {
+            two_word_state(c, "command", ClusterState::RepeatedCommand)
+        }),
     },
     Keyword {
         names: &["role"],
@@ -120,7 +123,7 @@ pub(crate) const EXPECTATIONS: &[Keyword] = &[
         help: "All servers that are up hold the same files",
         example: "expect files equal within 5s",
         arguments: "equal within",
-        grammar: Grammar::Statement(|c| after(c, "equal", ClusterState::FilesEqual)),
+        grammar: Grammar::Statement(|c| two_word_state(c, "equal", ClusterState::FilesEqual)),
     },
     Keyword {
         names: &["states"],
@@ -128,7 +131,7 @@ pub(crate) const EXPECTATIONS: &[Keyword] = &[
         help: "All servers that are up hold the same state, whatever their state machine is",
         example: "expect states equal within 5s",
         arguments: "equal within",
-        grammar: Grammar::Statement(|c| after(c, "equal", ClusterState::StatesEqual)),
+        grammar: Grammar::Statement(|c| two_word_state(c, "equal", ClusterState::StatesEqual)),
     },
     Keyword {
         names: &["logs"],
@@ -136,7 +139,7 @@ pub(crate) const EXPECTATIONS: &[Keyword] = &[
         help: "All servers that are up hold the same log",
         example: "expect logs equal within 5s",
         arguments: "equal within",
-        grammar: Grammar::Statement(|c| after(c, "equal", ClusterState::LogsEqual)),
+        grammar: Grammar::Statement(|c| two_word_state(c, "equal", ClusterState::LogsEqual)),
     },
     Keyword {
         names: &["caught-up"],
@@ -258,7 +261,7 @@ pub(crate) const EXPECTATIONS: &[Keyword] = &[
         help: "A `cat`, `get` or `query` has missed a change that was acknowledged before it began",
         example: "expect stale read",
         arguments: "read within",
-        grammar: Grammar::Statement(|c| after(c, "read", ClusterState::StaleRead)),
+        grammar: Grammar::Statement(|c| two_word_state(c, "read", ClusterState::StaleRead)),
     },
     Keyword {
         names: &["violated"],
@@ -320,6 +323,7 @@ fn leader(c: &mut Cursor<'_>) -> Result<Statement> {
     expected_state(c, ClusterState::Leader(server))
 }
 
+/// Consumes a comparison operator, if one comes next. `==` is read as `=`.
 fn sign(c: &mut Cursor<'_>) -> Option<&'static str> {
     if c.eat_symbol("==") {
         Some("=")
@@ -328,12 +332,14 @@ fn sign(c: &mut Cursor<'_>) -> Option<&'static str> {
     }
 }
 
+/// Parses a comparison such as `>= 4`.
 fn bound(c: &mut Cursor<'_>) -> Result<Bound> {
     let sign = sign(c).ok_or_else(|| c.expected("a comparison: =, !=, <, <=, > or >="))?;
     Ok(Bound { sign, number: value::number(c, "a number to compare with", 0, u64::MAX)? })
 }
 
 fn term(c: &mut Cursor<'_>) -> Result<Statement> {
+    // The servers are optional, so look ahead for the operator.
     let servers = if sign(&mut c.clone()).is_some() { Servers::All } else { value::servers(c)? };
     let term = bound(c)?;
     expected_state(c, ClusterState::Term { servers, term })
@@ -381,7 +387,7 @@ fn violated(c: &mut Cursor<'_>) -> Result<Statement> {
 }
 
 /// Parses the condition after `expect not`. A second `not` is refused before it is parsed, so that
-/// a line of many cannot exhaust the stack.
+/// a line with many of them cannot overflow the stack.
 fn not(c: &mut Cursor<'_>) -> Result<Statement> {
     if let Ok(next) = c.clone().next_word("a condition")
         && next.text.eq_ignore_ascii_case("not")
@@ -417,8 +423,9 @@ fn snapshot(c: &mut Cursor<'_>) -> Result<Statement> {
     expected_state(c, ClusterState::Snapshot { servers, index })
 }
 
-/// Parses the second word of a state.
-fn after(c: &mut Cursor<'_>, word: &str, state: ClusterState) -> Result<Statement> {
+/// Parses the rest of a state with two words, such as `split vote`: its second `word`, and the
+/// optional durations.
+fn two_word_state(c: &mut Cursor<'_>, word: &str, state: ClusterState) -> Result<Statement> {
     c.expect_keyword(word)?;
     expected_state(c, state)
 }

@@ -21,10 +21,14 @@ use crate::grammar::error::quoted;
 
 const CHANGE: &str = "a change of a file, such as `append notes.txt \"x\"`";
 
-/// A command on the replicated files, or on the state machine that takes their place. A `file` is a
-/// uuid, a unique prefix of one, or a name; one to rename may be a folder, and then ends with `/`.
-/// A `path` is a path on the host. With a `revision`, a change applies only if the file has this
-/// revision, or does not exist if it is 0.
+/// A command on the replicated files, or on a custom state machine.
+///
+/// The fields of the variants follow these conventions:
+/// - A `file` is a uuid, a unique prefix of one, or a name. For a rename, it may also be a folder,
+///   which ends with `/`.
+/// - A `path` is a path on the host.
+/// - With a `revision`, a change applies only if the file has this revision. Revision 0 requires
+///   that the file does not exist.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum FileCommand {
     /// Stores a file of the host in the cluster.
@@ -105,7 +109,7 @@ pub enum FileCommand {
         /// Its new value.
         value: String,
     },
-    /// Changes the limits of the store that are given, and shows all.
+    /// Changes the given limits of the store, and shows all of its limits.
     Limits {
         /// The maximum size of one file.
         file_bytes: Option<u64>,
@@ -125,9 +129,9 @@ pub enum FileCommand {
     },
     /// Makes all of these changes, or none.
     Batch(Vec<FileCommand>),
-    /// Has a named client ask for a lock.
+    /// Makes a named client request a lock.
     Take(Take),
-    /// Has a named client release its lock, or stop waiting for it.
+    /// Makes a named client release its lock, or stop waiting for it.
     Unlock(Claim),
     /// A change that is fenced with the token of this claim.
     IfLock(Claim, Box<FileCommand>),
@@ -412,13 +416,22 @@ impl Display for FileCommand {
             }
             Self::Limits { file_bytes, store_bytes, files } => {
                 f.write_str("limits")?;
-                file_bytes.map_or(Ok(()), |bytes| write!(f, " file {bytes}B"))?;
-                store_bytes.map_or(Ok(()), |bytes| write!(f, " store {bytes}B"))?;
-                files.map_or(Ok(()), |files| write!(f, " files {files}"))
+                if let Some(bytes) = file_bytes {
+                    write!(f, " file {bytes}B")?;
+                }
+                if let Some(bytes) = store_bytes {
+                    write!(f, " store {bytes}B")?;
+                }
+                if let Some(files) = files {
+                    write!(f, " files {files}")?;
+                }
+                Ok(())
             }
             Self::Stat { file, at, consistency } => {
                 write!(f, "stat {}", MaybeQuoted(file))?;
-                at.map_or(Ok(()), |at| write!(f, " at {at}"))?;
+                if let Some(at) = at {
+                    write!(f, " at {at}")?;
+                }
                 Reading(*consistency).fmt(f)
             }
             Self::Batch(parts) => {
@@ -502,6 +515,7 @@ fn delete(c: &mut Cursor<'_>) -> Result<FileCommand> {
 fn rename(c: &mut Cursor<'_>) -> Result<FileCommand> {
     let file = file(c)?;
     let name = name(c)?;
+    // `replace` does not apply to a folder.
     let replace = !file.ends_with('/') && c.eat_keyword("replace");
     Ok(FileCommand::Rename { file, name, replace, revision: condition(c)? })
 }
@@ -550,8 +564,9 @@ pub(super) fn batch(c: &mut Cursor<'_>) -> Result<FileCommand> {
     }
 }
 
-/// Parses a single change inside another command; `rule` begins the error for anything else. None
-/// of them contains a command, so that no line can exhaust the stack.
+/// Parses a single change inside `batch` or `if-lock`. `rule` is the beginning of the error message
+/// for any other command. A change cannot contain another command, so no line can overflow the
+/// stack.
 pub(super) fn change(c: &mut Cursor<'_>, rule: &str) -> Result<FileCommand> {
     let token = c.next_word(CHANGE)?;
     let word = keywords::find(keywords::all(), &token.text);
@@ -633,6 +648,8 @@ pub(super) fn file_and_expected_content(c: &mut Cursor<'_>) -> Result<(String, C
     checked_content(c, |_| Ok(()))
 }
 
+/// Parses a file and its content, which is `@PATH`, a double-quoted text, or else the rest of the
+/// line verbatim. `check_unquoted` validates the last form.
 fn checked_content(
     c: &mut Cursor<'_>,
     check_unquoted: fn(&Token) -> Result<()>,

@@ -117,12 +117,17 @@ pub(super) fn rate(c: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Intervene(Intervention::Rate { links, rate: Some(rate) }))
 }
 
+/// Parses a rate such as `3Mbit` or `500 kbit/s`.
 fn parse_rate(text: &str) -> Option<Rate> {
     let (number, unit) = text.split_at(text.find(char::is_alphabetic)?);
     let unit = unit.strip_suffix("/s").unwrap_or(unit);
-    let (_, unit) = Rate::UNITS.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit))?;
-    let bits = value::plain_number::<f64>(number.trim_end())? * *unit as f64;
-    Rate::new(bits.round() as u64).filter(|_| (1.0..=1e12).contains(&bits))
+    let (_, bits_per_unit) =
+        Rate::UNITS.iter().find(|(name, _)| name.eq_ignore_ascii_case(unit))?;
+    let bits = value::plain_number::<f64>(number.trim_end())? * *bits_per_unit as f64;
+    if !(1.0..=1e12).contains(&bits) {
+        return None;
+    }
+    Rate::new(bits.round() as u64)
 }
 
 /// Parses `[NUMBER]` after `messages`.
@@ -145,7 +150,8 @@ pub(super) fn duplicate(c: &mut Cursor<'_>) -> Result<Statement> {
     }
 }
 
-/// Parses `message NUMBER`, or `next` or `every` and a filter. A bare number could be a server.
+/// Parses `message NUMBER`, or `next` or `every` and a filter. The word `message` is required,
+/// because a bare number could be a server.
 pub(super) fn on_messages(c: &mut Cursor<'_>, action: MessageAction) -> Result<Statement> {
     let choice = if c.eat_keyword("message") {
         MessageChoice::Number(message_number(c)?)

@@ -1,5 +1,6 @@
 //! The commands, queries and replies of a custom state machine are typed as JSON, or in a shorter
-//! form that resembles Rust. This module turns both into strict JSON.
+//! form that resembles Rust. This module turns both into strict JSON. For example, `Add { amount: 5
+//! }` becomes `{"Add":{"amount":5}}`, as serde would write that enum variant.
 //!
 //! This module parses only the structure, to find where a value ends. The state machine interprets
 //! the value and validates its numbers.
@@ -13,7 +14,7 @@ use jangada_text::is_blank;
 use crate::grammar::cursor::Result;
 use crate::grammar::error::{ParseError, quoted};
 
-/// How deeply values may be nested. `serde_json` reads no more.
+/// The maximum nesting depth of a value, which is the limit of `serde_json`.
 const MAX_DEPTH: usize = 127;
 
 /// The words that may follow a value in a line, and so are never the content of a variant.
@@ -23,15 +24,15 @@ const FOLLOWERS: [&str; 4] = ["linearizable", "lease", "stale", "to"];
 #[derive(Clone, Debug)]
 pub struct Json {
     text: String,
-    /// Where each token ends in `text`, and where it was typed.
+    /// For each token, the offset in `text` at which it ends, and its byte range in the typed line.
     places: Vec<(usize, Range<usize>)>,
 }
 
 impl Json {
-    /// Reads a text that is one value.
+    /// Parses a text that consists of exactly one value.
     ///
     /// # Errors
-    /// If it is not.
+    /// If the text is not a valid value, or something follows the value.
     pub fn parse(text: &str) -> Result<Self> {
         let (json, end) = Self::scan(text, 0)?;
         let mut rest = Scanner { line: text, at: end, tokens: Vec::new() };
@@ -45,7 +46,9 @@ impl Json {
         let mut json = Self { text: String::new(), places: Vec::new() };
         for (token, typed) in scanner.tokens {
             json.text.push_str(&token);
-            json.places.extend(typed.map(|typed| (json.text.len(), typed)));
+            if let Some(typed) = typed {
+                json.places.push((json.text.len(), typed));
+            }
         }
         Ok((json, scanner.at))
     }
@@ -59,19 +62,20 @@ impl Json {
         &self.text
     }
 
-    /// Takes the position off an error of `serde_json` about this value. Returns the rest, and
-    /// where the mistake was typed.
+    /// Maps an error of `serde_json` about this value back to the typed line. Returns the message
+    /// without its position, and the byte range of the token at fault, or else of the whole value.
     pub(crate) fn locate<'a>(&self, error: &'a str) -> (&'a str, Option<Range<usize>>) {
-        let whole = self.places.first().zip(self.places.last());
-        let whole = whole.map(|((_, first), (_, last))| first.start..last.end);
-        let parts = error.rsplit_once(" at line 1 column ");
-        match parts.and_then(|(message, column)| Some((message, column.parse::<usize>().ok()?))) {
-            Some((message, column)) => {
-                let place = self.places.iter().find(|(end, _)| *end >= column);
-                (message, place.map(|(_, typed)| typed.clone()).or(whole))
-            }
-            None => (error, whole),
+        let whole = match (self.places.first(), self.places.last()) {
+            (Some((_, first)), Some((_, last))) => Some(first.start..last.end),
+            _ => None,
+        };
+        if let Some((message, column)) = error.rsplit_once(" at line 1 column ")
+            && let Ok(column) = column.parse::<usize>()
+        {
+            let place = self.places.iter().find(|(end, _)| *end >= column);
+            return (message, place.map(|(_, typed)| typed.clone()).or(whole));
         }
+        (error, whole)
     }
 }
 
@@ -89,10 +93,12 @@ impl Display for Json {
     }
 }
 
+/// Translates a typed value into the tokens of strict JSON.
 struct Scanner<'a> {
     line: &'a str,
     at: usize,
-    /// The tokens of the JSON, and where they were typed, if a mistake can be in them.
+    /// The tokens so far, each with its byte range in `line`. Punctuation that the scanner adds has
+    /// no range.
     tokens: Vec<(String, Option<Range<usize>>)>,
 }
 
@@ -121,6 +127,7 @@ impl<'a> Scanner<'a> {
         self.at += length;
     }
 
+    /// Adds a token that has no range in the line.
     fn add(&mut self, token: &str) {
         self.tokens.push((token.to_owned(), None));
     }
@@ -162,7 +169,8 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// Reads a bare word as a string or, if a value follows, as the variant that contains it.
+    /// Reads a bare word. On its own it becomes a string. If a value follows, the word names an
+    /// enum variant, and both become `{"word":value}`.
     fn name(&mut self, word: &str, depth: usize) -> Result<()> {
         let first = self.tokens.len();
         self.take(word.len(), format!("\"{word}\""));
@@ -179,19 +187,21 @@ impl<'a> Scanner<'a> {
         Ok(())
     }
 
-    /// Reads parentheses as serde writes what Rust puts between them.
+    /// Reads a tuple, and writes it as serde would: `()` becomes `null`, `(x)` becomes `x`, and
+    /// `(x, y)` becomes `[x,y]`.
     fn tuple(&mut self, depth: usize) -> Result<()> {
         let first = self.tokens.len();
         let count = self.items(["[", "]"], ')', |it| it.value(depth + 1))?;
         if count < 2 {
+            // Remove the brackets again.
             self.tokens.pop();
             self.tokens[first].0 = if count == 0 { "null" } else { "" }.to_owned();
         }
         Ok(())
     }
 
-    /// Reads a bracket, items with commas between or after them, and `end`. Returns how many items
-    /// there are.
+    /// Reads an opening bracket, comma-separated items with an optional trailing comma, and `end`.
+    /// The brackets become the tokens `open` and `close`. Returns the number of items.
     fn items(
         &mut self,
         [open, close]: [&str; 2],
@@ -216,6 +226,7 @@ impl<'a> Scanner<'a> {
         Ok(count)
     }
 
+    /// Reads `name: value` in an object. The name needs no quotes.
     fn member(&mut self, depth: usize) -> Result<()> {
         match (self.peek(), self.word()) {
             (Some('"'), _) => self.string()?,

@@ -179,9 +179,12 @@ fn take(c: &mut Cursor<'_>, manner: Manner) -> Result<FileCommand> {
 /// Parses the arguments of `lock`, among which `ttl` and `wait` may come in any order.
 fn lock(c: &mut Cursor<'_>) -> Result<FileCommand> {
     let claim = claim(c)?;
-    let first = ttl(c)?;
+    let mut given_ttl = ttl(c)?;
     let wait = c.optional("wait", |c| value::duration(c, Some("s")))?.unwrap_or_default();
-    let ttl = first.map_or_else(|| ttl(c), |ttl| Ok(Some(ttl)))?.unwrap_or(DEFAULT_TTL);
+    if given_ttl.is_none() {
+        given_ttl = ttl(c)?;
+    }
+    let ttl = given_ttl.unwrap_or(DEFAULT_TTL);
     Ok(FileCommand::Take(Take { claim, ttl, manner: Manner::Lock { wait } }))
 }
 

@@ -1,4 +1,5 @@
-//! Suggests a command for a word that is none: one with that meaning, or one that is spelled alike.
+//! Suggests a console command for an unknown word: a command that means the same, or one with a
+//! similar spelling.
 
 use super::nearest;
 
@@ -25,7 +26,7 @@ const GUESSES: &[(&str, &[&str])] = &[
     ("play", &["run", "go", "tick"]),
 ];
 
-/// These commands lose data or servers, so only an obvious typing error leads to them.
+/// These commands lose data or servers, so they are suggested only for an obvious typo.
 const DESTRUCTIVE: &[&str] = &[
     "crash",
     "kill",
@@ -45,7 +46,8 @@ const DESTRUCTIVE: &[&str] = &[
     "disk-misdirect",
 ];
 
-/// Returns the one of the `known` words that was probably meant.
+/// Returns the `known` command that `word` probably means. A synonym from `GUESSES` takes
+/// precedence over a similar spelling.
 pub(crate) fn suggestion<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let word = word.to_lowercase();
     let known = Vec::from_iter(known);
@@ -53,6 +55,7 @@ pub(crate) fn suggestion<'a>(word: &str, known: impl Iterator<Item = &'a str>) -
     let guess =
         GUESSES.iter().find(|(command, guesses)| guesses.contains(&&*word) && is_known(command));
     let is_safe = |command: &&str| {
+        // `unhold` is spelled like `hold`, but means the opposite.
         let is_opposite = word.strip_prefix("un") == Some(command);
         !is_opposite && (!DESTRUCTIVE.contains(command) || is_typo(&word, command))
     };
@@ -60,7 +63,9 @@ pub(crate) fn suggestion<'a>(word: &str, known: impl Iterator<Item = &'a str>) -
     guess.map(|(command, _)| *command).or_else(|| nearest(&word, safe))
 }
 
-/// Whether a letter is missing, added or swapped. A replaced letter often makes another word.
+/// Whether `word` is `command` with one letter missing or added, or two adjacent letters swapped,
+/// and has the same first letter. A replaced letter does not count, because that often makes
+/// another word.
 fn is_typo(word: &str, command: &str) -> bool {
     word.chars().next() == command.chars().next()
         && strsim::damerau_levenshtein(word, command) == 1

@@ -15,14 +15,16 @@ use crate::grammar::files::FileCommand;
 /// A keyword of the language: how it is parsed, explained and completed.
 #[derive(Debug)]
 pub(crate) struct Keyword {
-    /// The name, and aliases, most of them from classroom projects or the command line.
+    /// The name, followed by its aliases. Most aliases come from classroom Raft projects, or from
+    /// jangada's command line.
     pub(crate) names: &'static [&'static str],
     pub(crate) usage: &'static str,
     /// The explanation in the help: one line, without a full stop.
     pub(crate) help: &'static str,
     pub(crate) example: &'static str,
-    /// What completion offers for each word after the keyword: alternatives with a `/` between
-    /// them, or `_` for nothing. Words in capitals stand for several (see `complete`).
+    /// What completion offers after the keyword, with one space-separated item for each argument.
+    /// An item lists alternatives separated by `/`, or is `_` for nothing. An alternative in
+    /// capitals, such as `SERVERS`, is a placeholder that `complete.rs` expands.
     pub(crate) arguments: &'static str,
     pub(crate) grammar: Grammar,
 }
@@ -51,7 +53,7 @@ pub(crate) fn all() -> impl Iterator<Item = &'static Keyword> + Clone {
     SECTIONS.iter().flat_map(|(_, words)| *words)
 }
 
-/// Finds a keyword by one of its names, in any case.
+/// Finds a keyword by one of its names, ignoring case.
 pub(crate) fn find(
     words: impl IntoIterator<Item = &'static Keyword>,
     name: &str,

@@ -393,6 +393,7 @@ pub(super) const LINKS: &[Keyword] = &[
     },
 ];
 
+/// The orders that control single messages, election timers and variants of Raft.
 pub(super) const BY_HAND: &[Keyword] = &[
     Keyword {
         names: &["messages"],
