@@ -13,7 +13,9 @@
 //! that mark, because an operator may run it again after losing a disk. The logs of the other
 //! members show whether the cluster is really new.
 //! - In a new cluster, all logs are empty. Servers with empty logs grant each other pre-votes and
-//!   votes. A server that wins the pre-votes of a majority, or votes for one that did, bootstraps the cluster and has nothing to recover. So a majority elects the first leader without waiting for the other members. Members that start late then recover through that majority.
+//!   votes. A server that wins the pre-votes of a majority, or votes for one that did, bootstraps
+//!   the cluster and has nothing to recover. So a majority elects the first leader without waiting
+//!   for the other members. Members that start late then recover through that majority.
 //! - While a majority of the initial members has entries on disk, no server with an empty log wins
 //!   the pre-votes of a majority. It may start an election without them, if told to or if pre-vote
 //!   is off. It is refused then, and a reinitialized server recovers like any other.
