@@ -34,7 +34,7 @@ pub struct IdentityFiles {
     pub key: PathBuf,
 }
 
-/// The contents of the files.
+/// The parsed contents of the [`TlsFiles`].
 #[derive(Clone)]
 pub(super) struct LoadedFiles {
     pub(super) authorities: Vec<CertificateDer<'static>>,
@@ -44,6 +44,7 @@ pub(super) struct LoadedFiles {
 /// A certificate with its intermediate ones, and its private key.
 #[derive(Clone)]
 pub(super) struct Identity {
+    /// The path of the certificate file, formatted for error messages.
     pub(super) path: String,
     pub(super) certificates: Vec<CertificateDer<'static>>,
     pub(super) key: Arc<PrivateKeyDer<'static>>,
@@ -134,6 +135,7 @@ impl CertificateInfo {
     }
 }
 
+/// Describes a certificate. Returns `None` if it cannot be parsed.
 pub(super) fn info(certificate: &CertificateDer<'_>) -> Option<CertificateInfo> {
     let parsed = parse(certificate)?;
     let mut names = Vec::new();
@@ -157,11 +159,13 @@ pub(super) fn info(certificate: &CertificateDer<'_>) -> Option<CertificateInfo> 
     })
 }
 
+/// Returns the first common name (CN) in `name`, or the whole name if it has no readable one.
 pub(super) fn common_name(name: &X509Name<'_>) -> String {
     let first = name.iter_common_name().next().and_then(|it| it.as_str().ok());
     first.map_or_else(|| name.to_string(), str::to_owned)
 }
 
+/// Formats the raw bytes of an IPv4 or IPv6 address.
 fn address(bytes: &[u8]) -> String {
     if let Ok(bytes) = <[u8; 4]>::try_from(bytes) {
         return std::net::Ipv4Addr::from(bytes).to_string();
@@ -172,6 +176,7 @@ fn address(bytes: &[u8]) -> String {
     }
 }
 
+/// Reads the certificates in a PEM file. Fails if there is none, or if one is malformed.
 pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let found =
         CertificateDer::pem_slice_iter(read(path)?.as_bytes()).collect::<Result<Vec<_>, _>>();
@@ -192,7 +197,7 @@ fn key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
     key.map_err(|_| TlsError::Content { path: text(path), what })
 }
 
-/// A warning, if every user of this machine may read this key.
+/// Returns a warning if the private key file is world-readable.
 pub(super) fn exposure(key: &Path) -> Option<String> {
     let mode = std::fs::metadata(key).ok()?.permissions().mode();
     (mode & 0o004 != 0).then(|| {
@@ -204,18 +209,21 @@ pub(super) fn exposure(key: &Path) -> Option<String> {
     })
 }
 
-/// Reads a PEM file. One that was copied from a mail or from YAML is indented.
+/// Reads a PEM file and trims each line, because PEM text that was copied from an email or from
+/// YAML is often indented.
 pub(super) fn read(path: &Path) -> Result<String, TlsError> {
     let pem = jangada_text::read(path, MAX_PEM_BYTES)
         .map_err(|error| TlsError::Read { path: text(path), error: error.into() })?;
     Ok(pem.lines().flat_map(|line| [jangada_text::trim(line), "\n"]).collect())
 }
 
+/// Formats a path for error messages.
 pub(super) fn text(path: &Path) -> String {
     jangada_text::name(path).to_string()
 }
 
-/// Returns a few digits that tell a certificate from others: the end of its signature.
+/// Returns the *mark* of a certificate, a short fingerprint: the last four bytes of its signature,
+/// in hex.
 pub(super) fn mark(certificate: &[u8]) -> String {
     format!("{:08x}", certificate.last_chunk().copied().map_or(0, u32::from_be_bytes))
 }
@@ -241,6 +249,7 @@ pub(super) fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Option<X509Certi
     X509Certificate::from_der(certificate).ok().map(|(_, parsed)| parsed)
 }
 
+/// Converts a time to seconds since the Unix epoch.
 pub(super) fn seconds(time: UnixTime) -> i64 {
     i64::try_from(time.as_secs()).unwrap_or(i64::MAX)
 }

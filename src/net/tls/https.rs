@@ -17,13 +17,18 @@ use super::verifier::AnyServer;
 use super::{Certified, Tls, TlsError, certificate_name, files, has_name, only_tls13};
 use crate::mutex::lock;
 
-/// What a server presents to HTTPS clients, and how it is a client of the other servers.
+/// The certificates that a server presents to HTTPS clients, and its TLS configuration for HTTPS
+/// requests to other servers.
 ///
-/// A certificate of its own may be from any authority. Other servers need not know that authority:
-/// they ask for the server's name in the cluster, and get the certificate of the cluster.
+/// The separate HTTPS certificate may be from any authority. Other servers need not trust that
+/// authority: they request the server's cluster name through SNI, and then get its cluster
+/// certificate.
 #[derive(Debug)]
 pub struct Https {
+    /// The server's cluster certificates, which also secure the native port.
     cluster: Option<Arc<Tls>>,
+    /// The files of the separate HTTPS certificate, and the certificate that was last loaded from
+    /// them.
     own: Option<(IdentityFiles, Mutex<Arc<Certified>>)>,
 }
 
@@ -38,16 +43,24 @@ impl Https {
         cluster: Option<Arc<Tls>>,
         own: Option<IdentityFiles>,
     ) -> Result<Option<Arc<Self>>, TlsError> {
-        let own =
-            own.map(|files| read(&files).map(|read| (files, Mutex::new(read)))).transpose()?;
-        Ok((cluster.is_some() || own.is_some()).then(|| Arc::new(Self { cluster, own })))
+        let own = match own {
+            Some(files) => {
+                let certified = read(&files)?;
+                Some((files, Mutex::new(certified)))
+            }
+            None => None,
+        };
+        if cluster.is_none() && own.is_none() {
+            return Ok(None);
+        }
+        Ok(Some(Arc::new(Self { cluster, own })))
     }
 
     /// Reads the separate certificate for HTTPS again.
     ///
     /// # Errors
-    /// In the same cases as [`load`](Self::load), or if clients would refuse it who accept the
-    /// previous certificate. That stays in use then.
+    /// In the same cases as [`load`](Self::load), or if clients that accept the previous
+    /// certificate would refuse the new one. The previous certificate then stays in use.
     pub fn reload(&self) -> Result<(), TlsError> {
         if let Some((files, current)) = &self.own {
             let read = read(files)?;
@@ -57,7 +70,7 @@ impl Https {
         Ok(())
     }
 
-    /// When the chain of its own certificate expires, in seconds of Unix time.
+    /// When the chain of the separate HTTPS certificate expires, in seconds of Unix time.
     pub fn valid_until(&self) -> Option<i64> {
         self.own().map(|own| own.chain.valid_until())
     }
@@ -111,8 +124,9 @@ impl Https {
             .with_cert_resolver(self.clone())
     }
 
-    /// The host name and the configuration with which to ask another server. Without certificates
-    /// of the cluster, servers do not prove to each other who they are, over HTTPS or otherwise.
+    /// Returns the TLS server name and the client configuration for an HTTPS request to another
+    /// server. If the cluster has no certificates, servers do not authenticate each other, over
+    /// HTTPS or otherwise.
     pub fn client_of(&self, server: ServerId) -> (String, Arc<ClientConfig>) {
         if let Some(tls) = &self.cluster {
             return (tls.server_name(server), tls.current().connector.config().clone());
@@ -127,14 +141,17 @@ impl Https {
         ("localhost".to_owned(), Arc::new(config))
     }
 
+    /// Returns the separate HTTPS certificate, if there is one.
     fn own(&self) -> Option<Arc<Certified>> {
         self.own.as_ref().map(|(_, current)| lock(current).clone())
     }
 
+    /// Returns the server's cluster certificate, if there is one.
     fn of_cluster(&self) -> Option<Arc<Certified>> {
         self.cluster.as_ref()?.current().identity.clone()
     }
 
+    /// Returns the certificate that ordinary HTTPS clients get.
     fn presented(&self) -> Option<Arc<Certified>> {
         self.own().or_else(|| self.of_cluster())
     }
@@ -157,7 +174,9 @@ fn read(files: &IdentityFiles) -> Result<Arc<Certified>, TlsError> {
     let now = UnixTime::now();
     let chain = Chain::new(&identity, ("", &[]), now)?;
     let certified = Certified::new(&identity, chain)?;
-    certified.chain.outdated(now, None).map_or(Ok(()), Err)?;
+    if let Some(error) = certified.chain.outdated(now, None) {
+        return Err(error);
+    }
     let own = files::parse(&identity.certificates[0]);
     let usage = own.as_ref().and_then(|own| own.extended_key_usage().ok().flatten());
     if usage.is_some_and(|usage| !usage.value.server_auth) {

@@ -2,10 +2,11 @@
 //! client may have a token instead of a certificate.
 //!
 //! A cluster has its own CA ([`Authority`]). Every certificate names the cluster and its owner:
-//! `server3.CLUSTER.jangada`, or `NAME.client.CLUSTER.jangada`. The end that connects requires the
-//! name of the server it wants; the other end requires the name that the greeting claims. So a
-//! server cannot pose as another, nor a client as a server, nor a member of one cluster as a member
-//! of another, even if clusters share a CA.
+//! `server3.CLUSTER.jangada`, or `NAME.client.CLUSTER.jangada`. The connecting end checks that the
+//! certificate names the server that it dialed. The accepting end checks that the certificate names
+//! the sender of jangada's own handshake, which follows that of TLS. So a server cannot pose as
+//! another, nor a client as a server, nor a member of one cluster as a member of another, even if
+//! clusters share a CA.
 //!
 //! Only TLS 1.3 is supported, also for HTTPS. Servers and native clients do not resume sessions, so
 //! that every new connection uses the certificates that [`Tls::reload`] has read last.
@@ -58,14 +59,14 @@ pub struct Tls {
     current: Mutex<Arc<Current>>,
 }
 
-/// What new connections use.
+/// The TLS configuration that new connections use. A reload replaces it as a whole.
 struct Current {
     connector: TlsConnector,
     /// Accepts connections. It is `None` for a client without a certificate, which accepts none.
     acceptor: Option<TlsAcceptor>,
     /// The process's own certificate.
     identity: Option<Arc<Certified>>,
-    /// What all this was made from.
+    /// The file contents from which the other fields were built.
     loaded: LoadedFiles,
 }
 
@@ -180,7 +181,7 @@ pub(crate) fn certificate_name(role: &Role, cluster: Uuid) -> String {
     }
 }
 
-/// The cluster in a name as [`certificate_name`] makes it.
+/// Extracts the cluster's UUID from a name in the format of [`certificate_name`].
 fn cluster_in(name: &str) -> Option<Uuid> {
     let (_, cluster) = name.strip_suffix(".jangada")?.rsplit_once('.')?;
     cluster.parse().ok()
@@ -275,7 +276,7 @@ pub impl Tls {
         Ok(Arc::new(Self { files, cluster, role, current }))
     }
 
-    /// When its own certificate or one of its issuers expires, in seconds of Unix time.
+    /// When the process's own certificate or one of its issuers expires, in seconds of Unix time.
     fn valid_until(&self) -> Option<i64> {
         self.current().identity.as_ref().map(|own| own.chain.valid_until())
     }
@@ -292,6 +293,8 @@ impl Current {
         Self::new(files, files.read()?, cluster, role, now)
     }
 
+    /// Builds the configuration for both directions from the `loaded` files, and verifies the
+    /// process's own certificate.
     fn new(
         files: &TlsFiles,
         loaded: LoadedFiles,
@@ -368,6 +371,7 @@ impl Certified {
     }
 }
 
+/// Creates a connector that never resumes a session.
 fn connector(mut client: ClientConfig) -> TlsConnector {
     client.resumption = Resumption::disabled();
     TlsConnector::from(Arc::new(client))
@@ -393,8 +397,12 @@ fn check_identity(
         return Err(TlsError::Content { path: path(), what: "certificate" });
     };
     let explain = |error| {
-        let outdated = is_outdated(&error).then(|| chain.outdated(now, Some(make()))).flatten();
-        outdated.unwrap_or_else(|| TlsError::Unusable { path: path(), error })
+        if is_outdated(&error)
+            && let Some(outdated) = chain.outdated(now, Some(make()))
+        {
+            return outdated;
+        }
+        TlsError::Unusable { path: path(), error }
     };
 
     of_clients.verify_client_cert(first, between, now).map_err(explain)?;
@@ -408,7 +416,7 @@ fn check_identity(
     Ok(())
 }
 
-/// Whether a certificate was rejected because of the time.
+/// Whether a certificate was rejected because it has expired or is not valid yet.
 fn is_outdated(error: &rustls::Error) -> bool {
     use CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext};
     let rustls::Error::InvalidCertificate(reason) = error else { return false };
@@ -448,6 +456,7 @@ pub(super) fn explain(error: &io::Error, hint: &str) -> String {
     }
 }
 
+/// Starts a client or server configuration that allows only TLS 1.3.
 fn only_tls13<S: rustls::ConfigSide>(
     builder: impl FnOnce(Arc<CryptoProvider>) -> rustls::ConfigBuilder<S, rustls::WantsVersions>,
     provider: &Arc<CryptoProvider>,

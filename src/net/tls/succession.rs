@@ -1,6 +1,9 @@
 //! Checks new certificates before a reload. A running server does not replace working certificates
 //! with ones that clients or other servers would refuse. To force such a change, restart the
 //! server.
+//!
+//! If the new files change the CA, the server tests them in a *trial handshake* with each peer: a
+//! TLS handshake after which the connection is closed.
 
 use std::collections::VecDeque;
 use std::io::{self, Read};
@@ -31,8 +34,8 @@ pub enum Partner {
 /// The methods of [`Tls`] that are for the other crates, and not for programs.
 #[ext(TlsSuccessionExt)]
 pub impl Tls {
-    /// Returns the marks of the authorities that it trusts, and of the one that has signed its
-    /// certificate.
+    /// Returns the marks (short fingerprints) of all trusted CAs, and the mark of the CA that has
+    /// signed this process's certificate.
     fn authority_marks(&self) -> (Vec<String>, Option<String>) {
         let current = self.current();
         let all = &current.loaded.authorities;
@@ -45,7 +48,8 @@ pub impl Tls {
         (trusted, issuer.map(|it| files::mark(it)))
     }
 
-    /// Whether it trusts several authorities that jangada has made, as it does during a rotation.
+    /// Whether this process trusts several CAs that jangada has created, as it does during a CA
+    /// rotation.
     fn is_rotating(&self) -> bool {
         let current = self.current();
         let subjects = current
@@ -56,7 +60,7 @@ pub impl Tls {
         subjects.filter(|it| it.contains(super::authority::COMMON_NAME_PREFIX)).count() > 1
     }
 
-    /// Returns why a connection to another server would fail.
+    /// Runs a trial handshake with the server `id`, and returns the TLS error if it fails.
     fn refusal(&self, id: ServerId, partner: &Partner) -> Option<rustls::Error> {
         self.current().refusal_at(&self.server_name(id), partner)
     }
@@ -76,8 +80,10 @@ pub impl Tls {
             }
             let keeps_authority = before.chain.root_key == after.chain.root_key
                 && old.loaded.authorities.iter().all(|it| new.loaded.authorities.contains(it));
-            if !keeps_authority && let Some((id, error)) = self.objection(peers, &old, &new) {
-                self.approach(peers, &old, &new);
+            if !keeps_authority
+                && let Some((id, error)) = self.find_refusing_peer(peers, &old, &new)
+            {
+                self.install_transitional(peers, &old, &new);
                 return Err(after.refused(&format!(
                     "this server and {id} would refuse each other ({error}). The new files are \
                      loaded once all servers have the files from the same step of `jangada cert \
@@ -92,7 +98,7 @@ pub impl Tls {
 
 impl Tls {
     /// Finds a peer with which TLS works now, and would not with the `new` certificates.
-    fn objection(
+    fn find_refusing_peer(
         &self,
         peers: &[(ServerId, Partner)],
         old: &Current,
@@ -100,18 +106,16 @@ impl Tls {
     ) -> Option<(ServerId, rustls::Error)> {
         peers.iter().find_map(|(id, partner)| {
             let name = self.server_name(*id);
-            Some((
-                *id,
-                new.refusal_at(&name, partner)
-                    .filter(|_| old.refusal_at(&name, partner).is_none())?,
-            ))
+            let error = new.refusal_at(&name, partner)?;
+            let works_now = old.refusal_at(&name, partner).is_none();
+            works_now.then_some((*id, error))
         })
     }
 
-    /// Trusts the old and the new authorities, and shows the new certificate if the peers take it.
-    /// Otherwise servers that all change their authority at once would wait for each other for
-    /// ever.
-    fn approach(&self, peers: &[(ServerId, Partner)], old: &Current, new: &Current) {
+    /// Installs a transitional configuration that trusts both the old and the new CAs. It presents
+    /// the new certificate if the peers accept that, and the old one otherwise. Without this step,
+    /// servers that all change their CA at once would wait for each other forever.
+    fn install_transitional(&self, peers: &[(ServerId, Partner)], old: &Current, new: &Current) {
         let mut authorities = old.loaded.authorities.clone();
         authorities.retain(|it| !new.loaded.authorities.contains(it));
         authorities.extend_from_slice(&new.loaded.authorities);
@@ -122,9 +126,10 @@ impl Tls {
             };
             Current::new(&self.files, loaded, self.cluster, &self.role, UnixTime::now()).ok()
         };
-        let further = with_identity_of(new).filter(|it| self.objection(peers, old, it).is_none());
-        if let Some(step) = further.or_else(|| with_identity_of(old)) {
-            *lock(&self.current) = Arc::new(step);
+        let with_new_certificate =
+            with_identity_of(new).filter(|it| self.find_refusing_peer(peers, old, it).is_none());
+        if let Some(transitional) = with_new_certificate.or_else(|| with_identity_of(old)) {
+            *lock(&self.current) = Arc::new(transitional);
         }
     }
 }
@@ -132,11 +137,17 @@ impl Tls {
 impl Certified {
     /// Fails if HTTPS clients that accept this certificate would refuse the `new` one.
     pub(super) fn check_successor(&self, new: &Self) -> Result<(), TlsError> {
+        // Clients already refuse a certificate outside its validity period, so any other may
+        // replace it.
         if self.chain.outdated(UnixTime::now(), None).is_some() {
             return Ok(());
         }
-        let [mut lost, kept] = [self, new]
-            .map(|it| files::info(&it.key.cert[0]).map(|it| it.names).unwrap_or_default());
+
+        // The new certificate must be valid for every name in the current one.
+        let names_in =
+            |it: &Self| files::info(&it.key.cert[0]).map(|info| info.names).unwrap_or_default();
+        let mut lost = names_in(self);
+        let kept = names_in(new);
         lost.retain(|name| !kept.contains(name) && !has_name(&new.key.cert[0], name));
         if !lost.is_empty() {
             let lost = lost.join(", ");
@@ -145,10 +156,14 @@ impl Certified {
                  names; to drop one, restart the server"
             )));
         }
-        match new.chain.flaws.first().filter(|_| self.chain.flaws.is_empty()) {
-            Some(flaw) => Err(new.refused(flaw)),
-            None => Ok(()),
+
+        // A chain without flaws must not be replaced by one that some clients would refuse.
+        if self.chain.flaws.is_empty()
+            && let Some(flaw) = new.chain.flaws.first()
+        {
+            return Err(new.refused(flaw));
         }
+        Ok(())
     }
 
     fn refused(&self, why: &str) -> TlsError {
@@ -158,7 +173,8 @@ impl Certified {
 }
 
 impl Current {
-    /// Returns why TLS with a server fails. One that cannot be reached has no objection.
+    /// Runs a trial handshake with a server, and returns the TLS error if it fails. An unreachable
+    /// server yields `None`, like a success.
     fn refusal_at(&self, name: &str, partner: &Partner) -> Option<rustls::Error> {
         let name = ServerName::try_from(name.to_owned()).ok()?;
         let client = ClientConnection::new(self.connector.config().clone(), name).ok()?;
@@ -173,6 +189,7 @@ impl Current {
     }
 }
 
+/// Runs a blocking trial handshake with the server at `address`.
 fn shake_hands_at(address: &str, mut tls: ClientConnection) -> io::Result<()> {
     let socket = address
         .to_socket_addrs()?
@@ -185,6 +202,8 @@ fn shake_hands_at(address: &str, mut tls: ClientConnection) -> io::Result<()> {
     Stream::new(&mut tls, &mut socket).read(&mut [0]).map(drop)
 }
 
+/// Runs a trial handshake within this process. The two ends take turns to send, until one has
+/// nothing left to send.
 fn shake_hands_in_memory(mut from: Connection, mut to: Connection) -> Result<(), rustls::Error> {
     let mut bytes = VecDeque::new();
     while from.write_tls(&mut bytes).is_ok_and(|written| written > 0) {

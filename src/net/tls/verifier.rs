@@ -15,12 +15,12 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use tokio_rustls::rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
-/// The most certificates between the authority and that of a server or client. Anyone who connects,
-/// or has taken over the address of a server, can send hundreds. To try all paths through them
-/// takes a second, in which this process does nothing else.
+/// The maximum number of intermediate certificates in a chain. Anyone who connects, or has taken
+/// over the address of a server, can send hundreds. Trying all paths through them would block this
+/// process for a second.
 pub(super) const MAX_INTERMEDIATES: usize = 4;
 
-/// Refuses long chains of certificates, and leaves the others to this verifier.
+/// Refuses overlong certificate chains, and delegates all others to the wrapped verifier.
 #[derive(Debug)]
 pub(super) struct ShortChains<V: ?Sized>(pub(super) Arc<V>);
 
@@ -32,7 +32,8 @@ fn check_length(intermediates: &[CertificateDer<'_>]) -> Result<(), Error> {
     Ok(())
 }
 
-/// Methods that both kinds of verifiers have, and that have nothing to do with the chain.
+/// Implements the signature methods, which client and server verifiers share, by delegating to the
+/// wrapped verifier.
 macro_rules! leave_signatures_to_inner {
     () => {
         fn verify_tls12_signature(
