@@ -57,7 +57,11 @@ impl<M: AnyMachine> Node<M> {
         let pieces =
             iter::from_fn(move || pieces.blocking_recv()).map(|it| it.map_err(Error::Unavailable));
         let saved = on_thread(move || MachineBackup::save(pieces, &path)).await;
-        self.unless_ended(Some(saved).filter(|it| it.is_ok() || !self.server().has_ended())).await?
+
+        // If the export failed because the node has ended, report why the node has ended.
+        let is_aborted = saved.is_err() && self.server().has_ended();
+        let result = if is_aborted { None } else { Some(saved) };
+        self.unless_ended(result).await?
     }
 
     /// Restores a backup into a cluster whose state machine has never received a command or a
@@ -93,6 +97,7 @@ impl<M: AnyMachine> Node<M> {
         self.restore(backup.as_ref().to_owned(), true).await
     }
 
+    /// Imports the backup at `path`. With `replace`, it may overwrite an existing state.
     async fn restore(&self, path: PathBuf, replace: bool) -> Result<Restored, NodeError> {
         let source = on_thread(move || MachineSource::open(&path)).await?;
         let send = move |pieces: &mpsc::Sender<Bytes>| {
@@ -120,7 +125,7 @@ impl<M: AnyMachine> Node<M> {
     }
 }
 
-/// Does work on a file, which would block the caller's executor.
+/// Runs blocking file I/O on a new thread, so that it does not block the caller's executor.
 pub(crate) async fn on_thread<T: Send + 'static, E: Display>(
     work: impl FnOnce() -> Result<T, E> + Send + 'static,
 ) -> Result<T, NodeError> {

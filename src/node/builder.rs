@@ -31,7 +31,8 @@ use crate::{Node, NodeError};
 #[must_use = "nothing happens before `start`"]
 pub struct Builder<M> {
     pub(crate) given: GivenSettings,
-    /// The `Arguments` for the state of `M`, which cannot be named without a bound on this type.
+    /// An `Arguments<M::State>`. Its type is erased, because naming it would need a bound on `M` in
+    /// this struct.
     arguments: AssertUnwindSafe<Arc<dyn Any + Send + Sync>>,
     machine: PhantomData<fn() -> M>,
 }
@@ -45,12 +46,15 @@ impl<M: AnyMachine> Node<M> {
 
 impl<M: AnyMachine> Builder<M> {
     pub(crate) fn new(id: ServerId, data: PathBuf) -> Self {
-        let cluster = None;
-        let members = None;
-        let join = None;
-        let file = None;
-        let given =
-            GivenSettings { id, data, cluster, members, join, settings: BTreeMap::new(), file };
+        let given = GivenSettings {
+            id,
+            data,
+            cluster: None,
+            members: None,
+            join: None,
+            settings: BTreeMap::new(),
+            file: None,
+        };
         Self {
             given,
             arguments: AssertUnwindSafe(Arc::new(Arguments::<M::State>::default())),
@@ -303,7 +307,7 @@ impl<D: DiskMachine> Builder<OnDisk<D>> {
     }
 }
 
-/// Writes a duration as settings have it.
+/// Formats a duration as the value of a setting, rounded up to whole milliseconds.
 fn time(duration: Duration) -> String {
     format!("{}ms", duration.as_nanos().div_ceil(1_000_000))
 }

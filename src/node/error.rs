@@ -39,6 +39,7 @@ pub enum NodeError {
 }
 
 impl NodeError {
+    /// Converts the error of a server that ended before it had started.
     pub(crate) fn of_start(error: ServerError) -> Self {
         match error {
             ServerError::Config(error) => error.into(),
@@ -50,12 +51,14 @@ impl NodeError {
         }
     }
 
+    /// Converts the error of a server that ended after it had started.
     pub(crate) fn of_failure(error: ServerError) -> Self {
         Self::Failed(reason(error))
     }
 }
 
-/// Returns the cause of a server's failure, without the words that say that the server ends.
+/// Describes the cause of a server's failure. Unlike the error's own text, the description does not
+/// say that the server is stopping.
 fn reason(error: ServerError) -> String {
     match error {
         ServerError::Assertion(why) => why,

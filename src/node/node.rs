@@ -40,29 +40,34 @@ pub struct Node<M: AnyMachine> {
     /// The leader that the node knows. The channel is closed when the node has ended.
     leader: watch::Receiver<Option<ServerId>>,
     end: End,
+    /// Dropping this sender tells the server to shut down.
     stop: Mutex<Option<oneshot::Sender<()>>>,
-    /// Whether it uses plain text, and nobody has said that this may leave the machine.
+    /// Whether members must have loopback addresses, because the node has neither TLS nor the
+    /// setting `insecure`.
     only_loopback: bool,
-    /// Whether it would found a cluster by itself if it lost its disk.
+    /// Whether the node would bootstrap a new cluster by itself if it lost its disk.
     bootstraps_alone: bool,
 }
 
-/// How the node's thread has ended, once it has.
+/// Receives the result of the node's server. The value is `None` while the server runs.
 struct End(ordered::Receiver<Option<Result<(), NodeError>>>);
 
 impl End {
+    /// Waits until the server has ended, and returns its result.
     async fn wait(&self) -> Result<(), NodeError> {
         let mut end = self.0.clone();
         let ended = end.wait_for(Option::is_some).await.ok().and_then(|()| end.borrow().clone());
         ended.unwrap_or(Err(NodeError::Stopped))
     }
 
+    /// Waits until the server has ended, and returns its failure, or `Stopped` after a clean stop.
     async fn error(&self) -> NodeError {
         self.wait().await.err().unwrap_or(NodeError::Stopped)
     }
 }
 
 impl<M: AnyMachine> Node<M> {
+    /// Starts the server and the replay check, and waits until the data directory has been read.
     pub(crate) async fn start(
         environment: Environment,
         given: GivenSettings,
@@ -88,28 +93,29 @@ impl<M: AnyMachine> Node<M> {
         let machine = Hosted::new(name, make).with_admin(operator.clone());
 
         // The server reports its leader, its start and its end through channels.
-        let (leads, leader) = watch::channel(None);
-        let on_role = move |_, _, leader| _ = leads.send_replace(leader);
-        let (serves, started) = oneshot::channel();
-        let ends = ordered::Sender::new(None);
-        let end = End(ends.subscribe());
+        let (leader_sender, leader) = watch::channel(None);
+        let on_role = move |_, _, leader| _ = leader_sender.send_replace(leader);
+        let (start_sender, started) = oneshot::channel();
+        let end_sender = ordered::Sender::new(None);
+        let end = End(end_sender.subscribe());
         let has_served = Arc::new(AtomicBool::new(false));
         let on_start = {
             let has_served = has_served.clone();
-            move |control| has_served.store(serves.send(control).is_ok(), Relaxed)
+            move |control| has_served.store(start_sender.send(control).is_ok(), Relaxed)
         };
 
-        // If the state has diverged, its recorded hashes must not refuse the correct binary later.
-        let ended = proof.clone();
+        // If the state has diverged, discard the hashes that this run has recorded. They would make
+        // the replay check refuse the correct binary later.
+        let proof_at_end = proof.clone();
         let on_end = move |result: Result<(), ServerError>| {
             if let Err(ServerError::Storage { error, .. }) = &result
-                && (matches!(**error, StorageError::Diverged(_)) || ended.is_refuted())
+                && (matches!(**error, StorageError::Diverged(_)) || proof_at_end.is_refuted())
             {
-                ended.discard();
+                proof_at_end.discard();
             }
-            let word =
+            let to_node_error =
                 if has_served.load(Relaxed) { NodeError::of_failure } else { NodeError::of_start };
-            ends.send_replace(Some(result.map_err(word)));
+            end_sender.send_replace(Some(result.map_err(to_node_error)));
         };
 
         // Run the server on its own thread, or as a local task if the environment has no threads.
@@ -185,7 +191,9 @@ impl<M: AnyMachine> Node<M> {
     /// Returns the leader, if this node knows one. The result may be out of date even if it names
     /// this node, so never use it as a lock.
     pub fn leader(&self) -> Option<ServerId> {
-        self.leader.has_changed().ok().and_then(|_| *self.leader.borrow())
+        // A closed channel means that the node has ended, so its last value is stale.
+        let is_running = self.leader.has_changed().is_ok();
+        if is_running { *self.leader.borrow() } else { None }
     }
 
     /// Waits until this node knows a leader, however long that takes.
@@ -223,7 +231,8 @@ impl<M: AnyMachine> Node<M> {
     ) -> Result<Option<ServerId>, NodeError> {
         let mut leader = self.leader.clone();
         let changed = leader.wait_for(|now| *now != known).await.ok().map(|now| *now);
-        self.unless_ended(changed.filter(|_| leader.has_changed().is_ok())).await
+        let is_running = leader.has_changed().is_ok();
+        self.unless_ended(if is_running { changed } else { None }).await
     }
 
     /// Returns the node's role, the state of its log, and its view of the cluster, as
@@ -357,6 +366,7 @@ impl<M: AnyMachine> Node<M> {
         block_on(self.stop())
     }
 
+    /// Requests a change of the members or of the leader, and waits until it is complete.
     async fn reach(&self, goal: Goal) -> Result<(), NodeError> {
         Ok(self.unless_ended(self.control.reach(goal).await).await??)
     }
@@ -365,7 +375,8 @@ impl<M: AnyMachine> Node<M> {
         self.control.handle()
     }
 
-    /// Returns the answer of the node's thread, or why there is none.
+    /// Unwraps a response from the server's thread. `None` means that the server has ended, so this
+    /// then waits for the reason, and returns it as the error.
     pub(crate) async fn unless_ended<T>(&self, answer: Option<T>) -> Result<T, NodeError> {
         match answer {
             Some(answer) => Ok(answer),
@@ -373,6 +384,8 @@ impl<M: AnyMachine> Node<M> {
         }
     }
 
+    /// Warns if this node was started as the only initial member, but the cluster now has more
+    /// members.
     fn warn_if_grown(&self) {
         if self.bootstraps_alone && self.control.handle().cluster_view().members.len() > 1 {
             // No finding: a server cannot tell how the program will start it next time.
@@ -386,8 +399,8 @@ impl<M: AnyMachine> Node<M> {
     }
 }
 
-/// Refuses to bootstrap a cluster with types that do not survive their encoding. An existing cluster
-/// may never have had such a value, so its nodes only warn.
+/// Refuses to bootstrap a cluster with types whose values do not survive a round trip through the
+/// encoding. An existing cluster may never have stored such a value, so its nodes only warn.
 fn check_types<M: AnyMachine>(may_bootstrap: bool) -> Result<(), NodeError> {
     let Err(why) = check_encoding::<M>() else { return Ok(()) };
     if may_bootstrap {

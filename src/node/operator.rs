@@ -22,22 +22,27 @@ use crate::{Versions, versions};
 
 /// How long an operation waits for a node that does not serve, has no leader, or has a full disk.
 const TIMEOUT: Duration = Duration::from_secs(10);
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a snapshot waits for the entries that only other nodes have applied.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(1);
 
+/// Carries the encoded frames of a backup, or the error that ends the export.
 type Pieces = mpsc::Sender<Result<Bytes, String>>;
 
+/// Executes an operator's requests for one node.
 pub(crate) struct Operator {
+    /// The name of the state machine.
     machine: &'static str,
     environment: Environment,
+    /// The state of the node's replay check, which also counts failed snapshots.
     proof: Arc<Proof>,
-    /// A node has one export and one import at a time, and the others wait.
+    /// These locks allow one export and one import at a time. Further ones wait.
     exporting: Arc<Mutex<()>>,
     importing: Arc<Mutex<()>>,
 }
 
-/// Does work on the server's thread. If the server ends first, the sender is dropped.
+/// Spawns `work` as a task on the server's thread, and returns a receiver for its result. The
+/// channel closes without a value if the server ends first, or if `work` returns `None`.
 pub(crate) fn beside<T: Send + 'static, F: Future<Output = Option<T>> + 'static>(
     server: &ReplicaHandle,
     work: impl FnOnce(ReplicaHandle) -> F + Send + 'static,
@@ -56,8 +61,13 @@ impl Operator {
         environment: Environment,
         proof: Arc<Proof>,
     ) -> Arc<Self> {
-        let (exporting, importing) = Default::default();
-        Arc::new(Self { machine, environment, proof, exporting, importing })
+        Arc::new(Self {
+            machine,
+            environment,
+            proof,
+            exporting: Arc::default(),
+            importing: Arc::default(),
+        })
     }
 
     /// Starts the task that clears up after imports whose sender has gone.
@@ -89,7 +99,7 @@ impl Operator {
                 .await;
             let applied = server.observe().await?.applied;
 
-            let mut failed = None;
+            let mut initial_failures = None;
             loop {
                 let latest = server.observe().await?.raft.snapshot;
                 if latest >= applied {
@@ -99,7 +109,7 @@ impl Operator {
                 // Give up if a snapshot has failed since this call began. After the deadline, also
                 // give up if something is known to block the snapshot.
                 let (count, reason) = proof.failed_snapshots();
-                if count > *failed.get_or_insert(count) {
+                if count > *initial_failures.get_or_insert(count) {
                     return Some(Err(Missed::Refused(reason)));
                 }
                 let is_full = || server.is_disk_full().then(|| "the disk is full".to_owned());
@@ -114,7 +124,7 @@ impl Operator {
                 // Ask each time, because the server ignores the request while it takes an earlier
                 // snapshot.
                 server.take_snapshot();
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_INTERVAL).await;
             }
         })
     }
@@ -144,15 +154,27 @@ impl MachineAdmin for Operator {
     ) -> mpsc::Receiver<Result<Bytes, String>> {
         let (pieces, backup) = mpsc::channel(1);
         let machine = self.machine;
-        let turn = self.exporting.clone();
+        let exporting = self.exporting.clone();
         beside(server, async move |server| {
-            let _turn = tokio::select! { biased; () = pieces.closed() => return None, turn = turn.lock() => turn };
+            // Wait for earlier exports, but give up if the receiver is dropped meanwhile.
+            let _guard = tokio::select! {
+                biased;
+                () = pieces.closed() => return None,
+                guard = exporting.lock() => guard,
+            };
+
             let export = Export::at(server.proposer(server.id()));
-            let began =
-                async { export.begin(catch_up(&server, machine, consistency).await?).await };
-            let sent = async { send_backup(&export, began.await?, &pieces).await }.await;
+            let sent = async {
+                let index = catch_up(&server, machine, consistency).await?;
+                let description = export.begin(index).await?;
+                send_backup(&export, description, &pieces).await
+            }
+            .await;
             export.end().await;
-            pieces.send(Err(format!("{} cannot export: {}", server.id(), sent.err()?))).await.ok()
+
+            // After a failure, the last item in the channel is the error.
+            let error = sent.err()?;
+            pieces.send(Err(format!("{} cannot export: {error}", server.id()))).await.ok()
         });
         backup
     }
@@ -164,26 +186,25 @@ impl MachineAdmin for Operator {
         replace: bool,
     ) -> oneshot::Receiver<Result<Restored, Missed>> {
         let machine = self.machine;
-        let turn = self.importing.clone();
+        let importing = self.importing.clone();
         let environment = self.environment.clone();
         beside(server, async move |server| {
-            let _turn = turn.lock().await;
-            Some(import(&server, machine, backup, replace, environment.now()).await.map_err(
-                |error| match error {
-                    ImportError::Refused(why) => {
-                        Missed::Refused(format!("{why}. The state was not changed"))
-                    }
-                    ImportError::Unknown(why) => {
-                        Missed::Unfinished(format!("the import may have taken effect ({why})"))
-                    }
-                },
-            ))
+            let _guard = importing.lock().await;
+            let imported = import(&server, machine, backup, replace, environment.now()).await;
+            Some(imported.map_err(|error| match error {
+                ImportError::Refused(why) => {
+                    Missed::Refused(format!("{why}. The state was not changed"))
+                }
+                ImportError::Unknown(why) => {
+                    Missed::Unfinished(format!("the import may have taken effect ({why})"))
+                }
+            }))
         })
     }
 }
 
-/// Waits until the server serves, and has applied what a read with this consistency sees. Returns
-/// the last of those entries.
+/// Waits until the server serves requests, and has applied every entry that a read with this
+/// consistency must see. Returns the index of the last such entry.
 async fn catch_up(
     server: &ReplicaHandle,
     machine: &str,
@@ -201,22 +222,26 @@ async fn catch_up(
         if Instant::now() >= deadline {
             return Err(server.closed_because().unwrap_or(why));
         }
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Sends the frames of a backup, until nobody listens.
+/// Sends the frames of a backup: the description, the exported chunks, and an empty frame that
+/// marks the end. Stops early if the receiver is dropped.
 async fn send_backup(export: &Export, description: Bytes, pieces: &Pieces) -> Result<(), String> {
     let mut writer = FrameWriter::default();
     let mut next = Some(description);
-    while pieces.send(Ok(writer.frame(next.as_deref().unwrap_or_default()))).await.is_ok()
-        && next.is_some()
-    {
+    loop {
+        let frame = writer.frame(next.as_deref().unwrap_or_default());
+        let is_delivered = pieces.send(Ok(frame)).await.is_ok();
+        if !is_delivered || next.is_none() {
+            return Ok(());
+        }
         next = export.next().await?;
     }
-    Ok(())
 }
 
+/// Decodes the backup that arrives through `backup`, and replicates it through the log.
 async fn import(
     server: &ReplicaHandle,
     machine: &str,

@@ -47,12 +47,15 @@ pub fn connect<M: AnyMachine>(
     cluster: impl Display,
     nodes: impl IntoIterator<Item = (impl Into<ServerId>, impl Display)>,
 ) -> Connect<M> {
-    let cluster = cluster.to_string();
-    let nodes = collect(nodes);
-    let tls = None;
-    let name = None;
-    let token = None;
-    Connect { cluster, nodes, tls, name, token, insecure: false, machine: PhantomData }
+    Connect {
+        cluster: cluster.to_string(),
+        nodes: collect(nodes),
+        tls: None,
+        name: None,
+        token: None,
+        insecure: false,
+        machine: PhantomData,
+    }
 }
 
 /// A builder for a client, returned by [`connect`]. Like a node, the client allows unencrypted
@@ -118,14 +121,20 @@ impl<M: AnyMachine> Connect<M> {
         let security = match &self.tls {
             Some(folder) => {
                 let mut files = TlsFiles::in_directory(folder, &role);
-                files.identity.take_if(|_| self.name.is_none());
+                if self.name.is_none() {
+                    // A client without a name presents no certificate.
+                    files.identity = None;
+                }
                 let cluster = cluster_of(Some((&self.cluster, named)), Some(&files))?;
                 let tls = Tls::load(files, cluster, role.clone());
                 Security::Tls(tls.map_err(|error| Invalid(error.to_string()))?)
             }
             None if self.insecure => Security::Insecure,
             None => {
-                nodes.values().try_for_each(|it| check_loopback(it)).map(|()| Security::Insecure)?
+                for address in nodes.values() {
+                    check_loopback(address)?;
+                }
+                Security::Insecure
             }
         };
         let mut config = PeersConfig::new(named, role, security);

@@ -59,20 +59,22 @@ impl Versions {
         let mut binaries = Vec::new();
         let mut replaced = Vec::new();
         for (id, asking) in members.map(question).collect::<Vec<_>>() {
-            let known = asking.await.ok()?.and_then(|answer| match answer {
-                Answer::Old(_) => Some(1),
-                Answer::StateReport(it) => {
-                    versions.in_force = versions.in_force.max(it.in_force);
-                    binaries.extend(it.fingerprint.map(|binary| (id, binary)));
-                    replaced.extend(it.predecessor);
-                    versions.migrations.insert(id, it.migrations);
-                    versions.edition = versions.edition.max(it.editions.active);
-                    if it.is_proven {
-                        versions.editions.insert(id, it.editions.supported);
+            let known = match asking.await.ok()? {
+                None => None,
+                // Release 0.1.0 has only version 1.
+                Some(Answer::Old(_)) => Some(1),
+                Some(Answer::StateReport(report)) => {
+                    versions.in_force = versions.in_force.max(report.in_force);
+                    binaries.extend(report.fingerprint.map(|binary| (id, binary)));
+                    replaced.extend(report.predecessor);
+                    versions.migrations.insert(id, report.migrations);
+                    versions.edition = versions.edition.max(report.editions.active);
+                    if report.is_proven {
+                        versions.editions.insert(id, report.editions.supported);
                     }
-                    it.is_proven.then_some(it.version)
+                    report.is_proven.then_some(report.version)
                 }
-            });
+            };
             versions.members.insert(id, known);
         }
 
@@ -93,29 +95,38 @@ impl Versions {
         self.members.keys().map(supported).min().unwrap_or(1)
     }
 
-    /// Names the members that keep the cluster from this version.
+    /// Describes each member that prevents the cluster from being raised to this version.
     fn obstacles(&self, version: u32) -> Vec<String> {
         let obstacle = |(id, known): (&ServerId, &Option<u32>)| match known {
             None => Some(format!("{id} does not respond, or does not serve yet")),
             Some(known) if *known < version => Some(format!("{id} runs version {known}")),
-            // Its migration may be the one that the new binary has corrected.
+            // The previous binary may have a faulty migration that the new one has corrected.
             Some(_) => self.outdated.contains(id).then(|| format!("{id} runs the previous binary")),
         };
-        let (first, expected) = self.migrations.iter().next().unzip();
-        let other_migration = |(id, own): (&ServerId, &Vec<u64>)| {
-            let place =
-                own.iter().zip(expected?).take(version as usize).position(|(a, b)| a != b)?;
-            Some(format!("{} and {id} have different texts of migration {}", first?, place + 1))
-        };
-        let others = self.migrations.iter().filter_map(other_migration);
-        self.members.iter().filter_map(obstacle).chain(others).collect()
+        let mut obstacles: Vec<_> = self.members.iter().filter_map(obstacle).collect();
+
+        // Every member must have the same migrations as the first, up to this version.
+        if let Some((first, expected)) = self.migrations.first_key_value() {
+            for (id, own) in &self.migrations {
+                let mut pairs = own.iter().zip(expected).take(version as usize);
+                if let Some(place) = pairs.position(|(a, b)| a != b) {
+                    obstacles.push(format!(
+                        "{} and {id} have different texts of migration {}",
+                        first,
+                        place + 1
+                    ));
+                }
+            }
+        }
+        obstacles
     }
 }
 
 /// Raises the cluster to `version`, after raising it to the newest edition that all members
 /// support. Call it on the server's thread. Returns `None` if the server stops.
 ///
-/// A member that is rolled back between the check and the entry stops at that entry, and says why.
+/// If a member is rolled back to an older binary after this check, it stops when it reaches the
+/// raise in the log, and logs the reason.
 pub(crate) async fn raise(
     handle: &ReplicaHandle,
     machine: &str,
@@ -171,8 +182,7 @@ pub(crate) async fn raise(
                     format!("the leader's binary does not support version {next}: upgrade it first")
                 }
             }),
-            (Err(why), true) => Missed::Unfinished(why.to_string()),
-            (Err(why), false) => Missed::Refused(why.to_string()),
+            (Err(why), maybe_applied) => missed_because(why.to_string(), maybe_applied),
         };
         return Some(Err(missed));
     }
@@ -204,20 +214,27 @@ async fn raise_edition(
         (Ok(_), _) => Err(Missed::Refused(format!(
             "the leader's binary does not support edition {edition}: upgrade it first"
         ))),
-        (Err(why), true) => Err(Missed::Unfinished(why.to_string())),
-        (Err(why), false) => Err(Missed::Refused(why.to_string())),
+        (Err(why), maybe_applied) => Err(missed_because(why.to_string(), maybe_applied)),
     }
 }
 
-/// Waits until a new member has proven its replay, for as long as it answers. Call it on the
-/// server's thread.
+/// Returns the error for a request that got no answer. It is unfinished if an attempt may have been
+/// applied, and refused otherwise.
+fn missed_because(why: String, maybe_applied: bool) -> Missed {
+    if maybe_applied { Missed::Unfinished(why) } else { Missed::Refused(why) }
+}
+
+/// Waits until a new member has verified its log replay, and so serves requests. Gives up if the
+/// member does not respond, or there is no leader, for [`TIMEOUT`]. Call it on the server's thread.
 pub(crate) async fn until_serving(handle: &ReplicaHandle, id: ServerId) -> Result<(), Missed> {
     let mut answered = Instant::now();
     while answered.elapsed() < TIMEOUT {
         match ask(handle, id, Question::Version).await {
             Some(Answer::StateReport(it)) if !it.is_proven => {
-                // Without a leader, it makes no progress.
-                answered = handle.cluster_view().leader.map_or(answered, |_| Instant::now());
+                // The member makes progress only while there is a leader.
+                if handle.cluster_view().leader.is_some() {
+                    answered = Instant::now();
+                }
             }
             Some(_) => return Ok(()),
             None => {}

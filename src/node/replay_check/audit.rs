@@ -9,6 +9,10 @@
 //! A scan takes at most half of the state machine's thread while it runs. The pause between two
 //! scans is a multiple of their duration, so scans take about 1 % of that thread's time, and 10 %
 //! during a rolling upgrade or a series of restarts.
+//!
+//! Here a machine's *records* are the data that it exports. An *elder* is a node that still runs
+//! the binary that this node has replaced, and a *successor* is a node that has upgraded from this
+//! node's binary.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -27,7 +31,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::state_report::{Question, Scan, ask};
 use super::{NEW_RULE, Proof};
 
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The minimum pause between two audits, as a duration and as a multiple of the last scan's
 /// duration. The usual pause applies if commands were applied, and the urgent one if a node has
 /// restarted or the binaries differ.
@@ -40,6 +44,7 @@ const IDLE_PAUSE: Duration = Duration::from_secs(24 * 60 * 60);
 /// What the threads of a node share about the audit.
 #[derive(Default)]
 pub(super) struct Audit {
+    /// This node's latest scan.
     pub(super) own: Mutex<Scan>,
     /// Why the latest scan has failed, if it has.
     pub(super) scan_error: Mutex<Option<String>>,
@@ -47,14 +52,15 @@ pub(super) struct Audit {
     pub(super) others: Mutex<BTreeMap<ServerId, Scan>>,
     /// Why this node must stop.
     pub(super) failure: OnceLock<String>,
-    /// Why it is not ready: it cannot read its records, or they differ from those of the leader and
-    /// no majority can decide.
+    /// Why this node is not ready: it cannot read its records, or they differ from those of the
+    /// leader and no majority can decide.
     pub(super) warning: Mutex<Option<String>>,
 }
 
 /// How a node's records compare with those of the others.
 #[derive(PartialEq, Eq, Debug)]
 enum Verdict {
+    /// Nothing shows that this node's records are wrong.
     Agrees,
     /// These nodes run the previous binary, and all of them differ.
     Refuted(Vec<ServerId>),
@@ -64,8 +70,8 @@ enum Verdict {
     Disputed(Vec<ServerId>),
 }
 
-/// Compares this node's hash, `own`, with those of the `others`. A node is not outvoted by nodes
-/// that have all replaced its binary with a newer one, because they yield to it instead.
+/// Compares this node's hash, `own`, with those of the `others`. A majority that consists only of
+/// successors does not outvote this node, because those nodes stop instead.
 fn judge(
     own: u64,
     others: &BTreeMap<ServerId, u64>,
@@ -73,25 +79,29 @@ fn judge(
     is_elder: impl Fn(ServerId) -> bool,
     is_successor: impl Fn(ServerId) -> bool,
 ) -> Verdict {
-    let those = |test: &dyn Fn(ServerId, u64) -> bool| -> Vec<_> {
+    let nodes_where = |test: &dyn Fn(ServerId, u64) -> bool| -> Vec<_> {
         others.iter().filter(|(id, hash)| test(**id, **hash)).map(|(id, _)| *id).collect()
     };
 
     // Nodes with the previous binary take precedence over a majority.
-    let elders = those(&|id, _| is_elder(id));
+    let elders = nodes_where(&|id, _| is_elder(id));
     if !elders.is_empty() && elders.iter().all(|id| others[id] != own) {
         return Verdict::Refuted(elders);
     }
 
     // Otherwise the majority decides. Find the largest group that agrees on another hash.
-    let differing = those(&|id, hash| hash != own && !is_successor(id));
-    let camps = differing.iter().map(|it| those(&|_, hash| hash == others[it]));
-    match camps.max_by_key(Vec::len) {
-        Some(camp) if camp.len() >= majority(voters) => Verdict::Outvoted(camp),
-        Some(_) if those(&|_, hash| hash == own).len() + 1 < majority(voters) => {
-            Verdict::Disputed(differing)
-        }
-        _ => Verdict::Agrees,
+    let differing = nodes_where(&|id, hash| hash != own && !is_successor(id));
+    let groups = differing.iter().map(|it| nodes_where(&|_, hash| hash == others[it]));
+    let Some(largest_group) = groups.max_by_key(Vec::len) else { return Verdict::Agrees };
+
+    // This node counts towards its own hash.
+    let agreeing = nodes_where(&|_, hash| hash == own).len() + 1;
+    if largest_group.len() >= majority(voters) {
+        Verdict::Outvoted(largest_group)
+    } else if agreeing < majority(voters) {
+        Verdict::Disputed(differing)
+    } else {
+        Verdict::Agrees
     }
 }
 
@@ -100,7 +110,7 @@ pub(super) async fn audit(proof: Arc<Proof>, handle: ReplicaHandle, machine: &'s
     let mut ended = Instant::now();
     let mut took = Duration::ZERO;
     loop {
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
 
         // Run a scan in steps. Each step is followed by an equally long pause, which leaves half of
         // the state machine's thread to clients.
@@ -108,7 +118,7 @@ pub(super) async fn audit(proof: Arc<Proof>, handle: ReplicaHandle, machine: &'s
         while lock(&proof.audit.own).is_running {
             let step = Instant::now();
             if ask(&handle, handle.id(), Question::Scan).await.is_none() {
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_INTERVAL).await;
             }
             ended = Instant::now();
             took = began.elapsed();
@@ -133,16 +143,23 @@ fn is_due(proof: &Proof, since: Duration, took: Duration) -> bool {
     let own = *lock(&proof.audit.own);
     let others = lock(&proof.audit.others);
     let last_command = proof.rollout.last_command();
-    let is_over = |(least, times): (Duration, u32)| since >= least.max(took * times);
+
+    let can_audit =
+        last_command > 0 && !others.is_empty() && !others.values().any(|it| it.is_running);
+    if !can_audit {
+        return false;
+    }
+
     let has_changed = last_command > own.index;
-    let is_urgent = has_changed && !proof.rollout.is_uniform()
-        || others.values().chain([&own]).any(|it| it.index == 0);
-    last_command > 0
-        && !others.is_empty()
-        && !others.values().any(|it| it.is_running)
-        && (is_urgent && is_over(URGENT_PAUSE)
-            || has_changed && is_over(USUAL_PAUSE)
-            || since >= IDLE_PAUSE)
+    let has_changed_during_upgrade = has_changed && !proof.rollout.is_uniform();
+    // A node that has not scanned since its start reports index 0.
+    let has_restarted_node = others.values().chain([&own]).any(|it| it.index == 0);
+    let is_urgent = has_changed_during_upgrade || has_restarted_node;
+
+    let has_elapsed = |(minimum, factor): (Duration, u32)| since >= minimum.max(took * factor);
+    (is_urgent && has_elapsed(URGENT_PAUSE))
+        || (has_changed && has_elapsed(USUAL_PAUSE))
+        || since >= IDLE_PAUSE
 }
 
 /// Compares this node's latest scan with those of the other voters. Depending on the verdict, this
@@ -166,6 +183,7 @@ fn compare(
     let others: BTreeMap<_, _> =
         others.into_iter().filter_map(|(id, it)| Some((id, it.hash?))).collect();
 
+    // Sets the warning, and logs it only if it has changed.
     let warn = |warning: String| {
         if lock(&audit.warning).replace(warning.clone()).as_ref() != Some(&warning) {
             // Finding: not_ready

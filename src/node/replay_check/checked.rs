@@ -1,6 +1,10 @@
 //! [`Checked`] wraps a node's state machine on its thread. During the replay, it compares the state
 //! machine's hashes with the journal and with the evidence of other nodes. If they agree, it lets
 //! the node serve client calls, and from then on writes the journal.
+//!
+//! The *journal* is the file in which a node records a *mark*, the hashes of its state, after each
+//! command. The *gate* keeps clients out until the replay is verified. The [parent module](super)
+//! describes the whole check.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
@@ -21,16 +25,18 @@ use uuid::Uuid;
 use super::Proof;
 use super::difference::{NEW_RULE, other_records};
 use super::journal::{Journal, Mark};
-use super::program::fingerprint;
+use super::program::{Program, fingerprint};
 use super::records::Records;
 use super::state_report::{Editions, Question, Scan, StateReport};
 use super::whole_hash::Marker;
 
+/// Opens a node's state machine, and wraps it in a [`Checked`].
 pub(super) struct Opener<M: AnyMachine> {
     factory: MachineFactory<M>,
     proof: Arc<Proof>,
 }
 
+/// A state machine whose replay is verified, and whose later states are recorded in the journal.
 struct Checked<M> {
     inner: Box<dyn OpenMachine>,
     records: Records<M>,
@@ -51,17 +57,16 @@ impl<M: AnyMachine> MachineOpener for Opener<M> {
         // A new binary asks for a rebuild, so that its records can be compared with the stored
         // ones.
         let mut factory = self.factory.clone();
-        factory.rebuilds = !records.expected.is_empty()
-            && records
-                .program
-                .as_ref()
-                .is_some_and(|it| it.fingerprint != fingerprint::<M>(&self.proof.environment));
-        let is_new_binary = factory.rebuilds;
+        let is_other_binary =
+            |program: &Program| program.fingerprint != fingerprint::<M>(&self.proof.environment);
+        let is_new_binary =
+            !records.expected.is_empty() && records.program.as_ref().is_some_and(is_other_binary);
+        factory.rebuilds = is_new_binary;
         let mut checked = Checked { records, inner: M::opener(factory).open(directory, cluster)? };
         if is_new_binary && M::IS_ON_DISK {
             checked.warn_of_uncommitted()?;
         }
-        checked.restored(checked.inner.checkpoint().index)?;
+        checked.reset_to(checked.inner.checkpoint().index)?;
         Ok(Box::new(checked))
     }
 
@@ -75,6 +80,7 @@ impl<M: AnyMachine> MachineOpener for Opener<M> {
 }
 
 impl<M: AnyMachine> Checked<M> {
+    /// Returns whether the gate is open, which means that the replay has been verified.
     fn is_open(&self) -> bool {
         self.records.proof.is_open()
     }
@@ -108,7 +114,7 @@ impl<M: AnyMachine> Checked<M> {
     }
 
     /// Resets the replay check after the state was opened or restored at `index`.
-    fn restored(&mut self, index: Index) -> Result<(), String> {
+    fn reset_to(&mut self, index: Index) -> Result<(), String> {
         let records = &mut self.records;
         records.at = index.0;
         records.same_until = index.0;
@@ -117,11 +123,11 @@ impl<M: AnyMachine> Checked<M> {
         self.advance(index.0)
     }
 
-    /// Returns the mark of the current state. It includes the hash of the whole state if that
-    /// `is_needed`, or if the time budget allows it.
-    fn mark(&mut self, is_needed: bool) -> Mark {
+    /// Returns the mark of the current state. The mark includes the hash of the whole state if
+    /// `needs_whole` is set, or if the time budget allows it.
+    fn mark(&mut self, needs_whole: bool) -> Mark {
         let Records { marker, proof, at, .. } = &mut self.records;
-        let mark = marker.mark(&*self.inner, *at, is_needed);
+        let mark = marker.mark(&*self.inner, *at, needs_whole);
         proof.is_incomplete.store(!marker.covers(*at), SeqCst);
         mark
     }
@@ -130,7 +136,7 @@ impl<M: AnyMachine> Checked<M> {
     /// hash. Otherwise it compares the hash, and opens the gate once the proof is complete.
     fn advance(&mut self, applied: u64) -> Result<(), String> {
         if self.is_open() {
-            self.record(false);
+            self.record(/* needs_whole */ false);
             return Ok(());
         }
 
@@ -150,7 +156,7 @@ impl<M: AnyMachine> Checked<M> {
             return self.records.check_reachable(last);
         }
         if has_enough && lock(&self.records.proof.inquiry).has_replayed(applied) {
-            self.record(false);
+            self.record(/* needs_whole */ false);
             self.records.proof.is_open.store(true, SeqCst);
         }
         Ok(())
@@ -173,7 +179,7 @@ impl<M: AnyMachine> Checked<M> {
                 if own.contradicts(&expected) {
                     return Err(self.records.difference_from(hash_source).to_string());
                 }
-                if own.whole.and(expected.whole).is_some() {
+                if own.whole.is_some() && expected.whole.is_some() {
                     self.records.same_until = self.records.at;
                 }
             }
@@ -185,7 +191,9 @@ impl<M: AnyMachine> Checked<M> {
     fn record(&mut self, needs_whole: bool) {
         let mark = self.mark(needs_whole);
         let records = &mut self.records;
-        if let Some(journal) = records.journal.as_ref().filter(|_| mark.index > 0) {
+        if let Some(journal) = &records.journal
+            && mark.index > 0
+        {
             records.proof.is_unsynced.store(true, SeqCst);
             if let Err(error) = journal.write(mark) {
                 records.journal = None;
@@ -209,6 +217,8 @@ impl<M: AnyMachine> Checked<M> {
         }
     }
 
+    /// Answers a question about this node. The question `Scan` also runs one step of the audit's
+    /// scan.
     fn state_report(&self, question: Question) -> StateReport {
         let Records { controls, proof, journal, program, types, at, marker, .. } = &self.records;
 
@@ -224,12 +234,13 @@ impl<M: AnyMachine> Checked<M> {
                 marker.state_report(&*self.inner, *at)
             }
             Question::Hash(index) => {
-                let noted = journal.as_ref().and_then(|journal| journal.read(index));
+                let recorded = journal.as_ref().and_then(|journal| journal.read(index));
                 let current = || (index == *at).then(|| marker.at_hand(&*self.inner, *at));
-                noted.or_else(current).into_iter().collect()
+                recorded.or_else(current).into_iter().collect()
             }
         };
 
+        let includes_types = matches!(question, Question::State(_));
         StateReport {
             version: M::VERSION,
             in_force: controls.effective_version(),
@@ -239,7 +250,7 @@ impl<M: AnyMachine> Checked<M> {
             migrations: self.records.migrations.clone(),
             editions: Editions { supported: M::EDITION, active: controls.active_edition() },
             marks,
-            types: types.as_ref().filter(|_| matches!(question, Question::State(_))).cloned(),
+            types: if includes_types { types.clone() } else { None },
             skips: controls.skips.all(),
             scan: Some(*lock(&proof.audit.own)),
         }
@@ -260,6 +271,7 @@ impl<M: AnyMachine> OpenMachine for Checked<M> {
     }
 
     fn apply(&mut self, index: Index, entry: &Bytes) -> Result<Bytes, String> {
+        // During the replay, verify the state before this entry changes it.
         if !self.is_open() {
             self.advance(index.previous().0)?;
             lock(&self.records.proof.inquiry).is_state_as_stored = false;
@@ -318,7 +330,7 @@ impl<M: AnyMachine> OpenMachine for Checked<M> {
 
     fn close(&mut self) {
         if self.may_commit() && !self.records.is_importing {
-            self.record(true);
+            self.record(/* needs_whole */ true);
             let _ = Journal::sync(&self.records.proof.folder());
         }
     }
@@ -345,7 +357,7 @@ impl<M: AnyMachine> OpenMachine for Checked<M> {
     fn commit(&mut self, checkpoint: Checkpoint) -> Result<(), String> {
         self.inner.commit(checkpoint)?;
         if std::mem::take(&mut self.records.is_importing) {
-            self.restored(checkpoint.index)
+            self.reset_to(checkpoint.index)
         } else {
             Ok(())
         }

@@ -16,8 +16,9 @@ pub(crate) const NEW_RULE: &str = "To change how commands are applied, increase 
 pub(super) struct HashSource {
     /// The node that has computed the hash, or `None` for this one.
     pub(super) node: Option<ServerId>,
-    /// The `VERSION` of the program that has computed it, and whether that is this program.
+    /// The `VERSION` of the program that has computed the hash.
     pub(super) version: u32,
+    /// Whether that program is the one that is running now.
     pub(super) is_same_program: bool,
 }
 
@@ -34,14 +35,17 @@ pub(super) fn other_records(machine: &str, index: Index, folder: &Path) -> Strin
     )
 }
 
-/// A hash that the replay has not reached again.
+/// A recorded hash that the replay did not reproduce. Its `Display` is the error message.
 pub(super) struct Difference {
     pub(super) machine: &'static str,
     pub(super) hash_source: HashSource,
-    /// The entry after which it shows, its commands, and the first entry that can have caused it.
+    /// The entry after which the hashes differ.
     pub(super) index: u64,
+    /// A description of the commands in that entry.
     pub(super) commands: Option<String>,
+    /// The first entry that can have caused the difference.
     pub(super) first: u64,
+    /// Whether the operator has told the node to skip any commands.
     pub(super) has_skips: bool,
     /// The folder of the journal.
     pub(super) folder: PathBuf,

@@ -1,5 +1,11 @@
 //! An [`Inquiry`] collects the other nodes' reports about their states, and decides when they are
 //! enough evidence to verify this node's replay. It uses neither a clock nor the disk.
+//!
+//! A node's *journal* holds *marks*: the hashes of its state after each command. A leader replies
+//! before its followers apply a command, so other nodes may have acknowledged commands beyond the
+//! end of this node's journal. A new binary therefore applies no such command until it has
+//! *evidence*: the marks of other nodes, with which it can compare its results. The [parent
+//! module](super) lists the kinds of evidence.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -27,6 +33,7 @@ pub(super) struct Inquiry {
     is_released: bool,
     /// Evidence that the machine's thread has not taken yet.
     unread: Vec<(ServerId, Evidence)>,
+    /// The nodes that have sent a state report.
     answered: BTreeSet<ServerId>,
     /// The nodes of release 0.1.0 (2026-12-26), each with a log index that covers every write
     /// acknowledged before its response.
@@ -41,8 +48,11 @@ pub(super) struct Inquiry {
     pub(super) end_of_log: Option<Index>,
 }
 
+/// Another node's hashes, which this node's replay must reproduce.
 pub(super) enum Evidence {
+    /// The report of a node that keeps a journal.
     StateReport(Box<StateReport>),
+    /// A hash from a node of release 0.1.0, which keeps no journal.
     Hash(Mark),
 }
 
@@ -53,7 +63,8 @@ pub(super) struct View {
     pub(super) leader: Option<ServerId>,
     /// The end of the server's log.
     pub(super) last: Index,
-    /// The same index, if the server leads and its state machine has applied the whole log.
+    /// The end of the server's log, but only if the server leads and its state machine has applied
+    /// the whole log.
     pub(super) applied_all: Option<Index>,
     /// Whether the running voters have had time to respond since this server became the leader.
     pub(super) has_waited: bool,
@@ -97,8 +108,10 @@ impl Inquiry {
 
     /// Records another node's response. One report from a verified node is enough evidence.
     pub(super) fn on_answer(&mut self, from: ServerId, answer: Answer) {
+        if self.has_enough {
+            return;
+        }
         match answer {
-            _ if self.has_enough => {}
             Answer::Old(index) => _ = self.old.entry(from).or_insert(index),
             Answer::StateReport(report) => {
                 self.has_enough = report.is_proven;
@@ -128,15 +141,16 @@ impl Inquiry {
 
         // Find the voters that are still awaited. A node of release 0.1.0 responds only if it has a
         // leader. If that leader runs the old release too, its hash is the evidence to wait for.
-        let follows_new =
+        let leader_has_journal =
             view.leader.is_some_and(|id| id == view.own || self.answered.contains(&id));
-        let is_done = |id: &ServerId| {
+        let has_responded = |id: &ServerId| {
             *id == view.own
                 || self.answered.contains(id)
-                || follows_new && self.old.contains_key(id)
+                || (leader_has_journal && self.old.contains_key(id))
         };
-        self.awaited = view.voters.iter().copied().filter(|id| !is_done(id)).collect();
+        self.awaited = view.voters.iter().copied().filter(|id| !has_responded(id)).collect();
 
+        // Remember the end of the log from the first call, and lower it if the log is truncated.
         self.found_end = Some(self.found_end.unwrap_or(view.last).min(view.last));
         self.end_of_log = self.end_of_log.or(view.applied_all);
         self.is_leaderless = view.is_leaderless;
@@ -145,9 +159,10 @@ impl Inquiry {
         // or this node leads. It is also complete if this node leads, and has applied its whole log
         // or has waited long enough without a journal.
         let has_heard_all = self.awaited.is_empty() && !view.voters.is_empty();
-        self.has_enough |= has_heard_all && (self.has_marks || leads)
-            || view.applied_all.is_some()
-            || leads && view.has_waited && own.types.is_none();
+        let has_all_reports = has_heard_all && (self.has_marks || leads);
+        let has_applied_whole_log = view.applied_all.is_some();
+        let has_waited_without_journal = leads && view.has_waited && own.types.is_none();
+        self.has_enough |= has_all_reports || has_applied_whole_log || has_waited_without_journal;
     }
 
     /// Returns the evidence that has arrived since the last call, and whether the evidence is

@@ -21,7 +21,8 @@ use serde::{Deserialize, Serialize};
 const FILE: &str = "hashes-1";
 /// `salvage` leaves this file, which contains the index of the last entry that it has saved.
 const SALVAGED: &str = "salvaged";
-/// The file `salvaged` has this name from the first start until `Context::index` has jumped.
+/// At the first start after a salvage, the file `salvaged` is replaced by this one. It stays until
+/// `Context::index` has jumped past the numbers that the lost entries may have used.
 const RENUMBER: &str = "renumber-1";
 const SLOTS: u64 = 1 << 15;
 const SLOT_BYTES: usize = 32;
@@ -34,10 +35,11 @@ pub(super) struct Mark {
     /// The hash that servers compare. It covers the last replies, and the state as of a recent
     /// entry.
     pub(super) running: u64,
-    /// The hash of the whole state, if there was time for it.
+    /// The hash of the whole state, or `None` if the time budget for hashing did not allow it.
     pub(super) whole: Option<u64>,
 }
 
+/// The open journal file.
 pub(super) struct Journal(Box<dyn VolumeFile>);
 
 impl Journal {
@@ -61,6 +63,7 @@ impl Journal {
         Ok((Self(file), marks.map(|mark| (mark.index, mark)).collect()))
     }
 
+    /// Writes a mark to its slot, without fsync.
     pub(super) fn write(&self, mark: Mark) -> io::Result<()> {
         self.0.write_at(offset_of(mark.index), &mark.encode())
     }
@@ -110,6 +113,7 @@ impl Journal {
     }
 }
 
+/// Returns the position in the file of the slot for the entry at `index`.
 fn offset_of(index: u64) -> u64 {
     index % SLOTS * SLOT_BYTES as u64
 }
@@ -117,8 +121,11 @@ fn offset_of(index: u64) -> u64 {
 impl Mark {
     /// Returns whether two marks of the same entry show that the states differ.
     pub(super) fn contradicts(&self, other: &Self) -> bool {
-        self.running != other.running
-            || self.whole.zip(other.whole).is_some_and(|(own, it)| own != it)
+        let wholes_differ = match (self.whole, other.whole) {
+            (Some(own), Some(theirs)) => own != theirs,
+            _ => false,
+        };
+        self.running != other.running || wholes_differ
     }
 
     fn encode(self) -> [u8; SLOT_BYTES] {
@@ -129,10 +136,12 @@ impl Mark {
         slot
     }
 
+    /// Decodes a slot. Returns `None` if the slot is empty or corrupted.
     fn decode(slot: &[u8; SLOT_BYTES]) -> Option<Self> {
         let [index, running, whole, _] =
             std::array::from_fn(|at| u64::from_le_bytes(slot.as_chunks().0[at]));
         let mark = Self { index, running, whole: Some(whole).filter(|it| *it != 0) };
+        // Encoding the mark again verifies the checksum.
         (index > 0 && mark.encode() == *slot).then_some(mark)
     }
 }

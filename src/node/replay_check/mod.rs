@@ -94,10 +94,11 @@ const FOLDER: &str = "applied";
 pub(crate) struct Proof {
     environment: Environment,
     data: PathBuf,
+    /// Whether the gate is open, so that the node serves clients.
     is_open: AtomicBool,
-    /// Whether the journal has changed since it was synced, and whether its last hash does not
-    /// cover the whole state.
+    /// Whether the journal has changed since its last fsync.
     is_unsynced: AtomicBool,
+    /// Whether the latest mark lacks the hash of the whole state.
     is_incomplete: AtomicBool,
     inquiry: Mutex<Inquiry>,
     rollout: Rollout,
@@ -110,7 +111,8 @@ pub(crate) struct Proof {
     failed_snapshots: Mutex<(u64, String)>,
     /// Whether no export has succeeded since that failure.
     is_export_failing: AtomicBool,
-    /// Set when the directory has been read: to why the program is refused, if it is.
+    /// `None` until the data directory has been read. Then `Ok`, or the reason why this program
+    /// must not use the directory.
     loaded: watch::Sender<Option<Result<(), String>>>,
 }
 

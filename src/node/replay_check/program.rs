@@ -1,6 +1,9 @@
 //! The file `applied/program-1.json` describes the binary that last served from a data directory.
 //! It tells a starting binary whether it is new to that directory, and whether its types can read
 //! the data.
+//!
+//! A *program* is a binary together with its type of state machine. A *shape* describes how a type
+//! is serialized. The version *in force* is the cluster's active version of the state machine.
 
 use std::any::type_name;
 use std::io;
@@ -14,16 +17,18 @@ use serde::{Deserialize, Serialize};
 /// The name of the file, which contains the number of its format.
 const FILE: &str = "program-1.json";
 
-/// What a directory says of the program that was proven in it last.
+/// The description of the last program that passed the replay check in a data directory.
 #[derive(PartialEq, Debug, Serialize, Deserialize)]
 pub(super) struct Program {
-    /// Tells its executable and its machine from all others, if it could be read.
+    /// Identifies the executable and its type of state machine. It is `None` if the executable
+    /// could not be read.
     pub(super) fingerprint: Option<String>,
-    /// The fingerprint of the program that it has replaced, unless it came back in place of that.
+    /// The fingerprint of the program that this one has replaced. It is `None` after a rollback.
     pub(super) predecessor: Option<String>,
-    /// The last command that it has proven when it was new to the node.
+    /// The last command that this program had verified when it first served from this directory.
     pub(super) proven_up_to: u64,
-    /// The commands that are left out, so that no replay depends on the operator's file.
+    /// The commands to skip. They are copied here so that no replay depends on the operator's file
+    /// `skip`.
     pub(super) skips: Vec<Skip>,
     pub(super) types: Types,
     /// The newest edition that the directory's first program has supported, unless that is 1.
@@ -32,10 +37,10 @@ pub(super) struct Program {
     pub(super) first_edition: Option<u32>,
 }
 
-/// The types that a cluster's data has.
+/// The types with which a cluster's data was written.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(super) struct Types {
-    /// The version in force, for which the state has its shape.
+    /// The cluster's active version, which determines the shape of the state.
     pub(super) in_force: u32,
     /// The version of the program whose shapes these are.
     pub(super) version: u32,
@@ -43,11 +48,11 @@ pub(super) struct Types {
     pub(super) fallback: Fallback,
 }
 
-/// The program that the cluster may go back to, or else the present one.
+/// The program to which the cluster may be rolled back, or the current program if there is none.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(super) struct Fallback {
     pub(super) version: u32,
-    /// What it can read. A leader refuses other commands.
+    /// The shape of the commands that the program can read. A leader refuses other commands.
     pub(super) command: Shape,
 }
 
@@ -73,9 +78,14 @@ impl Program {
     pub(super) fn predecessor_of(&self, own: Option<&String>) -> Option<String> {
         // After a rollback, a program has no predecessor. Otherwise two nodes could each take the
         // other's program for the previous one.
-        let has_come_back = self.predecessor.as_ref() == own;
-        let last = self.fingerprint.as_ref().filter(|last| Some(*last) != own);
-        last.or(self.predecessor.as_ref()).filter(|_| !has_come_back).cloned()
+        let is_rollback = self.predecessor.as_ref() == own;
+        if is_rollback {
+            return None;
+        }
+
+        // A restart of the same program keeps the recorded predecessor.
+        let replaced = self.fingerprint.as_ref().filter(|last| Some(*last) != own);
+        replaced.or(self.predecessor.as_ref()).cloned()
     }
 
     pub(super) fn write(&self, folder: &DataPath) -> io::Result<()> {
@@ -90,6 +100,9 @@ pub(super) fn fingerprint<M>(environment: &Environment) -> Option<String> {
 }
 
 impl Types {
+    /// Traces the types of `M` at the active version `in_force`. The `fallback` is kept only if its
+    /// version lies between that version and this program's. Otherwise this program becomes the
+    /// fallback.
     pub(super) fn of<M: AnyMachine>(
         in_force: u32,
         examples: Vec<Vec<u8>>,

@@ -1,5 +1,9 @@
 //! [`Records`] is what a node knows about its earlier states and binaries, from its data directory
 //! and from the evidence of other nodes.
+//!
+//! It holds the *marks*, the state hashes that the replay must reproduce. It also holds the
+//! description of the *program*, which is the binary with its type of state machine. The [parent
+//! module](super) describes the replay check and its other terms.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -26,6 +30,8 @@ use super::{Proof, skip_file};
 pub(super) struct Records<M> {
     pub(super) controls: Arc<Controls>,
     pub(super) proof: Arc<Proof>,
+    /// The file of this node's marks. It is `None` if the disk was full at the start, or a write
+    /// has failed.
     pub(super) journal: Option<Journal>,
     /// The program that last served here, according to the data directory.
     pub(super) program: Option<Program>,
@@ -43,10 +49,12 @@ pub(super) struct Records<M> {
     pub(super) last_entry: Option<Bytes>,
     /// The last entry after which the hash of the whole state matched its mark.
     pub(super) same_until: u64,
+    /// Whether a snapshot is being imported, so that the state is incomplete.
     pub(super) is_importing: bool,
     /// Whether the state is wrong, so that it must be neither committed nor recorded.
     pub(super) is_diverged: bool,
-    /// Whether the directory comes from a salvage, after which `Context::index` has yet to jump.
+    /// Whether the directory comes from a salvage, and `Context::index` must still jump past the
+    /// numbers that lost entries may have used.
     pub(super) is_salvaged: bool,
     pub(super) marker: Marker,
     pub(super) machine: PhantomData<fn() -> M>,
@@ -204,9 +212,12 @@ impl<M: AnyMachine> Records<M> {
     /// Returns whether the version in force, the examples or the skipped commands have changed
     /// since the types were recorded.
     pub(super) fn are_types_outdated(&self) -> bool {
-        let now = (self.controls.version(), self.controls.examples.count());
-        self.types.as_ref().is_none_or(|it| (it.in_force, it.shapes.examples.len()) != now)
-            || self.program.as_ref().is_some_and(|it| it.skips.len() != self.controls.skips.count())
+        let current = (self.controls.version(), self.controls.examples.count());
+        let recorded = self.types.as_ref().map(|it| (it.in_force, it.shapes.examples.len()));
+        if recorded != Some(current) {
+            return true;
+        }
+        self.program.as_ref().is_some_and(|it| it.skips.len() != self.controls.skips.count())
     }
 
     /// Writes the description of this program to the data directory, if it has changed.
@@ -220,8 +231,9 @@ impl<M: AnyMachine> Records<M> {
 
         // A program that cannot trace its types keeps the known shapes, for the next program that
         // can.
-        if let Some(known) =
-            self.types.take().filter(|it| !M::CHECKS_TYPES && it.in_force == types.in_force)
+        if let Some(known) = self.types.take()
+            && !M::CHECKS_TYPES
+            && known.in_force == types.in_force
         {
             let examples = std::mem::replace(&mut types.shapes, known.shapes).examples;
             types.shapes.examples = examples;
@@ -230,8 +242,8 @@ impl<M: AnyMachine> Records<M> {
         let (fingerprint, predecessor) =
             proof.rollout.fingerprints.get().cloned().unwrap_or_default();
         let first_edition = proof.rollout.first_edition.get().copied().filter(|it| *it > 1);
-        let same = self.program.as_ref().filter(|it| it.fingerprint == fingerprint);
-        let proven_up_to = same.map_or(self.at, |it| it.proven_up_to);
+        let same_program = self.program.as_ref().filter(|it| it.fingerprint == fingerprint);
+        let proven_up_to = same_program.map_or(self.at, |it| it.proven_up_to);
         let skips = controls.skips.all();
         let program = Program {
             fingerprint,
@@ -252,6 +264,7 @@ impl<M: AnyMachine> Records<M> {
         self.types = Some(types);
     }
 
+    /// Describes a mismatch between the current state and a mark from `hash_source`.
     pub(super) fn difference_from(&self, hash_source: HashSource) -> Difference {
         Difference {
             machine: M::NAME,
@@ -265,7 +278,7 @@ impl<M: AnyMachine> Records<M> {
     }
 }
 
-/// Checks what the program's types show by themselves, without any stored data.
+/// Runs the checks of the program's types that need no stored data.
 fn check_own_types<M: AnyMachine>() -> Result<(), String> {
     if !M::CHECKS_TYPES {
         // No finding: the program has chosen to run without this check.
@@ -290,7 +303,8 @@ fn check_own_types<M: AnyMachine>() -> Result<(), String> {
 }
 
 /// Opens the journal, and returns it with its marks, except those of entries that a salvage has
-/// lost. On a full disk there is no journal, because a node must start there too.
+/// lost. If the disk is full, this returns no journal instead of failing, because the node must
+/// still start.
 fn open_journal(
     folder: &DataPath,
     controls: &Controls,

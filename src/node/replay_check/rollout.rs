@@ -10,6 +10,10 @@
 //!
 //! If the hashes differ, the upgraded node stops. It does not stop for an elder that has been
 //! unreachable, because clients may have received the new binary's replies meanwhile.
+//!
+//! A *program* is a binary together with its type of state machine, and a *mark* holds the hashes
+//! of the state after one entry. A node *yields to* another if it is the one that stops when their
+//! hashes differ.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::SeqCst;
@@ -50,9 +54,11 @@ pub(super) struct Rollout {
     /// The edition of this node's first program. A voter that has not responded may still run that.
     pub(super) first_edition: OnceLock<u32>,
     pub(super) controls: OnceLock<Arc<Controls>>,
+    /// The last known program of each other voter.
     others: Mutex<BTreeMap<ServerId, Relation>>,
     elders: Mutex<Elders>,
-    /// Whether no voter was last seen with another program.
+    /// Whether every voter was last seen with this node's program or with release 0.1.0. Replies
+    /// then need no confirmation.
     is_uniform: AtomicBool,
     /// Starts the next poll early.
     has_news: Notify,
@@ -62,7 +68,8 @@ pub(super) struct Rollout {
     has_applied: Notify,
     /// The last entry that a majority has confirmed.
     confirmed: AtomicU64,
-    /// An entry for which an elder has another hash, if this node is the one to stop.
+    /// The entry at which an elder's hash differs, and that elder. It is set only if this node must
+    /// stop because of the difference.
     pub(super) refuted: OnceLock<(u64, ServerId)>,
 }
 
@@ -88,6 +95,7 @@ enum Elders {
     /// An elder has agreed again, so replies wait for the elders. Some replies may have been sent
     /// while that elder was asked.
     Back,
+    /// Replies wait for the elders, and no reply has been sent without an elder's confirmation.
     InStep,
 }
 
@@ -120,13 +128,13 @@ impl Rollout {
 
     /// Returns whether this node counts as wrong if its state differs from that of the node `id`.
     pub(super) fn yields_to(&self, id: ServerId) -> bool {
-        self.is(id, Relation::OldRelease)
-            || self.is(id, Relation::Predecessor) && self.elders() == Elders::InStep
+        self.has_relation(id, Relation::OldRelease)
+            || (self.has_relation(id, Relation::Predecessor) && self.elders() == Elders::InStep)
     }
 
     /// Returns whether the node `id` has upgraded from the binary that this node runs.
     pub(super) fn is_successor(&self, id: ServerId) -> bool {
-        self.is(id, Relation::Successor)
+        self.has_relation(id, Relation::Successor)
     }
 
     pub(super) fn is_uniform(&self) -> bool {
@@ -138,7 +146,7 @@ impl Rollout {
         lock(&self.latest).map_or(0, |mark| mark.index)
     }
 
-    fn is(&self, id: ServerId, relation: Relation) -> bool {
+    fn has_relation(&self, id: ServerId, relation: Relation) -> bool {
         lock(&self.others).get(&id) == Some(&relation)
     }
 
@@ -155,8 +163,8 @@ impl Rollout {
         }
     }
 
-    /// Handles a different hash from the node `other`. If this node yields to that one, it stops,
-    /// and the result is true.
+    /// Handles a differing hash from the node `other`. If this node yields to `other`, this makes
+    /// the node stop, and returns true.
     fn note_difference(&self, index: u64, other: ServerId, handle: &ReplicaHandle) -> bool {
         let yields = self.yields_to(other);
         if yields {
@@ -190,6 +198,7 @@ impl Rollout {
         is_uniform && knows_all
     }
 
+    /// Classifies the program of the node that has sent `answer`, by its fingerprints.
     fn relation_to(&self, answer: &Answer) -> Relation {
         let (own, predecessor) = self.fingerprints.get().cloned().unwrap_or_default();
         match answer {
@@ -228,8 +237,8 @@ pub(super) async fn follow_programs(proof: Arc<Proof>, handle: ReplicaHandle) {
         // Once this node is verified, compare its state with an elder's, preferably the leader's.
         if was_open && let Some(leader) = seen.raft.leader {
             let leads = leader == handle.id();
-            if rollout.is(leader, Relation::Predecessor) {
-                compare_with(leader, true, rollout, &handle).await;
+            if rollout.has_relation(leader, Relation::Predecessor) {
+                compare_with(leader, /* one_leads */ true, rollout, &handle).await;
             } else if let Some(elder) = elders.first() {
                 compare_with(*elder, leads, rollout, &handle).await;
             } else if !(leads && rollout.has_elder()) {
@@ -351,7 +360,7 @@ async fn is_confirmed(
 
     // Collect responses until a quorum agrees. Then wait for an elder until the deadline, unless
     // the elders are already considered away.
-    let is_elder = |id: &ServerId| rollout.is(*id, Relation::Predecessor);
+    let is_elder = |id: &ServerId| rollout.has_relation(*id, Relation::Predecessor);
     let mut silent = cluster.voters();
     let mut agree = vec![own];
     let mut differ = Vec::new();

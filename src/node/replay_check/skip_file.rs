@@ -19,17 +19,25 @@ pub(super) fn read(files: &dyn FileSystem, path: &Path) -> Result<Vec<Skip>, Str
     let text = files.read_text(path, MAX_BYTES);
     let text = text.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
 
-    let lines = text.lines().map(|line| jangada_text::trim(line.split('#').next().unwrap_or(line)));
-    let parse = |(number, line): (usize, &str)| {
-        line.trim_matches(['`', '"', '\'']).parse().map_err(|()| {
+    let mut skips = Vec::new();
+    for (number, line) in (1_usize..).zip(text.lines()) {
+        let without_comment = line.split('#').next().unwrap_or(line);
+        let line = jangada_text::trim(without_comment);
+        if line.is_empty() {
+            continue;
+        }
+
+        // The operator may have copied the quotes from the error message too.
+        let skip = line.trim_matches(['`', '"', '\'']).parse::<Skip>().map_err(|()| {
             format!(
                 "{}, line {number}: {line:?} names no command; copy the line from the error of the \
                  node that has failed, as in `17.1.c0de`",
                 path.display()
             )
-        })
-    };
-    (1..).zip(lines).filter(|(_, line)| !line.is_empty()).map(parse).collect()
+        })?;
+        skips.push(skip);
+    }
+    Ok(skips)
 }
 
 #[cfg(test)]

@@ -1,5 +1,8 @@
 //! A state report is what a node tells another about its binary and the hashes of its state. It
 //! travels as the answer to a query, in JSON, to which later releases may add fields.
+//!
+//! A *program* is a binary together with its type of state machine. A node is *proven* once it has
+//! verified its log replay. The [parent module](super) describes that check.
 
 use std::time::Duration;
 
@@ -16,29 +19,33 @@ use super::program::Types;
 /// How long a node may take to respond. It may have to finish a snapshot, and then hash its state.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
+/// A request for a [`StateReport`]. The variant determines which hashes the report contains.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Question {
     /// Asks for the node's program and versions. It is answered at once.
     Version,
     /// Asks for the hash of the whole state, which a proven node gives as a linearizable read. The
-    /// id is that of the asking node, which has another program than before.
+    /// ID is that of the asking node, which has restarted with a new program.
     State(ServerId),
     /// Asks, as a linearizable read, for the hash that the state has had after this entry.
     Hash(u64),
-    /// Asks this node to hash some more of its records.
+    /// Asks this node to run the next step of its [`Scan`].
     Scan,
 }
 
+/// A node's answer to a [`Question`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct StateReport {
-    /// The newest version that its program knows.
+    /// The newest version of the state machine that the node's program supports.
     pub(crate) version: u32,
+    /// The cluster's active version, as far as the node knows.
     pub(crate) in_force: u32,
     /// Whether the node has proven its replay. If not, the other fields are from its directory, as
     /// the last proven program has left it.
     pub(crate) is_proven: bool,
+    /// Identifies the node's program. It is `None` if the executable could not be read.
     pub(crate) fingerprint: Option<String>,
-    /// The fingerprint of the binary that this one has replaced. Release 0.1.1 does not say.
+    /// The fingerprint of the binary that this one has replaced. Release 0.1.1 omits it.
     #[serde(default)]
     pub(crate) predecessor: Option<String>,
     /// The hashes of all migrations of its binary.
@@ -46,8 +53,11 @@ pub(crate) struct StateReport {
     pub(crate) migrations: Vec<u64>,
     #[serde(default, skip_serializing_if = "Editions::are_first")]
     pub(crate) editions: Editions,
+    /// The state hashes that the question has asked for.
     pub(super) marks: Vec<Mark>,
+    /// The types with which the cluster's data was written.
     pub(super) types: Option<Types>,
+    /// The commands that an operator has told the node to skip.
     pub(super) skips: Vec<Skip>,
     /// The latest scan of a proven node. Release 0.1.1 has none.
     #[serde(default)]
@@ -57,9 +67,10 @@ pub(crate) struct StateReport {
 /// The editions of a node's state machine. Releases up to 0.1.2 know only the first.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Editions {
-    /// The newest one that its binary supports.
+    /// The newest edition that the node's binary supports.
     pub(crate) supported: u32,
-    /// It is absent until the node has applied the cluster's first session.
+    /// The cluster's active edition. It is absent until the node has applied the cluster's first
+    /// session.
     pub(crate) active: Option<u32>,
 }
 
@@ -75,6 +86,7 @@ impl Editions {
     }
 }
 
+/// The decoded response to a [`Question`].
 pub(crate) enum Answer {
     StateReport(Box<StateReport>),
     /// The node is of release 0.1.0 (2026-12-26), and has applied this entry.
@@ -131,9 +143,11 @@ pub(crate) async fn ask(
     }
 }
 
-/// A node's latest scan. The default stands for none since the node has started.
+/// A node's latest scan: a pass that hashes all records of its `DiskMachine`, for the audit. The
+/// default value means that there was no scan since the node started.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Scan {
+    /// The log entry as of which the records are hashed.
     pub(super) index: u64,
     pub(super) is_running: bool,
     /// The hash of the records, unless the scan is running or has failed.

@@ -1,5 +1,9 @@
 //! These background tasks run on the thread of a node's server. They collect the other nodes'
 //! evidence for the proof, and then keep the journal complete and durable.
+//!
+//! The *proof* is the check that a node's log replay reproduces the acknowledged results. Until it
+//! is complete, the *gate* keeps clients out. The *journal* is the file of state hashes that the
+//! next replay must reproduce. The [parent module](super) has the details.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -73,8 +77,8 @@ async fn prove(proof: &Arc<Proof>, handle: &ReplicaHandle) {
     let id = handle.id();
     let mut asked = BTreeSet::new();
     let mut warning = Some(Instant::now() + WARN_AFTER);
-    let mut follows_until = Instant::now();
-    let mut led_until = Instant::now();
+    let mut last_seen_not_leading = Instant::now();
+    let mut last_seen_with_leader = Instant::now();
     while !proof.is_open()
         && let Some(Observation { raft, applied, catching_up }) = handle.observe().await
     {
@@ -83,20 +87,25 @@ async fn prove(proof: &Arc<Proof>, handle: &ReplicaHandle) {
         let voters = raft.configuration.voters();
         let last = raft.last_log;
         let leads = raft.role == RoleKind::Leader;
-        follows_until = if leads { follows_until } else { now };
-        led_until = if raft.leader.is_some() { now } else { led_until };
-
-        // Start one task for each voter and for the leader, which asks that node for evidence.
-        for peer in voters.iter().chain(&raft.leader).filter(|it| **it != id && asked.insert(**it))
-        {
-            spawn_local(question(proof.clone(), handle.clone(), *peer));
+        if !leads {
+            last_seen_not_leading = now;
+        }
+        if raft.leader.is_some() {
+            last_seen_with_leader = now;
         }
 
-        // Let the inquiry decide whether the evidence is complete, and the state machine act on
-        // that.
+        // Start one task for each voter and for the leader, which asks that node for evidence.
+        for &peer in voters.iter().chain(&raft.leader) {
+            if peer != id && asked.insert(peer) {
+                spawn_local(collect_evidence(proof.clone(), handle.clone(), peer));
+            }
+        }
+
+        // Let the inquiry decide whether the evidence is complete, and then wake the state
+        // machine's thread to act on it.
         let has_all = leads && last.term == raft.term && applied == last.index && !catching_up;
         let applied_all = has_all.then_some(applied);
-        let has_waited = now >= follows_until + TIMEOUT;
+        let has_waited = now >= last_seen_not_leading + TIMEOUT;
         let view = View {
             own: id,
             voters,
@@ -104,11 +113,12 @@ async fn prove(proof: &Arc<Proof>, handle: &ReplicaHandle) {
             last: last.index,
             applied_all,
             has_waited,
-            is_leaderless: now >= led_until + LEADERLESS_AFTER,
+            is_leaderless: now >= last_seen_with_leader + LEADERLESS_AFTER,
         };
         lock(&proof.inquiry).consider(&view);
         handle.request_state_check();
 
+        // Log the reason for the delay once.
         if raft.leader.is_some() && warning.take_if(|due| *due <= now).is_some() {
             // Finding: not_ready
             log::warn!(server = id.0; "{id} does not serve yet: {}", proof.reason());
@@ -121,7 +131,7 @@ async fn prove(proof: &Arc<Proof>, handle: &ReplicaHandle) {
 }
 
 /// Asks one node for its state until there is enough evidence.
-async fn question(proof: Arc<Proof>, handle: ReplicaHandle, peer: ServerId) {
+async fn collect_evidence(proof: Arc<Proof>, handle: ReplicaHandle, peer: ServerId) {
     while lock(&proof.inquiry).needs_evidence() {
         let answer = ask(&handle, peer, Question::State(handle.id())).await;
         let is_old = matches!(answer, Some(Answer::Old(_)));

@@ -1,5 +1,9 @@
 //! A state machine can do nothing else while its whole state is hashed. This module limits such
 //! hashing to a small share of the time, and otherwise uses the running hash.
+//!
+//! A *mark* holds both hashes of the state after one entry. The *running hash* is the cheap one
+//! that servers compare routinely, and every mark has it. Marks are made for the node's own
+//! journal, and for its reports to other nodes. Each of these two uses has its own time budget.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -18,8 +22,9 @@ const REPORT_SHARE: u32 = 10;
 pub(super) struct Marker {
     /// The last mark for which the whole state was hashed.
     latest: Cell<Option<Mark>>,
-    /// When there is time for the next hash of either kind.
+    /// The earliest time at which the budget allows the next whole hash for the journal.
     for_journal: Instant,
+    /// The earliest time at which the budget allows the next whole hash for another node.
     for_report: Cell<Instant>,
 }
 
@@ -41,11 +46,16 @@ impl Marker {
     }
 
     /// Returns the mark of the state after an entry. It includes the hash of the whole state if
-    /// that `is_needed`, or if the time budget allows it.
-    pub(super) fn mark(&mut self, machine: &dyn OpenMachine, index: u64, is_needed: bool) -> Mark {
+    /// `needs_whole` is set, or if the time budget allows it.
+    pub(super) fn mark(
+        &mut self,
+        machine: &dyn OpenMachine,
+        index: u64,
+        needs_whole: bool,
+    ) -> Mark {
         let began = Instant::now();
         let (parts, period) = JOURNAL_SHARE;
-        if is_needed || began >= self.for_journal {
+        if needs_whole || began >= self.for_journal {
             self.hash(machine, index);
 
             // Charge the time to the budget, which saves up unused time for at most one period.
@@ -67,6 +77,8 @@ impl Marker {
         earlier.into_iter().chain([self.at_hand(machine, index)]).collect()
     }
 
+    /// Hashes the whole state and stores the mark in `latest`, unless that was already done for
+    /// this entry.
     fn hash(&self, machine: &dyn OpenMachine, index: u64) {
         if !self.covers(index) {
             let running = machine.state_hash();

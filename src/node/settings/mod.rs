@@ -18,7 +18,7 @@ use crate::NodeError::{self, Invalid};
 /// Nodes and their addresses, unchecked.
 pub(crate) type Nodes = Vec<(ServerId, String)>;
 
-/// What a builder was told.
+/// The settings that an application has passed to its builder, not yet validated.
 #[derive(Clone, Debug)]
 pub(crate) struct GivenSettings {
     pub(crate) id: ServerId,
@@ -32,7 +32,8 @@ pub(crate) struct GivenSettings {
 }
 
 impl GivenSettings {
-    /// Returns the configuration, and whether it is allowed only while all nodes are on loopback.
+    /// Returns the server's configuration, and whether all nodes must have loopback addresses,
+    /// because there is neither TLS nor the setting `insecure`.
     pub(crate) fn into_config(self) -> Result<(Config, bool), NodeError> {
         let mut layers = self.layers()?;
 
@@ -50,15 +51,19 @@ impl GivenSettings {
         let mut config = layers.config()?;
         let settings = &mut config.settings;
         settings.data = self.data;
-        let asked = self.cluster.as_deref().map(|name| (name, parse_cluster(name)));
-        let asked = asked.map(|(name, uuid)| uuid.map(|uuid| (name, uuid))).transpose()?;
-        let named = asked.or(settings.cluster.map(|uuid| ("`cluster`", uuid)));
+
+        // The builder's cluster name takes precedence over the setting `cluster`.
+        let named = match self.cluster.as_deref() {
+            Some(name) => Some((name, parse_cluster(name)?)),
+            None => settings.cluster.map(|uuid| ("`cluster`", uuid)),
+        };
         settings.cluster = Some(cluster_of(named, settings.tls.as_ref())?);
 
         // Refuse to expose an unprotected port to the network.
         if only_loopback {
-            let mut all = settings.peers.0.values().chain([&settings.listen]);
-            all.try_for_each(|address| check_loopback(address))?;
+            for address in settings.peers.0.values().chain([&settings.listen]) {
+                check_loopback(address)?;
+            }
         }
         let is_guarded = settings.tokens.is_some() || settings.http_settings.open;
         if !is_guarded && !is_loopback(&settings.http) {
@@ -83,6 +88,7 @@ impl GivenSettings {
         Ok((config, only_loopback))
     }
 
+    /// Merges the builder's settings, the configuration file and the defaults of a node.
     fn layers(&self) -> Result<Layers, NodeError> {
         let id = check_id(self.id)?;
         let mut given = self.settings.clone();
@@ -135,6 +141,7 @@ pub(crate) fn collect(
     nodes.into_iter().map(|(id, address)| (id.into(), address.to_string())).collect()
 }
 
+/// Checks that the name of a state machine is valid and not reserved.
 pub(crate) fn check_name(name: &str) -> Result<MachineName, NodeError> {
     let why = match MachineName::new(name) {
         Ok(name) if !name.is_reserved() => return Ok(name),
@@ -156,14 +163,17 @@ pub(crate) fn check_address(id: ServerId, address: &str) -> Result<String, NodeE
         .map_err(|why| Invalid(format!("{id} has the invalid address `{address}`: {why}")))
 }
 
+/// Validates a list of nodes. No ID may be listed twice, and no two nodes may share an address,
+/// unless its port is 0.
 pub(crate) fn check_nodes<'a>(
     nodes: impl IntoIterator<Item = &'a (ServerId, String)>,
 ) -> Result<BTreeMap<ServerId, String>, NodeError> {
     let mut checked = BTreeMap::new();
     for (id, address) in nodes {
         let address = check_address(*id, address)?;
-        let twin = checked.iter().find(|(_, other)| **other == address && !is_any_port(&address));
-        if let Some((other, _)) = twin.filter(|(other, _)| *other != id) {
+        let same_address =
+            checked.iter().find(|(_, other)| **other == address && !is_any_port(&address));
+        if let Some((other, _)) = same_address.filter(|(other, _)| *other != id) {
             return Err(Invalid(format!("{other} and {id} cannot both be at {address}")));
         }
         if checked.insert(*id, address).is_some() {
@@ -173,7 +183,7 @@ pub(crate) fn check_nodes<'a>(
     Ok(checked)
 }
 
-/// Fails unless plain text to this address stays on this machine.
+/// Fails unless this is a loopback address, so that unencrypted traffic stays on this host.
 pub(crate) fn check_loopback(address: &str) -> Result<(), NodeError> {
     if is_loopback(address) {
         Ok(())
@@ -190,7 +200,8 @@ pub(crate) fn parse_cluster(name: &str) -> Result<Uuid, NodeError> {
     cluster_uuid(name).map_err(|why| Invalid(format!("invalid cluster name `{name}`: {why}")))
 }
 
-/// The cluster that is `named`, or else the one in the certificate.
+/// Returns the UUID of the cluster that is `named`, or else the one in the certificate. Fails if
+/// the two differ, or if there is neither.
 pub(crate) fn cluster_of(
     named: Option<(&str, Uuid)>,
     tls: Option<&TlsFiles>,
@@ -216,6 +227,7 @@ fn is_loopback(address: &str) -> bool {
     }
 }
 
+/// Returns whether the address has port 0, which lets the system choose a free port.
 pub(crate) fn is_any_port(address: &str) -> bool {
     address.ends_with(":0")
 }

@@ -1,10 +1,12 @@
-//! These functions read the schema of a database.
+//! These functions read the schema of a node's SQLite database: its objects, their columns, and its
+//! version.
 
 use rusqlite::{Connection, Result, Row};
 
-/// The table that has the checkpoint and the edition. Applications cannot use it.
+/// jangada's own table, which stores the checkpoint and the edition. Applications cannot use it.
 pub(super) const OWN_TABLE: &str = "_jangada";
-/// The table of `AUTOINCREMENT`, and the SQL that leaves an empty one.
+/// The table in which SQLite keeps the `AUTOINCREMENT` counters, and the SQL that creates or
+/// empties that table.
 pub(super) const SEQUENCES: &str = "sqlite_sequence";
 pub(super) const RESET_SEQUENCES: &str = "CREATE TABLE _jangada_sequence (id INTEGER PRIMARY KEY \
     AUTOINCREMENT); DROP TABLE _jangada_sequence; DELETE FROM sqlite_sequence";
@@ -48,6 +50,7 @@ pub(super) fn objects(db: &Connection) -> Result<Vec<Object>> {
     objects.query_map([OWN_TABLE, SEQUENCES], object)?.collect()
 }
 
+/// Returns the names of the virtual tables, which are the tables without a root page.
 pub(super) fn virtual_tables(db: &Connection) -> Result<Vec<String>> {
     let mut names =
         db.prepare("SELECT name FROM sqlite_schema WHERE type = 'table' AND rootpage = 0")?;
@@ -62,6 +65,8 @@ pub(super) struct Column {
 impl Column {
     /// Converts a row of the pragma `table_xinfo`.
     pub(super) fn of(row: &Row<'_>) -> Result<Self> {
+        // `hidden` is 1 for a hidden column of a virtual table, and 2 or 3 for a generated column
+        // that is `VIRTUAL` or `STORED`.
         let storage = match row.get("hidden")? {
             0 => Storage::Ordinary,
             3 => Storage::Generated,
@@ -80,8 +85,8 @@ pub(super) enum Storage {
     Virtual,
 }
 
-/// Returns the rows of a pragma about a table or an index. An application's table could hide the
-/// function `pragma_NAME`, but not this statement.
+/// Returns the rows of a pragma about a table or an index. This uses a `PRAGMA` statement, because
+/// an application's table could shadow the table-valued function `pragma_NAME`.
 pub(super) fn describe<T>(
     db: &Connection,
     pragma: &str,
@@ -97,13 +102,15 @@ pub(super) fn columns(db: &Connection, table: &str) -> Result<Vec<Column>> {
     describe(db, "table_xinfo", table, Column::of)
 }
 
-/// Returns a name for the rowid of a table with these columns, unless they have taken all three.
+/// Returns a name by which SQL can read the rowid of a table with these columns. Returns `None` if
+/// ordinary columns have taken all three such names.
 pub(super) fn rowid_name(columns: &[Column]) -> Option<&'static str> {
     let is_free = |name: &&str| !columns.iter().any(|it| it.name.eq_ignore_ascii_case(name));
     ["rowid", "_rowid_", "oid"].into_iter().find(is_free)
 }
 
-/// A table without a rowid is also the index of its primary key.
+/// Returns whether a table has a rowid. A `WITHOUT ROWID` table is stored as the index of its
+/// primary key, so `index_info` returns rows only for such a table.
 pub(super) fn has_rowid(db: &Connection, table: &str) -> Result<bool> {
     Ok(describe(db, "index_info", table, |_| Ok(()))?.is_empty())
 }
@@ -127,6 +134,7 @@ pub(super) fn version(db: &Connection) -> Result<u32> {
     db.pragma_query_value(None, "user_version", |row| row.get(0))
 }
 
+/// Quotes a name as an SQL identifier.
 pub(super) fn quoted(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }

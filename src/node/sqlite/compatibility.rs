@@ -1,5 +1,5 @@
 //! A program can link only one SQLite, so this crate accepts many versions of rusqlite. This module
-//! has what differs between them.
+//! hides the differences between those versions, and between the versions of SQLite.
 
 use rusqlite::ffi;
 use rusqlite::types::{Null, ToSql, ValueRef};
@@ -32,7 +32,8 @@ pub(super) fn extended_code(error: ffi::Error) -> i32 {
     error.extended_code.into()
 }
 
-/// The result of a method that can fail in some versions of rusqlite, and cannot in earlier ones.
+/// Unifies the return types of a method that returns a `Result` in some versions of rusqlite, and a
+/// plain value in earlier ones.
 pub(super) trait MayFail {
     fn checked(self) -> rusqlite::Result<()>;
 }
@@ -55,8 +56,8 @@ impl MayFail for i32 {
     }
 }
 
-/// Whether SQLite can report on its write-ahead log without a checkpoint. An earlier version takes
-/// the mode `NOOP` for `PASSIVE`.
+/// Whether SQLite can report on its write-ahead log without running a checkpoint. Earlier versions
+/// treat the checkpoint mode `NOOP` as `PASSIVE`.
 pub(super) fn has_noop_checkpoint() -> bool {
     rusqlite::version_number() >= 3_051_000
 }

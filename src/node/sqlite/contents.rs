@@ -1,6 +1,8 @@
-//! Nodes have the same contents, but not the same files: each commits at other times, and so uses
-//! other pages. This module returns what they compare in edition 2, which is every stored value of
-//! the schema, the tables and the indexes.
+//! Reads the logical contents of a SQLite database, which nodes hash and compare in edition 2:
+//! every stored value of the schema, the tables and the indexes.
+//!
+//! Nodes cannot compare their files byte by byte. Each node commits at different times, and so
+//! stores the same data in different pages.
 
 use std::rc::Rc;
 
@@ -12,7 +14,8 @@ use super::tokens::IndexDefinition;
 use super::{SqlError, Value};
 use crate::DiskResult;
 
-/// A wider table is read in several passes, because a result may have at most 2,000 columns.
+/// A table with more columns than this is read in several passes, because a result may have at most
+/// 2,000 columns.
 const COLUMNS_PER_PASS: usize = 1000;
 
 /// Returns the records that the read transaction of `db` sees.
@@ -20,6 +23,7 @@ pub(super) fn read(db: Rc<Connection>) -> impl Iterator<Item = DiskResult<Record
     records::generate(async move |output| walk(&db, &output).await)
 }
 
+/// Emits the version, the schema, and then the rows of every table and index.
 async fn walk(db: &Connection, output: &Output) -> Result<()> {
     output.emit(Record::Version(catalog::version(db)?)).await;
     let schema = db.prepare("SELECT rowid, type, name, tbl_name, sql FROM sqlite_schema")?;
@@ -67,6 +71,7 @@ struct Scan {
     clauses: String,
 }
 
+/// Returns the scan that reads the stored columns of a table, without using another index.
 fn of_table(db: &Connection, table: &str) -> Result<Scan> {
     let all = catalog::columns(db, table)?;
     let stored = all.iter().filter(|it| it.storage != Storage::Virtual);
@@ -76,7 +81,7 @@ fn of_table(db: &Connection, table: &str) -> Result<Scan> {
         return Ok(Scan { columns, clauses: "NOT INDEXED".to_owned() });
     }
 
-    // Such a table is stored as the index of its primary key.
+    // A `WITHOUT ROWID` table is stored as the index of its primary key.
     let indexes: Vec<(String, String)> =
         catalog::describe(db, "index_list", table, |it| Ok((it.get("name")?, it.get("origin")?)))?;
     let key = indexes.iter().find(|(_, origin)| origin == "pk");
@@ -84,6 +89,7 @@ fn of_table(db: &Connection, table: &str) -> Result<Scan> {
     Ok(Scan { columns, clauses })
 }
 
+/// Returns the scan that reads the entries of an index. `sql` is its `CREATE INDEX` statement.
 fn of_index(db: &Connection, index: &str, table: &str, sql: &str) -> Result<Scan> {
     /// The column number by which `index_xinfo` marks the rowid.
     const ROWID: i64 = -1;

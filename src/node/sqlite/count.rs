@@ -1,5 +1,6 @@
-//! SQLite executes `SELECT count(*)` of a whole table as one instruction, which may read gigabytes
-//! and which no budget can interrupt. This replacement for `count(*)` takes instructions for each row.
+//! SQLite executes `SELECT count(*)` of a whole table as one instruction of its virtual machine.
+//! That instruction may read gigabytes, and neither an instruction limit nor a deadline can
+//! interrupt it. This replacement for `count(*)` is called once for each row, so the limits apply.
 
 use rusqlite::functions::{Aggregate, Context, FunctionFlags, WindowAggregate};
 use rusqlite::{Connection, Result};

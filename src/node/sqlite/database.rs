@@ -10,7 +10,8 @@ use super::{Rows, Schema, SqlError, Sqlite, Statement};
 use crate::Client;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
-/// A query that a node has deferred is not sent again if less time than this is left.
+/// A node may answer a long query with "busy". The query is not retried if less time than this is
+/// left.
 const LAST_RETRY: Duration = Duration::from_millis(250);
 
 /// Executes statements on a replicated SQLite database. It is `Clone + Send + Sync`, and retries
@@ -54,6 +55,9 @@ impl<S: Schema> Database<S> {
     ) -> impl Future<Output = Result<Vec<Rows>, Error>> + Send + use<'_, S, I> {
         let statements: Vec<_> = statements.into_iter().collect();
         let began = Instant::now();
+
+        // First propose the transaction as a small one, under a low limit on its work. If it
+        // exceeds that limit, it has no effect, and needs a trial run.
         let reply = self.client.propose(Statement::untried(&statements));
         async move {
             match reply.await? {
@@ -91,19 +95,24 @@ impl<S: Schema> Database<S> {
     pub async fn query(&self, statement: Statement) -> Result<Rows, Error> {
         let began = Instant::now();
         let mut answer = self.client.query(statement.clone()).await?;
+
+        // The query needs tables that only the first transaction creates, so send an empty one.
         if answer.as_ref().is_err_and(SqlError::is_not_created) {
             self.client.propose(Vec::new()).await??;
             answer = self.client.query(statement.clone()).await?;
         }
 
-        let mut is_due = answer.as_ref().is_err_and(SqlError::exceeds_budget);
-        while is_due {
+        // If the query has exceeded the limits of a short one, run it as a long query. Retry that
+        // while the node is busy.
+        let mut needs_long_query = answer.as_ref().is_err_and(SqlError::exceeds_budget);
+        while needs_long_query {
             let left = self.timeout.saturating_sub(began.elapsed());
             let client = self.client.with_timeout(left);
-            // The query ends first, or its error would look like an outage.
+            // The query must time out before the client does, or its error would look like an
+            // outage.
             let limit = left - (left / 10).min(LAST_RETRY);
             answer = client.long_query(statement.clone().with_timeout(limit)).await?;
-            is_due = answer.as_ref().is_err_and(SqlError::is_busy) && left > LAST_RETRY;
+            needs_long_query = answer.as_ref().is_err_and(SqlError::is_busy) && left > LAST_RETRY;
         }
         Ok(answer?)
     }

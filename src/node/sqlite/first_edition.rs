@@ -1,5 +1,6 @@
-//! Edition 1 is how release 0.1.2 runs a database. A cluster stays at it until it is raised, and
-//! logs, snapshots and backups contain it. Nodes of both releases compare their replies and their
+//! The snapshot format and the schema rules of edition 1, which is how release 0.1.2 runs a SQLite
+//! database. A cluster stays at edition 1 until its edition is raised, and existing logs, snapshots
+//! and backups use it. Nodes of release 0.1.2 and of later releases compare their replies and their
 //! records, so no rule, message or record in this file may change.
 //!
 //! A snapshot of edition 1 is like an SQL dump: each table with its rows, and then the indexes,
@@ -15,7 +16,7 @@ use super::rules::TEMPORARY;
 use super::{SqlError, functions};
 use crate::DiskResult;
 
-/// The most columns that SQLite can select, which an export must.
+/// The most columns that one `SELECT` can return. An export reads each table with one `SELECT`.
 const MAX_COLUMNS: usize = 2000;
 
 /// Returns the quoted columns that a record of this table has. The first is the rowid, unless the
@@ -23,14 +24,14 @@ const MAX_COLUMNS: usize = 2000;
 fn columns_of(db: &Connection, table: &str) -> Result<Vec<String>> {
     let mut all = db.prepare("SELECT name, hidden FROM pragma_table_xinfo(?) ORDER BY cid")?;
     let all = all.query_map([table], catalog::Column::of)?.collect::<Result<Vec<_>>>()?;
-    let needs_rowid = db.query_row(
+    let needs_rowid: bool = db.query_row(
         "SELECT NOT wr AND (NOT EXISTS (SELECT 1 FROM pragma_table_info(?1) WHERE pk) \
          OR EXISTS (SELECT 1 FROM pragma_index_list(?1) WHERE origin = 'pk')) \
          FROM pragma_table_list(?1)",
         [table],
         |row| row.get(0),
     )?;
-    let rowid = catalog::rowid_name(&all).filter(|_| needs_rowid);
+    let rowid = if needs_rowid { catalog::rowid_name(&all) } else { None };
     let ordinary = all.iter().filter(|it| it.storage == Storage::Ordinary).map(|it| &*it.name);
     Ok(rowid.into_iter().chain(ordinary).map(quoted).collect())
 }
@@ -72,8 +73,10 @@ async fn emit_rows(db: &Connection, table: &str, output: &Output) -> Result<()> 
 
 /// Inserts records into an empty database.
 pub(super) struct Importer {
-    /// The table of the last row, and the SQL that inserts into it, up to the values.
+    /// Caches the table of the last row, and the beginning of its `INSERT` statement, before
+    /// `VALUES`.
     insert: Option<(String, String)>,
+    /// Whether the snapshot has brought its own `AUTOINCREMENT` counters.
     has_sequences: bool,
 }
 
@@ -114,8 +117,8 @@ impl Importer {
         insert.execute(params_from_iter(values.map(parameter))).map(drop)
     }
 
-    /// Removes the sequences that the inserts have created. A snapshot has its own at its end, if it
-    /// has any.
+    /// Removes the `AUTOINCREMENT` counters that the inserts have created. If the snapshot has
+    /// counters, they are at its end, and have already replaced those.
     pub(super) fn before_commit(&self, db: &Connection) -> Result<()> {
         if self.has_sequences { Ok(()) } else { db.execute_batch("DELETE FROM sqlite_sequence") }
     }
@@ -130,8 +133,9 @@ fn enforce_constraints(db: &Connection, are_on: bool) -> Result<()> {
     db.pragma_update(None, "ignore_check_constraints", !are_on)
 }
 
-/// Puts the rows of `sqlite_schema` into the same order on all nodes, as edition 2 needs. An import
-/// has kept their order only among the objects of one kind. The schema must be reloaded afterwards.
+/// Sorts the rows of `sqlite_schema` into the same order on all nodes, which edition 2 requires.
+/// Importing a snapshot of edition 1 preserves their order only among the objects of one kind. The
+/// schema must be reloaded afterwards.
 pub(super) fn sort_schema(db: &Connection) -> Result<()> {
     let last: i64 = db.query_row("SELECT max(rowid) FROM sqlite_schema", [], |row| row.get(0))?;
     db.set_db_config(SQLITE_DBCONFIG_DEFENSIVE, false)?;
@@ -147,7 +151,8 @@ pub(super) fn sort_schema(db: &Connection) -> Result<()> {
     sorted
 }
 
-/// Checks that the schema of `db` can be replicated, by creating it in an empty database.
+/// Checks that the schema of `db` can be replicated, by creating it in an empty database. The inner
+/// error rejects the schema; the outer one is a failure of the check itself.
 pub(super) fn check_schema(db: &Connection) -> Result<Result<(), SqlError>> {
     if db.prepare("SELECT 1 FROM sqlite_temp_schema")?.exists([])? {
         return Ok(Err(SqlError::rejected(TEMPORARY)));
@@ -197,7 +202,8 @@ pub(super) fn check_schema(db: &Connection) -> Result<Result<(), SqlError>> {
     Ok(Ok(()))
 }
 
-/// An import computes these columns for every row, which `ALTER TABLE ADD COLUMN` does not.
+/// Evaluates the virtual generated columns for every row, to find a row for which they fail. An
+/// import would evaluate them, but `ALTER TABLE ADD COLUMN` does not.
 fn compute_virtual_columns(db: &Connection, table: &str) -> Result<()> {
     let mut columns = db.prepare("SELECT name FROM pragma_table_xinfo(?) WHERE hidden = 2")?;
     columns.query_map([table], |row| row.get::<_, String>(0))?.try_for_each(|column| {

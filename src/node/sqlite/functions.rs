@@ -18,7 +18,8 @@ use super::math;
 use super::rules::Edition;
 use super::value::MAX_VALUE_BYTES;
 
-/// The date functions, each with the original that it calls, and the place of its time argument.
+/// The date functions: the name, the built-in function that it calls, and the position of its time
+/// argument.
 const DATE_FUNCTIONS: [(&str, &str, usize); 10] = [
     ("date", "date", 0),
     ("time", "time", 0),
@@ -32,38 +33,36 @@ const DATE_FUNCTIONS: [(&str, &str, usize); 10] = [
     ("current_timestamp", "datetime", 0),
 ];
 
-/// The functions that describe one node's connection, and those that describe its library, which
-/// work in queries. They are replaced by ones that fail, because the authorizer does not see a
-/// column's `DEFAULT`.
+/// The functions that depend on one node's connection. They are replaced by ones that fail.
+/// SQLite's authorizer could not reject every use, because it does not see a column's `DEFAULT`.
 const OF_THE_CONNECTION: [&str; 2] = ["load_extension", "total_changes"];
+/// The functions that describe one node's SQLite library. Their replacements fail in a log entry,
+/// but work in a query.
 const OF_THE_LIBRARY: [&str; 4] =
     ["sqlite_compileoption_get", "sqlite_compileoption_used", "sqlite_source_id", "sqlite_version"];
-/// The scalar functions that SQLite does not call deterministic, but whose result depends only on
-/// the transaction, or on the row of a full-text search.
+/// The scalar functions that SQLite does not flag as deterministic, but whose result depends only
+/// on the transaction, or on the row of a full-text search.
 const OF_THE_TRANSACTION: [&str; 7] =
     ["changes", "last_insert_rowid", "bm25", "fts5_insttoken", "highlight", "match", "snippet"];
 
-/// What the functions of one connection take their results from.
+/// The source of time and random numbers for the replaced functions of one connection.
 pub(super) struct Sources {
     source: Source,
     /// Whether a function has used the time or the random numbers of an entry.
     pub(super) has_used_entry: bool,
+    /// An in-memory connection that still has SQLite's built-in functions.
     originals: Connection,
 }
 
 enum Source {
-    Entry {
-        edition: Edition,
-        time: Duration,
-        seed: u64,
-        drawn: u64,
-    },
+    /// A log entry has a fixed time and seed. `drawn` counts the random numbers so far.
+    Entry { edition: Edition, time: Duration, seed: u64, drawn: u64 },
     /// A query uses the node's clock, and unpredictable numbers.
     Query(Box<blake3::OutputReader>),
 }
 
-/// Replaces the functions of a connection. Unless they `are_pure`, SQLite rejects the date functions
-/// in indexes and generated columns.
+/// Replaces the functions of a connection. If `are_pure` is set, the date functions are flagged as
+/// deterministic. Otherwise SQLite rejects them in indexes and generated columns.
 pub(super) fn install(db: &Connection, are_pure: bool) -> Result<Arc<Mutex<Sources>>> {
     math::install(db)?;
     let originals = Connection::open_in_memory()?;
@@ -123,8 +122,9 @@ pub(super) fn install(db: &Connection, are_pure: bool) -> Result<Arc<Mutex<Sourc
     Ok(sources)
 }
 
-/// Returns the names and the numbers of arguments of all other functions that SQLite does not call
-/// deterministic. So a function that a later version of SQLite adds cannot make the nodes differ.
+/// Returns the name and arity of each function that SQLite does not flag as deterministic, and that
+/// this module does not know. These are disabled, so that a function from a later version of SQLite
+/// cannot make the nodes differ.
 fn unknown_functions(originals: &Connection) -> Result<&'static [(String, i32)]> {
     static UNKNOWN: OnceLock<Vec<(String, i32)>> = OnceLock::new();
     if let Some(unknown) = UNKNOWN.get() {
@@ -161,6 +161,7 @@ impl Sources {
         self.source = Source::Query(Box::new(random));
     }
 
+    /// Returns the next random number.
     fn draw(&mut self) -> u64 {
         match &mut self.source {
             Source::Entry { seed, drawn, .. } => {
@@ -176,6 +177,7 @@ impl Sources {
         }
     }
 
+    /// Implements a function in [`OF_THE_LIBRARY`].
     fn of_library(&self, name: &str, call: &Context<'_>) -> Result<Value> {
         match self.source {
             Source::Entry { .. } => Err(differs(name)),
@@ -183,6 +185,7 @@ impl Sources {
         }
     }
 
+    /// Implements one of the [`unknown_functions`]. Only entries of edition 1 may call those.
     fn unknown(&self, name: &str, call: &Context<'_>) -> Result<Value> {
         if let Source::Entry { edition: Edition::First, .. } = self.source {
             return self.call_original(name, arguments_of(call));
@@ -191,6 +194,7 @@ impl Sources {
         Err(Error::UserFunctionError(why.into()))
     }
 
+    /// Implements `randomblob`.
     fn blob(&mut self, length: i64) -> Result<Vec<u8>> {
         let length = usize::try_from(length).unwrap_or(0).max(1);
         if length > MAX_VALUE_BYTES {
@@ -200,28 +204,43 @@ impl Sources {
         Ok(words.flatten().take(length).collect())
     }
 
-    /// Calls an original date function, whose time argument is at `place`.
+    /// Calls a built-in date function, whose time argument is at `place`. In a log entry, the
+    /// entry's time replaces every argument that means the current time.
     fn date(&mut self, original: &str, place: usize, call: &Context<'_>) -> Result<Value> {
         let mut arguments = arguments_of(call);
         let now;
         if let Source::Entry { time, .. } = self.source {
-            if arguments.iter().skip(place + 1).any(|it| is(*it, "localtime") || is(*it, "utc")) {
+            if arguments
+                .iter()
+                .skip(place + 1)
+                .any(|it| is_keyword(*it, "localtime") || is_keyword(*it, "utc"))
+            {
                 let why = "'localtime' and 'utc' depend on each node's time zone: use them only in queries";
                 return Err(Error::UserFunctionError(why.into()));
             }
+
+            // Format the entry's time as SQLite's date functions expect it.
             let sql = "SELECT datetime(?1 / 1000, 'unixepoch') || printf('.%03d', ?1 % 1000)";
             let mut format = self.originals.prepare_cached(sql)?;
             now = format.query_row([time.as_millis() as i64], |row| row.get::<_, String>(0))?;
             let now = ValueRef::Text(now.as_bytes());
-            // As a time, 'subsec' means 'now', and is a modifier too.
-            let is_subsec = |it: ValueRef<'_>| is(it, "subsec") || is(it, "subsecond");
+
+            // A missing time argument means 'now'. So does 'subsec' in its place, which is then
+            // also a modifier.
+            let is_subsec =
+                |it: ValueRef<'_>| is_keyword(it, "subsec") || is_keyword(it, "subsecond");
             let has_modifiers = original != "timediff";
-            if has_modifiers
-                && arguments.get(place).map_or(arguments.len() == place, |it| is_subsec(*it))
-            {
+            let implies_now = match arguments.get(place) {
+                Some(argument) => is_subsec(*argument),
+                None => arguments.len() == place,
+            };
+            if has_modifiers && implies_now {
                 arguments.insert(place, now);
             }
-            let is_now = |it: ValueRef<'_>| is(it, "now") || !has_modifiers && is_subsec(it);
+
+            // `timediff` takes two times and no modifiers, so there 'subsec' is only a time.
+            let is_now =
+                |it: ValueRef<'_>| is_keyword(it, "now") || (!has_modifiers && is_subsec(it));
             for argument in arguments.iter_mut().skip(place).filter(|it| is_now(**it)) {
                 *argument = now;
             }
@@ -242,8 +261,8 @@ fn arguments_of<'a>(call: &'a Context<'_>) -> Vec<ValueRef<'a>> {
     (0..call.len()).map(|at| call.get_raw(at)).collect()
 }
 
-/// Whether SQLite reads a value as this keyword. It stops at a NUL.
-fn is(value: ValueRef<'_>, keyword: &str) -> bool {
+/// Whether SQLite reads a value as this keyword. SQLite ignores everything after a NUL byte.
+fn is_keyword(value: ValueRef<'_>, keyword: &str) -> bool {
     let text = value.as_bytes().ok().and_then(|it| it.split(|byte| *byte == 0).next());
     text.is_some_and(|it| it.eq_ignore_ascii_case(keyword.as_bytes()))
 }

@@ -1,5 +1,6 @@
-//! SQLite's math functions. Its own call the system's C library, whose results differ between
-//! platforms in the last bit. These call the crate `libm`, which is compiled into the binary.
+//! Deterministic replacements for SQLite's math functions. The built-in ones call the system's C
+//! library, whose results differ between platforms in the last bit. The replacements call the crate
+//! `libm`, which is compiled into the binary.
 
 use std::f64::consts::PI;
 
@@ -66,6 +67,7 @@ pub(super) fn install(db: &Connection) -> Result<()> {
     Ok(())
 }
 
+/// Replaces a number that is not positive by NaN, so that its logarithm becomes NULL.
 fn positive(x: f64) -> f64 {
     if x > 0.0 { x } else { f64::NAN }
 }

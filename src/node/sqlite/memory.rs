@@ -1,10 +1,11 @@
 //! A short statement can make SQLite allocate without end, for example if each of forty views uses
 //! the previous one twice. An [`Allowance`] makes that statement fail instead of the process.
 //!
-//! SQLite's own limit is for the whole process, so a query on one node could decide whether a
-//! transaction fails there. This module therefore wraps SQLite's allocator, and counts for each
-//! thread. Connections of the application have no allowance, and so are not affected. For the same
-//! reason it switches off SQLite's own count, which also takes a global lock for each allocation.
+//! SQLite's own heap limit applies to the whole process. With that limit, a concurrent query could
+//! make a transaction fail on one node only. This module therefore wraps SQLite's allocator, and
+//! counts the bytes per thread. The application's own connections have no allowance, and so are not
+//! affected. The module also switches off SQLite's own memory statistics, on which its heap limit
+//! depends, and which take a global lock for each allocation.
 
 #![expect(unsafe_code, reason = "rusqlite does not wrap SQLite's allocator")]
 
@@ -16,19 +17,21 @@ use std::{mem, ptr};
 
 use rusqlite::ffi;
 
-/// The most bytes that a transaction may allocate. The growth of the cache of pages counts too. A trial
-/// gets less, so a transaction that has passed it is far from the limit everywhere.
+/// The most bytes that a transaction may allocate, including the growth of the page cache.
 pub(super) const TRANSACTION_BYTES: i64 = 512 << 20;
+/// The most bytes that a query, or the trial run of a transaction, may allocate. This is lower, so
+/// that a transaction that has passed its trial stays well below its limit on every node.
 pub(super) const QUERY_BYTES: i64 = 384 << 20;
 
 thread_local! {
     /// How many more bytes SQLite may allocate on this thread, if there is a limit.
     static BYTES_LEFT: Cell<Option<i64>> = const { Cell::new(None) };
-    /// The limit. It does not grow if SQLite frees what it has allocated before.
+    /// The initial allowance. `BYTES_LEFT` never exceeds it, even if SQLite frees older
+    /// allocations.
     static LIMIT: Cell<i64> = const { Cell::new(0) };
 }
 
-/// Limits what SQLite allocates on this thread while it exists.
+/// A guard that limits SQLite's allocations on this thread until it is dropped.
 #[must_use]
 pub(super) struct Allowance(PhantomData<*const ()>);
 
@@ -46,7 +49,8 @@ impl Drop for Allowance {
     }
 }
 
-/// Takes bytes from this thread's allowance, unless it has too few. A negative number gives some back.
+/// Charges bytes to this thread's allowance, and returns false if too few are left. A negative
+/// number is a refund.
 fn take(bytes: c_int) -> bool {
     let left = BYTES_LEFT.get().map(|it| (it - i64::from(bytes)).min(LIMIT.get()));
     let is_allowed = left.is_none_or(|it| it >= 0);
@@ -75,6 +79,8 @@ ctor::declarative::ctor! {
     }
 }
 
+/// Installs the counting functions below as SQLite's allocator. Returns `None` if that is not
+/// possible.
 fn wrap_allocator() -> Option<()> {
     // SAFETY: all fields may be zero, and SQLite fills them in.
     let mut methods = unsafe {

@@ -1,10 +1,12 @@
-//! A snapshot of edition 2 is a copy of the database file, page by page. So a node that is rebuilt
-//! from it has exactly what was stored, and computes nothing again.
+//! Exports and imports the snapshots of a SQLite database in edition 2. Such a snapshot is a copy
+//! of the database file, page by page. So a node that is rebuilt from it has exactly what was
+//! stored, and recomputes nothing.
 //!
-//! The export reads the files directly, so that it needs neither a pause nor a temporary copy. It
-//! holds a read transaction meanwhile. That keeps SQLite from changing what the transaction sees,
-//! which is the database file, overlaid with the frames of the write-ahead log that were not yet
-//! copied into it. <https://sqlite.org/fileformat2.html> describes both files.
+//! The export reads the files directly, so that it needs neither a pause nor a temporary copy.
+//! Meanwhile it holds a read transaction, which keeps SQLite from overwriting the pages that the
+//! transaction sees. Those pages are in the database file, or in frames of the write-ahead log
+//! (WAL) that were not yet copied to it. <https://sqlite.org/fileformat2.html> describes both
+//! files.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -25,18 +27,20 @@ use crate::DiskResult;
 const WAL_HEADER_BYTES: u64 = 32;
 /// The header of a frame begins with the number of its page, in four bytes.
 const FRAME_HEADER_BYTES: u64 = 24;
-/// SQLite never writes the page at this offset, so the file may end before it.
+/// The offset of the lock-byte page. SQLite never writes that page, so the file may end before it.
 const LOCK_OFFSET: u64 = 1 << 30;
 
 /// The pages of a database as of one commit.
 pub(super) struct Export {
-    /// The contents are read alongside, so that a malformed database fails its export instead of
-    /// replacing a good snapshot.
+    /// The rows of the database. They are read along with the pages and discarded, so that a
+    /// malformed database fails its export instead of replacing a good snapshot.
     contents: Records<Record>,
     _transaction: Rc<Connection>,
     file: Arc<File>,
+    /// The write-ahead log.
     log: File,
-    /// For each page that the database file lacks, the offset of its latest frame's contents.
+    /// For each page whose current version is only in the write-ahead log, the offset of that
+    /// version in the log.
     in_log: BTreeMap<u64, u64>,
     page_bytes: u64,
     /// The numbers of the pages that are left.
@@ -72,7 +76,9 @@ impl Export {
         })
     }
 
+    /// Reads the page with this number. Pages are numbered from 1.
     fn read(&mut self, number: u64) -> DiskResult<Record> {
+        // Verify about one page's worth of rows, and all remaining rows with the last page.
         let is_last = self.numbers.is_empty();
         self.verify(if is_last { u64::MAX } else { self.page_bytes })?;
 
@@ -86,7 +92,8 @@ impl Export {
         Ok(Record::Page(Page { bytes, is_last }))
     }
 
-    /// Reads records of the contents that take at least this many bytes in the file.
+    /// Reads and discards rows that occupy at least this many bytes of the file. Fails if SQLite
+    /// finds them malformed.
     fn verify(&mut self, bytes: u64) -> DiskResult {
         let mut read = 0;
         while read < bytes
@@ -133,7 +140,7 @@ pub(super) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
 pub(super) struct Import {
     database: PathBuf,
     file: BufWriter<File>,
-    /// The size of the first page, which is never empty.
+    /// The page size. It is known after the first page, which is never empty.
     page_bytes: usize,
 }
 
@@ -146,6 +153,7 @@ impl Import {
     }
 
     pub(super) fn append(&mut self, page: &Page) -> io::Result<()> {
+        // An empty page stands for a page of zeros.
         if page.bytes.is_empty() {
             return self.file.write_all(&vec![0; self.page_bytes]);
         }
@@ -158,7 +166,8 @@ impl Import {
         self.file.get_ref().sync_all()
     }
 
-    /// Replaces the database, to which no connection may be open.
+    /// Durably replaces the database by the imported file. No connection to the database may be
+    /// open.
     pub(super) fn finish(mut self) -> io::Result<()> {
         self.sync()?;
         for suffix in ["-wal", "-shm"] {

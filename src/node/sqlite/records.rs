@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::Value;
 use crate::DiskResult;
 
-/// A part of a database. It is stored, so it can only gain variants.
+/// A part of a database. Snapshots store this enum, so its existing variants must never change.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Record {
     /// The number of migrations that were run.
@@ -35,7 +35,7 @@ pub enum Stored {
     InvalidText(Bytes),
 }
 
-/// A snapshot has every page of the file, in order.
+/// One page of the database file. A snapshot has every page, in order.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Page {
     /// The contents. They are empty if the page has only zeros, as a free page does.
@@ -64,7 +64,7 @@ impl Stored {
     }
 }
 
-/// Takes the records of a [generator](generate).
+/// The handle through which a [generator](generate) emits its records.
 pub(super) struct Output(Rc<Cell<Option<Record>>>);
 
 impl Output {
@@ -91,6 +91,7 @@ pub(super) fn generate<F: Future<Output = rusqlite::Result<()>>>(
     let mut generator = Some(Box::pin(walk(Output(slot.clone()))));
     std::iter::from_fn(move || {
         match generator.as_mut()?.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            // The generator pauses only in `emit`, which has then filled the slot.
             Poll::Pending => slot.take().map(Ok),
             Poll::Ready(end) => {
                 generator = None;

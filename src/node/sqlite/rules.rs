@@ -1,5 +1,9 @@
-//! These rules decide, while SQLite prepares a statement, whether each of its actions is allowed.
-//! They reject what would change or reveal the state of one node's connection or file.
+//! The rules of SQLite's authorizer callback. While SQLite prepares a statement, it reports each
+//! *action* of the statement, such as reading a column. The rules reject the actions that would
+//! change or reveal the state of one node's connection or file, because the nodes would then
+//! diverge.
+//!
+//! A *search table* is a virtual table of FTS5, SQLite's full-text search.
 
 use rusqlite::hooks::{AuthAction, Authorization};
 
@@ -33,6 +37,7 @@ pub(super) enum Edition {
     Second,
 }
 
+/// The kind of SQL that is running.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
     Transaction,
@@ -48,15 +53,17 @@ pub(super) enum Access {
     ChangesSchema,
 }
 
-/// What the rules of edition 2 know about one statement.
+/// What one statement may do and has done, as the rules of edition 2 track it.
 #[derive(Default)]
 pub(super) struct Footprint {
     /// Whether it may read the [hidden column](text_rules::hidden_column) of an FTS5 table.
     pub(super) may_search: bool,
-    /// Whether it may run `quick_check` or `integrity_check`, and whether it has begun to.
+    /// Whether the statement may run `quick_check` or `integrity_check`.
     pub(super) may_check_pages: bool,
+    /// Whether it has begun such a check.
     pub(super) is_checking_pages: bool,
     pub(super) changes_schema: bool,
+    /// Whether it creates, alters or drops an FTS5 table.
     pub(super) changes_search_tables: bool,
     /// The tables that it defines or describes, which are checked after it.
     pub(super) tables: Vec<String>,
@@ -86,13 +93,13 @@ impl Rules {
         }
     }
 
-    /// Returns whether an action is carried out or ignored.
+    /// Judges an action. Returns whether SQLite must carry it out, or silently ignore it.
     ///
     /// # Errors
     /// Why the action is not allowed, and what to do instead.
     pub(super) fn authorize(&mut self, action: AuthAction<'_>) -> Result<Authorization, String> {
         if self.edition == Edition::Second {
-            self.note(action);
+            self.add_to_footprint(action);
             if let Some(decision) = self.in_second_edition(action) {
                 return decision;
             }
@@ -105,7 +112,7 @@ impl Rules {
     }
 
     /// Adds an action to the footprint of its statement.
-    fn note(&mut self, action: AuthAction<'_>) {
+    fn add_to_footprint(&mut self, action: AuthAction<'_>) {
         use AuthAction::*;
         let table = match action {
             CreateTable { table_name }
@@ -129,7 +136,8 @@ impl Rules {
         self.search_tables.iter().any(|it| it.eq_ignore_ascii_case(name))
     }
 
-    /// Decides on the actions for which edition 2 has a rule of its own.
+    /// Decides on the actions for which edition 2 has a rule of its own. Returns `None` if the
+    /// rules of [`in_any_edition`] apply.
     fn in_second_edition(
         &mut self,
         action: AuthAction<'_>,
@@ -217,6 +225,7 @@ impl Rules {
     }
 }
 
+/// Returns whether `names` contains `name`, ignoring ASCII case.
 fn has(names: &[&str], name: &str) -> bool {
     names.iter().any(|it| it.eq_ignore_ascii_case(name))
 }

@@ -1,6 +1,10 @@
-//! This module judges the schema in edition 2, and finds what the [rules](super::rules) cannot see in
-//! a single action. [`check_footprint`] runs after each statement, because the next one could do harm
-//! with its result. The slower [`SchemaCheck`] runs at the end of a transaction or a migration.
+//! Checks the schema of a SQLite database in edition 2, for problems that the authorizer's
+//! [rules](super::rules) cannot see in a single action. [`check_footprint`] runs after each
+//! statement, because the next statement could already do harm with a bad schema. The slower
+//! [`SchemaCheck`] runs at the end of a transaction or a migration.
+//!
+//! A *search table* is a virtual table of FTS5. Its *shadow tables* are the ordinary tables in
+//! which FTS5 stores it.
 
 use std::collections::BTreeSet;
 
@@ -104,6 +108,7 @@ fn check_shadow_tables(
     }
 }
 
+/// Checks the definition of every object in the schema.
 #[derive(Default)]
 pub(super) struct SchemaCheck {
     /// The SQL of the objects that have passed `check_definition`. Its verdict depends on nothing
@@ -124,6 +129,8 @@ impl SchemaCheck {
     }
 }
 
+/// Rejects an object that mentions jangada's own table, or that stores the result of a date
+/// function. `all` is the whole schema.
 fn check_definition(object: &Object, all: &[Object]) -> Result<(), SqlError> {
     let Object { kind, name, sql, .. } = object;
     if sql.to_ascii_lowercase().contains(OWN_TABLE) {
@@ -159,8 +166,8 @@ fn check_dates(name: &str, definitions: &[&str]) -> Result<(), SqlError> {
     }
 }
 
-/// Rejects names that SQLite has drawn at random. It renames the duplicates of a column `a` to `a:1`
-/// up to `a:4`, and gives any further ones a random number.
+/// Rejects column names that SQLite has chosen at random. SQLite renames the first four duplicates
+/// of a column `a` to `a:1` through `a:4`, and gives any further duplicates a random number.
 pub(super) fn check_column_names<'a>(names: impl Iterator<Item = &'a str>) -> Result<(), SqlError> {
     let numbered = BTreeSet::from_iter(names.filter_map(|name| {
         let (stem, number) = name.rsplit_once(':')?;

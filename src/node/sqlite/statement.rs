@@ -1,5 +1,9 @@
-//! A client sends [`Statement`]s, and gets [`Rows`] or a [`SqlError`]. Logs and snapshots contain
-//! these types, so they can only gain variants.
+//! The requests and replies of a replicated SQLite database. A client sends [`Statement`]s, and
+//! gets [`Rows`] or a [`SqlError`]. Logs and snapshots store these types, so they can only gain
+//! variants.
+//!
+//! A *trial* is a test run of a large transaction on one node, which is rolled back. A transaction
+//! that has had none is *untried*, and may do only a little work.
 
 use std::io;
 use std::time::Duration;
@@ -24,7 +28,7 @@ pub struct Statement {
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 enum StatementOption {
     MustChange(u64),
-    /// When a node interrupts the statement, if it is a long query.
+    /// The time after which a node interrupts the statement, if it is a long query or a trial.
     Timeout(Duration),
     /// The transaction that begins with this statement has had no trial, so it must be small.
     Untried,
@@ -76,6 +80,7 @@ impl Statement {
         Self { options: vec![StatementOption::Trial(all.collect())], ..sql("") }
     }
 
+    /// Returns the statements to try, if this query was made by [`trial_of`](Self::trial_of).
     pub(super) fn trial(&self) -> Option<Vec<Self>> {
         let StatementOption::Trial(all) = self.options.first()? else { return None };
         Some(
@@ -86,6 +91,7 @@ impl Statement {
         )
     }
 
+    /// Returns the argument of [`must_change`](Self::must_change), if that was called.
     pub(super) fn required_changes(&self) -> Option<u64> {
         self.options.iter().find_map(|it| {
             if let StatementOption::MustChange(rows) = it { Some(*rows) } else { None }
@@ -130,6 +136,7 @@ impl Rows {
     }
 }
 
+/// Presents one row to serde: the names of the columns, and their values.
 struct Row<'a>(&'a [String], &'a [Value]);
 
 impl<'de> Deserializer<'de> for Row<'de> {
@@ -175,6 +182,7 @@ impl SqlError {
         Self { code, message: format!("{:.1000}", message.to_string()) }
     }
 
+    /// Returns the error for SQL that breaks one of jangada's rules.
     pub(super) fn rejected(message: impl std::fmt::Display) -> Self {
         Self::new(ffi::SQLITE_AUTH, message)
     }
@@ -192,7 +200,7 @@ impl SqlError {
         self.kind() == ErrorCode::OperationInterrupted
     }
 
-    /// Whether SQL has taken too long, or has used too large a value.
+    /// Whether the SQL has exceeded its limit on time, on instructions, or on the size of a value.
     pub(super) fn exceeds_budget(&self) -> bool {
         self.is_interrupt() || self.kind() == ErrorCode::TooBig
     }
@@ -201,11 +209,13 @@ impl SqlError {
         Self::new(ffi::SQLITE_TOOBIG, "the transaction checks the whole file, so it needs a trial")
     }
 
-    /// Takes a lack of memory as the fault of SQL that has used up its allowance.
+    /// Converts an out-of-memory error into the error for SQL that has exceeded its memory
+    /// allowance. Other errors are returned unchanged.
     pub(super) fn blaming_memory(self) -> Self {
         if self.kind() == ErrorCode::OutOfMemory { Self::too_much_memory() } else { self }
     }
 
+    /// Whether the SQL has exceeded its memory allowance.
     pub(super) fn needs_memory(&self) -> bool {
         *self == Self::too_much_memory()
     }
@@ -248,7 +258,8 @@ impl SqlError {
                 | NoLargeFileSupport
                 | NotADatabase
         );
-        // The extended codes of corruption are about indexes and virtual tables, not about pages.
+        // Only the plain code `SQLITE_CORRUPT` indicates malformed pages. Its extended codes are
+        // about indexes and virtual tables.
         is_local || code == ffi::SQLITE_CORRUPT
     }
 
@@ -258,7 +269,8 @@ impl SqlError {
             || error.sqlite_error().is_some_and(|it| extended_code(*it) == ffi::SQLITE_ERROR)
     }
 
-    /// Returns the error of a query that needs what the migrations of a new cluster will write.
+    /// Returns the error of a query that reads a table before a new cluster has run its migrations,
+    /// if those depend on the time or on random numbers.
     pub(super) fn not_created() -> Self {
         let why = "the database does not exist yet, and its migrations write the time or a random \
                    value: send any transaction first, even an empty one, as `Database::query` does";
@@ -273,11 +285,13 @@ impl SqlError {
         ffi::Error::new(self.code).code
     }
 
+    /// Converts an error of rusqlite.
     pub(super) fn of(error: rusqlite::Error) -> Self {
         match error {
             // Earlier versions of rusqlite prepare an empty text, and fail only when they run it.
             _ if error.sqlite_error_code() == Some(ErrorCode::ApiMisuse) => Self::empty(),
-            // SQLite has one code for this and for a full disk, which also sets `errno`.
+            // SQLite reports an exhausted `AUTOINCREMENT` with the same code as a full disk. Only a
+            // full disk also sets `errno`.
             _ if error.sqlite_error_code() == Some(ErrorCode::DiskFull)
                 && io::Error::last_os_error().kind() != io::ErrorKind::StorageFull =>
             {

@@ -1,5 +1,7 @@
-//! While an application's SQL runs, SQLite calls back to ask whether it may prepare an action and
-//! whether it may continue. A [`Supervision`] answers, by the [`Rules`] and within a [`Budget`].
+//! Enforces jangada's rules and limits on an application's SQL, through SQLite's callbacks. The
+//! authorizer asks whether an action of a statement is allowed, and the progress handler asks
+//! whether the statement may continue. A [`Supervision`] answers both, by the [`Rules`] and within
+//! a [`Budget`].
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -13,7 +15,7 @@ use super::SqlError;
 use super::compatibility::MayFail;
 use super::rules::Rules;
 
-/// SQLite reports its progress after this many of its instructions.
+/// SQLite calls the progress handler after this many instructions of its virtual machine.
 const INSTRUCTIONS_PER_TICK: u64 = 1000;
 
 /// The limits beyond which SQL fails. The default has none.
@@ -21,7 +23,8 @@ const INSTRUCTIONS_PER_TICK: u64 = 1000;
 pub(super) struct Budget {
     pub(super) instructions: Option<u64>,
     pub(super) deadline: Option<Instant>,
-    /// A lower limit for the bytes of a value, on which the time of one instruction depends.
+    /// A lowered limit on the size of a value, in bytes. It bounds the time that one instruction
+    /// can take.
     pub(super) value_bytes: Option<usize>,
 }
 
@@ -35,7 +38,8 @@ pub(super) struct Supervision {
     pub(super) rejection: Option<SqlError>,
 }
 
-/// Has a supervision while the application's SQL runs, and none while jangada's own does.
+/// The state shared with the callbacks. It is `Some` while the application's SQL runs, and `None`
+/// while jangada's own does.
 pub(super) type Supervisor = Arc<Mutex<Option<Supervision>>>;
 
 /// Registers the callbacks of a connection.
@@ -54,10 +58,12 @@ pub(super) fn install(db: &mut Connection) -> rusqlite::Result<Supervisor> {
 
     let shared = supervisor.clone();
     db.update_hook(Some(move |_, _: &str, _: &str, rowid: i64| {
-        // After this rowid, SQLite would choose the next ones at random.
-        if let (i64::MAX, Some(it)) = (rowid, &mut *lock(&shared)) {
+        // After the largest rowid, SQLite would choose the next ones at random.
+        if let Some(supervision) = &mut *lock(&shared)
+            && rowid == i64::MAX
+        {
             let why = format!("the rowid {rowid} is reserved: use a smaller one");
-            it.rejection = Some(SqlError::rejected(why));
+            supervision.rejection = Some(SqlError::rejected(why));
         }
     }))
     .checked()?;
@@ -65,6 +71,7 @@ pub(super) fn install(db: &mut Connection) -> rusqlite::Result<Supervisor> {
 }
 
 impl Supervision {
+    /// Decides on one action, and records the reason if it is denied.
     fn authorize(&mut self, action: AuthAction<'_>) -> Authorization {
         if let AuthAction::Read { table_name, .. } = action
             && self.unknown_tables.iter().any(|it| it.eq_ignore_ascii_case(table_name))
@@ -72,7 +79,8 @@ impl Supervision {
             self.rejection = Some(SqlError::not_created());
         }
         let decision = self.rules.authorize(action);
-        // A check of the pages spends no budget, so it needs a trial.
+        // An integrity check of the pages is exempt from the instruction limit. So reject it in an
+        // untried transaction, which is recognized by its lowered limit on values.
         if self.rules.statement.is_checking_pages && self.budget.value_bytes.is_some() {
             self.rejection = Some(SqlError::needs_trial());
         }
@@ -85,10 +93,11 @@ impl Supervision {
         Authorization::Deny
     }
 
-    /// Returns whether nothing is left of the budget.
+    /// Charges one tick of instructions to the budget. Returns whether the budget is exhausted.
     fn spend_tick(&mut self) -> bool {
         let Budget { instructions, deadline, .. } = &mut self.budget;
-        // A check reports its progress for pages, whose number differs between nodes.
+        // An integrity check reports progress by pages, whose number differs between nodes. Its
+        // ticks therefore must not count.
         if !self.rules.statement.is_checking_pages {
             *instructions = instructions.map(|it| it.saturating_sub(INSTRUCTIONS_PER_TICK));
         }

@@ -1,5 +1,9 @@
-//! These rules check the text of a statement, in edition 2. They cover what SQLite does not report
-//! to the [rules](super::rules) for actions, or reports in a misleading form.
+//! These rules check the text of an SQL statement, in edition 2. They cover what SQLite does not
+//! report to the authorizer's [rules](super::rules), or reports in a misleading form.
+//!
+//! A *search table* is a virtual table of FTS5. It has a *hidden column* with the table's own name,
+//! as in `WHERE docs MATCH 'x'`. The value of that column differs between nodes, so a write may
+//! pass it to FTS5, but must not read it.
 
 use std::collections::BTreeSet;
 
@@ -14,23 +18,23 @@ const SEARCH_FUNCTIONS: [&str; 3] = ["bm25", "highlight", "snippet"];
 const MAX_PASSED: usize = 128;
 const MAX_PASSED_BYTES: usize = 4096;
 
-/// The recent writes that have passed these rules in a database without FTS5 tables. That verdict
-/// depends only on the text, so this only saves time.
+/// A cache of the recent writes that have passed these rules in a database without FTS5 tables.
+/// There the verdict depends only on the text, so the cache affects nothing but speed.
 #[derive(Default)]
 pub(super) struct Passed(BTreeSet<String>);
 
 impl Passed {
     /// Applies [`check_any`] and [`check_write`].
     pub(super) fn check(&mut self, sql: &str, search_tables: &[String]) -> Result<(), String> {
-        let is_remembered = search_tables.is_empty() && sql.len() <= MAX_PASSED_BYTES;
-        if is_remembered && self.0.contains(sql) {
+        let is_cacheable = search_tables.is_empty() && sql.len() <= MAX_PASSED_BYTES;
+        if is_cacheable && self.0.contains(sql) {
             return Ok(());
         }
 
         check_any(sql)?;
         check_write(sql, search_tables)?;
 
-        if is_remembered {
+        if is_cacheable {
             if self.0.len() == MAX_PASSED {
                 self.0.clear();
             }
@@ -40,14 +44,16 @@ impl Passed {
     }
 }
 
-/// Rejects two statements that would otherwise get a wrong result or an obscure error.
+/// Rejects `VACUUM` and `PRAGMA data_version`, in a write or a query. They would otherwise get an
+/// obscure error or a wrong result.
 pub(super) fn check_any(sql: &str) -> Result<(), String> {
     let first_word = tokens(sql).find(|it| !it.is(";"));
     if first_word.is_some_and(|it| it.is("VACUUM")) {
         return Err("`VACUUM` is not replicated: remove it. Free pages are reused".to_owned());
     }
 
-    // The rules must let this pragma pass without a result, because FTS5 runs it.
+    // The authorizer cannot reject this pragma, because FTS5 runs it too. It only makes the pragma
+    // return no result.
     let is_pragma = first_word.is_some_and(|it| it.is("PRAGMA"));
     let name = if is_pragma { "data_version" } else { "pragma_data_version" };
     if tokens(sql).any(|it| it.names(name)) {
@@ -64,9 +70,12 @@ pub(super) fn check_write(sql: &str, search_tables: &[String]) -> Result<(), Str
         tokens(sql).zip(tokens(sql).skip(1)).any(|(a, b)| a.is(first) && b.is(second))
     };
 
+    // `INTO ... * FROM` may copy a table as a whole.
+    let may_hide_columns =
+        || has("NATURAL") || has_pair("USING", "(") || (has("INTO") && has_pair("*", "FROM"));
     let is_local = |token: &Token<'_>| token.names_any(LOCAL_TABLES.iter().chain(&SCHEMA_TABLES));
     if let Some(table) = tokens(sql).find(is_local)
-        && (has("NATURAL") || has_pair("USING", "(") || has("INTO") && has_pair("*", "FROM"))
+        && may_hide_columns()
     {
         return Err(format!(
             "`{}` has columns that differ between nodes: select the others by name, and join it \
@@ -110,6 +119,7 @@ pub(super) fn without_searches(sql: &str, search_tables: &[String]) -> Option<St
 
     let all = Vec::from_iter(tokens(sql));
     let mut probe = String::new();
+    // The bytes of `sql` before this offset are already in `probe`.
     let mut copied = 0;
     for (place, pair) in all.windows(2).enumerate() {
         let [column, next] = pair else { continue };
@@ -135,8 +145,9 @@ pub(super) fn without_searches(sql: &str, search_tables: &[String]) -> Option<St
     (copied > 0).then(|| probe + &sql[copied..])
 }
 
-/// Whether the statement creates a shadow table that exists, as the output of `.schema` in `sqlite3`
-/// does. SQLite would refuse the name, even after `IF NOT EXISTS`.
+/// Whether the statement creates one of the shadow tables in which FTS5 stores an existing search
+/// table. The output of `.schema` in `sqlite3` has such statements. SQLite would refuse the name,
+/// even with `IF NOT EXISTS`.
 pub(super) fn recreates_shadow_table(sql: &str, search_tables: &[String]) -> bool {
     let is_shadow = |name: &Token<'_>| {
         search_tables.iter().any(|it| name.names_any(catalog::shadow_tables(it)))

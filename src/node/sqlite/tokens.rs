@@ -1,5 +1,5 @@
-//! This module splits SQL into tokens as SQLite does, and with them into statements and into the
-//! parts of an index.
+//! A minimal SQL tokenizer that follows SQLite's lexical rules. It is used to split a text into
+//! statements, to check statements, and to parse the definition of an index.
 
 use std::borrow::Cow;
 use std::iter;
@@ -9,10 +9,12 @@ use std::ops::Range;
 #[derive(Clone, Copy)]
 pub(super) struct Token<'a> {
     text: &'a str,
+    /// The byte offset of the token in the SQL.
     start: usize,
 }
 
 impl Token<'_> {
+    /// Whether the token is this keyword or punctuation, ignoring case.
     pub(super) fn is(&self, text: &str) -> bool {
         self.text.eq_ignore_ascii_case(text)
     }
@@ -21,7 +23,8 @@ impl Token<'_> {
         texts.iter().any(|text| self.is(text))
     }
 
-    /// Whether SQLite can read the token as this name. It also accepts a string as a name.
+    /// Whether SQLite can read the token as this name. SQLite also accepts a string literal as a
+    /// name.
     pub(super) fn names(&self, name: &str) -> bool {
         self.as_name().eq_ignore_ascii_case(name)
     }
@@ -32,6 +35,7 @@ impl Token<'_> {
         names.into_iter().any(|name| own.eq_ignore_ascii_case(name.as_ref()))
     }
 
+    /// Returns the token without its quotes, and with doubled quotes unescaped.
     fn as_name(&self) -> Cow<'_, str> {
         match self.text.as_bytes() {
             [b'[', .., b']'] => self.within_quotes().into(),
@@ -62,7 +66,7 @@ impl Token<'_> {
         &self.text[1..self.text.len() - 1]
     }
 
-    /// Returns the place in the SQL of this token, of `last`, and of all between them.
+    /// Returns the byte range in the SQL from the start of this token to the end of `last`.
     pub(super) fn through(&self, last: &Self) -> Range<usize> {
         self.start..last.end()
     }
@@ -86,6 +90,8 @@ pub(super) fn tokens(sql: &str) -> impl Iterator<Item = Token<'_>> + Clone {
 
 /// Returns the length of the token, comment or white space with which `sql` begins.
 fn length_of_piece(sql: &str) -> Option<usize> {
+    // `through` finds the offset just after `end`, and `until` that of the first byte for which
+    // `is_end` holds. Both stop at the end of the text.
     let through = |from: usize, end: &str| {
         sql[from..].find(end).map_or(sql.len(), |at| from + at + end.len())
     };
@@ -144,7 +150,12 @@ pub(super) fn statements(sql: &str) -> impl Iterator<Item = &str> {
         // A trigger has semicolons of its own, and ends with `; END`.
         if kind.is_some_and(|it| it.is("TRIGGER")) {
             let mut previous = first;
-            rest.find(|it| std::mem::replace(&mut previous, *it).is(";") && it.is("END"));
+            for token in rest.by_ref() {
+                if previous.is(";") && token.is("END") {
+                    break;
+                }
+                previous = token;
+            }
         }
         let end = rest.find(|it| it.is(";")).map_or(sql.len(), |it| it.end());
         Some(&sql[first.start..end])
@@ -166,17 +177,21 @@ pub(super) struct IndexDefinition<'a> {
 }
 
 impl<'a> IndexDefinition<'a> {
+    /// Parses a `CREATE INDEX` statement that SQLite has accepted.
     pub(super) fn parse(sql: &'a str) -> Self {
         let mut definition = Self::default();
         let mut key = Vec::new();
         let mut depth = 0;
         for token in tokens(sql).skip_while(|it| !it.is("(")).skip(1) {
-            if depth > 0 || !(token.is(",") || token.is(")")) {
+            // A key ends at a comma or a closing parenthesis outside any nested parentheses.
+            let ends_key = depth <= 0 && (token.is(",") || token.is(")"));
+            if !ends_key {
                 depth += i32::from(token.is("(")) - i32::from(token.is(")"));
                 key.push(token);
                 continue;
             }
 
+            // Drop the sort order. A key of one token is a column name, even if that is `asc`.
             if key.len() > 1 {
                 key.pop_if(|last| last.is("ASC") || last.is("DESC"));
             }

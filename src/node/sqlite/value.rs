@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::compatibility;
 
-/// The most bytes of a value or a row.
+/// The maximum size of a value or a row, in bytes.
 pub(super) const MAX_VALUE_BYTES: usize = 16 << 20;
 
 /// A value of one of SQLite's five storage classes.
@@ -82,7 +82,8 @@ impl Value {
         }
     }
 
-    /// Returns an upper bound for the size of its encoding.
+    /// Returns an upper bound for the size of the encoded value. A tag and a length take at most 5
+    /// bytes, and a tag and a number at most 11.
     pub(super) fn encoded_bytes(&self) -> usize {
         match self {
             Self::Text(text) => 5 + text.len(),
@@ -92,7 +93,7 @@ impl Value {
     }
 }
 
-/// Gives a column to the `Deserialize` of an application's type.
+/// A serde deserializer for one column of a result.
 pub(super) struct Column<'a>(pub(super) &'a Value);
 
 impl<'de> IntoDeserializer<'de> for Column<'de> {

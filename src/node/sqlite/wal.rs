@@ -1,8 +1,9 @@
 //! Checkpoints SQLite's write-ahead log (WAL), which copies its pages into the database file.
 //!
-//! No page can be copied while an earlier read transaction is open, so the WAL grows during a
-//! snapshot, an audit or a long query. Copying it afterwards may take seconds, for which commands must
-//! not wait. Such a backlog is left to another thread.
+//! The *backlog* is the number of pages in the WAL that are not copied yet. No page can be copied
+//! while an earlier read transaction is open, so the backlog grows during a snapshot, an audit or a
+//! long query. Copying it afterwards may take seconds, and commands must not wait that long. So a
+//! large backlog is copied by a background thread.
 
 use std::ops::Range;
 use std::path::Path;
@@ -13,15 +14,17 @@ use rusqlite::{Connection, Result};
 use super::compatibility::has_noop_checkpoint;
 use crate::DiskResult;
 
-/// A checkpoint begins at this many pages, and runs in the background from that many: 4 and 32 MiB.
+/// A checkpoint runs once the WAL has this many pages, which is 4 MiB.
 const MIN_PAGES: i64 = 1000;
+/// A backlog of at least this many pages, 32 MiB, is copied in the background.
 const BACKGROUND_PAGES: i64 = 8000;
-/// A WAL of this many pages, 64 MiB, must start over as soon as possible.
+/// A WAL of this many pages, 64 MiB, must be reset as soon as possible.
 const LARGE_PAGES: i64 = 16_000;
 
+/// Decides after each commit whether to checkpoint, and on which thread.
 #[derive(Default)]
 pub(super) struct Checkpointer {
-    /// The thread returns how many pages it has copied.
+    /// The background thread, which returns how many pages it has copied.
     background: Option<JoinHandle<Result<i64>>>,
     is_behind: bool,
 }
@@ -34,14 +37,17 @@ impl Checkpointer {
         }
         let copied = self.wait()?;
         let (pages, mut backlog) = checkpoint(db, "NOOP")?;
-        // If the thread does not gain on the commands, they must wait, or the WAL would never end.
+
+        // Use the background thread only while each of its runs at least halves the backlog.
+        // Otherwise commands must wait for the checkpoint, or the WAL would grow forever.
         let is_gaining = copied == 0 || backlog < copied / 2;
         if backlog >= BACKGROUND_PAGES && is_gaining && has_noop_checkpoint() {
-            self.background = spawn(file);
+            self.background = spawn_checkpoint(file);
         }
-        // The WAL starts over only once all of it is copied.
+
+        // SQLite resets the WAL only once all of it is copied.
         if pages >= MIN_PAGES && self.background.is_none() {
-            backlog = checkpoint(db, "PASSIVE")?.1;
+            (_, backlog) = checkpoint(db, "PASSIVE")?;
         }
         self.is_behind = pages >= LARGE_PAGES && backlog > 0;
         Ok(())
@@ -58,30 +64,37 @@ impl Checkpointer {
     }
 }
 
-/// The directory may be moved or removed once the state machine is closed.
+/// Waits for the background thread, because the directory may be moved or removed once the state
+/// machine is closed.
 impl Drop for Checkpointer {
     fn drop(&mut self) {
         let _ = self.wait();
     }
 }
 
-/// Returns the frames of the WAL that are not in the database file yet, counted from 0. SQLite keeps
-/// them for as long as a read transaction is open that began after the last commit, and before this
-/// call.
+/// Returns the frames of the WAL that are not in the database file yet, counted from 0. The caller
+/// must hold a read transaction that began after the last commit. SQLite keeps the frames for as
+/// long as that transaction is open.
 pub(super) fn uncopied_frames(file: &Path) -> DiskResult<Range<u64>> {
     let (frames, backlog) = checkpoint(&Connection::open(file)?, "NOOP")?;
     let frames = u64::try_from(frames).map_err(|_| "another program is running a checkpoint")?;
     Ok(frames - backlog.unsigned_abs()..frames)
 }
 
-/// The thread cannot make a simulation differ, because a checkpoint changes nothing that SQL can see.
-fn spawn(file: &Path) -> Option<JoinHandle<Result<i64>>> {
+/// Starts a checkpoint on a new thread. This does not make a simulation nondeterministic, because a
+/// checkpoint changes nothing that SQL can see.
+fn spawn_checkpoint(file: &Path) -> Option<JoinHandle<Result<i64>>> {
     let db = Connection::open(file).ok()?;
-    let copy = move || Ok(checkpoint(&db, "NOOP")?.1 - checkpoint(&db, "PASSIVE")?.1);
+    let copy = move || {
+        let (_, backlog_before) = checkpoint(&db, "NOOP")?;
+        let (_, backlog_after) = checkpoint(&db, "PASSIVE")?;
+        Ok(backlog_before - backlog_after)
+    };
     thread::Builder::new().name("jangada-wal".to_owned()).spawn(copy).ok()
 }
 
-/// Runs a checkpoint in this mode, and returns the pages of the WAL, and those left to copy.
+/// Runs a checkpoint in this mode, and returns the number of pages in the WAL, and the backlog. The
+/// mode `NOOP` only reports these numbers.
 fn checkpoint(db: &Connection, mode: &str) -> Result<(i64, i64)> {
     let sql = format!("PRAGMA wal_checkpoint({mode})");
     let (_, pages, copied): (bool, i64, i64) = db.query_row(&sql, [], |row| row.try_into())?;

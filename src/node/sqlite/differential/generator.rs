@@ -1,4 +1,5 @@
-//! A [`Generator`] draws the actions of a run from a seed.
+//! Part of the differential test of the SQLite state machine: a [`Generator`] derives the random
+//! actions of one test run from a seed.
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -10,7 +11,8 @@ use crate::sqlite::Statement;
 
 pub(super) struct Generator {
     rng: ChaCha8Rng,
-    /// How many actions are left in edition 1, until the edition is raised.
+    /// How many more actions run in edition 1 before the edition is raised. It is `None` after the
+    /// raise.
     left_in_first_edition: Option<u32>,
     /// The transactions so far. Some are sent again, as an application would.
     earlier: Vec<Vec<Statement>>,
@@ -19,6 +21,7 @@ pub(super) struct Generator {
 impl Generator {
     pub(super) fn new(seed: u64) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
+        // One run in four spends some time in edition 1. The others raise the edition at once.
         let left = if rng.random_ratio(1, 4) { rng.random_range(0..100) } else { 0 };
         Self { rng, left_in_first_edition: Some(left), earlier: Vec::new() }
     }
@@ -48,6 +51,7 @@ impl Generator {
         }
     }
 
+    /// Draws a new transaction or, one time in six, repeats one of the last eight.
     fn transaction(&mut self, tables: &[Table]) -> Vec<Statement> {
         if !self.earlier.is_empty() && self.rng.random_ratio(1, 6) {
             let age = self.rng.random_range(0..self.earlier.len().min(8));

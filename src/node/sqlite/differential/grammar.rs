@@ -1,5 +1,6 @@
-//! A [`Grammar`] generates random SQL by expanding templates, in which `<rule>` stands for one of
-//! the alternatives of that rule. An alternative that is listed twice is twice as likely.
+//! A [`Grammar`] generates random SQL for the differential test of the SQLite state machine. It
+//! expands templates, in which `<rule>` stands for one of the alternatives of that rule. An
+//! alternative that is listed twice is twice as likely.
 //!
 //! | placeholder | meaning |
 //! |---|---|
@@ -21,6 +22,7 @@ const COLUMN_NAMES: [&str; 9] = ["k", "v", "w", "n", "j", "rowid", "group", "two
 /// Beyond this depth, a rule takes its first alternative, which must not be recursive.
 const MAX_DEPTH: u32 = 7;
 
+/// Returns the templates to which `<rule>` may expand.
 fn alternatives(rule: &str) -> &'static [&'static str] {
     match rule {
         "transaction" => &[
@@ -249,10 +251,14 @@ fn alternatives(rule: &str) -> &'static [&'static str] {
 
 pub(super) struct Grammar<'a> {
     rng: &'a mut ChaCha8Rng,
+    /// The tables and views that the database has.
     tables: Vec<Table>,
+    /// The table to which `<this>` and `<column>` refer.
     current: Table,
+    /// The values of the `?` placeholders that were generated, and are not yet bound to a
+    /// statement.
     parameters: Vec<Value>,
-    /// Edition 1 keeps the bugs of release 0.1.2, so it gets no SQL that is known to meet them.
+    /// Edition 1 keeps the bugs of release 0.1.2, so it gets no SQL that is known to trigger them.
     is_first_edition: bool,
 }
 
@@ -289,7 +295,10 @@ impl<'a> Grammar<'a> {
         text + rest
     }
 
+    /// Returns the SQL for one placeholder.
     fn fill(&mut self, placeholder: &str, depth: u32) -> String {
+        // The generator may alter only the tables that it has created, and not those of the
+        // migrations.
         let is_own = |it: &Table| !["ports", "boats"].contains(&&*it.name) && it.kind != "view";
         match placeholder {
             "table" => self.choose_table(|_| true),
@@ -351,7 +360,8 @@ impl<'a> Grammar<'a> {
         (!all.is_empty()).then(|| all[self.rng.random_range(0..all.len())].clone())
     }
 
-    /// Makes a table that fits the current one. If none does, the statement names a missing one.
+    /// Picks a random table that satisfies `fits`, makes it the current table, and returns its
+    /// quoted name. If no table fits, the statement gets the name of a missing table.
     fn choose_table(&mut self, fits: impl Fn(&Table) -> bool) -> String {
         let candidates = Vec::from_iter(self.tables.iter().filter(|it| fits(it)).cloned());
         let missing = || Table { name: "s1".to_owned(), columns: Vec::new(), kind: String::new() };
@@ -359,6 +369,7 @@ impl<'a> Grammar<'a> {
         self.fill("this", 0)
     }
 
+    /// Quotes a name in one of SQLite's styles, chosen at random.
     fn quote(&mut self, name: &str) -> String {
         let is_bare = name.len() <= 2 || name == "rowid";
         match self.rng.random_range(0..5) {

@@ -27,8 +27,8 @@ use super::{Schema, Statement};
 
 const ACTIONS_PER_SEED: usize = 200;
 
-/// The generator fills these tables, but does not alter them. Only `noise` gets values that plain
-/// SQLite cannot reproduce.
+/// The schema of the test. The generator fills these tables, but does not alter them. Only `noise`
+/// gets values that plain SQLite cannot reproduce.
 struct Harbor;
 
 impl Schema for Harbor {
@@ -47,15 +47,18 @@ impl Schema for Harbor {
     ];
 }
 
+/// One step of a test run.
 #[derive(Clone)]
 enum Action {
     /// One log entry with these transactions.
     Write(Vec<Vec<Statement>>),
     RaiseEdition,
     Migrate,
-    /// The second replica answers a query, tries a transaction, or commits.
+    /// The second replica answers a query.
     Query(Statement),
+    /// The second replica runs a transaction as a trial, and rolls it back.
     Try(Vec<Statement>),
+    /// The second replica commits its open SQLite transaction.
     Commit,
     /// The second replica restarts, and applies the entries after its last commit again.
     Crash,
@@ -102,14 +105,12 @@ fn replay(actions: &[Action]) -> Result<(), String> {
 /// Removes actions, transactions and statements for as long as the run still fails. The edition is
 /// always raised, so that a failure does not turn into one of edition 1.
 fn shrink(mut actions: Vec<Action>, mut failure: String) -> (Vec<Action>, String) {
+    // Keeps the candidate if it still fails, and returns whether it does.
     let mut adopt = |actions: &mut Vec<Action>, candidate: Vec<Action>| {
-        let result = replay(&candidate).err();
-        result
-            .map(|it| {
-                *actions = candidate;
-                failure = it;
-            })
-            .is_some()
+        let Err(new_failure) = replay(&candidate) else { return false };
+        *actions = candidate;
+        failure = new_failure;
+        true
     };
 
     // Remove ranges of actions, from long to short.
@@ -129,11 +130,16 @@ fn shrink(mut actions: Vec<Action>, mut failure: String) -> (Vec<Action>, String
 
     // Make each remaining action as small as possible.
     for place in 0..actions.len() {
-        while smaller(&actions[place]).into_iter().any(|action| {
-            let mut candidate = actions.clone();
-            candidate[place] = action;
-            adopt(&mut actions, candidate)
-        }) {}
+        loop {
+            let has_shrunk = smaller(&actions[place]).into_iter().any(|action| {
+                let mut candidate = actions.clone();
+                candidate[place] = action;
+                adopt(&mut actions, candidate)
+            });
+            if !has_shrunk {
+                break;
+            }
+        }
     }
     (actions, failure)
 }

@@ -1,5 +1,5 @@
-//! [`Plain`] is SQLite without jangada, which has the expected results. This module also dumps the
-//! file of any database.
+//! [`Plain`] is SQLite without jangada. It is the oracle of the differential test: the replicas
+//! must give the same results. This module also dumps the file of any database, for comparison.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ pub(super) struct Plain {
     directory: TempDir,
 }
 
-/// A table or a view, with its columns that a statement can set.
+/// A table or a view, with the columns that a statement can set.
 #[derive(Clone)]
 pub(super) struct Table {
     pub(super) name: String,
@@ -45,6 +45,8 @@ impl Plain {
 
     /// Runs a transaction as a new connection would.
     pub(super) fn transaction(&self, statements: &[Statement]) -> Result<Vec<Rows>, SqlError> {
+        // Reset `last_insert_rowid()` and `changes()` through a scratch table, and reload the
+        // schema.
         let reset = "REPLACE INTO own (rowid) VALUES (0); DELETE FROM own WHERE 0;
             PRAGMA writable_schema = RESET";
         self.db.execute_batch(reset).unwrap();
@@ -65,7 +67,8 @@ impl Plain {
         migrated
     }
 
-    /// Sorts the schema as a raise does. Its order decides which of two errors SQLite reports.
+    /// Sorts the rows of `sqlite_schema`, as a replica does when its edition is raised. Their order
+    /// decides which of two errors SQLite reports.
     pub(super) fn sort_schema(&self) {
         first_edition::sort_schema(&self.db).unwrap();
         self.db.set_db_config(SQLITE_DBCONFIG_DEFENSIVE, false).unwrap();
@@ -132,8 +135,8 @@ fn select(db: &Connection, sql: &str) -> rusqlite::Result<Vec<Vec<Value>>> {
     db.prepare(sql)?.query_map([], values)?.collect()
 }
 
-/// Returns what is committed in a file. The tables behind FTS5 are represented by their terms,
-/// because their layout depends on when SQLite has written them.
+/// Dumps the committed contents of a database file. The shadow tables of FTS5 are represented by
+/// their terms, because their layout depends on when SQLite has written them.
 pub(super) fn dump(file: &Path) -> Dump {
     let db = Connection::open_with_flags(file, OpenFlags::SQLITE_OPEN_READ_ONLY).unwrap();
     let mut dump = Dump::new();

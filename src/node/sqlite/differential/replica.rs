@@ -1,5 +1,5 @@
-//! A [`Replica`] is the state machine as a server drives it: through log entries, checkpoints and
-//! snapshots.
+//! A [`Replica`] is one copy of the SQLite state machine in the differential test. The test drives
+//! it as a server would: through log entries, checkpoints and snapshots.
 
 use std::path::PathBuf;
 
@@ -58,6 +58,8 @@ impl Replica {
         Ok(outcomes)
     }
 
+    /// Runs a query, and repeats it as a long query if it exceeds the limits of a short one. The
+    /// outer error is a failure of the replica, and the inner one is the SQL's.
     pub(super) fn query(
         &mut self,
         statement: &Statement,
@@ -76,7 +78,7 @@ impl Replica {
         self.machine.commit(Checkpoint { index: self.applied, fingerprint: None })
     }
 
-    /// Opens the database again, without what it has not committed.
+    /// Simulates a crash: reopens the database, which loses all uncommitted changes.
     pub(super) fn crash(self) -> Result<Self, String> {
         drop(self.machine);
         Self::open(self.directory)

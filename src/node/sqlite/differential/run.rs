@@ -1,4 +1,5 @@
-//! A [`Run`] takes actions on the three replicas and on plain SQLite, and compares their results.
+//! A [`Run`] is one run of the differential test. It executes each action on three replicas of the
+//! SQLite state machine and on plain SQLite, and compares their results.
 
 use bytes::Bytes;
 use jangada_machine::internal::specimen::encode;
@@ -27,7 +28,8 @@ const REFUSALS: [&str; 10] = [
     "more than 4 MiB",
     "no number left",
 ];
-/// The SQL that the committed transactions of a few seeds must contain.
+/// Fragments of SQL that must each occur in a committed transaction, when the test has run a few
+/// seeds. They show that the generator covers these features.
 pub(super) const KINDS: [&str; 20] = [
     "CREATE TRIGGER",
     "CREATE VIEW",
@@ -50,7 +52,7 @@ pub(super) const KINDS: [&str; 20] = [
     "sqlite_schema",
     "xxxxxxxx",
 ];
-/// What else must happen in a few seeds.
+/// The events that must each occur at least once, when the test has run a few seeds.
 pub(super) const EVENTS: [&str; 6] =
     ["failed", "refused", "violated a key", "needed a trial", "migrated", "imported a file"];
 
@@ -127,6 +129,8 @@ impl Run {
         Ok(outcome)
     }
 
+    /// Has a replica apply the rest of the log, and checks that its outcomes are those of replica
+    /// 0.
     fn catch_up(&mut self, number: usize) -> Result<(), String> {
         let outcomes = self.replicas[number].catch_up(&self.log)?;
         let expected = &self.outcomes[self.outcomes.len() - outcomes.len()..];
@@ -148,7 +152,9 @@ impl Run {
         results(&self.append(&entry)?)
     }
 
-    /// Sends transactions as a `Database` does: first as small ones, and then the others alone.
+    /// Sends transactions as a `Database` does. All are first proposed in one entry, under the
+    /// limits of a small transaction. Each that exceeds those limits then gets a trial run, and an
+    /// entry of its own.
     fn write(&mut self, transactions: &[Vec<Statement>]) -> Result<(), String> {
         let untried = Vec::from_iter(transactions.iter().map(|it| Statement::untried(it)));
         let mut large = Vec::new();
@@ -169,6 +175,8 @@ impl Run {
         Ok(())
     }
 
+    /// Returns whether this is one of jangada's documented refusals, which plain SQLite does not
+    /// share.
     fn is_refusal(&self, error: &SqlError) -> bool {
         REFUSALS.iter().any(|it| error.message.contains(it))
             || error.code == ffi::SQLITE_TOOBIG
@@ -187,7 +195,8 @@ impl Run {
         let mut expected = self.plain.transaction(statements);
         for results in [&mut reply, &mut expected].into_iter().flatten() {
             for (rows, statement) in results.iter_mut().zip(statements) {
-                // SQLite leaves its count unchanged after other statements, and has none for a view.
+                // Normalize `changes`. Plain SQLite keeps the previous count after a statement that
+                // is not DML, and counts nothing for a view.
                 let is_counted =
                     ["INSERT", "REPLACE", "UPDATE", "DELETE"].contains(&&statement.text[..6]);
                 rows.changes =
@@ -250,6 +259,8 @@ impl Run {
         Ok(())
     }
 
+    /// Checks that every replica has the same dump as plain SQLite, and the same audit hash as
+    /// replica 0.
     fn compare(&mut self) -> Result<(), String> {
         let first = self.replicas[0].audit()?;
         for number in 0..self.replicas.len() {
@@ -279,6 +290,8 @@ impl Run {
         }
     }
 
+    /// Exports a replica to a file, imports the file of plain SQLite, and checks the dumps of both
+    /// results.
     fn convert_files(&mut self) -> Result<(), String> {
         let directory = tempfile::tempdir().unwrap();
         let exported = directory.path().join("exported.sqlite");

@@ -1,5 +1,5 @@
-//! This module copies a database file that is to be imported, and checks that a cluster could have
-//! written it.
+//! Before `Node::import_database` imports a SQLite file, this module copies the file, and checks
+//! that the copy obeys the same rules as a replicated database.
 
 use std::path::Path;
 use std::time::Duration;
@@ -17,27 +17,31 @@ use crate::sqlite::session::Session;
 use crate::sqlite::tokens::tokens;
 use crate::sqlite::value::MAX_VALUE_BYTES;
 
-/// Leaves a checked copy of `source` at `copy`, and returns how many of the migrations it has had.
+/// Copies `source` to `copy`, and checks the copy. Returns the file's version: the number of
+/// `migrations` that were applied to it.
 pub(super) fn copy_and_check(source: &Path, copy: &Path, migrations: &[&str]) -> DiskResult<u32> {
-    let session = Session::new(copied(source, copy)?)?;
+    let session = Session::new(copy_database(source, copy)?)?;
     let db = &session.db;
     let encoding: String = db.pragma_query_value(None, "encoding", |row| row.get(0))?;
     if encoding != "UTF-8" {
         return Err(format!("it is encoded in {encoding}: dump it into a database in UTF-8").into());
     }
 
-    // The query planner would read the statistics only when it loads the schema.
+    // Drop jangada's own table, and the statistics of `ANALYZE`. The query planner reads those only
+    // when it loads the schema, so nodes could choose different plans.
     for table in [OWN_TABLE, "sqlite_stat1", "sqlite_stat2", "sqlite_stat3", "sqlite_stat4"] {
         db.execute_batch(&format!("DROP TABLE IF EXISTS {table}"))?;
     }
 
+    // Check the schema.
     let objects = catalog::objects(db)?;
     objects.iter().try_for_each(check_module)?;
     session.check_schema()?;
     check_beside_search_tables(db, &catalog::virtual_tables(db)?)?;
     let version = version_of(db, migrations.len())?;
-    check_fit(&objects, &migrations[..version as usize])?;
+    check_matches_migrations(&objects, &migrations[..version as usize])?;
 
+    // Check the data.
     objects.iter().try_for_each(|object| recompute_indexes(db, object))?;
     check_integrity(db)?;
     check_row_sizes(db)?;
@@ -47,8 +51,9 @@ pub(super) fn copy_and_check(source: &Path, copy: &Path, migrations: &[&str]) ->
     Ok(version)
 }
 
-/// Copies a database through SQLite, which includes its write-ahead log and waits for its writers.
-fn copied(source: &Path, copy: &Path) -> DiskResult<Connection> {
+/// Copies a database with SQLite's backup API, which includes the write-ahead log and waits for
+/// writers. Returns a connection to the copy.
+fn copy_database(source: &Path, copy: &Path) -> DiskResult<Connection> {
     let source = open_source(source)?;
     // The read transaction keeps a writer from restarting the copy.
     match source.execute_batch("BEGIN; SELECT count(*) FROM sqlite_schema") {
@@ -77,8 +82,9 @@ fn open_source(path: &Path) -> DiskResult<Connection> {
         return Err("it is empty".into());
     }
 
-    // Only a connection that may write removes the write-ahead log that it has created. But it would
-    // also change the file, if that had a journal to recover.
+    // Prefer a read-write connection, because a read-only one would leave behind the write-ahead
+    // log that it creates. But if the file has a journal, a read-write connection would recover it,
+    // and so change the file.
     let has_journal = ["-wal", "-journal"].iter().any(|it| with_suffix(path, it).exists());
     let flags = if has_journal {
         OpenFlags::SQLITE_OPEN_READ_ONLY
@@ -89,6 +95,7 @@ fn open_source(path: &Path) -> DiskResult<Connection> {
     Ok(Connection::open_with_flags(std::path::absolute(path)?, flags)?)
 }
 
+/// Rejects a virtual table that does not belong to FTS5.
 fn check_module(object: &Object) -> DiskResult {
     if object.kind != Kind::VirtualTable {
         return Ok(());
@@ -101,8 +108,8 @@ fn check_module(object: &Object) -> DiskResult {
         .into())
 }
 
-/// Returns how many migrations a file says it has had. The schema alone cannot tell, because a
-/// migration may change only rows.
+/// Returns the number of migrations that were applied to a file, according to its `user_version`.
+/// The schema alone cannot tell, because a migration may change only rows.
 fn version_of(db: &Connection, migrations: usize) -> DiskResult<u32> {
     let version: i32 = db.pragma_query_value(None, "user_version", |row| row.get(0))?;
     match u32::try_from(version) {
@@ -118,7 +125,7 @@ fn version_of(db: &Connection, migrations: usize) -> DiskResult<u32> {
 }
 
 /// Fails unless the file has each object that these migrations create, with the same definition.
-fn check_fit(objects: &[Object], migrations: &[&str]) -> DiskResult {
+fn check_matches_migrations(objects: &[Object], migrations: &[&str]) -> DiskResult {
     let normalized = |sql| Vec::from_iter(tokens(sql).map(|it| it.normalized()));
     let version = migrations.len();
     let empty = with_schema(migrations)?.db;
@@ -128,8 +135,9 @@ fn check_fit(objects: &[Object], migrations: &[&str]) -> DiskResult {
         if catalog::is_shadow_table(name, &search_tables) {
             continue;
         }
-        let is_it = |it: &&Object| it.kind == expected.kind && it.name.eq_ignore_ascii_case(name);
-        let difference = match objects.iter().find(is_it) {
+        let is_same_object =
+            |it: &&Object| it.kind == expected.kind && it.name.eq_ignore_ascii_case(name);
+        let difference = match objects.iter().find(is_same_object) {
             Some(found) if normalized(&found.sql) == normalized(&expected.sql) => continue,
             Some(found) => {
                 format!("it has `{:.300}` instead of `{:.300}`", found.sql, expected.sql)
@@ -181,7 +189,7 @@ fn check_row_sizes(db: &Connection) -> DiskResult {
 }
 
 fn check_integrity(db: &Connection) -> DiskResult {
-    // A `CHECK` may depend on the time at which its row was written.
+    // Ignore `CHECK` constraints, because one may depend on the time at which its row was written.
     db.pragma_update(None, "ignore_check_constraints", true)?;
     let report: String = db.query_row("PRAGMA integrity_check(1)", [], |row| row.get(0))?;
     if report == "ok" {
@@ -190,7 +198,8 @@ fn check_integrity(db: &Connection) -> DiskResult {
     Err(format!("it is corrupted ({}): repair it with `sqlite3`", report.replace('\n', " ")).into())
 }
 
-/// After the largest rowid, SQLite would choose the next ones at random.
+/// Rejects a table whose rowid cannot be read, or that contains the largest possible rowid. After
+/// that rowid, SQLite would choose the next ones at random.
 fn check_rowids(db: &Connection, object: &Object) -> DiskResult {
     let name = &object.name;
     if object.kind != Kind::Table || !catalog::has_rowid(db, name)? {

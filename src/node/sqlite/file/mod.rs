@@ -1,5 +1,6 @@
-//! These methods of a [`Node`] import and export the database as an ordinary SQLite file. Each goes
-//! through a backup, which it converts with a state machine in a temporary directory.
+//! These methods of a [`Node`] import and export the database as an ordinary SQLite file. They use
+//! the node's import and export of backups. A state machine in a temporary directory converts
+//! between the backup and the file.
 
 mod check;
 mod scratch;
@@ -38,8 +39,12 @@ impl<S: Schema> Node<Sqlite<S>> {
         let written = on_thread(move || {
             write_file::<S>(backup, &path).map_err(|why| format!("{}: {why}", path.display()))
         });
-        let written = Some(written.await).filter(|it| it.is_ok() || !self.server().has_ended());
-        self.unless_ended(written).await?
+        let written = written.await;
+
+        // If the export failed because the node has ended, report why the node has ended.
+        let is_aborted = written.is_err() && self.server().has_ended();
+        let result = if is_aborted { None } else { Some(written) };
+        self.unless_ended(result).await?
     }
 
     /// Imports an existing SQLite file into a cluster that has had no transaction, as
@@ -100,6 +105,7 @@ pub(super) fn read_file<S: Schema>(path: &Path, mut send: impl FnMut(&[u8]) -> b
     machine.raise_edition()?;
     machine.commit(&[])?;
 
+    // An empty frame marks the end of a backup.
     for part in to_backup(&machine, version)?.chain([Ok(Bytes::new())]) {
         if !send(&part?) {
             break;
@@ -138,6 +144,7 @@ pub(super) fn write_parts<S: Schema>(
     from_backup(&mut machine, parts)?;
     drop(machine);
 
+    // Turn the state machine's database into a single file without jangada's own table.
     let copy = directory.path().join(FILE);
     let db = Connection::open(&copy)?;
     if catalog::version(&db)? == 0 {
@@ -154,7 +161,8 @@ pub(super) fn write_parts<S: Schema>(
     Ok(replace_durably(&File::open(&copy)?, &copy, path)?)
 }
 
-/// SQLite would apply the journal of an earlier file at this path to the new one, and corrupt it.
+/// Fails unless the path is free, or a regular file without a journal. SQLite would apply a
+/// leftover journal to the new file, and corrupt it.
 fn check_replaceable(path: &Path) -> DiskResult {
     if path.metadata().is_ok_and(|it| !it.is_file()) {
         return Err("it is not a regular file".into());

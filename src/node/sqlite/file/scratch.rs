@@ -1,5 +1,6 @@
-//! An import or an export builds a database in a [`Scratch`] directory. A process that is killed
-//! leaves that directory behind, so the next import or export in the same place deletes it.
+//! The import or export of a SQLite file builds a database in a [`Scratch`] directory. A process
+//! that is killed leaves that directory behind, so the next import or export in the same place
+//! deletes it.
 
 use std::fs::{self, File};
 use std::io;
@@ -19,17 +20,19 @@ pub(super) struct Scratch {
 }
 
 impl Scratch {
+    /// Deletes the abandoned scratch directories in `parent`, and creates and locks a new one.
     pub(super) fn new_in(parent: &Path) -> io::Result<Self> {
         for entry in fs::read_dir(parent).into_iter().flatten().flatten() {
             if entry.file_name().as_encoded_bytes().starts_with(PREFIX.as_bytes()) {
-                // It may belong to another user.
+                // Ignore errors: the directory may belong to another user.
                 _ = remove_if_abandoned(&entry.path());
             }
         }
 
         let directory = tempfile::Builder::new().prefix(PREFIX).tempdir_in(parent)?;
         let lock = File::open(directory.path())?;
-        // Where locks do not work, no other process can take this one either.
+        // Ignore errors: on a file system without locks, no other process can lock the directory
+        // either, and so none deletes it.
         _ = lock.lock();
         Ok(Self { directory, _lock: lock })
     }
@@ -39,6 +42,7 @@ impl Scratch {
     }
 }
 
+/// Deletes a scratch directory, unless a process holds its lock.
 fn remove_if_abandoned(path: &Path) -> io::Result<()> {
     // A directory without a database may be so new that it is not locked yet.
     if !path.symlink_metadata()?.is_dir() || !path.join(FILE).try_exists()? {

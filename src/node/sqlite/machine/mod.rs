@@ -1,5 +1,6 @@
-//! [`SqliteMachine`] turns the node's commands and migrations into [`Step`]s of its [`Store`], and
-//! imports snapshots.
+//! [`SqliteMachine`] is the state machine of a replicated SQLite database. It turns each command
+//! and migration into a [`Step`], one atomic change, and runs it on the [`Store`], the database
+//! file. It also imports snapshots.
 
 mod queries;
 mod step;
@@ -32,9 +33,11 @@ const IS_IMPORTING: &str = "the snapshot of the database ends before its last pa
 
 /// The [`DiskMachine`] behind [`Sqlite`].
 pub struct SqliteMachine<S> {
-    /// It is absent while pages are imported.
+    /// The open database. It is `None` while a snapshot's pages are being imported.
     store: Option<Store>,
+    /// The import in progress of a snapshot of edition 2, which consists of pages.
     page_import: Option<pages::Import>,
+    /// The import in progress of a snapshot of edition 1, which consists of SQL and rows.
     row_import: Option<Importer>,
     /// A database with the schema and no data. It answers the queries before the first command,
     /// which creates the schema in the real one.
@@ -43,13 +46,14 @@ pub struct SqliteMachine<S> {
     /// The number of migrations that were run.
     version: u32,
     edition: Edition,
-    /// The entry of the last step, and its time, which a trial sees.
+    /// The log index of the last step.
     entry: Option<u64>,
+    /// The time of the last step. A trial run of a transaction uses it as the current time.
     time: Duration,
     /// A secret and the number of queries, from which each query gets its random numbers.
     secret: Uuid,
     queries: Cell<u64>,
-    /// Each long query has a clone while it runs.
+    /// Counts the running long queries: each holds a clone.
     readers: Arc<()>,
     schema: PhantomData<fn() -> S>,
 }
@@ -76,6 +80,7 @@ impl<S: Schema> SqliteMachine<S> {
         Ok(())
     }
 
+    /// Runs one step, with the time and a random seed that are derived from the log entry.
     fn perform(&mut self, work: Work, context: &Context<Sqlite<S>>) -> DiskResult<Reply> {
         // Only the commands of one entry share prepared statements.
         let is_new_entry = self.entry.replace(context.index()) != Some(context.index());
@@ -98,8 +103,9 @@ impl<S: Schema> SqliteMachine<S> {
         Ok(())
     }
 
-    /// Takes the database to the active edition, and runs the migrations up to the active version.
-    /// That includes those with which the cluster was bootstrapped, for which `migrate` is not called.
+    /// Raises the database to the active edition, and runs the migrations up to the active version.
+    /// That includes the migrations with which the cluster was bootstrapped, for which `migrate` is
+    /// not called. The inner error is that of a failed migration.
     fn catch_up(&mut self, context: &Context<Sqlite<S>>) -> DiskResult<Result<(), SqlError>> {
         if let Some(importer) = self.row_import.take() {
             importer.finish(&self.store()?.session.db)?;
@@ -120,9 +126,12 @@ impl<S: Schema> SqliteMachine<S> {
     }
 
     fn import_page(&mut self, page: &Page) -> DiskResult {
+        // Close the database, because the import replaces its file.
         self.store = None;
-        let import = self.page_import.take();
-        let mut import = import.map_or_else(|| pages::Import::begin(&self.file), Ok)?;
+        let mut import = match self.page_import.take() {
+            Some(import) => import,
+            None => pages::Import::begin(&self.file)?,
+        };
         import.append(page)?;
         if page.is_last {
             import.finish()?;
@@ -177,7 +186,9 @@ impl<S: Schema> DiskMachine for SqliteMachine<S> {
     }
 
     fn migrate(&mut self, context: &mut Context<Sqlite<S>>) -> DiskResult {
-        self.catch_up(context)?.unwrap_or_else(|error| context.refuse_migration(error));
+        if let Err(error) = self.catch_up(context)? {
+            context.refuse_migration(error);
+        }
         Ok(())
     }
 
@@ -218,7 +229,10 @@ impl<S: Schema> DiskMachine for SqliteMachine<S> {
         }
 
         let db = &self.store.as_ref().ok_or(IS_IMPORTING)?.session.db;
-        let importer = self.row_import.take().map_or_else(|| Importer::begin(db), Ok)?;
+        let importer = match self.row_import.take() {
+            Some(importer) => importer,
+            None => Importer::begin(db)?,
+        };
         self.row_import.insert(importer).import(db, &record)?;
         if let Record::Version(version) = record {
             self.version = version;

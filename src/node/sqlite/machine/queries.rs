@@ -1,4 +1,10 @@
 //! Runs the SQL that changes nothing: short queries, long queries, and trials of transactions.
+//!
+//! - A *short query* runs on the state machine's thread, under tight limits, because commands wait
+//!   for it.
+//! - A *long query* runs on another thread, with its own connection, and sees the last commit.
+//! - A *trial* runs a large transaction on one node and rolls it back, to test it before it enters
+//!   the log.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +23,8 @@ use crate::sqlite::session::Session;
 use crate::sqlite::supervision::Budget;
 use crate::sqlite::{Rows, Schema, SqlError, Statement};
 
-/// The most time of a short query, which may have to wait for the disk.
+/// The time limit of a short query. Its instruction limit is not enough, because it may have to
+/// wait for the disk.
 const QUERY_TIME: Duration = Duration::from_millis(20);
 /// How long a long query or a trial may take by default, and at most.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -26,6 +33,7 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 type Answer = Result<Rows, SqlError>;
 
 impl<S: Schema> SqliteMachine<S> {
+    /// Runs a short query, or the trial of a transaction if the statement carries one.
     pub(super) fn run_query(&self, statement: &Statement) -> DiskResult<Answer> {
         if let Some(statements) = statement.trial() {
             return self.trial(statements, timeout_of(statement));
@@ -33,7 +41,8 @@ impl<S: Schema> SqliteMachine<S> {
 
         let store = self.store()?;
         store.recover()?;
-        // A check of the data evaluates the constraints, which may read these counters.
+        // A pragma that checks the data evaluates the constraints, which may call `changes()` or
+        // `last_insert_rowid()`.
         store.session.reset_counters()?;
         let session = if self.version == 0 { &self.empty } else { &store.session };
         session.sources().set_query(self.next_random());
@@ -68,7 +77,7 @@ impl<S: Schema> SqliteMachine<S> {
         let deadline = Some(Instant::now() + limit);
 
         // The clone of `readers` counts this query as a reader until it has finished.
-        let admitted = (!must_wait).then(|| (session, self.readers.clone()));
+        let admitted = if must_wait { None } else { Some((session, self.readers.clone())) };
         Ok(move || match admitted {
             Some((session, _reader)) => {
                 let mut result = session.read(&statement, Budget { deadline, ..Budget::default() });
@@ -82,7 +91,7 @@ impl<S: Schema> SqliteMachine<S> {
                 }
                 answer(result)
             }
-            None => Ok(Err(defer())),
+            None => Ok(Err(pause_and_report_busy())),
         })
     }
 
@@ -119,8 +128,8 @@ impl<S: Schema> SqliteMachine<S> {
     }
 }
 
-/// Returns a database in memory that has had these migrations. It answers the queries of a new
-/// cluster, and makes a mistake in a migration show at the start.
+/// Returns an in-memory database to which these migrations were applied. It answers the queries of
+/// a new cluster, and reveals a faulty migration when the node starts.
 pub(in crate::sqlite) fn with_schema(migrations: &[&str]) -> DiskResult<Session> {
     let mut session = Session::new(Connection::open_in_memory()?)?;
     for (version, sql) in (1..).zip(migrations) {
@@ -134,6 +143,7 @@ pub(in crate::sqlite) fn with_schema(migrations: &[&str]) -> DiskResult<Session>
     }
 
     // The real database will get another time and other random numbers, on which any row may depend.
+    // So if a migration has used those, no table of this database may answer a query.
     if session.sources().has_used_entry {
         let objects = catalog::objects(&session.db)?.into_iter();
         let tables = objects.filter(|it| matches!(it.kind, Kind::Table | Kind::VirtualTable));
@@ -143,7 +153,8 @@ pub(in crate::sqlite) fn with_schema(migrations: &[&str]) -> DiskResult<Session>
     Ok(session)
 }
 
-/// A migration that has run in edition 1 cannot be edited, so it may break the rules of edition 2.
+/// Runs a migration under the rules of edition 2, or else under those of edition 1. A migration
+/// that has already run in edition 1 cannot be edited, so it may break the newer rules.
 fn migrate_in_either_edition(
     session: &Session,
     sql: &str,
@@ -162,9 +173,10 @@ fn migrate_in_either_edition(
     Ok(migrated)
 }
 
-/// Returns the error of a long query that must wait for another, after a pause before its retry.
+/// Returns the error of a long query that must wait for another. This sleeps first, so that the
+/// client does not retry in a busy loop.
 #[expect(clippy::disallowed_methods, reason = "the client's executor may have no timers")]
-fn defer() -> SqlError {
+fn pause_and_report_busy() -> SqlError {
     std::thread::sleep(Duration::from_millis(50));
     let why = "the query must wait for another slow one, because the write-ahead log is large: \
                retry it, or give it a longer timeout";
@@ -175,7 +187,8 @@ fn timeout_of(statement: &Statement) -> Duration {
     statement.timeout().unwrap_or(DEFAULT_TIMEOUT).min(MAX_TIMEOUT)
 }
 
-/// Separates the errors of a query from those of this node, such as a corrupted file.
+/// Separates the errors of the query itself, which go to the client, from the errors of this node,
+/// such as a corrupted file.
 fn answer(result: Answer) -> DiskResult<Answer> {
     match result {
         Err(error) if !error.is_same_on_all_nodes() => Err(error.into()),

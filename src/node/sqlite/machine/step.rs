@@ -1,4 +1,10 @@
-//! A [`Step`] is one atomic change of the database, with all that its effect depends on.
+//! A [`Step`] is one atomic change of a SQLite database: a transaction, a migration, or the raise
+//! of the edition. It holds everything on which its effect depends, so running it again gives the
+//! same result.
+//!
+//! A client first sends a transaction as *untried*, which limits it to a small amount of work. A
+//! transaction that exceeds that limit needs a *trial*, a test run on one node, before it may use
+//! the full limit.
 
 use std::time::Duration;
 
@@ -7,11 +13,12 @@ use crate::sqlite::session::Session;
 use crate::sqlite::supervision::Budget;
 use crate::sqlite::{Rows, SqlError, Statement, Value, first_edition};
 
-/// The most instructions of a transaction, which usually take a few seconds. It decides which
-/// commands fail, so it is part of the format, as are the two limits below.
+/// The most SQLite VM instructions that a transaction may execute, which usually take a few
+/// seconds. This limit decides which commands fail, so it is part of the log's format, as are the
+/// two limits below.
 const WRITE_INSTRUCTIONS: u64 = 100_000_000;
-/// The limits of a query that commands wait for, and of a transaction without a trial. They usually
-/// take a few milliseconds.
+/// The limits on the instructions and on the size of a value, for a short query and for an untried
+/// transaction. That many instructions usually take a few milliseconds.
 pub(super) const SHORT_INSTRUCTIONS: u64 = 200_000;
 pub(super) const SHORT_VALUE_BYTES: usize = 64 << 10;
 
@@ -49,13 +56,14 @@ impl Step {
         if self.untried().is_some() { SHORT_INSTRUCTIONS } else { WRITE_INSTRUCTIONS }
     }
 
-    /// Returns the most bytes of a value, if that is less than usual.
+    /// Returns the lowered limit on the size of a value, if this is an untried transaction. The
+    /// limit leaves room for the parameters of its largest statement.
     pub(super) fn value_bytes(&self) -> Option<usize> {
-        let bound = |it: &Statement| it.parameters.iter().map(Value::encoded_bytes).sum();
-        let bound: usize = self.untried()?.iter().map(bound).max().unwrap_or(0);
+        let parameter_bytes = |it: &Statement| it.parameters.iter().map(Value::encoded_bytes).sum();
+        let bound: usize = self.untried()?.iter().map(parameter_bytes).max().unwrap_or(0);
         Some(match self.edition {
             Edition::First => SHORT_VALUE_BYTES + bound,
-            // Steps can share prepared statements if they have the same limit.
+            // Round up, because only steps with the same limit can share prepared statements.
             Edition::Second => (SHORT_VALUE_BYTES + bound + 1).next_power_of_two(),
         })
     }
@@ -69,7 +77,7 @@ impl Step {
         session.own("SAVEPOINT step")
     }
 
-    /// Does the work. Nothing is rolled back.
+    /// Executes the step. If it fails, the caller must roll it back.
     pub(super) fn run(&self, session: &Session, budget: Budget) -> Reply {
         session.sources().set_entry(self.edition, self.time, self.seed);
         match &self.work {
@@ -83,13 +91,15 @@ impl Step {
     }
 }
 
+/// Sorts the schema, and records edition 2 as row 2 of the table `_jangada`.
 fn raise_edition(session: &Session) -> rusqlite::Result<()> {
     first_edition::sort_schema(&session.db)?;
     session.reload()?;
     session.own("REPLACE INTO _jangada (rowid) VALUES (2)")
 }
 
-/// Returns a migration as it is on every system, however its file was saved or checked out.
+/// Strips a migration of its byte order mark, CRLF line endings and outer whitespace, so that its
+/// text is the same however its file was saved or checked out.
 pub(super) fn normalized(sql: &str) -> String {
     sql.trim_start_matches('\u{feff}').replace("\r\n", "\n").trim().to_owned()
 }

@@ -1,5 +1,6 @@
 //! A [`Store`] is a node's database file. It keeps one SQLite transaction open between two of the
 //! node's commits, and runs each step in a savepoint within it.
+//! A [`Step`] is one of the application's transactions or migrations.
 //!
 //! Some errors make SQLite roll back the whole transaction, such as an interrupt or `OR ROLLBACK`.
 //! The store therefore remembers the steps since its last commit, and runs them again.
@@ -23,9 +24,9 @@ use crate::sqlite::supervision::Budget;
 use crate::sqlite::wal::Checkpointer;
 use crate::sqlite::{SqlError, contents, count, first_edition, functions, pages};
 
-/// The cache has 32 MiB, and an idle write-ahead log at most 64 MiB. Deleted data is overwritten,
-/// because snapshots and backups contain whole pages. Row 1 of `_jangada` has the checkpoint, and
-/// row 2 exists in edition 2.
+/// Configures the connection. The page cache is 32 MiB, and an idle write-ahead log is truncated to
+/// 64 MiB. Deleted data is overwritten, because snapshots and backups contain whole pages. Row 1 of
+/// `_jangada` holds the checkpoint, and row 2 exists only in edition 2.
 const SETUP: &str = "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; \
     PRAGMA foreign_keys = ON; PRAGMA cache_size = -32768; PRAGMA journal_size_limit = 67108864; \
     PRAGMA wal_autocheckpoint = 0; PRAGMA secure_delete = ON; \
@@ -109,6 +110,7 @@ impl Store {
         redone.inspect_err(|_| drop(self.session.own("ROLLBACK")))
     }
 
+    /// Runs an uncommitted step again, after SQLite has rolled it back.
     fn redo(&self, step: &Step) -> DiskResult {
         // In edition 1, a step may have kept to its limit only thanks to a cached statement.
         let value_bytes = step.value_bytes().filter(|_| step.edition == Edition::Second);
@@ -132,7 +134,9 @@ impl Store {
         // differ between nodes, so only an attempt without caches may reject a step.
         let half = memory.map(|bytes| bytes / 2);
         let mut reply = self.attempt(&step, budget(instructions / 2), half, Effect::Kept)?;
-        if reply.as_ref().is_err_and(|it| it.is_interrupt() || is_limited && it.needs_memory()) {
+        let has_hit_limit =
+            reply.as_ref().is_err_and(|it| it.is_interrupt() || (is_limited && it.needs_memory()));
+        if has_hit_limit {
             match step.edition {
                 Edition::First => self.session.db.flush_prepared_statement_cache(),
                 Edition::Second => {
@@ -196,13 +200,15 @@ impl Store {
         Ok(reply)
     }
 
-    /// Rolls back, because SQLite refuses all writes of a transaction that has met corruption.
+    /// Rolls back the open transaction, if there is one. SQLite refuses all further writes in a
+    /// transaction that has encountered corruption.
     pub(super) fn roll_back(&self) -> rusqlite::Result<()> {
         if self.session.db.is_autocommit() { Ok(()) } else { self.session.own("ROLLBACK") }
     }
 
-    /// Fails if this node's file is malformed. Otherwise the corruption is in data that all nodes
-    /// have, such as an index that contradicts its table, so only the statement fails.
+    /// Restores the open transaction after a corruption error, and fails if this node's file is
+    /// malformed. Otherwise the corruption is in data that all nodes have, such as an index that
+    /// contradicts its table, so only the statement fails.
     fn recover_from_corruption(&self, error: &SqlError) -> DiskResult {
         self.roll_back()?;
         self.recover()?;
@@ -210,12 +216,14 @@ impl Store {
             return Ok(());
         }
 
-        // SQLite reports malformed pages first, under this heading.
+        // Check the file. `quick_check` reports malformed pages first, under the heading that is
+        // matched below.
         let reader = self.reader()?;
         functions::install(&reader, true)?;
         let report = reader.query_row("PRAGMA quick_check(1)", [], |row| row.get::<_, String>(0));
         let report = match report.map_err(SqlError::of) {
-            // It goes on to evaluate the application's expressions, which may fail.
+            // After the pages, `quick_check` evaluates the application's expressions, which may
+            // fail.
             Err(failure) if failure.is_same_on_all_nodes() => return Ok(()),
             report => report?,
         };
@@ -225,10 +233,13 @@ impl Store {
         }
     }
 
+    /// Commits all steps together with the node's checkpoint, and begins the next SQLite
+    /// transaction.
     pub(super) fn commit(&mut self, checkpoint: &[u8], edition: Edition) -> DiskResult {
         self.recover()?;
         if edition == Edition::Second {
-            // Each step has passed its own check of the deferred keys.
+            // Reset SQLite's count of violated deferred foreign keys, so that `COMMIT` cannot fail
+            // because of it. Each step has passed its own check of those keys.
             self.session.expire_statements()?;
         }
 

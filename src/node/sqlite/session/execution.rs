@@ -1,4 +1,6 @@
-//! These methods of a [`Session`] take one statement from its text to its result, under supervision.
+//! These methods of a [`Session`] check, prepare and execute one statement of the application. They
+//! run under *supervision*: SQLite reports each action of the statement to the rules, which record
+//! it in the statement's *footprint*. A *search table* is a virtual table of FTS5.
 
 use std::mem;
 
@@ -26,7 +28,7 @@ impl Session {
         let text = statement.text.trim();
         self.check_form(text, edition)?;
         if edition == Edition::Second {
-            self.admit(text)?;
+            self.check_text_rules(text)?;
         }
 
         let mut prepared = self.prepare(text, is_query)?;
@@ -43,10 +45,12 @@ impl Session {
             let flush = "SAVEPOINT counted; RELEASE counted";
             self.unsupervised(|_| self.db.execute_batch(flush)).map_err(SqlError::of)?;
         }
+
+        // Execute the statement, and count the rows that it has changed.
         let before = self.db.total_changes();
         let mut result = fetch(&mut prepared, statement, bytes_left)?;
         let is_counted =
-            edition == Edition::First || !prepared.readonly() && begins_with(text, &CHANGES_ROWS);
+            edition == Edition::First || (!prepared.readonly() && begins_with(text, &CHANGES_ROWS));
         drop(prepared);
 
         let has_changed = is_counted && self.db.total_changes() != before;
@@ -56,9 +60,10 @@ impl Session {
         }
         result.last_insert_rowid = self.db.last_insert_rowid();
         if edition == Edition::Second {
-            self.conclude()?;
+            self.check_schema_effects()?;
         }
 
+        // Enforce `must_change`.
         match statement.required_changes() {
             Some(_) if has_changed && result.changes == 0 => Err(SqlError::rejected(
                 "`must_change` can count the rows of a view only by their result: add `RETURNING 1`",
@@ -76,22 +81,23 @@ impl Session {
         if self.with_rules(|it| text_rules::recreates_shadow_table(text, &it.search_tables)) {
             return Ok(());
         }
-        self.admit(text)?;
+        self.check_text_rules(text)?;
 
         let mut prepared = self.db.prepare(text).map_err(SqlError::of)?;
         self.allow_searches();
         prepared.raw_query().next().map_err(SqlError::of)?;
         drop(prepared);
-        self.conclude()
+        self.check_schema_effects()
     }
 
-    /// Fails unless the text is at most one statement of the application.
+    /// Fails if the text has several statements or a NUL, or begins with the prefix of jangada's
+    /// own statements.
     fn check_form(&self, text: &str, edition: Edition) -> Result<(), SqlError> {
         if text.starts_with(OWN) || text.contains('\0') {
             return Err(SqlError::rejected(format!("the SQL has a NUL, or begins with {OWN}")));
         }
         if has_several_statements(text) {
-            // Edition 1 first reports a mistake in any of them.
+            // In edition 1, an error from preparing the text takes precedence.
             if edition == Edition::First {
                 self.db.prepare(text).map_err(SqlError::of)?;
             }
@@ -100,8 +106,9 @@ impl Session {
         Ok(())
     }
 
-    /// Applies the [`text_rules`], and tells the rules for actions what this statement may do.
-    fn admit(&self, text: &str) -> Result<(), SqlError> {
+    /// Checks a statement against the [`text_rules`], and tells the authorizer's rules what the
+    /// statement may do.
+    fn check_text_rules(&self, text: &str) -> Result<(), SqlError> {
         if self.with_rules(|it| it.purpose == Purpose::Query) {
             self.allow_searches();
             return text_rules::check_any(text).map_err(SqlError::rejected);
@@ -114,6 +121,10 @@ impl Session {
                 .check(text, &rules.search_tables)
                 .map(|()| text_rules::without_searches(text, &rules.search_tables))
         });
+
+        // A search (`MATCH`) legitimately reads an FTS5 table's hidden column. So prepare the
+        // statement once without its searches: the authorizer then rejects any other read of that
+        // column.
         if let Some(probe) = probe.map_err(SqlError::rejected)? {
             self.db.prepare(&probe).map_err(SqlError::of)?;
             self.allow_searches();
@@ -121,23 +132,26 @@ impl Session {
         Ok(())
     }
 
-    /// Once the application's SQL is prepared, only FTS5's own statements read a hidden column.
+    /// Allows reads of an FTS5 table's hidden column for the rest of this statement. Once the
+    /// application's SQL is checked or prepared, only searches and FTS5's own statements read it.
     fn allow_searches(&self) {
         self.with_rules(|it| it.statement.may_search = true);
     }
 
+    /// Prepares a statement, or takes it from the cache. Rejects a query that writes, and `EXPLAIN`
+    /// outside a query.
     fn prepare(
         &self,
         text: &str,
         is_query: bool,
     ) -> Result<rusqlite::CachedStatement<'_>, SqlError> {
+        // The prefixes keep queries and transactions from sharing cached statements.
         let key = if is_query {
             [QUERY, text].concat()
         } else {
             [&self.cache_prefix.borrow(), text].concat()
         };
-        let prepared = self.db.prepare_cached(&key);
-        let prepared = match prepared {
+        let prepared = match self.db.prepare_cached(&key) {
             Ok(prepared) => prepared,
             Err(_) if tokens(text).all(|it| it.is(";")) => return Err(SqlError::empty()),
             Err(error) => return Err(SqlError::of(error)),
@@ -154,10 +168,11 @@ impl Session {
     }
 
     /// Checks what a statement has done with the schema, and forgets its footprint.
-    fn conclude(&self) -> Result<(), SqlError> {
+    fn check_schema_effects(&self) -> Result<(), SqlError> {
         self.unsupervised(|rules| {
             let footprint = mem::take(&mut rules.statement);
-            // SQLite would prepare a cached statement again while it runs, and so may search.
+            // After a schema change, SQLite would prepare a cached statement again while it runs.
+            // At that point, reads of a hidden column are already allowed.
             if footprint.changes_schema {
                 self.db.flush_prepared_statement_cache();
             }
@@ -166,19 +181,25 @@ impl Session {
     }
 }
 
-/// Binds the parameters, and runs the statement to its end.
+/// Binds the parameters, and runs the statement to its end. Subtracts the encoded size of the
+/// result from `bytes_left`, and fails if that does not suffice.
 fn fetch(
     prepared: &mut rusqlite::Statement<'_>,
     statement: &Statement,
     bytes_left: &mut usize,
 ) -> Result<Rows, SqlError> {
+    /// The bytes that are reserved for the framing of each row, each column name, and the result.
+    const ROW_OVERHEAD: usize = 3;
+    const NAME_OVERHEAD: usize = 5;
+    const RESULT_OVERHEAD: usize = 32;
+
     let given = statement.parameters.len();
     let needed = prepared.parameter_count();
     if given != needed {
         return Err(SqlError::of(rusqlite::Error::InvalidParameterCount(given, needed)));
     }
 
-    let mut take = |bytes: usize| {
+    let mut charge = |bytes: usize| {
         let why = "the result has more than 4 MiB: select fewer rows, for example with `LIMIT`";
         let left = bytes_left.checked_sub(bytes);
         *bytes_left = left.ok_or_else(|| SqlError::new(ffi::SQLITE_TOOBIG, why))?;
@@ -188,15 +209,16 @@ fn fetch(
     let parameters = params_from_iter(statement.parameters.iter().map(Value::to_sql));
     let mut rows = prepared.query(parameters).map_err(SqlError::of)?;
     while let Some(row) = rows.next().map_err(SqlError::of)? {
-        take(3)?;
+        charge(ROW_OVERHEAD)?;
         let values = (0..).map_while(|place| row.get_ref(place).ok()).map(Value::of);
-        let values = values.map(|value| take(value.encoded_bytes()).map(|()| value));
+        let values = values.map(|value| charge(value.encoded_bytes()).map(|()| value));
         result.rows.push(values.collect::<Result<_, _>>()?);
     }
     drop(rows);
 
     // The names are read last, because a cached statement learns of a new schema when it runs.
     result.columns = prepared.column_names().into_iter().map(str::to_owned).collect();
-    take(32 + result.columns.iter().map(|name| 5 + name.len()).sum::<usize>())?;
+    let name_bytes: usize = result.columns.iter().map(|name| NAME_OVERHEAD + name.len()).sum();
+    charge(RESULT_OVERHEAD + name_bytes)?;
     Ok(result)
 }

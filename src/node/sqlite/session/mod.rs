@@ -1,8 +1,10 @@
 //! A [`Session`] is a connection that runs an application's SQL under [supervision](super::supervision),
 //! with deterministic [`functions`].
 //!
-//! The effect of a transaction must depend only on its entry and on the stored database. This table
-//! has all other state of a connection that SQLite documents, and why it has no effect in edition 2:
+//! The effect of a transaction must depend only on its log entry and on the stored database. But a
+//! connection has state of its own, which differs between nodes. This table lists all such state
+//! that SQLite documents, and why it has no effect in edition 2. The *limit on values* is SQLite's
+//! maximum size of a string or blob.
 //!
 //! | state | treatment |
 //! |---|---|
@@ -59,8 +61,8 @@ pub(super) struct Session {
     passed_texts: RefCell<text_rules::Passed>,
     /// The highest limit on values under which a cached statement may have written.
     cached_value_bytes: Cell<usize>,
-    /// The prefix under which the statements of transactions are cached. A new one hides them, and
-    /// keeps all other statements.
+    /// The SQL comment with which the cache keys of transactions' statements begin. Changing it
+    /// invalidates those statements, and keeps all others in the cache.
     cache_prefix: RefCell<String>,
     /// How many such prefixes there have been.
     generation: Cell<u64>,
@@ -99,7 +101,7 @@ impl Session {
         lock(&self.sources)
     }
 
-    /// Executes a statement of this module, without the rules.
+    /// Executes one of jangada's own statements, to which the rules do not apply.
     pub(super) fn own(&self, sql: &str) -> rusqlite::Result<()> {
         self.db.prepare_cached(&[OWN, sql].concat())?.execute([]).map(drop)
     }
@@ -117,7 +119,8 @@ impl Session {
         self.cache_prefix.replace(format!("{OWN}/*{generation:016x}*/"));
         self.cached_value_bytes.set(0);
 
-        // FTS5 has a cache of its own. A key that was dropped may have left a count behind.
+        // FTS5 has a statement cache of its own. And a deferred foreign key that was dropped may
+        // have left a count of violations behind.
         if self.has_virtual_tables() || self.may_defer_keys.get() || self.has_reloaded.get() {
             self.expire_statements()?;
         }
@@ -135,7 +138,7 @@ impl Session {
         self.own("DELETE FROM _jangada WHERE 0")
     }
 
-    /// Empties the cache of pages, whose growth counts as the memory of a transaction.
+    /// Empties the page cache, whose growth counts towards the memory limit of a transaction.
     pub(super) fn release_pages(&self) -> rusqlite::Result<()> {
         self.db.cache_flush()?;
         self.db.execute_batch("PRAGMA shrink_memory")
@@ -151,8 +154,8 @@ impl Session {
         self.load_virtual_tables()
     }
 
-    /// Has FTS5 read the settings of each table, by a search for nothing. Some of its writes would
-    /// otherwise store what it has last seen on this connection.
+    /// Makes FTS5 reload the settings of each table, by running an empty search. Otherwise some of
+    /// its writes would store stale settings that this connection has cached.
     fn load_virtual_tables(&self) -> rusqlite::Result<()> {
         for table in &*self.virtual_tables.borrow() {
             let search = format!("SELECT 1 FROM {}('\"\"')", catalog::quoted(table));
@@ -166,8 +169,9 @@ impl Session {
         Ok(())
     }
 
-    /// Reloads what a rollback may have left behind. SQLite would reload a changed schema by itself,
-    /// but an earlier reload makes it forget the change. FTS5 keeps some settings that were undone.
+    /// Reloads the schema and the FTS5 settings after a rollback, if they may be stale. SQLite
+    /// normally reloads a changed schema by itself, but not if `reload` has already run in this
+    /// transaction. FTS5 keeps some settings even though they were rolled back.
     pub(super) fn after_rollback(&self) -> rusqlite::Result<()> {
         if self.has_reloaded.get() || self.has_virtual_tables() { self.reload() } else { Ok(()) }
     }
@@ -206,7 +210,7 @@ impl Session {
                 }
                 results.push(result);
             }
-            // Only edition 1 reports this access.
+            // Only the rules of edition 1 ever report `ReadsSchema`.
             let why = "the rows of `sqlite_schema` differ between nodes: read them in a query";
             match self.with_rules(|it| it.access) {
                 Access::ReadsSchema => Err(SqlError::rejected(why)),
@@ -214,8 +218,8 @@ impl Session {
             }
         });
 
-        // A statement that has failed for a too long literal would not be checked again either, so
-        // make the next write drop the cached statements.
+        // A statement that has failed because of an overlong literal would skip that check when it
+        // runs again. So make the next write drop the cached statements.
         if done.is_err() {
             self.cached_value_bytes.set(usize::MAX);
         }
@@ -316,7 +320,8 @@ impl Session {
         function(&mut supervision.as_mut().expect("invariant: the SQL is supervised").rules)
     }
 
-    /// Runs SQL of this module in the middle of the application's.
+    /// Suspends the rules and the budget while `work` runs jangada's own SQL in the middle of the
+    /// application's.
     fn unsupervised<T>(&self, work: impl FnOnce(&mut Rules) -> T) -> T {
         let mut supervision = lock(&self.supervisor).take().expect("invariant: it is supervised");
         let done = work(&mut supervision.rules);
@@ -324,14 +329,14 @@ impl Session {
         done
     }
 
-    /// Does at the end of a write what SQLite would leave to the node's next commit, and checks the
-    /// schema if it has changed.
+    /// Ends a transaction or a migration. This does the work that SQLite would postpone until the
+    /// node's next commit, and checks the schema if it has changed.
     fn finish_write(&self, edition: Edition, has_changed_schema: bool) -> Result<(), SqlError> {
         match edition {
             Edition::First if has_changed_schema => {
                 first_edition::check_schema(&self.db).map_err(SqlError::of)??;
-                // Release 0.1.2 has acknowledged a transaction that dropped a violated deferred key,
-                // so the next commit must not fail.
+                // Release 0.1.2 acknowledges a transaction that drops a violated deferred foreign
+                // key. Reset the count of violations, so that the next commit does not fail.
                 self.expire_statements().map_err(SqlError::of)
             }
             Edition::First => Ok(()),
@@ -345,8 +350,8 @@ impl Session {
         }
     }
 
-    /// Has FTS5 write its pending terms, which it does at a savepoint, and then drop its counters and
-    /// caches, which it does at a rollback.
+    /// Makes FTS5 write its pending terms, and then drop its counters and caches. FTS5 does the
+    /// first at a savepoint, and the second at a rollback.
     fn settle_virtual_tables(&self) -> rusqlite::Result<()> {
         self.own("SAVEPOINT written")?;
         self.own("ROLLBACK TO written")?;
