@@ -24,9 +24,12 @@ use crate::refusal::ChangeRefusal;
 /// 3. The new voters alone (`C_new`).
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default, Serialize, Deserialize)]
 pub struct Configuration {
+    /// The voters. In a joint configuration, these are the new ones.
     voters: Vec<ServerId>,
+    /// The old voters of a joint configuration; otherwise empty.
     outgoing: Vec<ServerId>,
     learners: Vec<ServerId>,
+    /// The future voters while new members catch up; otherwise empty.
     target: Vec<ServerId>,
     /// The priorities that differ from [`DEFAULT_PRIORITY`].
     priorities: Vec<(ServerId, u8)>,
@@ -116,22 +119,22 @@ impl Configuration {
     }
 
     /// Returns the first configuration of the given change: the requested voters become the target,
-    /// and those of them that are new become learners. `learned` tells which servers of the current
-    /// target were learners before: they remain members if the change is withdrawn.
+    /// and those of them that are new become learners. `was_learner` tells which servers of the
+    /// current target were learners before: they remain members if the change is withdrawn.
     ///
     /// # Errors
     /// If the change is not possible.
     pub(super) fn with_change(
         &self,
         change: &Change,
-        learned: impl Fn(ServerId) -> bool,
+        was_learner: impl Fn(ServerId) -> bool,
     ) -> Result<Self, ChangeRefusal> {
         // Start from the target of the change in progress, if any, so that the new change amends
         // it.
         let mut voters = self.future_voters().to_vec();
         let mut next = self.clone();
         // Learners stay, except those that are learners only in order to become voters.
-        next.learners.retain(|it| !self.target.contains(it) || learned(*it));
+        next.learners.retain(|it| !self.target.contains(it) || was_learner(*it));
 
         match change {
             Change::Add(server) => voters.push(*server),
@@ -190,8 +193,9 @@ impl Configuration {
     /// Drops learners that are voters now and will remain so, and the priorities of servers that
     /// are no longer members.
     fn normalized(mut self) -> Self {
-        let new = |it: &ServerId| !self.voters.contains(it) || !self.future_voters().contains(it);
-        let learners = self.learners.iter().copied().filter(new).collect();
+        let stays_voter =
+            |it: &ServerId| self.voters.contains(it) && self.future_voters().contains(it);
+        let learners = self.learners.iter().copied().filter(|it| !stays_voter(it)).collect();
         self.learners = learners;
         let members = self.members();
         self.priorities.retain(|(it, _)| members.contains(it));
@@ -288,6 +292,7 @@ fn reached_by_majority<T: Ord + Copy + Default>(
 ) -> T {
     // Avoids an allocation for up to nine servers.
     let mut values: SmallVec<[T; 9]> = servers.iter().map(|server| value(*server)).collect();
+    // In descending order, a majority of the servers has at least the value at this place.
     values.sort_unstable_by(|one, other| other.cmp(one));
     let place = majority(servers.len()).checked_sub(1);
     place.and_then(|place| values.get(place).copied()).unwrap_or_default()

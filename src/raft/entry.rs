@@ -50,6 +50,7 @@ pub struct Entries {
     slices: SmallVec<[Slice; 1]>,
 }
 
+/// The entries `from..to` of a shared block.
 #[derive(Clone)]
 struct Slice {
     block: Arc<[Entry]>,

@@ -4,7 +4,8 @@
 //! These invariants always hold:
 //! - indexes are contiguous from the base, which is not an entry of this log, to `last().index`;
 //! - terms never decrease from one entry to the next;
-//! - a run of equal terms is stored once, a size takes 8 bytes per entry;
+//! - a *run*, which is a sequence of entries of one term, stores its term only once, and each entry
+//!   takes 8 bytes;
 //! - the first configuration applies at the base, each later one from its entry on.
 
 use std::sync::Arc;
@@ -52,7 +53,7 @@ impl TryFrom<SerializedLog> for Log {
 
     fn try_from(log: SerializedLog) -> Result<Self, Self::Error> {
         let SerializedLog { runs, sizes, bytes_before, configurations } = log;
-        let ascend =
+        let is_ascending =
             |pair: &[Position]| pair[0].term < pair[1].term && pair[0].index < pair[1].index;
         let (Some(base), Some(latest)) = (runs.first(), runs.last()) else {
             return Err("the serialized log has no base entry");
@@ -62,7 +63,7 @@ impl TryFrom<SerializedLog> for Log {
             return Err("the serialized log has an index that is out of range");
         }
         let ordered = configurations.windows(2).all(|pair| pair[0].0 < pair[1].0);
-        if configurations.is_empty() || !ordered || !runs.windows(2).all(ascend) {
+        if configurations.is_empty() || !ordered || !runs.windows(2).all(is_ascending) {
             return Err(
                 "the terms or configurations of the serialized log are missing or out of order",
             );
@@ -122,6 +123,8 @@ impl Log {
         match self.run_at(index) {
             None => Position::default(),
             Some(run) if run.term <= bound.term => Position::new(run.term, index),
+            // The entry at `index` has too high a term. Take the end of the last run whose term is
+            // low enough.
             Some(_) => match self.runs.partition_point(|run| run.term <= bound.term) {
                 0 => Position::default(),
                 next => Position::new(self.runs[next - 1].term, self.runs[next].index.previous()),
@@ -199,6 +202,7 @@ impl Log {
         before.is_none_or(|(_, it)| it.learners().contains(&server))
     }
 
+    /// Appends entries, and records the terms and configurations that begin among them.
     pub(crate) fn append(&mut self, entries: &[EntryMeta]) {
         let Position { mut term, index } = self.last();
         self.append_sizes(entries.iter().map(|entry| entry.bytes));
@@ -265,6 +269,7 @@ impl Log {
         self.configurations.drain(..superseded);
     }
 
+    /// The first position of the run that contains `index`; `None` before the base.
     fn run_at(&self, index: Index) -> Option<Position> {
         match self.runs.last() {
             Some(run) if run.index <= index => Some(*run),
@@ -280,6 +285,8 @@ impl Log {
         (index - self.base().index) as usize
     }
 
+    /// The total bytes of all payloads up to and including `index`. For an index outside the log,
+    /// this is the total at the base.
     fn end_of(&self, index: Index) -> u64 {
         match self.offset(index).checked_sub(1) {
             None => self.bytes_before,

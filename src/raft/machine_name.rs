@@ -47,6 +47,7 @@ impl MachineName {
     /// # Errors
     /// If the name is empty or too long, or contains a character that is not allowed.
     pub const fn new(name: &str) -> Result<Self, InvalidMachineName> {
+        // Skip the allowed characters. A `const fn` cannot use iterators.
         let mut rest = name.as_bytes();
         while let [b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.', behind @ ..] = rest
         {

@@ -42,8 +42,8 @@ pub struct RequestVoteReply {
     pub pre_vote: bool,
     /// Granted, or the reason for the refusal.
     pub vote: Result<(), VoteRefusal>,
-    /// Granted although the voter hears from a leader, because the candidate was told to start an
-    /// election: that leader may still rely on its lease for a while.
+    /// Whether the vote was granted although the voter still hears from a leader, because an
+    /// operator forced the election. That leader may rely on its lease for a while longer.
     pub early: bool,
 }
 
@@ -60,8 +60,9 @@ pub enum VoteRefusal {
     LogBehind,
     /// The voter is recovering: it does not know what it voted for before its disk was formatted.
     Recovering,
-    /// The voter started less than the minimum election timeout ago and may have heard from a
-    /// leader just before; or more than one leader may rely on its promise.
+    /// The voter may have promised a leader to elect no other for a while, but cannot name that
+    /// leader. Either the voter started less than the minimum election timeout ago, and may have
+    /// heard from a leader just before, or more than one leader may rely on its promise.
     JustStarted,
 }
 

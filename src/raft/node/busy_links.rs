@@ -18,6 +18,7 @@ use super::role::{Follower, Role};
 use crate::{Input, Message, ServerId, Time};
 
 impl Node {
+    /// Whether this server is a follower to which data from its leader is still arriving.
     fn is_receiving_from_leader(&self, is_busy: impl Fn(ServerId, ServerId) -> bool) -> bool {
         let Role::Follower(Follower { leader: Some(leader), .. }) = &self.role else {
             return false;
@@ -57,7 +58,7 @@ pub impl Node {
         is_busy: impl Fn(ServerId, ServerId) -> bool,
     ) -> Option<Input<'static>> {
         let timing = self.options.timing;
-        let is_excused = match &self.role {
+        let is_caused_by_busy_link = match &self.role {
             Role::Leader(leader) if now >= self.check_quorum_deadline(leader) => {
                 let is_busy =
                     |peer: &Progress| is_busy(self.id, peer.id) || is_busy(peer.id, self.id);
@@ -73,7 +74,7 @@ pub impl Node {
             }
             _ => now >= self.deadline() && self.is_receiving_from_leader(is_busy),
         };
-        is_excused.then_some(Input::SetTiming(timing))
+        is_caused_by_busy_link.then_some(Input::SetTiming(timing))
     }
 
     /// Whether this message asks to replace a leader from which data is still arriving. The server

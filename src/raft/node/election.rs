@@ -2,6 +2,10 @@
 //! votes for it (section 5.2). This module has both sides: requesting and counting votes, and
 //! granting them to candidates whose log is up-to-date (section 5.4.1). Pre-votes and leader
 //! stickiness keep a server that was cut off from deposing a working leader (thesis 9.6 and 4.2.3).
+//!
+//! A server is *recovering* if its disk was formatted, so that it has forgotten its votes. It
+//! normally neither votes nor campaigns. The exception is the election that *bootstraps* a new
+//! cluster, in which all disks are empty. `rejoin.rs` has those rules.
 
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
@@ -25,7 +29,7 @@ impl Node {
             }
         }
         let why = self.timeout_reason(context.now);
-        if self.may_bootstrap() || self.options.pre_vote && self.may_campaign() {
+        if self.may_bootstrap() || (self.options.pre_vote && self.may_campaign()) {
             self.become_pre_candidate(None, why, context);
         } else if self.may_campaign() {
             self.become_candidate(None, why, context);
@@ -67,6 +71,10 @@ impl Node {
 
     /// The receiver of RequestVote in figure 2, also for pre-votes. Rule 1, which refuses
     /// candidates of earlier terms, is in `reject_stale`; rule 2 is in `reason_to_refuse`.
+    ///
+    /// The caller passes what it has determined before adopting the request's term.
+    /// `stickiness_refusal` is set if leader stickiness refuses the vote. `early` says whether a
+    /// vote would break this server's promise to a leader.
     pub(super) fn on_request_vote(
         &mut self,
         from: ServerId,
@@ -75,7 +83,10 @@ impl Node {
         early: bool,
         context: &mut Context<'_>,
     ) {
-        let vote = self.reason_to_refuse(from, &request, stickiness_refusal).map_or(Ok(()), Err);
+        let vote = match self.reason_to_refuse(from, &request, stickiness_refusal) {
+            Some(refusal) => Err(refusal),
+            None => Ok(()),
+        };
         let granted = vote.is_ok();
         let pre_vote = request.pre_vote;
         let mut binds = granted && !pre_vote;
@@ -170,6 +181,7 @@ impl Node {
         self.set_election_deadline(self.new_election_deadline(context));
     }
 
+    /// Records a vote or a refusal for the current campaign, and counts the votes.
     pub(super) fn on_request_vote_reply(
         &mut self,
         from: ServerId,
@@ -218,10 +230,14 @@ impl Node {
         if is_on(Bug::CountsAVoteTwice) {
             has_won |= campaign.votes_granted() > configuration.voters().len() / 2;
         }
-        match self.role {
-            _ if !has_won => {}
-            Role::PreCandidate(_) => self.on_pre_votes_won(context),
-            _ => self.become_leader(context),
+        if !has_won {
+            return;
+        }
+
+        if matches!(self.role, Role::PreCandidate(_)) {
+            self.on_pre_votes_won(context);
+        } else {
+            self.become_leader(context);
         }
     }
 

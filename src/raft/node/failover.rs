@@ -24,10 +24,13 @@ impl Node {
         {
             peer.heard_at = None;
         }
+
+        // This server's rank is the number of remaining voters with a lower ID.
         let timing = &self.options.timing;
         let before = |voter: &ServerId| *voter < self.id && *voter != gone;
         let rank = self.log.configuration().voters().into_iter().filter(before).count() as u32;
         let may_campaign = self.may_campaign();
+
         let Role::Follower(follower) = &mut self.role else { return };
         let Some(leader) = follower.leader.as_mut().filter(|leader| leader.id == gone) else {
             return;
@@ -36,15 +39,19 @@ impl Node {
         if !may_campaign {
             return;
         }
-        let free = if self.options.leases && self.options.check_quorum {
+
+        // With leases, no election may start until this server's promise to the leader has expired.
+        let earliest_start = if self.options.leases && self.options.check_quorum {
             self.promise.until.max(leader.heard_at + timing.election_timeout_min)
         } else {
             context.now
         };
-        let free = free.max(context.now);
-        let turn = free + timing.heartbeat.saturating_mul(1 + 2 * rank) / 8;
-        follower.election_deadline = follower.election_deadline.min(turn);
-        self.fast_failover_until = free + timing.election_timeout_min;
+        let earliest_start = earliest_start.max(context.now);
+
+        // Rank 0 waits an eighth of a heartbeat interval, and each further rank a quarter more.
+        let own_start = earliest_start + timing.heartbeat.saturating_mul(1 + 2 * rank) / 8;
+        follower.election_deadline = follower.election_deadline.min(own_start);
+        self.fast_failover_until = earliest_start + timing.election_timeout_min;
     }
 
     /// Returns when to retry an election during fast failover: between 0.5 and 1.5 heartbeat

@@ -50,6 +50,7 @@ impl Node {
         }
     }
 
+    /// Checks the requested target of a transfer, or chooses one if `to` is `None`.
     fn handover_target(
         &self,
         to: Option<ServerId>,
@@ -79,6 +80,7 @@ impl Node {
         self.best_eligible_peer(now, |_| true).map(|peer| peer.id)
     }
 
+    /// The most suitable of the eligible peers that satisfy `fits`. The lowest ID breaks ties.
     fn best_eligible_peer(&self, now: Time, fits: impl Fn(&Progress) -> bool) -> Option<&Progress> {
         let Role::Leader(leader) = &self.role else { return None };
         let rank = |peer: &&Progress| {
@@ -104,6 +106,7 @@ impl Node {
         })
     }
 
+    /// Begins a leadership transfer to the server `to`.
     pub(super) fn hand_over(
         &mut self,
         to: ServerId,
@@ -133,6 +136,7 @@ impl Node {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(handover) = leader.handover.as_mut().filter(|it| it.to == to) else { return };
         let Some(peer) = leader.peers.iter().find(|peer| peer.id == to) else { return };
+
         let ready = if handover.timeout_now_sent {
             peer.match_index == last_log.index
         } else {
@@ -143,6 +147,7 @@ impl Node {
         if !ready || leader.no_commit_before.is_some() {
             return;
         }
+
         if !handover.timeout_now_sent {
             handover.timeout_now_sent = true;
             handover.until = context.now + self.options.timing.election_timeout_min;
@@ -164,14 +169,19 @@ impl Node {
         if handover.timeout_now_sent {
             // The leader has begun no round since it sent `TimeoutNow`, so check-quorum counts from
             // now.
-            leader.confirmed.1 = context.now;
+            let (_, quorum_confirmed_at) = &mut leader.confirmed;
+            *quorum_confirmed_at = context.now;
         }
+
         // Back off for as long as this server has led, so that repeated failures become less and
         // less frequent.
         let led = context.now.since(leader.elected_at);
         leader.priority_backoff_until =
             context.now + led.clamp(backoff, backoff.saturating_mul(MAX_PRIORITY_BACKOFF_FACTOR));
         context.effects.push(Effect::HandoverAborted { to: handover.to });
+
+        // After an optional transfer, the leader resumes. If it was removed or has stalled, it
+        // steps down.
         let why = match handover.why {
             HandoverReason::Ordered | HandoverReason::Priority => {
                 self.begin_round(context);
@@ -246,24 +256,24 @@ impl Node {
             return;
         }
 
-        // `best` picks the eligible voter whose disk or state machine is furthest ahead of this
-        // one.
-        let best = |works: fn(&Progress) -> Index, than: Index| {
+        // Picks the eligible voter with the highest `progress`, if that exceeds this leader's
+        // `own`.
+        let furthest_ahead = |progress: fn(&Progress) -> Index, own: Index| {
             let Role::Leader(leader) = &self.role else { return None };
-            let best = self.eligible_peers(leader, now).max_by_key(|peer| works(peer));
-            best.filter(|peer| works(peer) > than).map(|peer| peer.id)
+            let best = self.eligible_peers(leader, now).max_by_key(|peer| progress(peer));
+            best.filter(|peer| progress(peer) > own).map(|peer| peer.id)
         };
 
         // If the other voters commit without this server's disk, they can also elect and follow a
         // new leader without it. Otherwise a new leader could probably not even serve reads, which
         // wait for its first entry: it would have to reach voters that this leader cannot reach.
-        let dispensable = committed > durable;
+        let others_commit_alone = committed > durable;
         if disk_stalled
-            && dispensable
-            && let Some(to) = best(|peer| peer.match_index, durable)
+            && others_commit_alone
+            && let Some(to) = furthest_ahead(|peer| peer.match_index, durable)
         {
             self.hand_over(to, HandoverReason::DiskStalled, context);
-        } else if machine_stalled && let Some(to) = best(|peer| peer.applied, applied) {
+        } else if machine_stalled && let Some(to) = furthest_ahead(|peer| peer.applied, applied) {
             self.hand_over(to, HandoverReason::ApplyStalled, context);
         } else if !backing_off
             && self.higher_priority_peer(now, |peer| peer.has_been_sent(last)).is_some()
@@ -287,9 +297,10 @@ impl Node {
         (!busy && configuration.priority(peer.id) > own).then_some(peer)
     }
 
-    /// Begins a trial with a new entry: those in the log may have been written long ago, and say
-    /// nothing about how fast the disks are now. `applied` is an earlier index, because reports
-    /// about the state machines of peers always lag a little.
+    /// Begins a trial by appending a new entry. The existing entries may have been written long
+    /// ago, and so say nothing about how fast the disks are now. To pass, a peer must also have
+    /// applied the index `applied`. That is this leader's applied index of an earlier round,
+    /// because the peers' reports always lag a little.
     fn begin_trial(&mut self, applied: Index, context: &mut Context<'_>) {
         let timing = self.options.timing;
         let entry = self.append_no_op(context).index;
@@ -312,8 +323,8 @@ impl Node {
         }
         let passed =
             |peer: &Progress| peer.match_index >= trial.entry && peer.applied >= trial.applied;
-        let wait = trial.until.since(now) > self.options.timing.heartbeat;
-        let peer = self.higher_priority_peer(now, |peer| wait || passed(peer))?;
+        let has_time_left = trial.until.since(now) > self.options.timing.heartbeat;
+        let peer = self.higher_priority_peer(now, |peer| has_time_left || passed(peer))?;
         passed(peer).then_some(peer.id)
     }
 }

@@ -95,20 +95,22 @@ pub impl Node {
         })
     }
 
-    /// Whether a snapshot is being sent to any live peer for which `is_meant` returns true.
-    fn sends_snapshot_to(&self, is_meant: impl Fn(ServerId) -> bool, now: Time) -> bool {
-        self.live_peers(now)
-            .any(|peer| matches!(peer.state, ProgressState::Snapshot { .. }) && is_meant(peer.id))
+    /// Whether a snapshot is being sent to any live peer for which `is_selected` returns true.
+    fn sends_snapshot_to(&self, is_selected: impl Fn(ServerId) -> bool, now: Time) -> bool {
+        self.live_peers(now).any(|peer| {
+            matches!(peer.state, ProgressState::Snapshot { .. }) && is_selected(peer.id)
+        })
     }
 
-    /// Whether the leader has paused replication to any live peer for which `is_meant` returns
+    /// Whether the leader has paused replication to any live peer for which `is_selected` returns
     /// true, because the peer needs a snapshot or has too many unacknowledged entries.
-    fn withholds_log_from(&self, is_meant: impl Fn(ServerId) -> bool, now: Time) -> bool {
+    fn withholds_log_from(&self, is_selected: impl Fn(ServerId) -> bool, now: Time) -> bool {
         let last = self.log.last().index;
         let limits = &self.options.limits;
         self.live_peers(now).any(|peer| {
             let saturated = peer.next_index <= last && peer.is_saturated(&self.log, limits);
-            is_meant(peer.id) && (saturated || matches!(peer.state, ProgressState::Snapshot { .. }))
+            is_selected(peer.id)
+                && (saturated || matches!(peer.state, ProgressState::Snapshot { .. }))
         })
     }
 

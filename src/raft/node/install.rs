@@ -19,13 +19,15 @@ use crate::{
 };
 
 impl Node {
-    /// Whether the log no longer has the next entry for this peer.
+    /// Whether the log no longer has the next entry for the peer at index `place` of the leader's
+    /// peers.
     pub(super) fn needs_snapshot(&self, place: usize) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         leader.peers[place].next_index <= self.log.base().index
     }
 
-    /// Offers the snapshot to a peer. The offer is repeated only with heartbeats (`again`).
+    /// Offers the snapshot to the peer at index `place`. An earlier offer is repeated only if
+    /// `again` is set, as it is for heartbeats.
     pub(super) fn offer_snapshot_to(
         &mut self,
         place: usize,
@@ -53,6 +55,7 @@ impl Node {
         context.send(peer.id, offer);
     }
 
+    /// Records a follower's progress, and sends it the part of the snapshot that it requests.
     pub(super) fn on_install_snapshot_reply(
         &mut self,
         from: ServerId,
@@ -65,23 +68,27 @@ impl Node {
         let round = leader.round;
         let Some(peer) = leader.peer_mut(from) else { return };
         peer.heard_at = Some(context.now);
-        let heard = !reply.recovering && peer.on_round_answered(reply.round);
+        let has_answered_new_round = !reply.recovering && peer.on_round_answered(reply.round);
         if let ProgressState::Snapshot { last_included, have } = &mut peer.state
             && *last_included == reply.last_included
         {
             *have = reply.have;
             // Snapshots that end before the base may have been deleted with that part of the log.
-            if let Some(part) = reply.want.filter(|_| reply.last_included.index >= base) {
+            if let Some(part) = reply.want
+                && reply.last_included.index >= base
+            {
                 let last_included = reply.last_included;
                 let part = InstallSnapshot { term, last_included, round, part: Some(part) };
                 context.send(from, part);
             }
         }
-        if heard {
+        if has_answered_new_round {
             self.confirm_round(context);
         }
     }
 
+    /// Handles an offer or a part of the leader's snapshot. A follower that does not need the
+    /// snapshot only acknowledges it. Otherwise the driver takes over.
     pub(super) fn on_install_snapshot(
         &mut self,
         from: ServerId,
@@ -90,9 +97,10 @@ impl Node {
     ) {
         self.follow(from, install.round, context);
         let last_included = install.last_included;
-        if self.covers(last_included) {
+        if self.has_all_entries_up_to(last_included) {
             self.commit_to(last_included.index, context);
-            self.acknowledge_up_to(last_included.index, false, context);
+            let written = false;
+            self.acknowledge_up_to(last_included.index, written, context);
             return self.maybe_end_recovery(context);
         }
         context.effects.push(match install.part {
@@ -101,11 +109,12 @@ impl Node {
         });
     }
 
-    /// Whether this server has everything that the snapshot covers, as entries that it knows to be
-    /// committed or that the snapshot proves to be.
-    fn covers(&self, last_included: Position) -> bool {
-        let older = last_included.index <= self.commit_index;
-        older || self.log.contains(last_included)
+    /// Whether this server already has everything that a snapshot covers. That is so if its commit
+    /// index has reached the snapshot's last entry, or if its log contains that entry, which the
+    /// snapshot proves to be committed.
+    fn has_all_entries_up_to(&self, last_included: Position) -> bool {
+        let is_committed = last_included.index <= self.commit_index;
+        is_committed || self.log.contains(last_included)
     }
 
     /// Tells the leader how much of the offered snapshot the driver has, and requests parts of it.
@@ -138,9 +147,11 @@ impl Node {
     /// the meantime (TRAPS 8).
     pub(super) fn on_fetched(&mut self, snapshot: &SnapshotMeta, context: &mut Context<'_>) {
         let last_included = snapshot.last_included;
-        if matches!(self.role, Role::Leader(_)) || self.covers(last_included) {
+        if matches!(self.role, Role::Leader(_)) || self.has_all_entries_up_to(last_included) {
             return;
         }
+
+        // Replace the log. Nothing of it is durable until the driver has written the installation.
         let mut log = crate::log::Log::new(last_included, snapshot);
         if is_on(Bug::DisjointMajoritiesAfterSnapshot) {
             log.keep_configuration_of(&self.log);
@@ -149,14 +160,16 @@ impl Node {
         self.snapshot = snapshot.clone();
         self.durable_index = Index(0);
         self.truncated_in = self.current_term;
-        let before = std::mem::replace(&mut self.commit_index, last_included.index);
+        let previous_commit = std::mem::replace(&mut self.commit_index, last_included.index);
         context.effects.push(Effect::Install(Box::new(snapshot.clone())));
         context.effects.push(Effect::Commit(last_included.index));
-        if snapshot.configured_at > before {
+        if snapshot.configured_at > previous_commit {
             let at = self.log.configured_at();
             let configuration = self.log.configuration().clone();
             context.effects.push(Effect::Configured { at, configuration });
         }
+
+        // Acknowledge the snapshot to the leader once it is durable.
         if let Role::Follower(Follower { leader: Some(leader), .. }) = &mut self.role {
             leader.matched = last_included.index;
             leader.reply_pending = true;
@@ -164,27 +177,33 @@ impl Node {
     }
 
     /// Offers the latest snapshot, with the next heartbeat, to peers that are fetching one that the
-    /// driver no longer has. The driver has only the two snapshots in `kept`.
-    fn replace_stale_offers(&mut self, kept: [Position; 2]) {
+    /// driver no longer has. The driver keeps only the `previous` and the `latest` snapshot.
+    fn replace_stale_offers(&mut self, previous: Position, latest: Position) {
         let Role::Leader(leader) = &mut self.role else { return };
         for peer in &mut leader.peers {
             if let ProgressState::Snapshot { last_included, .. } = peer.state
-                && !kept.contains(&last_included)
+                && last_included != previous
+                && last_included != latest
             {
-                peer.become_snapshot(kept[1]);
+                peer.become_snapshot(latest);
             }
         }
     }
 
-    /// Compacts the log after a snapshot of this server's own state has reached its disk. The log
-    /// keeps a short tail, the entries that follow a snapshot in transfer, and those needed by
-    /// peers that have reached the previous snapshot (TRAPS 59). So the log reaches back to the
-    /// previous snapshot at most. If the same snapshot is reported again, a disk needs space, and
-    /// no tail remains.
+    /// Compacts the log after a snapshot of this server's own state has reached its disk.
+    ///
+    /// The log keeps a short tail, the entries that follow a snapshot in transfer, and the entries
+    /// needed by peers that have reached the previous snapshot (TRAPS 59). So the log reaches back
+    /// to the previous snapshot at most.
+    ///
+    /// The driver reports the same snapshot again when a disk needs space. The log then keeps no
+    /// tail.
     pub(super) fn on_snapshotted(&mut self, snapshot: &SnapshotMeta, context: &mut Context<'_>) {
         let end = snapshot.last_included;
         let before = self.snapshot.last_included.index;
-        self.replace_stale_offers([self.snapshot.last_included, end]);
+        self.replace_stale_offers(self.snapshot.last_included, end);
+
+        // The same snapshot was reported again, so drop as much of the log as possible.
         if end == self.snapshot.last_included {
             let base = self.log.base().index;
             self.replace_withheld_entries(context);
@@ -193,6 +212,7 @@ impl Node {
             }
             return;
         }
+
         if end.index <= before || !self.log.contains(end) {
             return; // Another snapshot was installed in the meantime.
         }
@@ -226,9 +246,9 @@ impl Node {
     }
 
     /// Switches saturated peers to the snapshot, if it would bring them further than the entries
-    /// that they were sent. Such peers get no more entries because they acknowledge none: their
-    /// disks may be full, and later entries may free space by deleting data. The log is not kept
-    /// for them, and the next heartbeat offers the snapshot.
+    /// that they were sent. A peer is *saturated* if it has so many unacknowledged entries that it
+    /// gets no more. Its disk may be full, and later entries may free space by deleting data. The
+    /// log is not kept for such a peer, and the next heartbeat offers it the snapshot.
     fn replace_withheld_entries(&mut self, context: &mut Context<'_>) {
         let end = self.snapshot.last_included.index;
         let limits = &self.options.limits;

@@ -5,10 +5,12 @@
 //! next, so a new leader continues where the old one stopped, and a crash at any time leaves a
 //! working configuration.
 //!
-//! A new member has caught up when the entries that the leader had at the start of a round reach it
-//! in less than the minimum election timeout. All new members begin to vote at the same time. No
-//! change begins while the latest configuration is joint, uncommitted or not the expected one, or
-//! before the leader has committed an entry of its term.
+//! A new member catches up in rounds. Each round's goal is the leader's last entry at the start of
+//! the round. The member has caught up once a round takes less than the minimum election timeout.
+//! All new members begin to vote at the same time.
+//!
+//! No change begins while the latest configuration is joint, uncommitted or not the expected one,
+//! or before the leader has committed an entry of its term.
 //!
 //! The leader continues sending to a removed server until that server has applied its removal, but
 //! no longer than four election timeouts. Later, pre-vote and leader stickiness keep it from
@@ -104,8 +106,8 @@ impl Node {
         }
 
         // If the change adds no voter, no server has to catch up, so enter joint consensus at once.
-        let known = wanted.target().iter().all(|voter| current.is_voter(*voter));
-        Ok(if wanted.is_changing() && known { wanted.enter_joint() } else { wanted })
+        let adds_no_voter = wanted.target().iter().all(|voter| current.is_voter(*voter));
+        Ok(if wanted.is_changing() && adds_no_voter { wanted.enter_joint() } else { wanted })
     }
 
     /// Checks that a majority of the future voters responds, and that one of them may lead. New
@@ -170,12 +172,16 @@ impl Node {
         let notice_period = timeout.saturating_mul(REMOVAL_NOTICE_TIMEOUTS);
         let Role::Leader(Leader { peers, .. }) = &mut self.role else { return };
         let configuration = self.log.configuration();
+
+        // Add the new members.
         for id in configuration.members() {
             if id != self.id && peers.iter().all(|peer| peer.id != id) {
                 peers.push(Progress::new(id, last));
             }
         }
         peers.sort_unstable_by_key(|peer| peer.id);
+
+        // Start or cancel each peer's removal notice, and its catch-up as a future voter.
         for peer in peers {
             peer.removal_notice_until = if configuration.is_member(peer.id) {
                 None
@@ -193,7 +199,7 @@ impl Node {
     /// round in less than the minimum election timeout, so that it does not delay commits as a
     /// voter (thesis 4.2.1, TRAPS 38).
     pub(super) fn check_catch_up(&mut self, from: ServerId, context: &mut Context<'_>) {
-        let quick = self.options.timing.election_timeout_min;
+        let max_round_duration = self.options.timing.election_timeout_min;
         let last = self.log.last().index;
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(peer) = leader.peer_mut(from) else { return };
@@ -201,7 +207,8 @@ impl Node {
         if !peer.counts_for_quorum() || peer.match_index < goal {
             return;
         }
-        peer.caught_up = context.now.since(began) <= quick;
+        // The peer has reached this round's goal. Judge the round, and begin the next.
+        peer.caught_up = context.now.since(began) <= max_round_duration;
         peer.catching_up = Some((last, context.now));
         self.advance_membership_change(context);
     }
