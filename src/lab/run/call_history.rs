@@ -1,5 +1,11 @@
 //! The runner records every file command and its response in a [`CallHistory`]. `expect
 //! linearizable` gives that history to the linearizability checker.
+//!
+//! The check is per file, and leaves out a file whose history is incomplete: one whose content was
+//! too long to keep, or that an *unmodelled* change affected. That is a change for which the
+//! checker has no operation, such as a copy or the rename of a folder.
+//!
+//! A *reference* is how a client names a file: by its name, its uuid, or a prefix of its uuid.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +28,8 @@ use super::known_names::{KnownNames, is_uuid};
 use super::stale_reads::StaleReads;
 use crate::model::Model;
 
-/// The longest content that is kept, in bytes. A file that had a longer one is not checked.
+/// The longest content that is kept, in bytes. A file that ever had a longer content is not
+/// checked.
 pub(super) const MAX_CONTENT: usize = 1 << 20;
 /// The most bytes of content that are kept.
 const MAX_BYTES: usize = 256 << 20;
@@ -30,14 +37,15 @@ const MAX_BYTES: usize = 256 << 20;
 const MAX_CALLS: usize = 1_000_000;
 
 /// The calls of the clients and their answers. Bounded by [`MAX_CALLS`] and [`MAX_BYTES`], unless
-/// it is kept whole.
+/// `keep_whole` has lifted the limits.
 #[derive(Default)]
 pub(super) struct CallHistory {
     /// The calls on files, each of which names its file as the client did.
     calls: Vec<Call>,
     lock_calls: Vec<LockCall>,
-    /// How often clients did something with a lock that no call shows.
+    /// How often each lock event occurred that is not a recorded call.
     lock_events: BTreeMap<&'static str, u64>,
+    /// The total size of the contents that are kept.
     bytes: usize,
     /// The latest timestamp. No two calls or answers have the same one.
     latest: u64,
@@ -48,13 +56,14 @@ pub(super) struct CallHistory {
     names: KnownNames,
     /// Files that had a content too long to keep.
     unchecked: BTreeSet<String>,
-    /// The files of each change that the check does not model, as the client named them. Those that
-    /// end with `/` are folders.
+    /// The files of each unmodelled change, as the client named them. Names that end with `/` are
+    /// folders.
     unmodelled: Vec<Vec<String>>,
-    /// The first read whose result proved false.
+    /// A description of the first read that is known to have returned a wrong result.
     false_read: Option<String>,
     pub(super) stale_reads: StaleReads,
-    /// What checks the clients that use all commands, instead of this history.
+    /// The reference model for the workload that uses all commands. The calls of that workload are
+    /// checked against the model, and not recorded here.
     pub(super) model: Option<Rc<RefCell<Model>>>,
 }
 
@@ -92,21 +101,23 @@ pub(crate) struct CallTally {
     pub(crate) writes: u64,
     /// Reads that returned a content.
     pub(crate) reads: u64,
-    /// Calls whose outcome their client does not know.
+    /// Calls whose outcome the client does not know.
     pub(crate) unknown: u64,
-    /// Whether some cannot be checked: too many calls, or contents too long to keep.
+    /// Whether some calls cannot be checked: there were too many, a content was too long to keep,
+    /// or a change was unmodelled.
     pub(crate) unchecked: bool,
-    /// How often each thing has happened to locks.
+    /// How often each kind of lock event has occurred.
     pub(crate) locks: BTreeMap<&'static str, u64>,
 }
 
 impl CallHistory {
+    /// Lifts the limits on the size of the history, for a run that is known to end.
     pub(super) fn keep_whole(&mut self) {
         self.whole = true;
     }
 
-    /// Records the start of a call. `content` is what it writes, or `None` if that is too long to
-    /// keep.
+    /// Records the start of a call. `content` is what the call writes, or `None` if the content is
+    /// too long to keep.
     pub(super) fn begin(
         &mut self,
         client: u64,
@@ -114,7 +125,7 @@ impl CallHistory {
         content: Option<&[u8]>,
         operation: impl FnOnce(Content) -> Operation,
     ) -> PendingCall {
-        if !self.has_room() {
+        if !self.check_capacity() {
             return PendingCall(None);
         }
         let kept = Content(Bytes::copy_from_slice(content.unwrap_or_default()));
@@ -166,7 +177,7 @@ impl CallHistory {
         now: Time,
         operation: LockOperation,
     ) -> PendingLockCall {
-        if !self.has_room() {
+        if !self.check_capacity() {
             return PendingLockCall(None);
         }
         let invoked = self.next_timestamp(now);
@@ -180,7 +191,9 @@ impl CallHistory {
         now: Time,
         outcome: LockOutcome,
     ) {
-        if let Some(place) = pending.0.filter(|_| !self.full) {
+        if let Some(place) = pending.0
+            && !self.full
+        {
             let at = self.next_timestamp(now);
             self.lock_calls[place].answer = Some(LockAnswer { at, outcome });
         }
@@ -190,7 +203,8 @@ impl CallHistory {
         *self.lock_events.entry(what).or_default() += 1;
     }
 
-    fn has_room(&mut self) -> bool {
+    /// Marks the history as full if it has reached a limit. Returns whether another call fits.
+    fn check_capacity(&mut self) -> bool {
         let calls = self.calls.len() + self.lock_calls.len();
         self.full |= !self.whole && (calls == MAX_CALLS || self.bytes >= MAX_BYTES);
         !self.full
@@ -200,8 +214,8 @@ impl CallHistory {
         self.unchecked.insert(name.to_owned());
     }
 
-    /// Excludes these files and folders from the check, because of a change that it does not model.
-    /// Returns the number of the change.
+    /// Excludes these files and folders from the check, because an unmodelled change affects them.
+    /// Returns the number of the change, for `readmit_change`.
     pub(super) fn exclude_change(&mut self, files: Vec<String>) -> usize {
         self.unmodelled.push(files);
         self.unmodelled.len() - 1
@@ -246,8 +260,8 @@ impl CallHistory {
         self.names.record_folder(from, to);
     }
 
-    /// Returns the latest name of the file that is meant, if it is known. Unlike a uuid, it means
-    /// the same in another run.
+    /// Returns the latest name of the referenced file, or the reference itself if the name is
+    /// unknown. Unlike a uuid, a name identifies the same file in another run.
     pub(super) fn name_of(&self, reference: &str) -> String {
         self.names.latest(reference)
     }
@@ -274,16 +288,20 @@ impl CallHistory {
             self.calls.iter().flat_map(|call| self.possible_calls(call)).collect();
         let unchecked = self.unchecked_files(&calls);
         calls.retain(|call| affected_names(&call.operation).all(|name| !unchecked.contains(name)));
+
+        // Keep the lock calls that do not depend on a file that is left out.
         let files: BTreeSet<&str> =
             calls.iter().flat_map(|it| affected_names(&it.operation)).collect();
         let is_checked = |call: &&LockCall| match (&call.operation, call.outcome()) {
-            // A statement may have taken the name.
+            // The lock may have been refused because a file command had taken its name, which the
+            // lock calls alone cannot explain.
             (LockOperation::Take { lock }, LockOutcome::Other(Outcome::NameExists)) => {
                 !unchecked.contains(lock) && !files.contains(lock.as_str())
             }
             (operation, _) => operation.change().is_none_or(|it| !unchecked.contains(it.name())),
         };
         let lock_calls: Vec<_> = self.lock_calls.iter().filter(is_checked).cloned().collect();
+
         let history = History::from_calls(calls).and_then(|mut history| {
             lock_calls.into_iter().try_for_each(|call| history.add_lock_call(call))?;
             Ok(history)
@@ -304,9 +322,10 @@ impl CallHistory {
         operations.map(|operation| Call { operation, ..recorded.clone() }).collect()
     }
 
-    /// Returns the files that cannot be checked, including those connected to them by a call on
-    /// both.
+    /// Returns the files that cannot be checked. If a call affects two files, as a rename does, and
+    /// one of them cannot be checked, then neither can the other.
     fn unchecked_files(&self, calls: &[Call]) -> BTreeSet<String> {
+        // Start with the excluded files, and the files in the excluded folders.
         let mut unchecked = self.unchecked.clone();
         let (folders, files): (Vec<&String>, Vec<&String>) =
             self.unmodelled.iter().flatten().partition(|name| name.ends_with('/'));
@@ -316,6 +335,8 @@ impl CallHistory {
         let is_inside =
             |name: &&str| name.match_indices('/').any(|(at, _)| folders.contains(&name[..=at]));
         unchecked.extend(names.filter(is_inside).map(str::to_owned));
+
+        // Connect the two files of each call that affects two.
         let mut connected: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for call in calls {
             let mut names = affected_names(&call.operation);
@@ -324,10 +345,15 @@ impl CallHistory {
                 connected.entry(other).or_default().push(one);
             }
         }
-        let mut open: Vec<String> = unchecked.iter().cloned().collect();
-        while let Some(name) = open.pop() {
-            let others = connected.remove(name.as_str()).into_iter().flatten().map(str::to_owned);
-            open.extend(others.filter(|other| unchecked.insert(other.clone())));
+
+        // Add every file that is connected to an unchecked file, directly or indirectly.
+        let mut pending: Vec<String> = unchecked.iter().cloned().collect();
+        while let Some(name) = pending.pop() {
+            for other in connected.remove(name.as_str()).unwrap_or_default() {
+                if unchecked.insert(other.to_owned()) {
+                    pending.push(other.to_owned());
+                }
+            }
         }
         unchecked
     }
@@ -351,6 +377,7 @@ impl CallHistory {
         }
     }
 
+    /// Returns `now` in nanoseconds, increased if necessary so that timestamps strictly increase.
     fn next_timestamp(&mut self, now: Time) -> u64 {
         self.latest = now.as_nanos().max(self.latest + 1);
         self.latest

@@ -1,5 +1,6 @@
-//! A [`Caller`] executes file commands for the runner. It sends each through a client, records it
-//! in the history, and describes its result.
+//! A [`Caller`] executes the file commands of the console and of scenarios, on behalf of the
+//! runner. It sends each command through a client, records the call in the history for the
+//! linearizability check, and describes the result to the user.
 
 use std::cell::RefCell;
 use std::io;
@@ -28,32 +29,38 @@ use super::shown_calls::ShownCalls;
 /// Runs file commands, in the foreground or in the background.
 #[derive(Clone)]
 pub(super) struct Caller {
-    /// Clones share its session.
+    /// The client of the file store. Its clones share one session.
     pub(super) client: Client,
+    /// The custom state machine, if the cluster runs one instead of the file store.
     pub(super) machine: Option<Rc<dyn OwnMachine>>,
     pub(super) clock: Clock,
     pub(super) clock_kind: ClockKind,
     pub(super) screen: Rc<dyn Screen>,
+    /// The history for the linearizability check.
     pub(super) calls: Rc<RefCell<CallHistory>>,
+    /// The recent calls, for display.
     pub(super) shown: Rc<RefCell<ShownCalls>>,
+    /// The named clients that hold locks or wait for them.
     pub(super) holders: Rc<RefCell<Holders>>,
-    /// The only server that the client asks.
+    /// The only server that the client contacts, if the command is directed at one.
     pub(super) server: Option<ServerId>,
-    /// Whether it sends some requests to a user's own state machine twice, as a network might.
+    /// Whether some requests to a custom state machine are sent twice, as if the network had
+    /// duplicated them.
     pub(super) duplicates: bool,
     /// Which client this is in the history: 0 is the foreground.
     pub(super) number: u64,
     /// The directory that relative host paths start from.
     pub(super) base_dir: PathBuf,
-    /// Whether this is the directory of a scenario, which writes only there.
+    /// Whether `base_dir` is the directory of a scenario. A scenario may write only there.
     pub(super) in_scenario: bool,
+    /// Whether `get` may write files on the host.
     pub(super) host_writes: bool,
 }
 
 /// Bytes to be sent to the cluster.
 pub(super) struct Payload {
     size: u64,
-    /// All of them, unless they are more than [`MAX_CONTENT`].
+    /// The whole content, unless it is longer than [`MAX_CONTENT`].
     whole: Option<Bytes>,
     chunks: Chunks,
 }
@@ -65,16 +72,19 @@ impl From<Bytes> for Payload {
     }
 }
 
+/// The result of reading the current version of a file.
 pub(super) struct ReadResult {
     pub(super) file: FileInfo,
     /// The whole content, unless it is too long to keep.
     pub(super) content: Option<Bytes>,
-    /// The index that the answer includes; for a stale read, exactly the one it reflects.
+    /// A log index up to which the answer includes all changes. A stale read reflects exactly the
+    /// state at this index.
     pub(super) index: Index,
 }
 
 impl Caller {
-    /// Runs a command and shows what it asked for. Returns a description of the outcome.
+    /// Runs a command, and shows any output, such as a listing. Returns a description of the
+    /// outcome.
     pub(super) async fn call(&self, command: &FileCommand) -> Result<String, Failure> {
         let mut shown = ShownCalls::begin(&self.shown, command, self.server, self.clock);
         let done = match self.carry_out(command).await {
@@ -90,7 +100,8 @@ impl Caller {
             FileCommand::Load(load) => self.load(load).await.map(|file| describe_loaded(&file)),
             FileCommand::Write { name, content, revision } => {
                 let (data, path) = self.data(content)?;
-                let done = self.conditional(name, *revision).create(name, data, true).await;
+                let replace = true;
+                let done = self.conditional(name, *revision).create(name, data, replace).await;
                 let answer = done.map_err(|error| source_failure(error, &path))?.answer;
                 self.warn_of_unicode_variant(&answer).await;
                 describe_change(&answer)
@@ -118,7 +129,7 @@ impl Caller {
                 self.conditional(file, *revision).rename_folder(file, name).await
             }
             FileCommand::Rename { name, replace: true, .. } | FileCommand::Copy { name, .. } => {
-                let (command, _, file) = self.part(command)?;
+                let (command, _, file) = self.to_store_command(command)?;
                 let done = self.unmodelled_change(command, &[], vec![file, name.clone()]).await?;
                 self.warn_of_unicode_variant(&done.answer).await;
                 self.calls.borrow_mut().record_names(&done.answer);
@@ -205,7 +216,8 @@ impl Caller {
         describe_change(&done.map_err(|error| source_failure(error, &path))?.answer)
     }
 
-    /// Returns the bytes, and the host path that they come from; for a text, the path is empty.
+    /// Returns the content as a payload, and the host path that it comes from. The path is empty
+    /// for literal text.
     fn data(&self, content: &Content) -> Result<(Payload, PathBuf), HostError> {
         match content {
             Content::Text(text) => Ok((Bytes::copy_from_slice(text).into(), PathBuf::new())),
@@ -216,8 +228,10 @@ impl Caller {
         }
     }
 
+    /// Applies several changes atomically, and describes each.
     async fn batch(&self, parts: &[FileCommand]) -> Result<String, Failure> {
-        let changes = parts.iter().map(|part| self.part(part)).collect::<Result<Vec<_>, _>>()?;
+        let changes =
+            parts.iter().map(|part| self.to_store_command(part)).collect::<Result<Vec<_>, _>>()?;
         let commands = changes.iter().map(|(command, data, _)| (command.clone(), &data[..]));
         let (command, data) = Command::batch(commands);
         let new_names = parts.iter().filter_map(|part| match part {
@@ -226,6 +240,7 @@ impl Caller {
         });
         let files = changes.iter().map(|(.., file)| file.clone()).chain(new_names).collect();
         let done = self.unmodelled_change(command, &data, files).await?;
+
         let Answer::Batch(answers) = done.answer else { return Err(unknown_answer().into()) };
         for answer in &answers {
             self.warn_of_unicode_variant(answer).await;
@@ -249,8 +264,10 @@ impl Caller {
         Ok(format!("`{from}` is `{to}` now"))
     }
 
-    /// Makes a change that the check for linearizability does not model. It does not cover these
-    /// files and folders from now on, because others may see the change before it is answered.
+    /// Makes a change that the linearizability checker has no operation for, and excludes the
+    /// affected `files` and folders from the check. They are excluded before the request is sent,
+    /// because other clients may see the change before it is answered. A definite failure undoes
+    /// the exclusion.
     async fn unmodelled_change(
         &self,
         command: Command,
@@ -269,8 +286,9 @@ impl Caller {
         done
     }
 
-    /// Returns the command for one change of a batch, its data, and the file that it changes.
-    fn part(&self, part: &FileCommand) -> Result<(Command, Bytes, String), Failure> {
+    /// Translates a single change, such as one part of a batch, into a command of the file store.
+    /// Returns the command, its data, and the file that it changes.
+    fn to_store_command(&self, part: &FileCommand) -> Result<(Command, Bytes, String), Failure> {
         let whole = |data: Payload| {
             data.whole.filter(|bytes| bytes.len() <= MAX_DATA).ok_or_else(|| {
                 Failure::Other(format!(
@@ -355,6 +373,7 @@ impl Caller {
         seen: &ReadResult,
         line: Bytes,
     ) -> Result<ClientResponse, ClientError> {
+        // The history can record the condition only if the content that was read has been kept.
         let Some(holds) = seen.content.clone() else {
             return self.append_data(seen.file.name.as_str(), line.into()).await;
         };
@@ -409,9 +428,8 @@ impl Caller {
         // If host writes are off, or the path is `/dev/null`, the file is read but not kept.
         let path = self.host_path(path);
         let folder = self.in_scenario.then_some(&*self.base_dir);
-        let keeps = self.host_writes && path != Path::new(NOWHERE);
-        let output = keeps.then(|| AtomicFile::create(&path, folder));
-        let mut output = output.transpose()?;
+        let keeps_file = self.host_writes && path != Path::new(NOWHERE);
+        let mut output = if keeps_file { Some(AtomicFile::create(&path, folder)?) } else { None };
 
         // The progress display needs the size in advance.
         let size = match view {
@@ -439,7 +457,7 @@ impl Caller {
         Ok(format!("wrote {written} to {}", path.display()))
     }
 
-    /// Returns the metadata of a file, and the index that the answer includes.
+    /// Returns the metadata of a file, and a log index up to which the answer includes all changes.
     pub(super) async fn stat(
         &self,
         file: &str,
@@ -544,8 +562,7 @@ impl Caller {
             Ok((Answer::Stat(file), index)) => (file, index),
             other => {
                 let error = other.err().unwrap_or_else(unknown_answer);
-                if let (ClientError::Damaged { .. }, true) =
-                    (&error, consistency != Consistency::Stale)
+                if matches!(error, ClientError::Damaged { .. }) && consistency != Consistency::Stale
                 {
                     calls.record_false_read(format!(
                         "a read of `{file}` was neither of one version nor of another"
@@ -583,16 +600,18 @@ impl Caller {
     /// Checks a stale read: the file must have had this content at the index that the answer named,
     /// and that index must have been applied. A read that cannot be checked is taken to be correct.
     pub(super) async fn check_stale(&self, seen: &ReadResult) {
-        let mut then = Vec::new();
+        let mut content_at_index = Vec::new();
         let keep = |bytes: &[u8]| {
-            then.extend_from_slice(bytes);
+            content_at_index.extend_from_slice(bytes);
             Ok(())
         };
         let name = seen.file.name.as_str();
         let index = seen.index;
         let uuid = seen.file.uuid.to_string();
         let found = match self.client.read_at(&uuid, index, keep).await {
-            Ok(_) if seen.content.as_ref().is_none_or(|content| *content == then) => return,
+            Ok(_) if seen.content.as_ref().is_none_or(|content| *content == content_at_index) => {
+                return;
+            }
             Ok(_) => format!("`{name}` had another content then"),
             Err(ClientError::Refused(
                 refusal @ (Refusal::NotYet { .. } | Refusal::NoSuchFile { .. }),
@@ -649,6 +668,7 @@ impl Caller {
         Ok(Payload { size, whole, chunks })
     }
 
+    /// Records the start of a call in the history. `content` is `None` if it is too long to keep.
     fn begin(
         &self,
         content: Option<&[u8]>,
@@ -691,8 +711,8 @@ impl Caller {
     /// Returns the progress display of a transfer. Only large transfers in the foreground are
     /// shown.
     fn transfer(&self, what: String, total: u64) -> Transfer<'_> {
-        let larger = self.number == 0 && total > MAX_CONTENT as u64;
-        Transfer { screen: larger.then_some(&*self.screen), what, total }
+        let is_shown = self.number == 0 && total > MAX_CONTENT as u64;
+        Transfer { screen: is_shown.then_some(&*self.screen), what, total }
     }
 }
 
@@ -746,7 +766,8 @@ fn describe_change(answer: &Answer) -> Result<String, Failure> {
     })
 }
 
-/// Says which index a stale answer reflects; empty for other answers.
+/// Returns a suffix that names the index that a stale answer reflects. It is empty for other
+/// answers.
 pub(super) fn as_of(consistency: Consistency, index: Index) -> String {
     if consistency == Consistency::Stale { format!(", as of entry {index}") } else { String::new() }
 }

@@ -15,7 +15,7 @@ use jangada_storage::DiskKind;
 
 /// A cluster that scenarios run on.
 pub trait Cluster: 'static {
-    /// Returns its clock.
+    /// Returns the cluster's clock.
     fn clock(&self) -> Clock {
         self.events().clock()
     }
@@ -29,16 +29,16 @@ pub trait Cluster: 'static {
         self.resolve(&Servers::Leader).ok()?.first().copied()
     }
 
-    /// Returns the servers that are meant at present, whether they run or not.
+    /// Returns the IDs of the servers that `servers` selects at present, whether they run or not.
     ///
     /// # Errors
-    /// If there is no such server, or no leader and one is meant.
+    /// If there is no such server, or if the leader is selected and there is none.
     fn resolve(&self, servers: &Servers) -> Result<Vec<ServerId>, OrderError>;
 
-    /// Carries out an order. Returns the servers that it meant.
+    /// Carries out an order. Returns the servers that the order selected.
     ///
     /// # Errors
-    /// If it cannot be carried out.
+    /// If the order cannot be carried out.
     fn order(&self, order: Order) -> impl Future<Output = Result<Meant, OrderError>>;
 
     /// Returns the status of every server.
@@ -47,8 +47,8 @@ pub trait Cluster: 'static {
     /// If the cluster has ended.
     fn status(&self) -> impl Future<Output = Result<ClusterStatus, OrderError>>;
 
-    /// Returns the entries of a server's log after `after`, up to and including `last`, or only the
-    /// first of them.
+    /// Returns the entries of a server's log after `after`, up to and including `last`. A long
+    /// range may be truncated at its end.
     ///
     /// # Errors
     /// If there is no such server, or its log cannot be read.
@@ -71,7 +71,7 @@ pub trait Cluster: 'static {
     /// Returns the recorder of events, and of an invariant violation.
     fn events(&self) -> &Recorder;
 
-    /// Returns the seed of random draws, as far as they are seeded.
+    /// Returns the seed of those random choices that are seeded.
     fn seed(&self) -> u64;
 
     /// Returns which disks the servers have.
@@ -87,18 +87,18 @@ pub trait Cluster: 'static {
         true
     }
 
-    /// Whether its files may be older than this run, and others may change them.
+    /// Whether the cluster may hold files from before this run, and other clients may change them.
     fn is_shared(&self) -> bool {
         false
     }
 
-    /// Returns it as a sandbox, for what only a sandbox can do.
+    /// Returns the cluster as a sandbox if it is one, for the orders that only a sandbox supports.
     #[doc(hidden)]
     fn as_sandbox(&self) -> Option<&Sandbox> {
         None
     }
 
-    /// Shuts it down cleanly.
+    /// Shuts the cluster down cleanly.
     fn end(&self) -> impl Future<Output = ()>;
 }
 

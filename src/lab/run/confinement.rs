@@ -1,8 +1,8 @@
-//! The web page runs untrusted scenarios. A [`Confinement`] makes that safe: the runs of a confined
-//! thread read only a few files from memory, write none, and take a bounded time.
+//! The browser laboratory runs untrusted scenarios. A [`Confinement`] makes that safe: the runs on
+//! a confined thread read only a few files from memory, write none, and take a bounded time.
 //!
-//! The restriction applies per thread rather than per run, so that no replay escapes it: a
-//! question, a query and a lesson each start sandboxes of their own.
+//! The restriction applies per thread rather than per run, because one request may start further
+//! sandboxes that replay the run, as questions, queries and lessons do. Those must be confined too.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -19,21 +19,22 @@ use jangada_script::internal::prelude::*;
 
 use crate::run::paths_read_by;
 
-/// The most bytes that [`files_of`] reads, and the least that a file counts for.
+/// The most bytes that [`files_of`] reads in total.
 const MAX_BYTES: u64 = 16 << 20;
+/// The minimum size that a file is charged against that limit, which bounds the number of files.
 const MIN_BYTES: u64 = 4 << 10;
 
 /// What the runs of a thread may use.
 pub struct Confinement {
-    /// All files that they can read, by their paths from the scenario.
+    /// All files that the runs can read, by their paths relative to the scenario.
     pub files: BTreeMap<PathBuf, Bytes>,
-    /// Whether a run must be given up at once. It is asked often, with the number of lines of a
-    /// trace if that is known; once it says yes, it must go on saying so until [`GivenUp`] is
-    /// caught.
+    /// Decides whether the run must be aborted now. The function is called often, with the number
+    /// of lines in the trace if that is known. Once it has returned `true`, it must keep doing so
+    /// until [`GivenUp`] is caught.
     pub gives_up: Box<dyn Fn(Option<u64>) -> bool>,
 }
 
-/// The panic payload that unwinds a run which is given up. There is no other way to stop a run that
+/// The panic payload that unwinds an aborted run. There is no other way to stop a run that
 /// loops without letting virtual time pass.
 pub struct GivenUp;
 
@@ -54,24 +55,26 @@ impl Confinement {
 /// missing file is skipped, because the scenario may expect it to be missing.
 ///
 /// # Errors
-/// If they are too large.
+/// If the files are too large in total.
 pub fn files_of(scenario: &Scenario, folder: &Path) -> Result<BTreeMap<PathBuf, Bytes>, String> {
     let mut files = BTreeMap::new();
-    let mut left = MAX_BYTES;
+    let mut bytes_left = MAX_BYTES;
+    // The scenarios still to scan, each with its directory relative to `folder`.
     let mut scenarios = vec![(scenario.clone(), PathBuf::new())];
-    while let Some((scenario, inner)) = scenarios.pop() {
+    while let Some((scenario, directory)) = scenarios.pop() {
         for (_, statement) in scenario.statements() {
             let submits = matches!(statement, Statement::Submit(_));
             for path in paths_read_by(statement) {
                 // Skip anything that is not a regular file, or has been read already.
-                let path = plain(&jangada_text::resolve(&inner, Path::new(&path)));
+                let path = without_dots(&jangada_text::resolve(&directory, Path::new(&path)));
                 let host = folder.join(&path);
-                let size =
-                    host.metadata().ok().filter(std::fs::Metadata::is_file).map(|it| it.len());
-                let Some(size) = size.filter(|_| !files.contains_key(&path)) else { continue };
+                let Ok(metadata) = host.metadata() else { continue };
+                if !metadata.is_file() || files.contains_key(&path) {
+                    continue;
+                }
 
                 // Check the limit before the file is read into memory.
-                left = left.checked_sub(size.max(MIN_BYTES)).ok_or_else(|| {
+                bytes_left = bytes_left.checked_sub(metadata.len().max(MIN_BYTES)).ok_or_else(|| {
                     let host = host.display();
                     let most = ByteSize(MAX_BYTES);
                     format!(
@@ -82,7 +85,7 @@ pub fn files_of(scenario: &Scenario, folder: &Path) -> Result<BTreeMap<PathBuf, 
                 // A submitted scenario may read further files, relative to its own directory.
                 let Ok(bytes) = std::fs::read(&host) else { continue };
                 if submits && let Ok(scenario) = Scenario::parse(&bytes) {
-                    scenarios.push((scenario, path.parent().unwrap_or(&inner).to_owned()));
+                    scenarios.push((scenario, path.parent().unwrap_or(&directory).to_owned()));
                 }
                 files.insert(path, bytes.into());
             }
@@ -91,15 +94,17 @@ pub fn files_of(scenario: &Scenario, folder: &Path) -> Result<BTreeMap<PathBuf, 
     Ok(files)
 }
 
-fn plain(path: &Path) -> PathBuf {
+/// Removes the `.` components from a path.
+fn without_dots(path: &Path) -> PathBuf {
     path.components().filter(|it| *it != Component::CurDir).collect()
 }
 
-/// Returns the content of a file or why there is none, if this thread is confined.
+/// Returns the content of a file in memory, or an error message. Returns `None` if this thread is
+/// not confined.
 pub(crate) fn read(path: &Path) -> Option<Result<Bytes, String>> {
     CONFINEMENT.with_borrow(|confinement| {
         let files = &confinement.as_ref()?.files;
-        Some(files.get(&plain(path)).cloned().ok_or_else(|| {
+        Some(files.get(&without_dots(path)).cloned().ok_or_else(|| {
             format!(
                 "cannot read {}: the browser laboratory has no access to local files. Create a \
                  file with `write NAME TEXT`, or use the example `load logbook.txt`",
@@ -130,8 +135,8 @@ fn gives_up(lines: Option<u64>) -> bool {
     CONFINEMENT.with_borrow(|it| it.as_ref().is_some_and(|it| (it.gives_up)(lines)))
 }
 
-/// Checks the limits of a confined run. Call it with the length of the trace whenever that has
-/// grown.
+/// Checks the limits of a confined run, and wakes `bounded` if the run must be aborted. Call this
+/// function with the length of the trace whenever the trace has grown.
 pub(crate) fn note_work(lines: u64) {
     // Check only now and then, because reading the clock takes longer than adding a line.
     if lines.is_multiple_of(256)
@@ -142,8 +147,8 @@ pub(crate) fn note_work(lines: u64) {
     }
 }
 
-/// Drives a run, and unwinds with [`GivenUp`] if it is given up. Until then nothing is woken, so
-/// the run is the same as without this.
+/// Drives a run, and unwinds with [`GivenUp`] if the run must be aborted. Until then, the wrapper
+/// causes no extra wake-ups, so it does not change the course of the run.
 pub(crate) async fn bounded<T>(run: impl Future<Output = T>) -> T {
     if !is_confined() {
         return run.await;

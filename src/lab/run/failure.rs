@@ -31,7 +31,8 @@ pub enum Failure {
     File(ClientError),
     /// A `propose` or a `query` was refused, or its outcome is unknown.
     Machine(jangada_machine::Error),
-    /// There is no file with a name, but one whose name differs only in its Unicode form.
+    /// The named file does not exist, but another file's name differs only in its Unicode
+    /// normalization.
     #[non_exhaustive]
     Twin {
         /// The refusal.
@@ -41,7 +42,7 @@ pub enum Failure {
     },
     /// A file on the host cannot be read or written.
     Host(String),
-    /// A holder of locks cannot do this, as things are.
+    /// A named lock holder cannot carry out the command in its current state.
     Holder(String),
     /// An expectation does not hold.
     UnmetExpectation(UnmetExpectation),
@@ -99,7 +100,7 @@ impl Failure {
         }
     }
 
-    /// Whether a command may have been carried out or not.
+    /// Whether it is unknown if the command was carried out.
     pub(crate) fn is_unknown(&self) -> bool {
         match self {
             Self::File(error) => matches!(error, ClientError::Unknown),

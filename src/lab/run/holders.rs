@@ -1,6 +1,9 @@
-//! Statements such as `lock NAME as HOLDER` create named clients that hold locks. Each claim is a
-//! task with its own session, which waits for the lock, renews it and loses it as a real program
-//! does. A holder is stalled by not polling its tasks.
+//! Statements such as `lock NAME as HOLDER` create *holders*: named clients that hold locks.
+//!
+//! A *claim* is one holder's request for one lock. Each claim is a task with its own session, which
+//! waits for the lock, renews it and loses it as a real program does. The task publishes what it
+//! knows as a `Standing`. The statement `stall` simulates a paused process: the holder's tasks are
+//! no longer polled, so its locks expire without its knowledge.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -23,7 +26,7 @@ use super::{Cluster, Failure, Runner};
 /// The most claims at a time.
 const MAX_CLAIMS: usize = 256;
 
-/// What a client of the console knows of a lock. A stalled one may be wrong.
+/// What a holder knows about one lock. A stalled holder's knowledge may be out of date.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Standing {
     /// The lock and the client.
@@ -32,16 +35,17 @@ pub struct Standing {
     pub ttl: Duration,
     /// Whether the client is waiting for the lock.
     pub waits: bool,
-    /// The token that it got last.
+    /// The fencing token that the client received last.
     pub token: Option<LockToken>,
-    /// When the lock with that token can expire at the earliest.
+    /// The earliest time at which the lock with that token can expire.
     pub expiry: Time,
-    /// Why it no longer has that lock.
+    /// Why the client no longer holds the lock, if it has lost it.
     pub loss: Option<Loss>,
     /// Whether `stall` has paused the client.
     pub stalled: bool,
 }
 
+/// All current claims.
 #[derive(Default)]
 pub(super) struct Holders(BTreeMap<Claim, Entry>);
 
@@ -84,27 +88,28 @@ impl Holders {
         }
     }
 
+    /// Checks that a new claim may be started.
     fn check_new(&self, claim: &Claim) -> Result<(), Failure> {
         let all = self.all();
         let (holder, lock) = names(claim);
-        let is_open = |it: &Standing| it.claim == *claim && (it.waits || it.believes_it_holds());
-        Err(Failure::Holder(
-            if all.iter().any(|it| it.stalled && it.claim.holder == claim.holder) {
-                format!("{holder} is stalled; `wake {holder}` first")
-            } else if all.iter().any(is_open) {
-                format!("{holder} has asked for `{lock}` already; `unlock {claim}` ends that")
-            } else if all.len() >= MAX_CLAIMS && !self.0.contains_key(claim) {
-                format!(
-                    "the holders have asked for {MAX_CLAIMS} locks, which is the limit; `unlock` one"
-                )
-            } else {
-                return Ok(());
-            },
-        ))
+        let is_active = |it: &Standing| it.claim == *claim && (it.waits || it.believes_it_holds());
+        let refusal = if all.iter().any(|it| it.stalled && it.claim.holder == claim.holder) {
+            format!("{holder} is stalled; `wake {holder}` first")
+        } else if all.iter().any(is_active) {
+            format!("{holder} has asked for `{lock}` already; `unlock {claim}` ends that")
+        } else if all.len() >= MAX_CLAIMS && !self.0.contains_key(claim) {
+            format!(
+                "the holders have asked for {MAX_CLAIMS} locks, which is the limit; `unlock` one"
+            )
+        } else {
+            return Ok(());
+        };
+        Err(Failure::Holder(refusal))
     }
 }
 
 impl<C: Cluster> Runner<C> {
+    /// Stalls or wakes all claims of a holder.
     pub(super) fn set_stalled(&self, holder: &str, stalled: bool) -> Result<(), Failure> {
         let holders = self.holders.borrow();
         let own = holders.0.iter().filter(|(claim, _)| claim.holder == holder);
@@ -131,6 +136,7 @@ impl<C: Cluster> Runner<C> {
         }
         let held = all.iter().filter(|it| it.believes_it_holds() && self.cluster.is_shared());
         for token in held.filter_map(|it| it.token) {
+            // If the cluster does not respond, give up and let the remaining locks expire.
             if !matches!(self.client.release(token).await, Ok(()) | Err(ClientError::Refused(_))) {
                 return;
             }
@@ -158,9 +164,11 @@ impl Caller {
         super::jobs::check_local_set()?;
         let claim = &take.claim;
         self.holders.borrow().check_new(claim)?;
-        // The file comes and goes without a call of the history.
+        // The lock's file is created and deleted by calls that the history does not record.
         self.calls.borrow_mut().exclude_file(&claim.lock);
         self.calls.borrow_mut().stale_reads.may_be_gone = true;
+
+        // Start the claim's task, with a session of its own.
         let (standing, watched) = watch::channel(Standing {
             claim: claim.clone(),
             ttl: take.ttl,
@@ -195,7 +203,8 @@ impl Caller {
         }
     }
 
-    /// Returns a caller whose changes carry the token of this claim, whatever has become of it.
+    /// Returns a caller whose changes carry the fencing token of this claim, even if the lock has
+    /// been lost.
     pub(super) fn fenced(&self, claim: &Claim) -> Result<Self, Failure> {
         let (holder, lock) = names(claim);
         let token = self.holders.borrow().get(claim)?.token.ok_or_else(|| {
@@ -206,6 +215,7 @@ impl Caller {
 }
 
 impl Claimant {
+    /// Acquires the lock and keeps renewing it. Sends the result of the first attempt to `answer`.
     async fn run(self, mut answer: oneshot::Sender<Result<String, Failure>>) {
         let Take { claim, manner, .. } = &self.take;
         let (holder, lock) = names(claim);
@@ -238,7 +248,8 @@ impl Claimant {
         // Renew the lock until it is lost. A candidate then waits for it again.
         loop {
             if let Some((token, tenure)) = held {
-                let loss = self.client().keep(token, tenure, |tenure| self.note(tenure)).await;
+                let loss =
+                    self.client().keep(token, tenure, |tenure| self.publish_expiry(tenure)).await;
                 let waits = *manner == Manner::Elect;
                 self.standing.send_modify(|it| {
                     it.loss = Some(loss);
@@ -270,7 +281,8 @@ impl Claimant {
         &self.caller.client
     }
 
-    /// Waits for the lock. Also returns what to say about it.
+    /// Waits up to `wait` for the lock. Returns the token and its validity period, and a message
+    /// for the user.
     async fn acquire(&self, wait: Duration) -> Result<((LockToken, Tenure), String), ClientError> {
         let Take { claim, ttl, manner } = &self.take;
         let name = &claim.lock;
@@ -283,18 +295,19 @@ impl Claimant {
             it.waits = false;
             it.loss = None;
         });
-        self.note(tenure);
+        self.publish_expiry(tenure);
         let (holder, lock) = names(claim);
         Ok(((token, tenure), format!("{holder} holds `{lock}`, with token {}", token.index())))
     }
 
-    fn note(&self, tenure: Tenure) {
+    /// Publishes the lock's earliest expiry, converted to the cluster's clock.
+    fn publish_expiry(&self, tenure: Tenure) {
         let left = tenure.expiry().saturating_duration_since(Instant::now());
         self.standing.send_modify(|it| it.expiry = self.caller.clock.now() + left);
     }
 }
 
-/// Does the work of a holder, but only while that is not stalled.
+/// Polls `work` only while the holder is not stalled.
 async fn unless_stalled(mut standing: watch::Receiver<Standing>, work: impl Future<Output = ()>) {
     let mut work = pin!(work);
     while standing.wait_for(|it| !it.stalled).await.is_ok() {
@@ -316,6 +329,7 @@ fn no_longer_waits(claim: &Claim) -> String {
     format!("{holder} no longer waits for `{lock}`")
 }
 
+/// Returns the message for a lock that another client holds.
 fn taken(lock: &str, waited: Duration) -> String {
     if waited.is_zero() {
         format!("`{lock}` is taken; `locks` shows by whom, and `wait 30s` waits for it")

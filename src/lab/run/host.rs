@@ -37,7 +37,8 @@ impl HostError {
     }
 }
 
-/// Finds a path that was typed in this folder. A confined run has no home directory.
+/// Resolves a path that the user typed, relative to `folder`. In a confined run, as in the browser
+/// laboratory, `~` is not expanded.
 pub(super) fn resolve(folder: &Path, path: &str) -> PathBuf {
     if confinement::is_confined() {
         folder.join(path)
@@ -103,9 +104,9 @@ impl Input {
     }
 }
 
-/// Bytes for the cluster, in chunks.
+/// A source of data to upload to the cluster, in chunks.
 pub(super) enum Chunks {
-    /// All of them, in memory.
+    /// The whole content, in memory.
     Whole(Bytes),
     /// Read on demand.
     Direct(Reader),
@@ -164,7 +165,12 @@ impl AtomicFile {
             return Err(HostError::directory(target));
         }
         let existing = fs::metadata(target).ok();
-        if existing.as_ref().map_or(target.is_symlink(), |it| !it.is_file()) {
+        let is_irregular = match &existing {
+            Some(metadata) => !metadata.is_file(),
+            // A dangling symbolic link has no metadata.
+            None => target.is_symlink(),
+        };
+        if is_irregular {
             let why = "is not a regular file, or a link to one: choose another name";
             return Err(HostError(format!("{} {why}", target.display())));
         }
@@ -241,11 +247,12 @@ impl AtomicFile {
     }
 }
 
-/// Whether a directory is neither this folder nor below it, wherever links lead.
+/// Whether `directory` is neither `folder` nor below it, after symbolic links are resolved.
 fn is_outside(directory: &Path, folder: &Path) -> bool {
     // An empty path stands for the current directory.
     let real = |path: &Path| path.join(".").canonicalize();
     // Nothing can be written to a directory that does not exist.
-    real(directory)
-        .is_ok_and(|directory| !real(folder).is_ok_and(|folder| directory.starts_with(folder)))
+    let Ok(directory) = real(directory) else { return false };
+    let is_inside = real(folder).is_ok_and(|folder| directory.starts_with(folder));
+    !is_inside
 }

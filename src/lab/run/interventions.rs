@@ -19,25 +19,32 @@ impl<C: Cluster> Runner<C> {
         self.cluster.as_sandbox().ok_or_else(|| OrderError::Process(ONLY_IN_A_SANDBOX.to_owned()))
     }
 
-    /// Takes the server that has refused an order out of its `lists`, if this runner does that, and
-    /// others remain. Returns whether it has.
+    /// Narrows a refused order: removes the server that refused it from the order's server `lists`,
+    /// so that the order can be retried for the other servers. Returns whether to retry, which
+    /// requires that `narrows_orders` is set and that other servers remain.
     pub(super) fn narrow(&self, lists: Vec<&mut Servers>, refused: &OrderError) -> bool {
         use OrderError::{Down, MustBeDown, NoElectionTimer, Paused, Running};
         let (Down(id) | MustBeDown(id) | NoElectionTimer(id) | Paused(id) | Running(id)) = refused
         else {
             return false;
         };
-        self.narrows_orders
-            && lists.into_iter().any(|list| match list {
-                Servers::Only(ids) if ids.contains(id) => {
-                    ids.retain(|other| other != id);
-                    !ids.is_empty()
+        if !self.narrows_orders {
+            return false;
+        }
+        for list in lists {
+            if let Servers::Only(ids) = list
+                && ids.contains(id)
+            {
+                ids.retain(|other| other != id);
+                if !ids.is_empty() {
+                    return true;
                 }
-                _ => false,
-            })
+            }
+        }
+        false
     }
 
-    /// Carries out an intervention, and shows which servers and messages it meant.
+    /// Carries out an intervention, and shows which servers and messages it affected.
     pub(super) async fn intervene(&self, order: &Intervention) -> Result<(), OrderError> {
         // If this runner narrows orders, retry without each server that refuses.
         let mut narrowed = order.clone();
@@ -84,7 +91,8 @@ impl<C: Cluster> Runner<C> {
         Ok(())
     }
 
-    /// Shows what the table of the servers has no place for.
+    /// Shows the interventions in force and the number of held messages, which the status table
+    /// omits.
     pub(super) fn show_interventions(&self) {
         let Ok(sandbox) = self.sandbox() else { return };
         for order in sandbox.interventions() {
@@ -117,12 +125,15 @@ impl<C: Cluster> Runner<C> {
             format!("{:>6}  {} -> {}  {:<17}  {}", it.number, it.from, it.to, fate(it), it.message)
         };
         let mut lines: Vec<String> = messages.iter().map(line).collect();
-        lines.extend((more > 0).then(|| format!("and {}", pluralize(more, "later message"))));
+        if more > 0 {
+            lines.push(format!("and {}", pluralize(more, "later message")));
+        }
         self.screen.print(&lines.join("\n"));
         Ok(())
     }
 }
 
+/// Describes when a message will be delivered, or why it is waiting.
 fn fate(message: &InFlight) -> String {
     match message.due {
         Some(due) => format!("due at {due} s"),

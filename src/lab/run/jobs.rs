@@ -30,21 +30,25 @@ pub(super) fn check_local_set() -> Result<(), Failure> {
 #[derive(Default)]
 pub(super) struct Jobs {
     state: Rc<RefCell<JobState>>,
+    /// How many jobs have been started, which is also the number of the latest job.
     started: u64,
     /// When the last client stops.
     clients_end: Time,
 }
 
+/// The state that the jobs' tasks update.
 #[derive(Default)]
 struct JobState {
     running: usize,
+    /// How many jobs have failed since the last check.
     failed: usize,
+    /// The messages of the first `MAX_FAILURES` of those jobs.
     failures: Vec<String>,
 }
 
 impl Jobs {
-    /// Starts a command. Sets `outcome` when it has ended; any outcome but an `expected` one is a
-    /// failure, whose message starts with `place`.
+    /// Starts a command, and sets `outcome` when it has ended. If `expected` is given, any other
+    /// outcome is a failure, whose message starts with `place`, the location of the statement.
     pub(super) fn start(
         &mut self,
         caller: Caller,
@@ -66,7 +70,7 @@ impl Jobs {
                 Ok(result) if expected == Some(CommandOutcome::Unknown) => {
                     format!("`{call}` was carried out: {result}")
                 }
-                // A reply does not say what it replies to.
+                // A custom state machine's reply does not name its request, so show the call too.
                 Ok(result) if call.command.is_for_machine() => format!("`{call}`: {result}"),
                 Ok(result) => result.clone(),
                 Err(failure) => format!("`{call}`: {failure}"),

@@ -1,36 +1,41 @@
 //! A command may name a file by its uuid, but the linearizability check knows only names.
 //! [`KnownNames`] remembers which names each uuid has had, indexed so that no look-up scans all
 //! files.
+//!
+//! A *reference* is how a command names a file: by its name, its uuid, or a prefix of its uuid.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use uuid::Uuid;
 
 /// The most files whose names are kept, and the most renames.
-const MOST: usize = 1_000_000;
+const MAX_ENTRIES: usize = 1_000_000;
 
 #[derive(Default, Debug)]
 pub(super) struct KnownNames {
     files: BTreeMap<Uuid, Seen>,
-    /// The latest name of each of them.
+    /// The latest name and the uuid of each file, ordered by name.
     latest: BTreeSet<(String, Uuid)>,
-    /// The renames that were asked for, by the old name and the new one: the number of the last.
+    /// The requested renames, whether they succeeded or not. Maps the old name and then the new
+    /// name to the sequence number of the last such request.
     renames: BTreeMap<String, BTreeMap<String, usize>>,
     /// How many renames were asked for.
     renamed: usize,
 }
 
+/// What has been observed of one file.
 #[derive(Debug)]
 struct Seen {
-    /// Every name that it was seen with, the latest last.
+    /// Every name that the file was seen with, the latest last.
     names: Vec<String>,
-    /// How many renames there had been when it was first seen.
+    /// How many renames had been requested when the file was first seen.
     since: usize,
 }
 
 impl KnownNames {
+    /// Records that the file with this uuid now has this name.
     pub(super) fn record(&mut self, uuid: Uuid, name: &str) {
-        if self.files.len() == MOST {
+        if self.files.len() == MAX_ENTRIES {
             return;
         }
         let seen = Seen { names: Vec::new(), since: self.renamed };
@@ -56,7 +61,7 @@ impl KnownNames {
 
     /// Records a name that a file may get from a rename.
     pub(super) fn add_possible(&mut self, reference: &str, name: &str) {
-        if self.renamed == MOST {
+        if self.renamed == MAX_ENTRIES {
             return;
         }
         self.renamed += 1;
@@ -66,7 +71,8 @@ impl KnownNames {
         }
     }
 
-    /// Returns the latest name of the file that is meant, if it is known.
+    /// Returns the latest name of the referenced file. Returns the reference itself if it is a
+    /// known name, or matches no uuid.
     pub(super) fn latest(&self, reference: &str) -> String {
         let is_name =
             self.beginning_at(reference).next().is_some_and(|(name, _)| name == reference);
@@ -84,6 +90,7 @@ impl KnownNames {
     pub(super) fn possible(&self, reference: &str) -> Vec<String> {
         let mut possible = BTreeSet::from([reference]);
         for Seen { names, since } in self.meant_by(reference) {
+            // Follow all renames that were requested after the file was first seen.
             let mut open = Vec::from_iter(names);
             let mut reached = BTreeSet::new();
             while let Some(name) = open.pop() {
@@ -97,6 +104,7 @@ impl KnownNames {
         possible.into_iter().map(str::to_owned).collect()
     }
 
+    /// Iterates over the latest names in order, starting at `name`.
     fn beginning_at(&self, name: &str) -> impl Iterator<Item = &(String, Uuid)> {
         self.latest.range((name.to_owned(), Uuid::nil())..).inspect(|_| count_look())
     }
@@ -117,9 +125,13 @@ pub(super) fn is_uuid(reference: &str) -> bool {
 fn uuids(reference: &str) -> Option<(Uuid, Uuid)> {
     let digits = reference.replace('-', "");
     let filled = |with: &str| Uuid::try_parse(&(digits.clone() + &with.repeat(32 - digits.len())));
-    (4..=32).contains(&digits.len()).then(|| filled("0").ok().zip(filled("f").ok()))?
+    if !(4..=32).contains(&digits.len()) {
+        return None;
+    }
+    Some((filled("0").ok()?, filled("f").ok()?))
 }
 
+/// Counts a visited map entry, so that tests can check that no look-up scans all files.
 fn count_look() {
     #[cfg(test)]
     tests::LOOKS.set(tests::LOOKS.get() + 1);

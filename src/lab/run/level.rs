@@ -19,7 +19,7 @@ impl<C: Cluster> Runner<C> {
                      level, make `level {level}` the first command of a scenario"
                 )));
             }
-            // A scenario that asks for a level goes on working when there are later ones.
+            // Accept a higher level, so that a scenario keeps working when a release adds levels.
             Answer::Level(now) if now >= level => now,
             _ => self.client.raise_level(level).await.map(|_| level)?,
         };

@@ -1,5 +1,9 @@
 //! This module executes `propose` and `query`, which call a custom state machine. It records the
 //! calls, so that `expect linearizable` can check them.
+//!
+//! It also executes `install` and `raise`, which rehearse an upgrade of the state machine. A
+//! `Blueprint` describes the state machine independently of its Rust type: it creates instances,
+//! and converts their commands, queries and replies to and from JSON.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::path::Path;
@@ -31,16 +35,17 @@ const WOKEN_WITHIN: Duration = Duration::from_secs(5);
 /// How often `expect woken` checks, and by how much an alarm may be overdue then.
 const WOKEN_POLL: Duration = Duration::from_millis(100);
 
-/// Decides what the calls of a scenario are when their lines are reached.
+/// Generates the calls of a simulated scenario. Its `propose` and `query` lines are placeholders,
+/// which become actual calls only when they are executed.
 pub(crate) trait Drawer {
-    /// Returns the call that a line stands for at this time of the machine.
+    /// Returns the call to make for a placeholder line. `time` is the state machine's current time.
     fn draw(&self, line: &FileCommand, time: Duration) -> Option<FileCommand>;
 
-    /// Is told the reply to the command of a line.
+    /// Receives the reply to the command of a line, so that later calls can depend on it.
     fn note(&self, line: &FileCommand, answered: Answered);
 }
 
-/// A reply or an answer.
+/// The reply to a command or the answer to a query, as JSON, with its log index.
 pub(super) struct Reply {
     pub(super) json: String,
     pub(super) index: Index,
@@ -48,14 +53,15 @@ pub(super) struct Reply {
 
 type Pending<'a, T> = Pin<Box<dyn Future<Output = Result<T, Failure>> + 'a>>;
 
-/// What a runner does with a user's own state machine. It is a trait, so that a program that has no
-/// such machine, as the page, contains none of the code.
+/// The runner's interface to a custom state machine. It is a trait so that programs without such
+/// a machine, such as the browser laboratory, do not link the implementation.
 pub(super) trait OwnMachine {
     fn blueprint(&self) -> &Blueprint;
 
     fn call<'a>(&'a self, command: &'a FileCommand, caller: &'a Caller) -> Pending<'a, Reply>;
 
-    /// Makes a write and a read that the machine does not see. Both must be answered in time.
+    /// Makes a write and a read that bypass the state machine. Both must be answered within the
+    /// given time.
     fn progress(&self, within: Duration) -> Pending<'_, ()>;
 
     /// Checks the calls so far. Returns what was checked, or else what is wrong.
@@ -64,12 +70,13 @@ pub(super) trait OwnMachine {
     /// Waits until no alarm is overdue by the leader's clock. Returns what is wrong otherwise.
     fn woken(&self) -> Pending<'_, Result<(), String>>;
 
+    /// Installs the old or the new version of the state machine on these servers.
     fn install<'a>(&'a self, program: Program, servers: &'a Servers) -> Pending<'a, ()>;
 
     /// Raises the version in force to that of the new program.
     fn raise(&self) -> Pending<'_, ()>;
 
-    /// Whether the cluster has begun with the old program.
+    /// Whether the cluster started with the old program.
     fn is_upgrade(&self) -> bool;
 
     fn history(&self) -> Vec<MachineCall>;
@@ -79,17 +86,19 @@ pub(super) trait OwnMachine {
     fn drawer(&self) -> &OnceCell<Rc<dyn Drawer>>;
 }
 
-/// The clients of a user's own state machine.
+/// The implementation of `OwnMachine`: a pool of clients, and the history of their calls.
 struct MachineClients {
     blueprint: Blueprint,
     sandbox: Rc<Sandbox>,
     committed_log: Rc<RefCell<CommittedLog>>,
     programs: Programs,
     drawer: OnceCell<Rc<dyn Drawer>>,
-    /// The clients that make no call now, with their numbers: those that send no request twice, and
-    /// those that do. Calls that overlap have different clients.
+    /// The idle clients, with their numbers. The first pool has ordinary clients, and the second
+    /// has those that send some requests twice. Overlapping calls use different clients.
     idle: [RefCell<Vec<(u64, SessionClient)>>; 2],
+    /// How many clients have been created for the pools.
     created: Cell<u64>,
+    /// A logical clock that orders the starts and ends of calls.
     ticks: Cell<u64>,
     history: RefCell<Vec<MachineCall>>,
     /// The bytes of all calls, including those that were not kept.
@@ -113,7 +122,7 @@ impl Runner {
         self.machine.as_ref().is_some_and(|machine| machine.is_upgrade())
     }
 
-    /// Lets all lines with a `propose` or a `query` stand for what `drawer` makes of them.
+    /// Makes all `propose` and `query` lines placeholders for the calls that `drawer` generates.
     pub(crate) fn draw_calls(&self, drawer: Rc<dyn Drawer>) {
         if let Some(machine) = &self.machine {
             machine.drawer().get_or_init(|| drawer);
@@ -124,8 +133,8 @@ impl Runner {
 /// The methods of [`Runner`] that are for the other crates, and not for programs.
 #[ext(RunnerMachineExt)]
 pub impl Runner {
-    /// Lets the runner call the machine of this blueprint. Its sandbox must have been started with
-    /// the same one.
+    /// Lets the runner call the machine of this blueprint. The runner's sandbox must have been
+    /// started with the same blueprint.
     fn with_machine(mut self, blueprint: Blueprint) -> Self {
         self.machine = Some(Rc::new(MachineClients {
             blueprint,
@@ -182,38 +191,40 @@ impl MachineClients {
         date.max(self.committed_log.borrow().time_at(Index(u64::MAX)))
     }
 
+    /// Returns the time of the logical clock, and advances it.
     fn tick(&self) -> u64 {
         self.ticks.replace(self.ticks.get() + 1)
     }
 
-    /// Counts bytes of the history. Returns whether there is room for them.
-    fn has_room(&self, bytes: usize) -> bool {
+    /// Adds `bytes` to the size of the history. Returns whether the size is still within the limit.
+    fn charge(&self, bytes: usize) -> bool {
         self.bytes.set(self.bytes.get().saturating_add(bytes));
         self.bytes.get() <= MAX_HISTORY_BYTES
     }
 
-    /// Adds a call to the history. Returns its place there.
+    /// Adds a call to the history. Returns its position there, or `None` if the history is full.
     fn begin(&self, client: u64, command: &FileCommand, request: &Bytes) -> Option<usize> {
         let text = command.to_string();
         let history = &mut *self.history.borrow_mut();
-        self.has_room(size_of::<MachineCall>() + text.len() + request.len()).then(|| {
-            history.push(MachineCall {
-                client,
-                text,
-                request: request.clone(),
-                read: command.read_consistency(),
-                began: self.tick(),
-                ended: None,
-                at: self.sandbox.clock().now(),
-                outcome: MachineOutcome::Unknown,
-            });
-            history.len() - 1
-        })
+        if !self.charge(size_of::<MachineCall>() + text.len() + request.len()) {
+            return None;
+        }
+        history.push(MachineCall {
+            client,
+            text,
+            request: request.clone(),
+            read: command.read_consistency(),
+            began: self.tick(),
+            ended: None,
+            at: self.sandbox.clock().now(),
+            outcome: MachineOutcome::Unknown,
+        });
+        Some(history.len() - 1)
     }
 
     fn end(&self, place: usize, outcome: MachineOutcome) {
         if let MachineOutcome::Answered { reply, .. } = &outcome
-            && !self.has_room(reply.len())
+            && !self.charge(reply.len())
         {
             return;
         }
@@ -225,8 +236,10 @@ impl MachineClients {
     async fn carry_out(&self, line: &FileCommand, caller: &Caller) -> Result<Reply, Failure> {
         // In a simulation, the line may be a placeholder for a call that is generated only now.
         let undrawn = || Failure::Other(format!("no call was generated for `{line}`"));
-        let drawn = self.drawer.get().map(|it| it.draw(line, self.time()).ok_or_else(undrawn));
-        let drawn = drawn.transpose()?;
+        let drawn = match self.drawer.get() {
+            Some(drawer) => Some(drawer.draw(line, self.time()).ok_or_else(undrawn)?),
+            None => None,
+        };
         let command = drawn.as_ref().unwrap_or(line);
 
         let request = match command {
@@ -267,12 +280,16 @@ impl MachineClients {
         let done = done.map_err(Failure::Machine)?;
 
         // Tell the generator about the reply, because later calls may depend on it.
-        if let Some(drawer) = self.drawer.get().filter(|_| command.is_write()) {
+        if let Some(drawer) = self.drawer.get()
+            && command.is_write()
+        {
             let reply = done.answer.clone();
             let index = done.index;
-            let logged =
-                self.blueprint.uses_time().then(|| self.committed_log.borrow().time_at(index));
-            let time = logged.unwrap_or_else(|| self.time());
+            let time = if self.blueprint.uses_time() {
+                self.committed_log.borrow().time_at(index)
+            } else {
+                self.time()
+            };
             drawer.note(line, Answered { command: request, reply, index, time });
         }
 
@@ -313,7 +330,7 @@ impl OwnMachine for MachineClients {
     fn linearizable(&self) -> Pending<'_, Result<String, String>> {
         Box::pin(async move {
             let states = self.sandbox.states().await?;
-            if !self.has_room(0) {
+            if self.bytes.get() > MAX_HISTORY_BYTES {
                 let limit = MAX_HISTORY_BYTES >> 20;
                 let message = format!(
                     "the recorded calls total more than {limit} MiB, and cannot be checked; \
@@ -373,7 +390,7 @@ impl OwnMachine for MachineClients {
         Box::pin(async move {
             self.programs.admit_raise(&self.sandbox)?;
             let client = self.sandbox.state_machine_client();
-            // To raise twice does no harm.
+            // Retrying is safe, because raising is idempotent.
             for _ in 0..RAISE_ATTEMPTS {
                 if client.propose(wire::raise(self.blueprint.version())).await.is_ok() {
                     return Ok(());
@@ -416,6 +433,7 @@ pub(super) fn normal_form(
     })
 }
 
+/// Lets the parser check JSON values against the types of a custom state machine.
 struct Types<'a>(&'a Blueprint);
 
 impl Schema for Types<'_> {
@@ -434,8 +452,8 @@ impl Schema for Types<'_> {
     }
 }
 
-/// Checks that the statement of this line fits a user's own state machine or, without one, the file
-/// store.
+/// Checks that the statement of this line is valid for the custom state machine, or for the file
+/// store if `machine` is `None`.
 pub(crate) fn check_line(
     statement: &Statement,
     text: &str,
@@ -446,11 +464,11 @@ pub(crate) fn check_line(
     checked.map_err(|error| Failure::Parse(LineError { number: 1, text: text.into(), error }))
 }
 
-/// Checks that all lines of a scenario from this file fit a user's own state machine or, without
-/// one, the file store.
+/// Checks that all lines of a scenario are valid for the custom state machine, or for the file
+/// store if `machine` is `None`. `file` is where the scenario was read from.
 ///
 /// # Errors
-/// The lines that do not.
+/// Lists the invalid lines.
 pub fn check_scenario(
     scenario: &Scenario,
     file: &Path,

@@ -1,5 +1,5 @@
-//! The statements `create` and `remove` change the members, without the user knowing which numbers
-//! are free, or which servers are members.
+//! Executes the statements `create` and `remove`, which change the cluster's membership. The user
+//! need not know which server IDs are free, or which servers are members.
 
 use jangada_engine::{Order, OrderError, Servers};
 use jangada_raft::ServerId;
@@ -7,7 +7,8 @@ use jangada_raft::ServerId;
 use super::{Cluster, Runner};
 
 impl<C: Cluster> Runner<C> {
-    /// Adds these servers in one change, or else one server with the next free number.
+    /// Adds these servers as voters in one change. If the list is empty, adds one server with the
+    /// next free ID, as a learner if `learner` is set.
     pub(super) async fn create(
         &self,
         servers: &[ServerId],
@@ -29,8 +30,8 @@ impl<C: Cluster> Runner<C> {
         self.order(&Order::Members(voters)).await
     }
 
-    /// Removes voters in one change, so that the leader may be among them, and any other servers
-    /// one by one before that.
+    /// Removes these servers. Non-voters are removed first, one by one. The voters are then removed
+    /// in a single change, so that the leader may be among them.
     pub(super) async fn remove(&self, servers: &[ServerId]) -> Result<(), OrderError> {
         let status = self.cluster.status().await?;
         let leader = status.leader().and_then(|leader| leader.raft.as_ref());

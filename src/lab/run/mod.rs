@@ -109,13 +109,18 @@ pub struct Runner<C = Sandbox> {
     clock_kind: ClockKind,
     /// The client whose session all file commands share.
     client: Client,
-    /// The user's own state machine, if the cluster has one in place of the file store.
+    /// The custom state machine, if the cluster runs one instead of the file store.
     machine: Option<Rc<dyn OwnMachine>>,
     variables: Variables,
+    /// The commands and simulated clients that run in the background.
     jobs: Jobs,
+    /// The named clients that hold locks or wait for them.
     holders: Rc<RefCell<Holders>>,
+    /// The history for the linearizability check.
     calls: Rc<RefCell<CallHistory>>,
+    /// The recent calls, for display.
     shown: Rc<RefCell<ShownCalls>>,
+    /// The executed statements, for `save`.
     recording: Rc<RefCell<Recording>>,
     /// The directory that relative host paths start from at the prompt.
     working_dir: PathBuf,
@@ -128,16 +133,19 @@ pub struct Runner<C = Sandbox> {
     overslept: Duration,
     /// The scenario line that is being executed, as `FILE:LINE: `; empty at the prompt.
     current_line: String,
-    /// In how many scenarios `as-typed` was nested, while it is in force.
+    /// The nesting depth of the scenario that contains `as-typed`, while that statement is in
+    /// force. Such a scenario does not wait for its background jobs at its end.
     as_typed: Option<usize>,
     /// How many servers the cluster started with.
     founders: u64,
     /// Whether a violation has failed a statement already.
     violation_reported: bool,
-    /// Whether a line expects a violation, so that one fails no statement.
+    /// Whether the scenario expects a violation. A violation is then printed, and fails no
+    /// statement.
     pub(crate) expects_violation: bool,
-    /// Whether an order that one of several servers cannot carry out is given to the others. `why`
-    /// needs that: without `crash 5`, `recover 1,5` must still recover S1.
+    /// Whether orders are *narrowed*: if one of an order's servers refuses it, the order is retried
+    /// for the others. `why` needs this when it replays a run with some lines left out: without
+    /// `crash 5`, `recover 1,5` must still recover S1.
     pub(crate) narrows_orders: bool,
     /// What remains of the last order that was narrowed.
     pub(crate) narrowed: Cell<Option<Statement>>,
@@ -216,7 +224,8 @@ impl<C: Cluster> Runner<C> {
         }
     }
 
-    /// Takes over whether an observer has reported a violation, and its `variables`.
+    /// Copies from an observer whether it has reported a violation, and also its variables if
+    /// `variables` is set.
     pub(crate) fn sync_from(&mut self, observer: &Self, variables: bool) {
         if variables {
             self.variables.clone_from(&observer.variables);
@@ -289,7 +298,7 @@ impl<C: Cluster> Runner<C> {
     }
 
     async fn parse_and_execute(&mut self, text: &str) -> Result<Flow, Failure> {
-        // An interrupted line may have left its scenarios.
+        // An interrupted line may have left stale entries here.
         self.submitted.clear();
         show_remarks(&*self.screen, &self.current_line, text, &self.variables);
         match parse(text, &self.variables) {
@@ -313,7 +322,7 @@ impl<C: Cluster> Runner<C> {
     /// background failed after the last line. If it is for another state machine, no line runs.
     pub async fn run_scenario(&mut self, scenario: &Scenario, path: &Path) -> Result<(), Failure> {
         let statements = scenario.statements();
-        // Lines whose calls are yet to be drawn have no JSON to check.
+        // In a simulation, the calls are generated later, so the lines have no JSON to check.
         if self.machine.as_ref().is_none_or(|machine| machine.drawer().get().is_none()) {
             machine::check_statements(&statements, path, self.blueprint())?;
         }
@@ -321,6 +330,7 @@ impl<C: Cluster> Runner<C> {
         self.expects_violation |= statements.into_iter().any(|(_, it)| it.expects_violation());
         let done = self.run_steps(scenario, path).await;
         self.scenario_dirs.pop();
+        // `as-typed` ends with the scenario that contains it.
         let as_typed = self.as_typed.take_if(|depth| *depth > self.scenario_dirs.len());
         done?;
         if self.scenario_dirs.is_empty() && as_typed.is_none() {
@@ -360,7 +370,8 @@ impl<C: Cluster> Runner<C> {
         self.cluster.refresh().await;
         let began = self.cluster.clock().now();
         let leader = self.leader_to_record(statement).await;
-        // In another run a file has the same name, but another uuid.
+        // Prepare a copy for the recording that also works in another run. There, a file has the
+        // same name but a different uuid.
         let mut portable = statement.clone();
         for_each_reference(&mut portable, &mut |reference| match reference {
             Reference::File(file) => *file = self.calls.borrow().name_of(file),
@@ -368,6 +379,7 @@ impl<C: Cluster> Runner<C> {
                 *path = self.host_path(path).to_string_lossy().into_owned();
             }
         });
+
         let outcome = Rc::new(Cell::new(CommandOutcome::Pending));
         let done = self.carry_out_with_leader(statement, &outcome).await;
         if let Some(statement) = statement_to_record(portable, &done, &outcome) {
@@ -375,10 +387,12 @@ impl<C: Cluster> Runner<C> {
             recording.add(statement, leader, began, outcome, self.cluster.clock().now());
         }
         self.settle_after(statement).await;
-        let expected = self.expects_violation;
+
+        // A statement that expects a violation must not fail because of it.
+        let expected_before = self.expects_violation;
         self.expects_violation |= statement.expects_violation();
         let checked = self.check_violation();
-        self.expects_violation = expected;
+        self.expects_violation = expected_before;
         checked.and(done)
     }
 
@@ -393,26 +407,28 @@ impl<C: Cluster> Runner<C> {
         if !self.scenario_dirs.is_empty() {
             return Some(leader);
         }
-        // The saved scenario will wait until a majority follows this leader; at the prompt, nobody
-        // did.
+        // The saved scenario will wait until a majority follows this leader. The user at the prompt
+        // did not wait, so record the leader only if a majority follows it already.
         let status = self.cluster.status().await.ok()?;
         followed_leader(&status).filter(|followed| *followed == leader)
     }
 
     /// Fails if an invariant violation was detected and has not been reported yet.
     fn check_violation(&mut self) -> Result<(), Failure> {
-        let violation = self.cluster.events().violation();
-        let Some(violation) = violation.filter(|_| !self.violation_reported) else {
+        let Some(violation) = self.cluster.events().violation() else { return Ok(()) };
+        if self.violation_reported {
             return Ok(());
-        };
+        }
         self.violation_reported = true;
         if self.expects_violation {
             self.screen.print(&violation.to_string());
             return Ok(());
         }
+
+        // Attach the last events before the first violation.
         let mut events = self.cluster.events().latest(usize::MAX);
-        let seen = |event: &Event| matches!(event.kind, EventKind::Violated(_));
-        events.truncate(events.iter().position(seen).unwrap_or(events.len()));
+        let is_violation = |event: &Event| matches!(event.kind, EventKind::Violated(_));
+        events.truncate(events.iter().position(is_violation).unwrap_or(events.len()));
         let skip = events.len().saturating_sub(SHOWN_EVENTS);
         Err(Failure::Violated { violation, events: events.split_off(skip) })
     }
@@ -568,7 +584,7 @@ impl<C: Cluster> Runner<C> {
         }
     }
 
-    /// Carries out an order, and shows which servers it meant by `leader` or `followers`.
+    /// Carries out an order, and shows which servers `leader` or `followers` resolved to.
     async fn order(&self, order: &Order) -> Result<(), OrderError> {
         let mut order = order.clone();
         let meant = loop {
@@ -585,7 +601,7 @@ impl<C: Cluster> Runner<C> {
         Ok(())
     }
 
-    /// Says so if an order after `try` was refused.
+    /// Reports a refusal of an order that was given with `try`, without failing the statement.
     fn tolerate(&self, done: Result<(), OrderError>) {
         match done {
             Ok(()) | Err(OrderError::Ended) => {}
@@ -598,7 +614,8 @@ impl<C: Cluster> Runner<C> {
         let done = self.caller(call.at)?.call(&call.command).await;
         outcome.set(CommandOutcome::of(&done));
         let result = done?;
-        // The result has been shown already, but not how stale it is.
+        // Some commands print their own result. For those, the description matters only after a
+        // stale read, because it names the index.
         let stale = call.command.read_consistency() == Some(Consistency::Stale);
         if let FileCommand::Query(..) = call.command {
             self.screen.print(&result);
@@ -608,18 +625,21 @@ impl<C: Cluster> Runner<C> {
         Ok(())
     }
 
-    /// Starts a call in the background. Without an `expected` outcome, any will do.
+    /// Starts a call in the background. Without an `expected` outcome, no outcome counts as a
+    /// failure.
     fn start_call(
         &mut self,
         call: &FileCall,
         expected: Option<CommandOutcome>,
         outcome: &Rc<Cell<CommandOutcome>>,
     ) -> Result<(), Failure> {
-        // Such calls are to a user's machine what `clients` are to the file store.
+        // Calls without an expected outcome are the random workload of a custom state machine. Like
+        // the file store's `clients`, they send some requests twice.
         let caller = Caller { duplicates: expected.is_none(), ..self.caller(call.at)? };
         self.jobs.start(caller, call.clone(), expected, outcome.clone(), &self.current_line)
     }
 
+    /// Evaluates the right-hand side of a `let`.
     async fn bind(
         &self,
         binding: &Binding,
@@ -732,7 +752,7 @@ pub impl<C: Cluster> Runner<C> {
     /// Executes one line as it was typed; a blank one does nothing. Dropping the future interrupts
     /// it; a file command may then have been carried out or not.
     async fn run_line(&mut self, text: &str) -> Result<Flow, Failure> {
-        // An interrupted line may have left the directories of its scenarios.
+        // An interrupted line may have left stale scenario directories here.
         self.scenario_dirs.clear();
         self.current_line.clear();
         self.as_typed = None;

@@ -12,18 +12,19 @@ use jangada_machine::internal::Blueprint;
 use jangada_raft::ServerId;
 use jangada_script::internal::Program;
 
-/// The programs of the servers. All have the new one until the old one is installed.
+/// Which program, old or new, each server runs. All run the new program until `install old`.
 #[derive(Clone, Default)]
 pub(super) struct Programs(Rc<RefCell<Installed>>);
 
 #[derive(Default)]
 struct Installed {
     by_server: BTreeMap<ServerId, Program>,
-    /// The program that was last installed on all servers, which new ones get, too.
+    /// The program that was last installed on all servers. Servers that are added later get it,
+    /// too.
     on_all: Option<Program>,
-    /// Whether the cluster has begun with the old program.
+    /// Whether the cluster started with the old program.
     is_upgrade: bool,
-    /// Whether the version of the new program may be in force.
+    /// Whether the new version may be in force already, which rules out a rollback.
     is_final: bool,
 }
 
@@ -38,13 +39,14 @@ impl Programs {
         self.0.borrow().is_upgrade
     }
 
-    /// Notes that a client calls. The first one puts the cluster at the version of its program.
+    /// Records a client's call. Unless the cluster started with the old program, its first call
+    /// puts the new version in force.
     pub(super) fn note_call(&self) {
         let installed = &mut *self.0.borrow_mut();
         installed.is_final |= !installed.is_upgrade;
     }
 
-    /// Gives servers a program. Those that run another one are stopped for it, and started again.
+    /// Installs a program on these servers. A running server whose program changes is restarted.
     pub(super) async fn install(
         &self,
         sandbox: &Sandbox,
@@ -72,6 +74,8 @@ impl Programs {
         Ok(())
     }
 
+    /// Checks that the old program may be installed. If so, makes the sandbox create each server's
+    /// state machine from the program that the server has.
     fn admit_old(
         &self,
         sandbox: &Sandbox,
@@ -86,7 +90,8 @@ impl Programs {
                     .into(),
             );
         };
-        if installed.is_final || !installed.is_upgrade && *servers != Servers::All {
+        let is_partial_start = !installed.is_upgrade && *servers != Servers::All;
+        if installed.is_final || is_partial_start {
             return Err("the old program can be installed only before `raise`, and only in a \
                         cluster that has begun with `install old` on all servers"
                 .into());

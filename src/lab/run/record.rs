@@ -17,6 +17,7 @@ use jangada_script::internal::{
 use super::failure::Failure;
 use super::references::relocate;
 
+/// How a command has ended, as far as its client knows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) enum CommandOutcome {
     /// The command has not ended.
@@ -34,17 +35,20 @@ pub(super) enum CommandOutcome {
 #[derive(Default)]
 pub(super) struct Recording {
     entries: Vec<Entry>,
-    /// When the last of them ended.
+    /// When the last statement ended.
     ended: Time,
-    /// The leader that the scenario ensures at this point.
+    /// The server that the saved scenario has made the leader by this point.
     leader: Option<ServerId>,
-    /// The `let`s of servers that were typed, each with the number of entries before it and its
-    /// time, and the values that they gave.
+    /// The typed `let` statements that bind a server: the number of entries before each, its time,
+    /// and its text.
     bindings: Vec<(usize, Time, String)>,
+    /// The variables that those statements have set.
     bound: Variables,
+    /// The approximate size of the recording as text.
     bytes: usize,
 }
 
+/// One executed statement.
 struct Entry {
     /// When it started.
     began: Time,
@@ -53,7 +57,7 @@ struct Entry {
     /// The server that must lead before it.
     leader: Option<ServerId>,
     statement: Statement,
-    /// How it was typed, if that was with variables of servers.
+    /// The line as it was typed, if it uses variables that name servers.
     typed: Option<String>,
     outcome: Rc<Cell<CommandOutcome>>,
 }
@@ -107,8 +111,8 @@ impl Recording {
         self.ended = ended;
     }
 
-    /// Notes how the latest statement was typed, so that in a replay a variable means whoever leads
-    /// or follows there.
+    /// Records how the latest statement was typed. A replay then evaluates variables anew, so that
+    /// they name the server that leads or follows in the replay.
     pub(super) fn note_typed(
         &mut self,
         text: &str,
@@ -151,7 +155,7 @@ impl Recording {
     }
 
     /// Returns the text of a scenario in `folder` that begins with `settings` and lasts until
-    /// `now`. It does not wait for jobs that are `still_running`.
+    /// `now`. If jobs are `still_running`, the scenario does not wait for them at its end.
     pub(super) fn scenario(
         &self,
         settings: &[Statement],
@@ -206,8 +210,8 @@ fn too_long() -> Failure {
     Failure::Other("not saved: the session is too long for a scenario (4 MiB)".to_owned())
 }
 
-/// Refuses the text of a scenario that cannot be read back, such as one with a text whose escapes
-/// make its line too long.
+/// Returns the text of a scenario if it can be parsed again. That can fail, for example if escape
+/// sequences make a line too long.
 pub(crate) fn readable(text: String) -> Result<String, Failure> {
     match Scenario::parse(text.as_bytes()) {
         Ok(_) => Ok(text),
@@ -234,8 +238,8 @@ impl Entry {
             (Statement::File { call, .. }, CommandOutcome::Refused) => {
                 Statement::Expect(Expectation::Refused { because: None, call: call.clone() })
             }
-            // It must stay in the background: a later statement may be the reason why it got no
-            // answer.
+            // The command must stay in the background, because a later statement may be the reason
+            // why it got no answer.
             (Statement::File { call, background: true }, CommandOutcome::Unknown) => {
                 Statement::ExpectUnknownInBackground(call.clone())
             }
@@ -255,7 +259,7 @@ fn leadership_statements(server: ServerId) -> [Statement; 3] {
     [leader(None), Statement::Try(Order::Transfer(Some(server))), leader(Some(server))]
 }
 
-/// Returns the pause in whole milliseconds, rounded up, or none if it is at most one.
+/// Rounds a pause up to whole milliseconds. A pause of at most 1 ms becomes zero.
 fn rounded(pause: Duration) -> Duration {
     let milliseconds = pause.as_nanos().div_ceil(1_000_000) as u64;
     Duration::from_millis(if milliseconds > 1 { milliseconds } else { 0 })

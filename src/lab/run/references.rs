@@ -9,11 +9,11 @@ use jangada_script::internal::{
 
 use super::host::resolve;
 
-/// The path at which `get` keeps nothing.
+/// The path that makes `get` discard the content.
 pub(super) const NOWHERE: &str = "/dev/null";
 
-/// Makes a statement whose paths start in the folder `from` fit for a scenario in the folder `to`.
-/// Because that writes only there, what was written elsewhere is read and not kept.
+/// Rewrites the host paths of a statement, which are relative to `from`, for a scenario in `to`.
+/// A scenario may write only inside its folder, so any other output path becomes `/dev/null`.
 pub(crate) fn relocate(statement: &mut Statement, from: &Path, to: &Path) {
     let absolute = |path: PathBuf| std::path::absolute(Path::new(".").join(&path)).unwrap_or(path);
     let from = absolute(from.to_owned());
@@ -33,6 +33,7 @@ pub(crate) fn relocate(statement: &mut Statement, from: &Path, to: &Path) {
     });
 }
 
+/// Calls `visit` for each file name and host path in the statement.
 pub(super) fn for_each_reference(statement: &mut Statement, visit: &mut dyn FnMut(Reference<'_>)) {
     match statement {
         Statement::File { call, .. } | Statement::ExpectUnknownInBackground(call) => {

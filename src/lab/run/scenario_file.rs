@@ -16,13 +16,13 @@ use super::machine::check_scenario;
 /// Reads a scenario of at most 4 MiB from a file or a pipe, or from standard input for `-`.
 ///
 /// # Errors
-/// If it cannot be read, does not parse, or is for another state machine than the file store.
+/// If the scenario cannot be read, does not parse, or is written for a custom state machine.
 pub fn read_scenario(path: &Path) -> Result<Scenario, Failure> {
     read_scenario_for(path, None)
 }
 
-/// Reads a scenario as [`read_scenario`] does, and checks it against a user's own state machine if
-/// there is one.
+/// Reads a scenario as [`read_scenario`] does, but checks it against a custom state machine if
+/// one is given.
 pub fn read_scenario_for(path: &Path, machine: Option<&Blueprint>) -> Result<Scenario, Failure> {
     let path = &jangada_text::expand_home(path);
     let name = jangada_text::name(path);
@@ -37,7 +37,8 @@ pub fn read_scenario_for(path: &Path, machine: Option<&Blueprint>) -> Result<Sce
     Ok(scenario)
 }
 
-/// Reads a scenario for `submit`. A pipe would block the servers, and could not be replayed.
+/// Reads a scenario from a regular file. `submit` accepts nothing else, because a pipe would block
+/// the servers, and could not be replayed.
 pub(super) fn read_regular(path: &Path) -> Result<Scenario, Failure> {
     let mut input = Input::open(path)?;
     let bytes = input.read_all(MAX_BYTES).map_err(|error| HostError::io("read", path, &error))?;
@@ -46,7 +47,7 @@ pub(super) fn read_regular(path: &Path) -> Result<Scenario, Failure> {
 
 fn read_stream(input: io::Result<impl Read>, path: &Path) -> Result<Scenario, Failure> {
     let mut bytes = Vec::new();
-    // One byte more shows that it is too long.
+    // Read one byte beyond the limit, so that the parser can tell that the input is too long.
     let read = input.and_then(|input| input.take(MAX_BYTES as u64 + 1).read_to_end(&mut bytes));
     read.map_err(|error| HostError::io("read", path, &error))?;
     parse(&bytes, path)

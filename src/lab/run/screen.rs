@@ -7,8 +7,9 @@ use jangada_raft::Index;
 use jangada_script::Step;
 use jangada_script::internal::{Remark, Variables, remarks};
 
-/// Shows results: as tables in colour, or as plain text. What is not implemented is not shown.
-/// Background jobs use it too, so its methods take `&self`. They are never called reentrantly.
+/// Displays the runner's results, for example as coloured tables or as plain text. By default, each
+/// method shows nothing. Background jobs share the screen, so the methods take `&self`. They are
+/// never called reentrantly.
 pub trait Screen {
     /// Shows a text that was asked for, such as help. It may have several lines.
     fn print(&self, _text: &str) {}
@@ -28,7 +29,8 @@ pub trait Screen {
     fn step(&self, _step: &Step) {}
 }
 
-/// Says how a line is read, where that may surprise. `place` is `FILE:LINE: `, or empty.
+/// Shows notes on those parts of a line that may not mean what the user expects. `place` is
+/// `FILE:LINE: `, or empty.
 pub fn show_remarks(screen: &dyn Screen, place: &str, line: &str, variables: &Variables) {
     print_remarks(screen, place, &remarks(line, variables));
 }
@@ -52,7 +54,7 @@ pub enum Table {
     Members(ClusterStatus),
     /// The files.
     Files(Vec<FileInfo>),
-    /// The entries after an index in the logs of servers; those of several are compared.
+    /// The log entries of some servers after an index. Several logs are shown in comparison.
     Logs(Index, Vec<(ServerStatus, Vec<LogLine>)>),
     /// Events, newest last.
     Events(Vec<Event>),
@@ -66,10 +68,10 @@ impl Screen for NoScreen {}
 /// The progress of a large transfer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Progress {
-    /// What is done, such as `load notes.txt`.
+    /// The operation, such as `load notes.txt`.
     pub what: String,
-    /// Bytes done.
+    /// The bytes transferred so far.
     pub done: u64,
-    /// Bytes in all.
+    /// The total size in bytes.
     pub total: u64,
 }

@@ -1,5 +1,5 @@
-//! The runner keeps its latest file commands and their outcomes. The web page draws them at its
-//! client, and `why` finds the call that failed among them.
+//! The runner keeps its latest file commands and their outcomes. The browser laboratory displays
+//! them next to the client, and `why` searches them for the call that failed.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -36,11 +36,13 @@ pub struct ShownCall {
 #[derive(Default)]
 pub(super) struct ShownCalls(VecDeque<ShownCall>);
 
-/// A call that waits for its answer. If this is dropped before, its outcome is unknown.
+/// A guard for a call that waits for its answer. Dropping it records the end of the call. If `end`
+/// was not called before, the call counts as interrupted, with an unknown outcome.
 pub(super) struct OpenCall<'a> {
     calls: &'a RefCell<ShownCalls>,
     number: u64,
     clock: Clock,
+    /// The values for the fields `done` and `text` of the `ShownCall`.
     outcome: (Option<bool>, String),
 }
 

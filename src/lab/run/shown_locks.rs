@@ -12,6 +12,7 @@ use super::holders::{Standing, names};
 const MAX_NAME: usize = 60;
 
 impl Caller {
+    /// Lists the locks that are held, and then the beliefs of this runner's other claims.
     pub(super) async fn show_locks(&self) -> Result<String, Failure> {
         let held = self.client.holders("").await?;
         let mut standings = self.holders.borrow().all();
@@ -37,7 +38,7 @@ impl Caller {
         Ok(pluralize(held.len(), "lock"))
     }
 
-    /// Checks who holds a lock, as the cluster has it. The inner error says who does.
+    /// Checks who holds a lock according to the cluster. The inner error names the actual holder.
     pub(super) async fn check_holder(
         &self,
         lock: &str,
@@ -53,7 +54,7 @@ impl Caller {
     /// Checks that a holder knows that it has lost its lock.
     pub(super) fn check_lost(&self, claim: &Claim) -> Result<Result<(), String>, Failure> {
         let standing = self.holders.borrow().get(claim)?;
-        Ok(standing.loss.map(drop).ok_or_else(|| belief(&standing)))
+        Ok(if standing.loss.is_some() { Ok(()) } else { Err(belief(&standing)) })
     }
 }
 
@@ -62,6 +63,7 @@ fn held_by(holder: &Holder) -> String {
     format!("`{}` is held by {}", holder.name, MaybeQuoted(&name))
 }
 
+/// Describes what a holder believes about its lock, which may be out of date.
 fn belief(standing: &Standing) -> String {
     let (holder, lock) = names(&standing.claim);
     let belief = match (standing.waits, standing.loss) {

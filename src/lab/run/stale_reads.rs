@@ -14,9 +14,12 @@ const MAX_FILES: usize = 4096;
 pub(super) struct StaleReads {
     /// The latest acknowledged change of each file, by its name.
     changes: BTreeMap<String, Index>,
+    /// The index of the latest acknowledged change of any file.
     latest: Index,
-    /// Whether a file may have been deleted or renamed: then it may be right that one is missing.
+    /// Whether any file may have been deleted or renamed. If so, a missing file does not prove a
+    /// stale read.
     pub(super) may_be_gone: bool,
+    /// A description of the first stale read.
     first: Option<String>,
 }
 
@@ -42,11 +45,10 @@ impl StaleReads {
             Answer::Written(written) => &written.file.name,
             Answer::Appended { name, .. } | Answer::Deleted { name, .. } => name,
             Answer::Batch(parts) => {
-                return {
-                    for part in parts {
-                        self.acknowledge(part, index);
-                    }
-                };
+                for part in parts {
+                    self.acknowledge(part, index);
+                }
+                return;
             }
             _ => return,
         };
@@ -57,18 +59,24 @@ impl StaleReads {
         }
     }
 
-    /// Checks a query of a user's own state machine, for which every command counts.
+    /// Checks a query of a custom state machine. Any command may affect its answer, so it is stale
+    /// if the index that it has `seen` is below `latest`.
     pub(super) fn check_query(&mut self, query: &FileCommand, latest: Index, seen: Index) {
         if seen < latest {
             self.first.get_or_insert_with(|| format!("`{query}` missed entry {latest}"));
         }
     }
 
-    /// Checks a read that had to see `latest`. It saw the file as of `seen`, or no such file.
+    /// Checks a read of a file. `latest` is the latest change that was acknowledged when the read
+    /// began. `seen` is the index of the answer, or `None` if the file was not found.
     pub(super) fn check(&mut self, name: &str, latest: Index, seen: Option<Index>) {
-        if let Some(change) = self.changes.get(name).filter(|change| **change <= latest)
-            && seen.map_or(!self.may_be_gone, |seen| seen < *change)
-        {
+        let Some(&change) = self.changes.get(name) else { return };
+        let was_acknowledged_before = change <= latest;
+        let was_missed = match seen {
+            Some(seen) => seen < change,
+            None => !self.may_be_gone,
+        };
+        if was_acknowledged_before && was_missed {
             let found = || format!("a read of `{name}` missed the change in entry {change}");
             self.first.get_or_insert_with(found);
         }

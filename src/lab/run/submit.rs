@@ -32,6 +32,7 @@ impl<C: Cluster> Runner<C> {
         let settings = self.settings();
         for wanted in scenario.settings().iter().filter(|wanted| !settings.contains(wanted)) {
             let own = settings.iter().find(|own| discriminant(*own) == discriminant(wanted));
+            // Fast failover is the only setting that `settings` can lack.
             let own = own.map_or("no fast failover".to_owned(), |own| format!("`{own}`"));
             if let Setting::Seed(_) = wanted {
                 self.screen
@@ -51,6 +52,7 @@ impl<C: Cluster> Runner<C> {
         done
     }
 
+    /// Returns the settings that describe the running cluster.
     pub(super) fn settings(&self) -> Vec<Setting> {
         let mut settings = vec![
             Setting::Servers(self.founders),
@@ -58,7 +60,9 @@ impl<C: Cluster> Runner<C> {
             Setting::Disks(self.cluster.disks()),
             Setting::Snapshots(self.cluster.snapshots()),
         ];
-        settings.extend(self.cluster.announces_exits().then_some(Setting::FastFailover));
+        if self.cluster.announces_exits() {
+            settings.push(Setting::FastFailover);
+        }
         settings
     }
 }

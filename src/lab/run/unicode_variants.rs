@@ -23,7 +23,8 @@ impl Caller {
         }
     }
 
-    /// Adds to the refusal of a name that its variant exists.
+    /// Converts an error to a `Failure`. If a file was not found but a variant of its name exists,
+    /// the failure names that variant.
     pub(super) async fn name_unicode_variant(&self, error: ClientError) -> Failure {
         let variant = match &error {
             ClientError::Refused(Refusal::NoSuchFile { file }) => self.unicode_variant(file).await,
@@ -35,8 +36,9 @@ impl Caller {
         }
     }
 
+    /// Returns an existing file name that is a variant of `name`, if there is one.
     async fn unicode_variant(&self, name: &str) -> Option<String> {
-        // A stale read needs no leader, and is in no history.
+        // A stale read needs no leader, and is not recorded in the history.
         let client = self.client.with(Consistency::Stale);
         for variant in twins::spellings(name) {
             match client.query(Query::Stat { file: variant.clone() }).await {

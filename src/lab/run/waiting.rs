@@ -16,8 +16,8 @@ const MEMBERS_TIMEOUT: Duration = Duration::from_secs(30);
 const JOBS_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl<C: Cluster> Runner<C> {
-    /// Lets this much time pass. Timers round up to whole milliseconds, so later waits are
-    /// shortened by what this one takes too long.
+    /// Lets this much time pass. Timers round up to whole milliseconds, so the excess is remembered
+    /// in `overslept`, and deducted from later waits.
     pub(super) async fn wait_time(&mut self, time: Duration) {
         let owed = time.saturating_sub(self.overslept);
         let slept = Duration::from_millis(owed.as_nanos().div_ceil(1_000_000) as u64);

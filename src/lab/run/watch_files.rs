@@ -61,8 +61,8 @@ impl<C: Cluster> Runner<C> {
         }
     }
 
-    /// Returns the changes after an index, and the index to continue from. Without an index,
-    /// returns only the latter.
+    /// Returns the changes after an index, and the index to continue from. If `after` is `None`,
+    /// returns no changes and the current index.
     async fn fetch_changes(&self, after: Option<u64>) -> Result<(Vec<Change>, u64), ClientError> {
         let Some(after) = after else {
             let done = self.client.query(Query::List { after: None, limit: 1 }).await?;

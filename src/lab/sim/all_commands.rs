@@ -14,7 +14,8 @@ use super::faults::{ScenarioBuilder, leases_hold};
 use super::random::{SimRng, ms};
 
 /// Only the worlds whose seed leaves `REMAINDER` when divided by `EVERY` have these clients. None
-/// of them has locks, which could not be taken while the clients have lowered the limits.
+/// of those worlds uses locks, because a lock could not be taken while the store's limits are
+/// lowered.
 const EVERY: u64 = 12;
 const REMAINDER: u64 = 9;
 

@@ -12,7 +12,7 @@ use super::run::run_counting_calls;
 use super::tally::CallCounts;
 use super::{Fault, Outcome, Tally, Violation, World, WorldOptions, tally};
 
-/// How long even the shortest world may take, in real time.
+/// The base timeout of a world, in real time. Longer worlds get more.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The worlds to run.
@@ -46,7 +46,8 @@ pub struct Report {
     pub commands: BTreeMap<&'static str, u64>,
     /// How many of these were not refused.
     pub commands_done: BTreeMap<&'static str, u64>,
-    /// How many worlds of each thousand seeds were run, and the faults in them.
+    /// For each block of 1000 seeds, by `seed / 1000`: how many worlds were run, and how often each
+    /// fault occurred.
     thousands: BTreeMap<u64, (u64, BTreeMap<&'static str, u64>)>,
 }
 
@@ -73,6 +74,8 @@ impl Report {
         }
     }
 
+    /// Adds the result of one world. `world` regenerates the world, and is called only if the
+    /// report keeps it.
     fn add(
         &mut self,
         seed: u64,
@@ -98,9 +101,9 @@ impl Report {
         }
     }
 
-    /// Returns the faults that never happened in a thousand seeds, with the first seed of the
-    /// thousand. Only complete thousands count, and only faults that are possible with this many
-    /// servers.
+    /// Returns the faults that never occurred in a block of 1000 seeds, each with the first seed of
+    /// the block. Only blocks that were run completely count, and only faults that are possible
+    /// with this many servers.
     pub fn missing(&self, options: &WorldOptions) -> Vec<(u64, Fault)> {
         let mut demanded = options.profile.faults();
         if let Some(servers) = options.servers {
@@ -108,10 +111,13 @@ impl Report {
         }
         let mut missing = Vec::new();
         for (thousand, (seeds, faults)) in &self.thousands {
-            let never = |fault: &&Fault| faults.get(fault.name()).is_none_or(|it| *it == 0);
-            if *seeds == 1000 {
-                let never = demanded.iter().filter(never);
-                missing.extend(never.map(|fault| (thousand * 1000, *fault)));
+            if *seeds != 1000 {
+                continue;
+            }
+            for fault in &demanded {
+                if faults.get(fault.name()).is_none_or(|count| *count == 0) {
+                    missing.push((thousand * 1000, *fault));
+                }
             }
         }
         missing
@@ -127,9 +133,9 @@ impl Batch {
     /// Runs every seed, or up to the first violation. `progress` is called with the report after
     /// each world.
     ///
-    /// A world that loops without letting virtual time pass cannot be stopped. Once nothing else is
-    /// left to do, and it has taken hundreds of times as long as any should, it counts as a
-    /// violation of `termination`, and its thread is left behind.
+    /// A world that loops without letting virtual time pass cannot be stopped. It counts as a
+    /// violation of `termination` once all other worlds are done and it has taken hundreds of times
+    /// as long as a world should. Its thread is left behind.
     ///
     /// # Errors
     /// If a runtime or a thread cannot be created.
@@ -144,7 +150,8 @@ impl Batch {
         TIMEOUT + 4 * self.options.fault_duration.unwrap_or(World::FAULT_DURATION)
     }
 
-    /// Takes trait objects, so that it is not compiled again for each type of state machine.
+    /// Runs the batch with the given functions for generating and running a world. They are trait
+    /// objects, so that this method is not compiled again for each type of state machine.
     pub(super) fn run_with(
         &self,
         expand: Arc<dyn Fn(u64, WorldOptions) -> World + Send + Sync>,

@@ -15,7 +15,8 @@ use super::random::ms;
 
 /// The most clients in bursts at a time, because the number of background jobs is limited.
 const MAX_BURST_CLIENTS: u64 = 48;
-/// How long a client that uses only one server may still wait for an answer after its time is over.
+/// How long a client that uses only one server may keep waiting for an answer after its burst has
+/// ended.
 const LINGERS: Duration = Duration::from_secs(6);
 
 impl FaultInjector<'_> {
@@ -30,12 +31,13 @@ impl FaultInjector<'_> {
     ) {
         // Skip the burst if too many clients would run at once. Clients that try one server after
         // another may keep running until the end of the world.
-        let gone = at.map_or(Duration::MAX, |_| from + time + LINGERS);
-        let there = self.bursts.iter().filter(|(came, left, _)| *came < gone && from < *left);
-        if there.map(|(_, _, count)| count).sum::<u64>() + count > MAX_BURST_CLIENTS {
+        let ends = if at.is_some() { from + time + LINGERS } else { Duration::MAX };
+        let overlapping = self.bursts.iter().filter(|(start, end, _)| *start < ends && from < *end);
+        let running: u64 = overlapping.map(|(_, _, count)| count).sum();
+        if running + count > MAX_BURST_CLIENTS {
             return;
         }
-        self.bursts.push((from, gone, count));
+        self.bursts.push((from, ends, count));
 
         let every = self.rng.millis(4, 16);
         let reading = if self.leases && self.rng.below(4) > 0 {
@@ -62,6 +64,7 @@ impl FaultInjector<'_> {
     /// were sent before it was deposed, or in an earlier term (TRAPS 19 and 23).
     pub(super) fn depose(&mut self, fault: Fault, at: Duration) {
         // Make a known server the leader, so that the later orders can name it.
+        // `heir` is its possible successor.
         let old = ServerId(self.rng.within(1, self.founders));
         let others: Vec<_> = (1..=self.founders).map(ServerId).filter(|id| *id != old).collect();
         let heir = if others.is_empty() { old } else { *self.rng.choose(&others) };
@@ -74,8 +77,8 @@ impl FaultInjector<'_> {
         let mut deaf = true;
         let mut mute = self.rng.below(2) == 0;
         if fault == Fault::LateAnswers {
-            // The late answers reach it in the same term, or after the servers that answer in time
-            // have elected it again.
+            // The late answers reach the leader in the same term, or after the servers that answer
+            // in time have elected it again.
             deaf = others.len() > 1 && self.rng.below(2) == 0;
             mute |= deaf;
             let (from, latency) = if deaf {
@@ -138,7 +141,8 @@ impl FaultInjector<'_> {
     fn return_to_the_others(&mut self, server: ServerId, at: Duration) {
         let kind = self.rng.below(4);
         if kind == 0 {
-            // It stands twice, in case the others have reached a later term meanwhile.
+            // The server stands both before and after the healing, in case the others have reached
+            // a later term meanwhile.
             self.script.order(at, Order::Timeout(server.into()));
         }
         self.script.order(at, Order::Heal);
@@ -159,9 +163,10 @@ impl FaultInjector<'_> {
         }
     }
 
-    /// Restarts a server, so that answers of the leader to its earlier requests arrive after the
-    /// restart (TRAPS 23). It had just been restarted before that, so that it has sent about as
-    /// many requests both times.
+    /// Restarts a server, so that the leader's answers to its earlier requests arrive after the
+    /// restart (TRAPS 23). The server is also restarted shortly before, so that both of its
+    /// processes have sent about the same number of requests, and an old answer may seem to match a
+    /// new request.
     pub(super) fn restart_before_answers(&mut self, at: Duration, until: Duration) {
         let asks = self.server();
         let latency = self.rng.millis(120, 250);
@@ -173,7 +178,7 @@ impl FaultInjector<'_> {
         let first = at + self.rng.millis(0, 10);
         self.script.order(first, Order::Recover(asks.into()));
         self.add_client_burst(28, None, first, 3 * latency);
-        // By then it has heard from the leader again.
+        // By the second crash, the server has heard from the leader again.
         let second = first + latency + self.rng.millis(10, 100);
         self.script.add_fault(second, Fault::Outlived, Order::Crash(asks.into()));
         self.script.order(second + self.rng.millis(0, 5), Order::Recover(asks.into()));

@@ -26,7 +26,7 @@ pub(super) struct ScenarioBuilder {
 
 /// Adds faults to a scenario.
 pub(super) struct FaultInjector<'a> {
-    /// How many servers found the cluster.
+    /// How many servers the cluster starts with.
     pub(super) founders: u64,
     /// How many servers may exist by now.
     pub(super) servers: u64,
@@ -47,6 +47,7 @@ impl ScenarioBuilder {
         self.insert(at, statement, None);
     }
 
+    /// Adds the order that begins a fault, so that the fault is counted in the statistics.
     pub(super) fn add_fault(&mut self, at: Duration, fault: Fault, order: Order) {
         self.insert(at, Statement::Try(order), Some(fault));
     }
@@ -60,6 +61,7 @@ impl ScenarioBuilder {
         self.added += 1;
     }
 
+    /// Adds an order that may be refused, and is not counted as a fault.
     pub(super) fn order(&mut self, at: Duration, order: Order) {
         self.add(at, Statement::Try(order));
     }
@@ -120,8 +122,8 @@ impl ScenarioBuilder {
     }
 }
 
-/// Whether leases are safe under these faults. They are only while clocks run at the same rate and
-/// all servers have the same timing.
+/// Whether lease reads are safe under these faults. They are safe only while clocks run at the same
+/// rate and all servers have the same timeouts.
 pub(super) fn leases_hold(kinds: &[Fault]) -> bool {
     let wrong = [Fault::ClockRate, Fault::ClockJump, Fault::Retime];
     !kinds.iter().any(|fault| wrong.contains(fault))
@@ -146,7 +148,8 @@ impl<'a> FaultInjector<'a> {
         Self { founders, servers, losses, changes, leases, bursts, rng, script }
     }
 
-    /// Adds a fault, and usually its end.
+    /// Adds the orders that begin a fault at `at`, and usually those that end it a random time
+    /// later.
     pub(super) fn inject(&mut self, fault: Fault, at: Duration) {
         let until = at + self.rng.duration_around(Duration::from_millis(1500));
         match fault {
@@ -259,7 +262,8 @@ impl<'a> FaultInjector<'a> {
         self.script.add(until, Statement::TryIntervene(unlimited));
     }
 
-    /// Drops, duplicates or holds one message. Faults of whole links seldom hit the rare kinds.
+    /// Drops, duplicates or holds one message of a random kind. Faults of whole links seldom hit
+    /// the rare kinds of messages.
     fn intercept(&mut self, at: Duration, until: Duration) {
         use MessageAction::{Drop, Duplicate, Hold, Release};
         let kind = *self.rng.choose(&MESSAGE_KINDS);
@@ -366,8 +370,8 @@ impl<'a> FaultInjector<'a> {
             _ => self.server().into(),
         };
         let slow = |latency| Order::DiskLatency { servers: servers.clone(), latency };
-        // Only a write in flight can be torn. While the first one takes that long, more gather for
-        // the next.
+        // Only a write in flight can be torn, so slow the disk down. During the first slow write,
+        // more data accumulates for the next one.
         let latency = self.rng.millis(50, 200);
         self.script.order(at, slow(latency));
         self.script.add_fault(at, Fault::TornWrite, on_disk(servers.clone(), DiskFault::Tear));
@@ -398,18 +402,18 @@ impl<'a> FaultInjector<'a> {
     /// server, so that it detects the corruption.
     fn corrupt_disk(&mut self, fault: Fault, at: Duration, until: Duration) {
         let Some(server) = self.expendable().map(Servers::from) else { return };
-        let (down, harm) = match fault {
+        let (crashes_first, harm) = match fault {
             Fault::BitFlip => (self.rng.below(2) == 0, DiskFault::Flip),
             Fault::LostWrite => (self.rng.below(2) == 0, DiskFault::Lose),
             Fault::MisdirectedWrite => (self.rng.below(2) == 0, DiskFault::Misdirect),
             _ => (true, DiskFault::Destroy),
         };
         let crash = || Order::Crash(server.clone());
-        if down {
+        if crashes_first {
             self.script.order(at, crash());
         }
         self.script.add_fault(at, fault, on_disk(server.clone(), harm));
-        if !down {
+        if !crashes_first {
             self.script.order(at + self.rng.millis(0, 2000), crash());
         }
         let found_out = until.max(at + Duration::from_secs(2));
@@ -432,12 +436,13 @@ impl<'a> FaultInjector<'a> {
         }
     }
 
-    /// Returns how many of the first servers may all lose their data: less than half of the
-    /// founders, and of any voters that replace them.
+    /// Returns the number `n` such that servers 1 to `n` may all lose their data. They are less
+    /// than half of the initial members, and of any later set of voters.
     pub(super) fn minority(&self) -> u64 {
         (self.founders - 1) / 2
     }
 
+    /// Returns a random server that may lose its data, if the cluster is large enough to have one.
     fn expendable(&mut self) -> Option<ServerId> {
         let minority = self.minority();
         (minority > 0).then(|| ServerId(self.rng.within(1, minority)))
@@ -453,10 +458,12 @@ impl<'a> FaultInjector<'a> {
                 continue;
             }
             let order = Order::Cut { from: ServerId(from).into(), to: Servers::Only(to) };
-            if std::mem::replace(&mut begun, true) {
+            // Only the first cut is counted as the fault.
+            if begun {
                 self.script.order(at, order);
             } else {
                 self.script.add_fault(at, Fault::Chain, order);
+                begun = true;
             }
         }
         self.script.order(until, Order::Heal);
@@ -498,6 +505,7 @@ impl<'a> FaultInjector<'a> {
         }
     }
 
+    /// Returns a random server.
     pub(super) fn server(&mut self) -> ServerId {
         ServerId(self.rng.within(1, self.servers))
     }
@@ -509,8 +517,8 @@ impl<'a> FaultInjector<'a> {
         }
     }
 
-    /// Returns at least one server. Half of the lists are made of founders only, because an order
-    /// that names a missing server does nothing.
+    /// Returns a random non-empty set of servers. Half of the sets contain only initial members,
+    /// because an order that names a server that does not exist has no effect.
     fn random_subset(&mut self) -> Vec<ServerId> {
         let among = if self.rng.below(2) == 0 { self.servers } else { self.founders };
         let always = ServerId(self.rng.within(1, among));
@@ -533,6 +541,7 @@ impl<'a> FaultInjector<'a> {
         }
     }
 
+    /// Returns the senders and the receivers of a random set of links.
     fn link(&mut self) -> (Servers, Servers) {
         match self.rng.below(4) {
             0 => (Servers::All, Servers::All),

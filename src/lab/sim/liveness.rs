@@ -26,8 +26,8 @@ use super::{Fault, locks};
 
 /// The usual time limit of an expectation.
 const WITHIN: Duration = Duration::from_secs(5);
-/// How often the final members are ordered, because an order is refused while another change is in
-/// progress.
+/// How many times the final membership is ordered, because an order is refused while another change
+/// is in progress.
 const TRIES: usize = 4;
 
 /// Generates the checks of a cluster that is healthy again.
@@ -48,7 +48,7 @@ pub(super) struct LivenessCheck<'a> {
 impl LivenessCheck<'_> {
     pub(super) fn generate(mut self) -> Vec<Statement> {
         // Once the faults are repaired, the cluster must elect a leader and make progress.
-        self.mend();
+        self.repair_faults();
         self.expect(ClusterState::Leader(None).within(WITHIN));
         self.expect(Expectation::Progress { within: WITHIN });
         self.settle();
@@ -58,7 +58,7 @@ impl LivenessCheck<'_> {
         self.expect(ClusterState::CaughtUp(Servers::Followers).within(WITHIN));
         // The leader may have detected corruption in what it sent to the followers, and failed.
         self.replace_the_corrupted();
-        self.expect(ClusterState::CaughtUp(self.sound()).within(WITHIN));
+        self.expect(ClusterState::CaughtUp(self.required_servers()).within(WITHIN));
         self.expect(Expectation::Progress { within: WITHIN });
         self.wait(ms(100));
 
@@ -77,13 +77,13 @@ impl LivenessCheck<'_> {
         if self.has_locks {
             self.statements.extend(locks::expect_all_free(self.faults));
         }
-        self.expect(ClusterState::CaughtUp(self.sound()).within(WITHIN));
+        self.expect(ClusterState::CaughtUp(self.required_servers()).within(WITHIN));
         self.expect(ClusterState::FilesEqual.within(WITHIN));
         self.expect(Expectation::Linearizable);
         self.statements
     }
 
-    fn mend(&mut self) {
+    fn repair_faults(&mut self) {
         let all = || Servers::All;
         let none = Duration::ZERO;
         self.order(Order::Heal);
@@ -102,9 +102,10 @@ impl LivenessCheck<'_> {
         }
     }
 
-    /// The servers that must be up: all members, unless disks may have lost data. In that case a
-    /// server may detect the corruption only now, and fail.
-    fn sound(&self) -> Servers {
+    /// Returns the servers that must catch up: all members, unless disks may have lost data. In
+    /// that case a server may detect the corruption only now and fail, so only the running
+    /// followers are required.
+    fn required_servers(&self) -> Servers {
         if self.faults.iter().any(|fault| fault.loses_data()) {
             Servers::Followers
         } else {
@@ -112,6 +113,7 @@ impl LivenessCheck<'_> {
         }
     }
 
+    /// Lets the servers that have lost data rejoin with empty disks.
     fn replace_the_corrupted(&mut self) {
         if self.faults.iter().any(|fault| fault.loses_data()) {
             self.order(Order::Rejoin(Servers::All));
@@ -134,9 +136,9 @@ impl LivenessCheck<'_> {
     /// Adds a random trial. Some need several voters, or a leadership that priorities do not move.
     fn trial(&mut self) {
         let voters = self.voters.len();
-        let stays = !self.faults.contains(&Fault::Priority);
+        let leader_stays = !self.faults.contains(&Fault::Priority);
         let kind = match self.rng.below(10) {
-            // With a single voter, this is the hardest trial.
+            // With a single voter, adding a stalled server is the hardest trial.
             _ if voters == 1 => 7,
             kind => kind,
         };
@@ -145,12 +147,12 @@ impl LivenessCheck<'_> {
             1 if voters > 2 => self.cut(Servers::Leader, Servers::All),
             2 if voters > 2 => self.stall(Order::DiskStall(Servers::Leader)),
             3 if voters > 1 => self.stall(Order::ApplyStall(Servers::Leader)),
-            4 if voters > 1 && stays => self.hand_over(),
-            5 if voters > 2 && stays => self.hand_over_in_vain(),
+            4 if voters > 1 && leader_stays => self.hand_over(),
+            5 if voters > 2 && leader_stays => self.hand_over_in_vain(),
             6 if voters > 2 => self.remove_leader(),
             7 => self.add_stalled_server(),
             8 if voters > 2 => self.order_voters_that_are_down(),
-            9 if stays => self.fill_the_links(),
+            9 if leader_stays => self.fill_the_links(),
             _ => {}
         }
     }
@@ -223,7 +225,8 @@ impl LivenessCheck<'_> {
         self.order(Order::Heal);
     }
 
-    /// A leader must continue if the server that it hands over to does not hear it.
+    /// A leader must keep leading if the target of a leadership transfer cannot receive its
+    /// messages.
     fn hand_over_in_vain(&mut self) {
         let (leader, heir) = self.two_voters();
         self.attempt(Order::Transfer(Some(leader)));
@@ -257,7 +260,8 @@ impl LivenessCheck<'_> {
         self.order(Order::DiskLatency { servers: Servers::All, latency: Duration::ZERO });
     }
 
-    /// The cluster must not depend on new voters of which most are down.
+    /// The cluster must keep making progress after it is ordered to change to voters of which too
+    /// many are down.
     fn order_voters_that_are_down(&mut self) {
         let down = self.voters[..(self.voters.len() - 1) / 2].to_vec();
         let mut wanted = down.clone();
@@ -277,10 +281,12 @@ impl LivenessCheck<'_> {
         (self.voters[first], self.voters[second])
     }
 
+    /// Adds an order that must succeed.
     fn order(&mut self, order: Order) {
         self.statements.push(Statement::Order(order));
     }
 
+    /// Adds an order that may be refused.
     fn attempt(&mut self, order: Order) {
         self.statements.push(Statement::Try(order));
     }

@@ -18,15 +18,17 @@ use crate::run::LOCKS;
 /// others stay cheap.
 const EVERY: u64 = 4;
 const REMAINDER: u64 = 3;
-/// The time to live in the trial, and how much later than that its lock may expire.
+/// The TTL of the lock in `outlive_a_holder`.
 const TTL: Duration = Duration::from_secs(1);
+/// How long after its TTL that lock may expire.
 const LATE: Duration = Duration::from_secs(1);
-/// How long each leader leads in the trial: less than the grace of a new one.
+/// How long each leader leads in that check. It is shorter than the grace period that a new leader
+/// gives to lock holders.
 const REIGN: Duration = Duration::from_millis(400);
 const RAISE: Statement = Statement::Level(FeatureLevel::LOCKS);
 
 /// Adds clients that contend for locks to an empty script, if this seed has any. Returns whether it
-/// has.
+/// added them.
 pub(super) fn add_contenders(seed: u64, script: &mut ScenarioBuilder, time: Duration) -> bool {
     if seed % EVERY != REMAINDER {
         return false;
@@ -44,7 +46,8 @@ pub(super) fn add_contenders(seed: u64, script: &mut ScenarioBuilder, time: Dura
     true
 }
 
-/// The lock of a dead holder must expire in time, however many leaders there are meanwhile.
+/// Returns the statements that check that a dead holder's lock expires in time, however often the
+/// leader changes meanwhile.
 pub(super) fn outlive_a_holder() -> Vec<Statement> {
     let claim = Claim { lock: "locks/tomb".to_owned(), holder: "ghost".to_owned() };
     let take = Take { claim: claim.clone(), ttl: TTL, manner: Manner::Lock { wait: ms(5000) } };
@@ -61,7 +64,7 @@ pub(super) fn outlive_a_holder() -> Vec<Statement> {
 
 /// Once the clients have ended, all their locks must expire.
 pub(super) fn expect_all_free(faults: &[Fault]) -> impl Iterator<Item = Statement> + use<> {
-    // A clock that was set back has to make up for that.
+    // A clock that was set back needs time to catch up.
     let within = Duration::from_secs(if faults.contains(&Fault::ClockJump) { 120 } else { 5 });
     LOCKS.into_iter().map(move |lock| expect_free(lock, within))
 }

@@ -9,12 +9,13 @@ use jangada_raft::ServerId;
 use super::Fault;
 use super::faults::FaultInjector;
 
-/// The most servers that a world has in addition to the founders.
+/// The most servers that a world has in addition to its initial members.
 const MAX_ADDED_SERVERS: u64 = 3;
-/// The most voters that are ordered.
+/// The size up to which a new set of voters is filled with random servers.
 const VOTERS: u64 = 5;
 
 impl FaultInjector<'_> {
+    /// Adds the orders of an operator's action.
     pub(super) fn operate(&mut self, fault: Fault, at: Duration, until: Duration) {
         match fault {
             Fault::Snapshot => {
@@ -26,12 +27,11 @@ impl FaultInjector<'_> {
                 let priority = self.rng.within(1, 3) as u8;
                 // A server with priority 0 never leads, but may have entries that the others lack.
                 // If another server is lost, or the cluster is small, no server could be elected.
-                let barred = self.founders > 2 && self.rng.below(2) == 0 && !self.losses;
-                let (server, priority) = if barred && !self.changes {
-                    (ServerId(self.founders), 0)
-                } else {
-                    (server, priority)
-                };
+                // So use priority 0 only where that cannot happen.
+                let bars_a_server =
+                    self.founders > 2 && self.rng.below(2) == 0 && !self.losses && !self.changes;
+                let (server, priority) =
+                    if bars_a_server { (ServerId(self.founders), 0) } else { (server, priority) };
                 let order = Order::Priority { servers: server.into(), priority };
                 self.script.add_fault(at, fault, order);
             }
@@ -63,6 +63,7 @@ impl FaultInjector<'_> {
         }
     }
 
+    /// Returns the target of a leadership transfer, or sometimes `None` to let the leader choose.
     fn heir(&mut self) -> Option<ServerId> {
         (self.rng.below(4) > 0).then(|| self.server())
     }
@@ -84,8 +85,8 @@ impl FaultInjector<'_> {
             return ServerId(self.servers);
         }
         if self.losses {
-            // A founder must not become a learner, because its vote is needed if others lose their
-            // disks.
+            // An initial member must not become a learner, because its vote is needed if others
+            // lose their disks.
             let first = self.founders + 1;
             self.servers = self.servers.max(first);
             return ServerId(self.rng.within(first, self.servers));
@@ -93,8 +94,8 @@ impl FaultInjector<'_> {
         self.server()
     }
 
-    /// Returns servers that the cluster can do without. If data may be lost, those that keep theirs
-    /// must stay.
+    /// Returns a server that may be removed. If the world has faults that lose data, the initial
+    /// members that are safe from them must stay.
     fn dispensable(&mut self) -> Servers {
         if !self.losses {
             return match self.rng.below(3) {
@@ -102,6 +103,8 @@ impl FaultInjector<'_> {
                 _ => self.server().into(),
             };
         }
+
+        // Choose among the servers that may lose data, and those that were added.
         let minority = self.minority();
         let added = self.servers - self.founders;
         let nth = self.rng.within(1, (minority + added).max(1));
@@ -109,19 +112,21 @@ impl FaultInjector<'_> {
         ServerId(id).into()
     }
 
-    /// Returns the voters to order. If data may be lost, those that keep theirs are among them.
+    /// Returns a random set of voters. If the world has faults that lose data, the set includes the
+    /// initial members that are safe from them.
     pub(super) fn voters(&mut self) -> Vec<ServerId> {
         if self.rng.below(2) == 0 {
             self.servers = (self.servers + 1).min(self.founders + MAX_ADDED_SERVERS);
         }
-        let kept = self.minority() + 1..=self.founders;
-        let one = self.server().0;
+        let keep_their_data = self.minority() + 1..=self.founders;
+        let always = self.server().0;
         let most = self.rng.within(1, VOTERS);
         let mut voters = Vec::new();
         for id in 1..=self.servers {
-            let must = if self.losses { kept.contains(&id) } else { id == one };
-            let may = self.rng.below(2) == 0 && (voters.len() as u64) < most;
-            if must || may {
+            let is_required =
+                if self.losses { keep_their_data.contains(&id) } else { id == always };
+            let is_chosen = self.rng.below(2) == 0 && (voters.len() as u64) < most;
+            if is_required || is_chosen {
                 voters.push(ServerId(id));
             }
         }

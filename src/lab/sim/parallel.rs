@@ -77,15 +77,20 @@ pub fn run_seeds<T: Send + 'static>(
     }
 }
 
-/// Waits for news. A process that is suspended, as by Ctrl-Z, loses only one step of its timeout.
+/// Calls `wait` with a tenth of the timeout, up to ten times. If the process is suspended, as by
+/// Ctrl-Z, only one of these steps expires, rather than the whole timeout.
 fn wait_in_steps<T>(
     timeout: Duration,
     mut wait: impl FnMut(Duration) -> Result<T, RecvTimeoutError>,
 ) -> Result<T, RecvTimeoutError> {
     const STEPS: u32 = 10;
-    let mut results = (0..STEPS).map(|_| wait(timeout / STEPS));
-    let news = results.find(|result| !matches!(result, Err(RecvTimeoutError::Timeout)));
-    news.unwrap_or(Err(RecvTimeoutError::Timeout))
+    for _ in 0..STEPS {
+        match wait(timeout / STEPS) {
+            Err(RecvTimeoutError::Timeout) => {}
+            result => return result,
+        }
+    }
+    Err(RecvTimeoutError::Timeout)
 }
 
 #[cfg(test)]

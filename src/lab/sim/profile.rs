@@ -151,17 +151,19 @@ pub enum Profile {
 }
 
 impl Fault {
-    /// Returns its name in reports.
+    /// Returns the fault's name in reports.
     pub fn name(self) -> &'static str {
-        self.about().0
+        let (name, _) = self.about();
+        name
     }
 
-    /// Returns the profile that it belongs to, other than `everything`.
+    /// Returns the profile that the fault belongs to, other than `everything`.
     pub fn profile(self) -> Profile {
-        self.about().1
+        let (_, profile) = self.about();
+        profile
     }
 
-    /// Returns the size of the smallest cluster in which it can happen.
+    /// Returns the size of the smallest cluster in which the fault can happen.
     pub(crate) fn min_servers(self) -> u64 {
         match self {
             Fault::Chain => 3,
@@ -183,7 +185,7 @@ impl Fault {
         )
     }
 
-    /// Whether the members may have changed when it is over.
+    /// Whether the fault may change the cluster's membership.
     pub(super) fn changes_members(self) -> bool {
         matches!(
             self,
@@ -196,7 +198,8 @@ impl Fault {
         )
     }
 
-    /// Returns how many variants it has that lead to different situations.
+    /// Returns how many substantially different variants the fault has. Faults with more are chosen
+    /// more often.
     pub(super) fn ways(self) -> usize {
         match self {
             Fault::OldLeader => 5,
@@ -232,8 +235,8 @@ impl Profile {
         }
     }
 
-    /// Returns the faults that it chooses from. Faults of disks, clocks and operators matter only
-    /// if servers crash and elections are held, so those profiles include crashes.
+    /// Returns the faults that the profile chooses from. Faults of disks, clocks and operators
+    /// matter only if servers crash and elections are held, so those profiles include crashes.
     pub fn faults(self) -> Vec<Fault> {
         let belongs = |fault: &Fault| match self {
             Profile::Everything => true,

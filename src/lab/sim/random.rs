@@ -17,12 +17,13 @@ impl SimRng {
         Self::of_stream(seed, u64::MAX)
     }
 
-    /// Returns other numbers, so that a world has the same faults with more clients as without.
+    /// Returns an independent stream for additional clients, so that adding them does not change a
+    /// world's faults.
     pub(super) fn for_extra_clients(seed: u64) -> Self {
         Self::of_stream(seed, u64::MAX - 1)
     }
 
-    /// Returns the numbers from which a program draws its commands.
+    /// Returns an independent stream for the command generators of a custom state machine.
     pub(super) fn for_generators(seed: u64) -> ChaCha8Rng {
         Self::of_stream(seed, u64::MAX - 2).0
     }

@@ -85,9 +85,10 @@ fn run_counting(
 /// How a scenario is run.
 pub(super) struct Setup {
     pub(super) faults_by_step: BTreeMap<usize, Fault>,
-    /// A program's own state machine, in place of the file store.
+    /// A custom state machine, in place of the file store.
     pub(super) machine: Option<Blueprint>,
-    /// Draws the calls to that machine, if the lines have numbers in place of them.
+    /// Generates the calls to that machine during the run, if the scenario has only placeholders
+    /// for them.
     pub(super) drawer: Option<Rc<dyn Drawer>>,
     /// Is called before each `expect linearizable`.
     pub(super) before_check: Option<Box<dyn Fn()>>,
@@ -160,6 +161,7 @@ impl RunObserver {
     fn see(&self, event: &Event) {
         let tally = &mut *self.tally.borrow_mut();
         match &event.kind {
+            // A fault counts when its order is issued, and no longer if the order is refused.
             EventKind::OrderIssued(_) => {
                 if let Some(fault) = self.fault.get() {
                     *tally.faults.entry(fault.name()).or_default() += 1;
@@ -220,15 +222,18 @@ impl Violation {
         self.property == TERMINATION
     }
 
-    /// Whether something did not happen in time, which any cluster can be made to fail.
+    /// Whether something failed to happen in time. Any cluster can be made to fail that way, for
+    /// example by leaving out the repair of a fault.
     pub(super) fn is_about_time(&self) -> bool {
         matches!(self.property.as_str(), "liveness" | "equal_files")
     }
 
     /// Returns the violation of a scenario that failed. An undecided check is not a violation.
     pub(super) fn of(failure: &Failure, at: Duration) -> Option<Self> {
-        let violation = || Self { property: property(failure), text: failure.to_string(), at };
-        (!failure.is_undecided()).then(violation)
+        if failure.is_undecided() {
+            return None;
+        }
+        Some(Self { property: property(failure), text: failure.to_string(), at })
     }
 }
 

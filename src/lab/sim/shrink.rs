@@ -1,8 +1,8 @@
 //! Shrinking reduces a failed world to a short scenario that still fails.
 //!
 //! Leaving out a line changes every random choice after it, so a shorter scenario may fail only
-//! with another seed. Therefore each candidate is tried with a few seeds. It counts only if it
-//! violates the same property.
+//! with another seed. Therefore each *candidate*, or shortened scenario, is tried with a few seeds.
+//! It is accepted only if it violates the same property.
 
 use std::io;
 use std::time::Duration;
@@ -36,7 +36,7 @@ pub struct Shrunk {
 struct Candidate {
     servers: u64,
     seed: u64,
-    /// The line that names its state machine, which comes first and stays.
+    /// The line that names the state machine. It comes first, and is never left out.
     machine: Option<Statement>,
     /// The other settings. A number of servers or a seed among them has no effect.
     settings: Vec<Setting>,
@@ -51,13 +51,17 @@ pub type PassesWithoutBug<'a> = &'a mut dyn FnMut(&Scenario) -> io::Result<bool>
 /// Runs a scenario, and returns its violation if that is the one in question.
 pub(super) type FailsAlike<'a> = &'a mut dyn FnMut(&Scenario) -> io::Result<Option<Violation>>;
 
+/// The state of a search for a shorter scenario.
 pub(super) struct Shrinker<'a> {
     fails_alike: FailsAlike<'a>,
     /// How many seeds a candidate is tried with, besides its own.
     tries: u64,
+    /// The shortest failing candidate so far, and its violation.
     best: Candidate,
     violation: Violation,
+    /// How many runs were made so far.
     runs: u64,
+    /// The most runs that may be made.
     limit: u64,
 }
 
@@ -68,9 +72,10 @@ const WORLDS: u64 = 24;
 
 /// Makes the scenario of a failed world as short as `limit` runs allow.
 ///
-/// The expectations at the end of a world have time limits, which hold only if the statements
-/// before them stay: without some of them, any cluster would fail. So nothing of the end is left
-/// out, unless `passes_without_bug` can rule that out. A world that never ended is not run again.
+/// The expectations at the end of a world have time limits, which depend on the repairs
+/// before them: without some of those, even a correct cluster would fail. So if the violation is a
+/// missed time limit, the end is kept whole, unless `passes_without_bug` can reject such false
+/// failures. A world that never ended is not run again.
 ///
 /// # Errors
 /// If a runtime cannot be created.
@@ -80,17 +85,19 @@ pub fn shrink(
     limit: u64,
     mut passes_without_bug: Option<PassesWithoutBug<'_>>,
 ) -> io::Result<Shrunk> {
-    let in_time = violation.is_about_time() && passes_without_bug.is_none();
-    let mut fails_alike = |scenario: &Scenario| {
+    let keeps_end = violation.is_about_time() && passes_without_bug.is_none();
+    let mut fails_alike = |scenario: &Scenario| -> io::Result<Option<Violation>> {
         let alike =
             run_scenario(scenario)?.violation.filter(|it| it.property == violation.property);
-        let passes_without_bug = match (&alike, &mut passes_without_bug) {
-            (Some(_), Some(passes_without_bug)) => passes_without_bug(scenario)?,
-            _ => true,
-        };
-        Ok(alike.filter(|_| passes_without_bug))
+        if alike.is_some()
+            && let Some(passes_without_bug) = &mut passes_without_bug
+            && !passes_without_bug(scenario)?
+        {
+            return Ok(None);
+        }
+        Ok(alike)
     };
-    let mut shrinker = Shrinker::of_world(world, violation, in_time, limit, &mut fails_alike);
+    let mut shrinker = Shrinker::of_world(world, violation, keeps_end, limit, &mut fails_alike);
     shrinker.try_smaller_worlds(world, World::expand)?;
     shrinker.shrink()
 }
@@ -138,6 +145,8 @@ impl Candidate {
         self.statements.len().saturating_sub(self.fixed)
     }
 
+    /// Returns a copy with these statements, in which consecutive waits, and consecutive jumps of
+    /// all clocks, are merged.
     fn with(&self, statements: Vec<Statement>) -> Self {
         let mut merged: Vec<Statement> = Vec::with_capacity(statements.len());
         for statement in statements {
@@ -161,15 +170,15 @@ impl Candidate {
 }
 
 impl<'a> Shrinker<'a> {
-    /// Begins with a world. If `in_time`, its end stays as it is.
+    /// Starts from a world. If `keeps_end` is set, the final repairs and checks stay as they are.
     pub(super) fn of_world(
         world: &World,
         violation: &Violation,
-        in_time: bool,
+        keeps_end: bool,
         limit: u64,
         fails_alike: FailsAlike<'a>,
     ) -> Self {
-        let best = Candidate::of(&world.scenario, if in_time { world.closing } else { 0 });
+        let best = Candidate::of(&world.scenario, if keeps_end { world.closing } else { 0 });
         let limit = if violation.is_endless() { 0 } else { limit };
         Self { fails_alike, tries: TRIES, best, violation: violation.clone(), runs: 0, limit }
     }
@@ -204,6 +213,7 @@ impl<'a> Shrinker<'a> {
         Ok(Shrunk { orders: count_orders(&scenario), scenario, violation, runs })
     }
 
+    /// Whether the limit on runs has been reached.
     fn spent(&self) -> bool {
         self.runs >= self.limit
     }
@@ -294,7 +304,7 @@ impl<'a> Shrinker<'a> {
             while end > 0 {
                 let start = end.saturating_sub(length);
                 let mut statements = self.best.statements.clone();
-                // The time of waits that are left out stays, unless there is nothing but waits.
+                // Keep the total time of the removed waits, unless only waits were removed.
                 let left_out: Vec<_> = statements.splice(start..end, []).collect();
                 let waited: Duration = left_out.iter().map(wait_of).sum();
                 let only_waits = left_out.iter().all(|statement| !wait_of(statement).is_zero());
@@ -427,6 +437,7 @@ fn names_up_to(order: &Order, servers: u64) -> bool {
 fn simpler(statement: &Statement) -> Vec<Statement> {
     match statement {
         Statement::Wait(Wait::Time(time)) => {
+            // Try a quarter of the whole seconds, and then half of the time, rounded up to 10 ms.
             let shorter = [time.as_secs() * 1000 / 4, time.as_millis() as u64 / 2];
             let rounded = shorter.map(|ms| Duration::from_millis(ms.div_ceil(10) * 10));
             let shorter = rounded.into_iter().filter(|ms| ms < time && !ms.is_zero());

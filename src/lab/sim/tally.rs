@@ -18,7 +18,7 @@ pub struct Tally {
     pub virtual_time: Duration,
     /// Faults that began, by kind. Those whose order was refused do not count.
     pub faults: BTreeMap<&'static str, u64>,
-    /// What links did to messages.
+    /// How many messages were cut off, lost, duplicated or overtaken.
     pub messages: BTreeMap<&'static str, u64>,
     /// Servers that became leaders.
     pub elections: u64,

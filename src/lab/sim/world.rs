@@ -4,8 +4,8 @@
 //! In half of the worlds, many kinds of faults overlap. The other half have one to three kinds, one
 //! after the other, because a bug that takes several steps seldom shows amid many other faults.
 //! Messages and fsyncs take a few milliseconds in half of the worlds, so that crashes interrupt
-//! something. Some worlds run `raft paper`; their members never change. No world uses `salvage`,
-//! which would split one history in two.
+//! work in progress. Some worlds run `raft paper`, which is Raft without extensions; their members
+//! never change. No world uses `salvage`, which would split one history in two.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -62,7 +62,7 @@ impl World {
         Self::expand_for(None, seed, options)
     }
 
-    /// Expands a seed for a program's own state machine, or for the file store.
+    /// Expands a seed for a custom state machine, or for the file store if `machine` is `None`.
     pub(super) fn expand_for(
         machine: Option<&Generators>,
         seed: u64,
@@ -75,9 +75,9 @@ impl World {
         let every = Duration::from_millis(*rng.choose(&[20, 50, 100, 200, 400]));
         let fault_interval = Duration::from_millis(*rng.choose(&[100, 300, 1000, 3000]));
         let fault_duration = options.fault_duration.unwrap_or(Self::FAULT_DURATION);
-        // A bug that takes several steps shows where little else happens, again and again (swarm
-        // testing, Groce et al. 2012). So half of the worlds have only a few kinds of faults, one
-        // at a time.
+        // A bug that takes several steps is found by repeating a few faults while little else
+        // happens (swarm testing, Groce et al. 2012). So half of the worlds are focused: they have
+        // only a few kinds of faults, one at a time.
         let focused = rng.below(2) == 0;
         let among = options.profile.faults();
         let faults = if focused { few(&among, rng) } else { many(among, rng) };
@@ -95,28 +95,8 @@ impl World {
         let uses_all = machine.is_none()
             && all_commands::add_clients(seed, &mut script, fault_duration, &faults);
         let begin = rng.millis(0, 2000);
-        let reading = readings(&faults, clients, rng);
-        // Fast failover turns leases off, which would hide faults that break them.
-        let fast_failover = rng.below(if reading[1].0 > 0 { 8 } else { 2 }) == 0;
-        for (count, reading) in reading.iter().copied().filter(|(count, _)| *count > 0) {
-            let clients = Clients {
-                count,
-                time: fault_duration,
-                every,
-                at: None,
-                reading,
-                workload: Workload::Files,
-            };
-            script.add(Duration::ZERO, Statement::Clients(clients));
-        }
-        if reading[1].0 > 0 {
-            // Leases must hold as long as no two clocks differ by more than this rate.
-            let fast: Vec<_> = (1..=servers).filter(|_| rng.below(2) == 0).map(ServerId).collect();
-            let order = Order::ClockRate { servers: fast.clone().into(), rate: 1.1 };
-            if !fast.is_empty() {
-                script.add(Duration::ZERO, Statement::Order(order));
-            }
-        }
+        let fast_failover =
+            add_file_clients(&mut script, &faults, servers, clients, every, fault_duration, rng);
 
         // Some worlds run Raft as in the paper. Their members must not change: without pre-vote and
         // stickiness, a removed server deposes every leader.
@@ -170,14 +150,7 @@ impl World {
 
         let closing = checks.len();
         if rng.below(2) == 0 {
-            // Without latency, all work would end in the moment in which it begins, and no crash
-            // could interrupt it.
-            let servers = Servers::All;
-            let latency = rng.millis(1, 5);
-            script.order(Duration::ZERO, Order::Speed { servers, latency });
-            let servers = Servers::All;
-            let latency = rng.millis(1, 10);
-            script.order(Duration::ZERO, Order::DiskLatency { servers, latency });
+            add_base_latency(&mut script, rng);
         }
 
         // Assemble the scenario.
@@ -190,7 +163,9 @@ impl World {
         let disks = Setting::Disks(DiskKind::Simulated);
         let mut settings = vec![Setting::Servers(servers), Setting::Seed(seed), disks];
         settings.extend(snapshots.map(Setting::Snapshots));
-        settings.extend(fast_failover.then_some(Setting::FastFailover));
+        if fast_failover {
+            settings.push(Setting::FastFailover);
+        }
         let scenario = Scenario::new(&settings, &statements);
         let faults_by_step =
             faults_by_step.into_iter().map(|(place, fault)| (scenario.steps[place].number, fault));
@@ -210,6 +185,52 @@ impl World {
     }
 }
 
+/// Adds the clients that use the shared files for `time`, with an average pause of `every` between
+/// calls. Returns whether the world uses fast failover, which depends on how the clients read.
+fn add_file_clients(
+    script: &mut ScenarioBuilder,
+    faults: &[Fault],
+    servers: u64,
+    clients: u64,
+    every: Duration,
+    time: Duration,
+    rng: &mut SimRng,
+) -> bool {
+    let readers = readings(faults, clients, rng);
+    let uses_leases =
+        readers.iter().any(|&(count, reading)| count > 0 && reading == Consistency::Lease);
+    // Fast failover turns leases off, which would hide the faults that break them. So it is rare in
+    // worlds with leases.
+    let fast_failover = rng.below(if uses_leases { 8 } else { 2 }) == 0;
+
+    for (count, reading) in readers {
+        if count > 0 {
+            let clients =
+                Clients { count, time, every, at: None, reading, workload: Workload::Files };
+            script.add(Duration::ZERO, Statement::Clients(clients));
+        }
+    }
+
+    if uses_leases {
+        // Leases must hold as long as no two clocks differ by more than this rate.
+        let fast: Vec<_> = (1..=servers).filter(|_| rng.below(2) == 0).map(ServerId).collect();
+        let order = Order::ClockRate { servers: fast.clone().into(), rate: 1.1 };
+        if !fast.is_empty() {
+            script.add(Duration::ZERO, Statement::Order(order));
+        }
+    }
+    fast_failover
+}
+
+/// Makes all messages and fsyncs take a few milliseconds. Without latency, all work would end at
+/// the moment when it begins, and no crash could interrupt it.
+fn add_base_latency(script: &mut ScenarioBuilder, rng: &mut SimRng) {
+    let latency = rng.millis(1, 5);
+    script.order(Duration::ZERO, Order::Speed { servers: Servers::All, latency });
+    let latency = rng.millis(1, 10);
+    script.order(Duration::ZERO, Order::DiskLatency { servers: Servers::All, latency });
+}
+
 /// Chooses one to three kinds of faults. Those with many variants are chosen more often.
 fn few(among: &[Fault], rng: &mut SimRng) -> Vec<Fault> {
     let ways = among.iter().flat_map(|fault| std::iter::repeat_n(*fault, fault.ways()));
@@ -221,7 +242,8 @@ fn few(among: &[Fault], rng: &mut SimRng) -> Vec<Fault> {
     few
 }
 
-/// Chooses some of the kinds, because some failures show only if others do not hide them.
+/// Chooses a random subset of the kinds of faults, because some failures appear only if other
+/// faults do not hide them.
 fn many(mut among: Vec<Fault>, rng: &mut SimRng) -> Vec<Fault> {
     let density = rng.within(1, 3);
     among.retain(|_| rng.below(4) < density);
@@ -250,8 +272,8 @@ fn snapshots(rng: &mut SimRng) -> Option<Snapshots> {
     (rng.below(4) > 0).then_some(Snapshots { every, keep })
 }
 
-/// Replaces disk faults by ones that a server handles while it goes on: full disks still have their
-/// reserve, and flipped bits are where another server can replace them.
+/// Replaces disk faults by milder ones, which a server can handle without stopping: a full disk
+/// still has its reserve, and bits are flipped only in data that another server can replace.
 fn soften_disk_faults(statements: &mut [Statement]) {
     for statement in statements {
         if let Statement::Try(Order::DiskFault { fault, .. }) = statement {

@@ -1,5 +1,10 @@
-//! This module searches for the orders that caused a symptom: those without which it does not
-//! occur, all else being equal.
+//! Searches for the orders that caused a *symptom*, which is what a `why` question asks about, such
+//! as the lack of a leader. A cause is an order without which the symptom does not occur, all else
+//! being equal. The *suspects* are the orders that were given before the symptom.
+//!
+//! A replay without some suspects has one of three results. The symptom occurs (`Yes`), it does not
+//! (`No`), or the question no longer makes sense (`Unclear`), for example because the server that
+//! it names was never added. In the last case, the question *presupposes* those orders.
 //!
 //! Every verdict is confirmed by a replay. Long lists of orders are bisected, so that the number of
 //! replays grows with the logarithm of their number. That may miss a cause, but never names a false
@@ -22,12 +27,13 @@ const FEW: usize = 16;
 const MAX_TRIALS: usize = 256;
 /// After this many replays, no more necessary orders are searched for.
 const MAX_SEARCH_TRIALS: usize = 160;
-/// If an order was undone this long before the symptom, it is not named along with those that were
-/// not.
+/// An order that was undone this long before the symptom is not named if other causes were still in
+/// force.
 const REACH: Duration = Duration::from_secs(1);
 
 /// Finds the cause of a symptom by replaying the run without some of the suspects, which are steps
-/// of this timeline. Also returns the orders that the verdict takes as given.
+/// of this timeline. Also returns the orders that the verdict takes as given: those that were kept
+/// in the replays that confirm it.
 pub(super) fn find(
     timeline: &Timeline,
     suspects: &[Suspect],
@@ -67,11 +73,15 @@ struct Relevant {
 }
 
 impl Search<'_, '_> {
+    /// Searches for the cause among these suspects.
     fn among(&mut self, among: &[usize]) -> io::Result<Verdict> {
         let Relevant { needed, presupposed } = self.find_relevant(among)?;
         if !needed.is_empty() {
             return self.necessary(&needed);
         }
+
+        // No single order is necessary. Try leaving out all of them, except those that the question
+        // presupposes.
         let mut rest = among.to_vec();
         let mut without_rest = self.without(&rest)?;
         if without_rest == Reproduced::Unclear && !presupposed.is_empty() {
@@ -82,9 +92,12 @@ impl Search<'_, '_> {
                 return Ok(self.named(&presupposed));
             }
         }
-        // The first ones may be what the question presupposes, if only together, so they stay.
+
+        // The question may presuppose several of the earliest orders together. Put those back until
+        // it makes sense.
         while without_rest == Reproduced::Unclear && rest.len() > 1 {
-            rest.drain(..if rest.len() > FEW { rest.len() / 2 } else { 1 });
+            let put_back = if rest.len() > FEW { rest.len() / 2 } else { 1 };
+            rest.drain(..put_back);
             without_rest = self.without(&rest)?;
         }
         match without_rest {
@@ -94,8 +107,8 @@ impl Search<'_, '_> {
         }
     }
 
-    /// Finds the orders that make a difference, the latest first. A group without which the symptom
-    /// occurs is not looked into.
+    /// Finds the orders that make a difference, the latest first. Long lists are bisected, and a
+    /// group is not split further if the symptom still occurs without it.
     fn find_relevant(&mut self, among: &[usize]) -> io::Result<Relevant> {
         let mut relevant = Relevant::default();
         let mut groups = match among.len() {
@@ -105,6 +118,8 @@ impl Search<'_, '_> {
         while let Some(group) = groups.pop()
             && self.trials.count() < MAX_SEARCH_TRIALS
         {
+            // Once a recent cause is known, orders that were undone long before would not be named
+            // anyway.
             let any_near = |orders: &[usize]| orders.iter().any(|one| self.is_near(*one));
             if group.len() > 1 && any_near(&relevant.needed) && !any_near(group) {
                 continue;
@@ -121,16 +136,19 @@ impl Search<'_, '_> {
 
     /// Returns the verdict on orders that are each necessary.
     fn necessary(&mut self, needed: &[usize]) -> io::Result<Verdict> {
-        for one in needed.iter().rev().take(FEW).filter(|_| needed.len() > 1) {
-            if self.stands_alone(*one, needed)? {
-                return Ok(Verdict::Because(Cause { alone: true, ..self.cause(*one) }));
+        if needed.len() > 1 {
+            for one in needed.iter().rev().take(FEW) {
+                if self.stands_alone(*one, needed)? {
+                    return Ok(Verdict::Because(Cause { alone: true, ..self.cause(*one) }));
+                }
             }
         }
         Ok(self.named(needed))
     }
 
-    /// Whether this order may be named without the others that are `needed`. They must be about
-    /// timing only, and it must bring about the same incident by itself.
+    /// Whether this order may be named without the others that are `needed`. The others must only
+    /// affect timing or have been undone long before, and this order must cause the same incident
+    /// by itself.
     fn stands_alone(&mut self, one: usize, needed: &[usize]) -> io::Result<bool> {
         let suspects = self.suspects;
         let matters = |it: &usize| self.is_near(*it) && !suspects[*it].only_shifts_timing();
@@ -138,15 +156,16 @@ impl Search<'_, '_> {
             return Ok(false);
         }
         // With other members or settings, or without its repair, an order may do more harm than it
-        // did. So it must be enough with these, too.
+        // did originally. So it must also suffice when only the other faults are left out, and
+        // those orders stay.
         let others = suspects.iter().filter(|it| it.step != suspects[one].step);
         let faults = others.clone().filter(|it| it.is_fault() && !it.changes_members());
         Ok(self.trials.shows_alike(&others.map(|it| it.step).collect())?
             && self.trials.shows_alike(&faults.map(|it| it.step).collect())?)
     }
 
-    /// Returns the verdict on orders without all of which the symptom does not occur, although it
-    /// does without any one of them. Those that are `given` are never left out.
+    /// Returns the verdict on redundant orders: the symptom disappears if all of them are left out,
+    /// but not if any single one is. The `given` orders are never left out.
     fn redundant(&mut self, orders: &[usize], given: &[usize]) -> io::Result<Verdict> {
         let minimal = self.minimal(orders.to_vec())?;
         if let [one] = minimal[..] {
@@ -207,6 +226,7 @@ impl Search<'_, '_> {
         self.suspects[one].lasts_until(Time::default() + shortly_before)
     }
 
+    /// Replays the run without these suspects, and returns whether the symptom occurs.
     fn without(&mut self, left_out: &[usize]) -> io::Result<Reproduced> {
         let steps = left_out.iter().map(|one| self.suspects[*one].step).collect();
         self.trials.shows(&steps)
@@ -224,6 +244,7 @@ impl Search<'_, '_> {
     }
 }
 
+/// Returns `orders` without `these`, which must be sorted.
 fn except(orders: &[usize], these: &[usize]) -> Vec<usize> {
     orders.iter().copied().filter(|one| these.binary_search(one).is_err()).collect()
 }

@@ -1,5 +1,6 @@
-//! A question about a run is answered by replaying the run until the symptom shows, and then
-//! searching its orders for the causes.
+//! Answers a `why` question about a run in virtual time. The run is first replayed unchanged, to
+//! find the *symptom* that the question asks about, such as the lack of a leader. It is then
+//! replayed without some of its orders, to find those that caused the symptom.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -27,10 +28,10 @@ pub fn explain(timeline: &Timeline, inquiry: &Inquiry, now: Time) -> io::Result<
     explain_unless(&|| false, timeline, &[], &inquiry.into(), now)
 }
 
-/// Answers a question as [`explain`] does, but fails with
-/// [`Interrupted`](io::ErrorKind::Interrupted) as soon as `given_up` says that nobody waits for the
-/// answer any more, because it may take many replays. The steps `added` were not part of the
-/// original run: they are never left out, and never named as causes.
+/// Answers a question as [`explain`] does, but can be cancelled, because it may take many replays:
+/// it fails with [`Interrupted`](io::ErrorKind::Interrupted) as soon as `given_up` returns `true`.
+/// The steps `added` were not part of the original run: they are never left out, and never named as
+/// causes.
 pub fn explain_unless(
     given_up: &dyn Fn() -> bool,
     timeline: &Timeline,
@@ -49,7 +50,8 @@ pub fn explain_unless(
     timeline.needs_facts = watched.is_some();
     let timeline = &timeline;
 
-    // Replay the run as it was, and look for the symptom.
+    // `observe` replays the run unchanged, and looks for the symptom. Without a symptom, its inner
+    // error is the answer that says so.
     let observe = |at, thorough| -> io::Result<Result<(Trial, Symptom), Answer>> {
         if given_up() {
             return Err(io::ErrorKind::Interrupted.into());
@@ -106,8 +108,9 @@ pub fn explain_unless(
     let pinned = timeline.pinned(&played, timeout);
 
     // Replay without some of the suspects, to find those that cause the symptom.
-    let never = refused.into_iter().collect();
-    let mut trials = Trials::new(&pinned, &symptom, timing, never, given_up);
+    // Orders that were refused originally are left out of every replay.
+    let always_left_out = refused.into_iter().collect();
+    let mut trials = Trials::new(&pinned, &symptom, timing, always_left_out, given_up);
     let (verdict, given) = cause::find(timeline, &suspects, &symptom, &mut trials)?;
     let replays = trials.count();
     let examined = trials.examined(suspects.len(), given);

@@ -20,9 +20,9 @@ use crate::run::shown_calls::ShownCall;
 /// The most replays for one answer.
 const MAX_REPLAYS: usize = 256;
 
-/// Explains the first violation in a run that has come as far as `present`. If there is none,
-/// explains the latest safety check that failed, or the latest call that failed or is still
-/// waiting.
+/// Explains the first violation in a run, up to the point that the replayer `present` has reached.
+/// If there is none, explains the latest safety check that failed, or the latest call that failed
+/// or is still waiting.
 ///
 /// # Errors
 /// Fails for the same reasons as [`explain_unless`].
@@ -68,7 +68,8 @@ pub fn explain_failure(
     }
 }
 
-/// Whether it expects what holds in a run without any line, so that some must cause its failure.
+/// Whether the statement expects a safety property. Such a property holds in a run without any
+/// commands, so some commands must have caused its failure.
 fn checks_safety(statement: &Statement) -> bool {
     use ClusterState::{FilesEqual, StatesEqual};
     use Expectation::{Linearizable, State};
@@ -78,6 +79,7 @@ fn checks_safety(statement: &Statement) -> bool {
     )
 }
 
+/// The run to explain: its script, and the steps that were executed so far.
 struct Run<'a> {
     given_up: &'a dyn Fn() -> bool,
     timeline: &'a Timeline,
@@ -97,10 +99,12 @@ impl Run<'_> {
         then.follow_past_failures(self.timeline.steps(), &BTreeSet::new(), Until::time(at));
         let servers = then.status().map(|status| status.servers).unwrap_or_default();
         drop(then);
+
+        // Ask the questions that may explain the delay, and use the first that applies.
         let committed = servers.iter().map(|server| server.commit_index).max().unwrap_or_default();
         let mut questions =
             vec![AnyQuestion::NoLeader, AnyQuestion::NotCommitted(committed.next())];
-        // A command that was not refused may be in a log.
+        // A write that was not refused may be stuck in a log, so ask about that first.
         if call.done.is_none() && command.is_write() {
             questions.reverse();
         }
@@ -115,9 +119,11 @@ impl Run<'_> {
         Ok(format!("{what}\nAt {at} s the cluster had a leader, and no entry was stuck."))
     }
 
-    /// Leaves out as many of the first `optional` steps as possible while a replay of the first
-    /// `steps` still `shows` what happened `at` this time. `shows` receives the steps whose
-    /// expectations were not met. Returns a description of the optional steps that remain.
+    /// Finds a small set of steps that causes a failure, and returns a description of it.
+    ///
+    /// Each replay covers the first `steps` steps, of which the first `optional` may be left out.
+    /// The failure originally happened at the time `at`. `shows` decides whether a replay
+    /// reproduces it, and receives the steps whose expectations were not met.
     fn lines_needed(
         &self,
         optional: usize,
@@ -137,7 +143,9 @@ impl Run<'_> {
             while let StopReason::Failed { step, failure } =
                 replayer.follow(pinned.steps(), &without, until)
             {
-                unmet.extend(matches!(failure, Failure::UnmetExpectation(_)).then_some(step));
+                if matches!(failure, Failure::UnmetExpectation(_)) {
+                    unmet.push(step);
+                }
             }
             Ok(shows(&replayer, &unmet))
         };
@@ -173,21 +181,27 @@ impl Run<'_> {
             }
         }
 
-        let mut text = match (kept.len(), replays < MAX_REPLAYS) {
-            (0, _) => "It happens even without any of the commands",
-            (1, _) => "This line is enough to cause it",
-            (_, true) => "These lines are enough to cause it, and each is needed",
-            (_, false) => "These lines are enough to cause it",
+        Ok(self.describe_lines(&kept, replays))
+    }
+
+    /// Describes the steps that suffice to cause a failure, which were found in this many replays.
+    fn describe_lines(&self, kept: &[usize], replays: usize) -> String {
+        let is_minimal = replays < MAX_REPLAYS;
+        let mut text = match kept.len() {
+            0 => "It happens even without any of the commands",
+            1 => "This line is enough to cause it",
+            _ if is_minimal => "These lines are enough to cause it, and each is needed",
+            _ => "These lines are enough to cause it",
         }
         .to_owned();
         text.push_str(&format!(" ({})", pluralize(replays, "replay")));
         text.push(if kept.is_empty() { '.' } else { ':' });
-        for place in kept {
+        for &place in kept {
             let step = &self.timeline.steps()[place];
             let began = self.played[place].began;
             let line = step.line.map(|line| format!("  (line {line})")).unwrap_or_default();
             text.push_str(&format!("\n{began:>8} s  {}{line}", step.text.trim_end()));
         }
-        Ok(text)
+        text
     }
 }

@@ -15,8 +15,9 @@ use super::explain_unless;
 use crate::diagram::TraceLines;
 use crate::replay::{Fingerprint, Header, Timeline, Until};
 
-/// Answers a question about the run of this trace. If its scenario is at its top and reproduces the
-/// trace, the answer is exact. Otherwise it is based on the trace alone, and names no cause.
+/// Answers a question about the run of this trace. If the trace's header contains a scenario that
+/// reproduces the trace, the answer is exact. Otherwise it is based on the trace alone, and names
+/// no cause.
 ///
 /// # Errors
 /// If the trace cannot be read.
@@ -40,7 +41,7 @@ pub fn explain_any_trace(trace: impl BufRead, inquiry: &AnyInquiry) -> io::Resul
     Ok(run_log.explain(Timing::default(), inquiry))
 }
 
-/// Whether the trace of this run has the same fingerprint at this time, which is in whole
+/// Whether a replay of the timeline has this trace fingerprint at the time `at`, which is in whole
 /// microseconds.
 fn reproduces(timeline: &Timeline, at: Time, fingerprint: Fingerprint) -> io::Result<bool> {
     let mut replayer = timeline.replayer(None)?;
@@ -54,15 +55,17 @@ struct ParsedTrace {
     run_log: RunLog,
     /// The time of the last line.
     latest: Time,
-    /// The fingerprint without the lines of that time, and the time of the last line before them.
-    /// The others are not compared, because what ended the run then is not part of the scenario.
+    /// The second-latest time in the trace, and the fingerprint of all lines up to that time. The
+    /// lines of the latest time are not compared, because whatever ended the run is not part of the
+    /// scenario.
     settled: Option<(Time, Fingerprint)>,
 }
 
 impl ParsedTrace {
     fn read(trace: impl BufRead, inquiry: &AnyInquiry) -> io::Result<Self> {
         let mut header = Header::default();
-        let mut run_log = RunLog::new(true);
+        let thorough = true;
+        let mut run_log = RunLog::new(thorough);
         let mut latest = Time::default();
         let mut settled = None;
         let mut whole = Fingerprint::default();

@@ -1,5 +1,6 @@
-//! A trial replays a timeline without some of its steps, to see whether a symptom still occurs.
-//! This module runs the trials of a search for causes, and remembers their results.
+//! To answer a `why` question, a *trial* replays a run without some of its steps, and checks
+//! whether the *symptom* that the question asks about still occurs. This module runs the trials for
+//! `cause.rs`, and caches their results.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,8 +24,8 @@ pub(super) struct Trial {
     lacks_server: bool,
 }
 
-/// Replays a timeline without these steps, up to the last of these times, and observes the servers
-/// at each of them. Steps that fail do not end it.
+/// Replays a timeline without these steps, up to the last observation time, and records the
+/// cluster's status at each of those times. A step that fails does not end the replay.
 pub(super) fn run(
     timeline: &Timeline,
     without: &BTreeSet<usize>,
@@ -66,19 +67,20 @@ pub(super) fn run(
     Ok(Trial { observation, replayer, lacks_server: lacks_server.get() })
 }
 
-/// The replays that are needed to find a cause.
+/// Runs the replays of one search for a cause, and caches their results.
 pub(super) struct Trials<'a> {
     timeline: &'a Timeline,
     symptom: &'a Symptom,
     timing: Timing,
     /// Steps that are always left out: an order that was refused must not take effect in a replay.
-    never: BTreeSet<usize>,
+    always_left_out: BTreeSet<usize>,
     /// Returns whether nobody waits for the answer any more.
     given_up: &'a dyn Fn() -> bool,
     /// The results by the steps that were left out, because the same replay always has the same
     /// result.
     shown: BTreeMap<BTreeSet<usize>, Reproduced>,
-    /// The replays in which the symptom has also come about in the same way.
+    /// The sets of left-out steps whose replay produced the symptom in the same way as the original
+    /// run.
     alike: BTreeSet<BTreeSet<usize>>,
 }
 
@@ -87,14 +89,14 @@ impl<'a> Trials<'a> {
         timeline: &'a Timeline,
         symptom: &'a Symptom,
         timing: Timing,
-        never: BTreeSet<usize>,
+        always_left_out: BTreeSet<usize>,
         given_up: &'a dyn Fn() -> bool,
     ) -> Self {
         Self {
             timeline,
             symptom,
             timing,
-            never,
+            always_left_out,
             given_up,
             shown: BTreeMap::new(),
             alike: BTreeSet::new(),
@@ -106,12 +108,13 @@ impl<'a> Trials<'a> {
         self.shown.len()
     }
 
-    /// Returns how this many orders were examined.
+    /// Summarizes how the suspected orders were tested: one at a time, or in groups. `orders` is
+    /// their number.
     pub(super) fn examined(&self, orders: usize, given: Vec<Cause>) -> Examined {
         let in_turn = self.shown.keys().filter(|without| without.len() == 1).count();
         let left_out: BTreeSet<_> = self.shown.keys().flatten().collect();
         let in_groups = left_out.len() - in_turn;
-        Examined { orders, in_turn, in_groups, refused: self.never.len(), given }
+        Examined { orders, in_turn, in_groups, refused: self.always_left_out.len(), given }
     }
 
     /// Whether a replay without these steps reproduces the symptom.
@@ -123,12 +126,14 @@ impl<'a> Trials<'a> {
             return Err(io::ErrorKind::Interrupted.into());
         }
         let observation_times = self.symptom.observation_times(&self.timing);
-        let left_out = without | &self.never;
-        let run_log = RunLog::new(false).watching(self.symptom.watched_index());
+        let left_out = without | &self.always_left_out;
+        let thorough = false;
+        let run_log = RunLog::new(thorough).watching(self.symptom.watched_index());
         let trial = run(self.timeline, &left_out, &observation_times, run_log)?;
         let symptom = self.symptom.moved(|moment| trial.replayer.delayed(moment));
         let shows = match symptom.is_shown_by(&trial.observation, &self.timing) {
-            // Without the order that added the server, the others that name it do nothing.
+            // If the order that added a server is left out, the orders that name that server do
+            // nothing, so the replay proves nothing.
             Reproduced::No if trial.lacks_server => Reproduced::Unclear,
             shows => shows,
         };

@@ -25,18 +25,20 @@ use super::machine::normal_form;
 use super::shown_calls::ShownCalls;
 use super::{Cluster, Runner};
 
+/// The interval at which an expectation is checked again.
 const POLL: Duration = Duration::from_millis(5);
 /// The number of events that a failure shows.
 const SHOWN_EVENTS: usize = 12;
 
-/// A note on violations found in files that others may change.
+/// A note that is added to a linearizability violation if other clients may change the files.
 const SHARED: &str = "This console sees only its own calls, so this check also fails if a file \
     existed before the session, or if another client changed it.";
 
-/// Expectations need reads that miss nothing.
+/// The consistency of the reads that check expectations, which must not be stale.
 const LINEARIZABLE: Consistency = Consistency::Linearizable;
 
-/// The result of a check. The inner error says what was found instead of what was expected.
+/// The result of a check. The outer error means that the check could not be made. The inner error
+/// says what was found instead of what was expected.
 type CheckResult = Result<Result<(), String>, Failure>;
 
 impl<C: Cluster> Runner<C> {
@@ -65,7 +67,10 @@ impl<C: Cluster> Runner<C> {
                     drop(self.no_file(file).await?);
                 }
                 let checked = Box::pin(self.check(expectation)).await?;
-                Ok(checked.map_or(Ok(()), |()| Err(format!("`{expectation}` holds"))))
+                Ok(match checked {
+                    Ok(()) => Err(format!("`{expectation}` holds")),
+                    Err(_) => Ok(()),
+                })
             }
             Expectation::RefusedOrder { because, order } => {
                 self.refused_order(because.as_deref().unwrap_or_default(), order).await
@@ -106,8 +111,10 @@ impl<C: Cluster> Runner<C> {
         self.check_status(&self.cluster.status().await?, state).await
     }
 
+    /// Checks whether the cluster, as `status` shows it, is in the expected state.
     async fn check_status(&self, status: &ClusterStatus, state: &ClusterState) -> CheckResult {
-        let holds = |holds: bool, or: &str| if holds { Ok(()) } else { Err(or.to_owned()) };
+        let holds =
+            |holds: bool, otherwise: &str| if holds { Ok(()) } else { Err(otherwise.to_owned()) };
         Ok(match state {
             ClusterState::Leader(None) => check_leader(status, |leader| leader.is_some()),
             ClusterState::Leader(server) => check_leader(status, |leader| leader == *server),
@@ -179,22 +186,28 @@ impl<C: Cluster> Runner<C> {
         })
     }
 
-    /// Checks that the cluster is not in this state, or none of the servers that it is about.
+    /// Checks that the cluster is not in this state. If the state is about several servers, it must
+    /// be false for each of them.
     async fn check_opposite(&self, status: &ClusterStatus, state: &ClusterState) -> CheckResult {
         let mut state = state.clone();
-        let each = match state.servers_mut().map(|servers| self.resolve(servers)) {
+        // A state that selects no servers is checked once, which `None` stands for.
+        let targets = match state.servers_mut().map(|servers| self.resolve(servers)) {
             None => vec![None],
             Some(Ok(meant)) => meant.into_iter().map(Some).collect(),
             Some(Err(found)) => return Ok(Err(found)),
         };
-        for server in each {
-            if let Some((servers, server)) = state.servers_mut().zip(server) {
+        for server in targets {
+            if let Some(servers) = state.servers_mut()
+                && let Some(server) = server
+            {
                 *servers = server.into();
             }
             if Box::pin(self.check_status(status, &state)).await?.is_ok() {
-                let stale = self.calls.borrow().stale_reads.first().map(str::to_owned);
-                let stale = stale.filter(|_| state == ClusterState::StaleRead);
-                let how = stale.unwrap_or_else(|| describe_roles(status));
+                let first_stale_read = self.calls.borrow().stale_reads.first().map(str::to_owned);
+                let how = match first_stale_read {
+                    Some(read) if state == ClusterState::StaleRead => read,
+                    _ => describe_roles(status),
+                };
                 return Ok(Err(format!("`{state}` holds: {how}")));
             }
         }
@@ -210,7 +223,9 @@ impl<C: Cluster> Runner<C> {
             // Servers that are not members receive no entries.
             meant.retain(|id| status.membership(*id) != Membership::NonMember);
         }
-        // Followers never catch up with a machine that keeps waking.
+
+        // A custom state machine that keeps setting alarms keeps appending entries, so followers
+        // would never catch up. Ignore those trailing entries.
         let committed_log = self.machine.as_ref().map(|machine| machine.committed_log().borrow());
         let committed = leader.commit_index;
         let committed =
@@ -277,7 +292,7 @@ impl<C: Cluster> Runner<C> {
 
     fn check_reason(&self, refusal: &Failure, because: &str) -> Result<(), String> {
         let reason = refusal.to_string();
-        // Scenarios for 0.1.1 and earlier expect these words in storage errors.
+        // Scenarios for 0.1.1 and earlier expect the old wording of storage errors.
         let released = reason.replace("corrupted", "damaged").replace("fsynced", "synced");
         if !reason.contains(because) && !released.contains(because) {
             return Err(format!("it was refused for a different reason: {reason}"));
@@ -306,8 +321,8 @@ impl<C: Cluster> Runner<C> {
         done.map(|found| if found == expected { Ok(()) } else { Err(found) })
     }
 
-    /// Returns the servers that are meant. If all followers are down, that is an error: whatever is
-    /// expected of them would hold. Only a single server has none.
+    /// Returns the selected servers. It is an error if `followers` selects none because all are
+    /// down, since any expectation would then hold trivially. A single-server cluster is exempt.
     fn resolve(&self, servers: &Servers) -> Result<Vec<ServerId>, String> {
         let resolve = |servers| self.cluster.resolve(servers).map_err(|error| error.to_string());
         let meant = resolve(servers)?;
@@ -336,7 +351,8 @@ impl<C: Cluster> Runner<C> {
         }
     }
 
-    /// Checks that a state lasts for `time`. If it ends, it may begin again until `within` is over.
+    /// Checks that a state lasts for `time` without interruption. The state must begin, or begin
+    /// again after an interruption, within `within`.
     async fn lasts(&self, state: &ClusterState, within: Duration, time: Duration) -> CheckResult {
         let clock = self.cluster.clock();
         let began = clock.now();
@@ -347,8 +363,10 @@ impl<C: Cluster> Runner<C> {
             // Check the state. A change of leader or term counts as an interruption.
             let status = self.cluster.status().await?;
             let passed = status.at.since(began);
-            let leader = status.leader().filter(|_| matches!(state, ClusterState::Leader(_)));
-            let leader = leader.map(|leader| (leader.id, leader.term));
+            let leader = match state {
+                ClusterState::Leader(_) => status.leader().map(|leader| (leader.id, leader.term)),
+                _ => None,
+            };
             let mut found = self.check_status(&status, state).await?;
             if found.is_ok() && holding.is_some_and(|(_, before)| before != leader) {
                 found = Err(format!("there was an election: {}", describe_roles(&status)));
@@ -376,11 +394,14 @@ impl<C: Cluster> Runner<C> {
         }
     }
 
+    /// Checks that all running members have the same state digest.
     async fn states_equal(&self, status: &ClusterStatus) -> CheckResult {
         let mut states = self.cluster.states().await?;
         states.retain(|(id, ..)| status.server(*id).is_some_and(ServerStatus::is_up));
         states.retain(|(id, ..)| status.membership(*id) != Membership::NonMember);
-        if states.iter().all(|state| state.2 == states[0].2) {
+        let mut digests = states.iter().map(|(_, _, digest)| digest);
+        let first = digests.next();
+        if digests.all(|digest| Some(digest) == first) {
             return Ok(Ok(()));
         }
         let found = states.iter().map(|(id, applied, digest)| {
@@ -390,6 +411,7 @@ impl<C: Cluster> Runner<C> {
         Ok(Err(found.collect::<Vec<_>>().join("; ")))
     }
 
+    /// Checks that all running members have the same log.
     async fn logs_equal(&self, status: &ClusterStatus) -> CheckResult {
         let up = status.servers.iter().filter(|server| server.is_up());
         let members = up.filter(|server| status.membership(server.id) != Membership::NonMember);
@@ -429,6 +451,7 @@ impl<C: Cluster> Runner<C> {
         Ok(Ok(()))
     }
 
+    /// Checks that the file does not exist.
     async fn no_file(&self, file: &str) -> CheckResult {
         match self.caller(None)?.stat(file, LINEARIZABLE).await {
             Ok((file, _)) => {
@@ -439,6 +462,7 @@ impl<C: Cluster> Runner<C> {
         }
     }
 
+    /// Checks that the file has this content, by comparing hashes.
     async fn content(&self, file: &str, content: &Content) -> CheckResult {
         let expected = match content {
             Content::Text(text) => blake3::hash(text),
@@ -545,7 +569,8 @@ fn check_members(
     }
 }
 
-/// Checks that an index of each of these servers is within a bound.
+/// Checks that each of the `meant` servers is up, and that the index that `reached` returns for it
+/// is within the bound. `verb` describes that index in the error message.
 fn check_indexes(
     status: &ClusterStatus,
     meant: &[ServerId],

@@ -1,5 +1,6 @@
 //! Some expectations are about single log entries, or about what has happened earlier in the run.
-//! This module checks them against the logs and the monitor's records.
+//! This module checks them against the logs, and against the *chronicle*: the record of the run
+//! that a sandbox's invariant monitor keeps.
 
 use jangada_engine::ClusterStatus;
 use jangada_engine::internal::Chronicle;
@@ -10,7 +11,7 @@ use jangada_raft::{Position, ServerId};
 use super::{CheckResult, Cluster, Failure, Runner};
 
 impl<C: Cluster> Runner<C> {
-    /// Looks at the past, which is known only of a sandbox with a monitor.
+    /// Calls `look` with the chronicle. Fails unless the cluster is a sandbox with a monitor.
     pub(super) fn chronicle<T>(&self, look: impl FnOnce(&Chronicle) -> T) -> Result<T, Failure> {
         self.sandbox()?.events().chronicle(look).ok_or_else(|| {
             Failure::Other(
@@ -41,6 +42,7 @@ impl<C: Cluster> Runner<C> {
                     let other = Position::new(line.term, line.index);
                     return Ok(Err(format!("{id} has {other} there ({})", line.command)));
                 }
+                // The entry has been compacted, and a snapshot contains only committed entries.
                 None if self.chronicle(|past| past.is_committed(entry))? => {}
                 None => return Ok(Err(format!("the snapshot of {id} has another entry there"))),
             }
@@ -48,6 +50,8 @@ impl<C: Cluster> Runner<C> {
         Ok(Ok(()))
     }
 
+    /// Checks that the monitor has found a violation of this property, or of any property if
+    /// `None`.
     pub(super) fn violated(&self, property: Option<Property>) -> CheckResult {
         // Without a monitor, every property would seem to hold.
         self.chronicle(|_| ())?;

@@ -1,5 +1,7 @@
 //! These simulated clients contend for locks, and behave as badly as holders can. They stall until
 //! just before or after their TTL expires, continue writing when they have lost a lock, and die.
+//!
+//! Each lock protects a *ledger*: a file that the holder reads, and writes with its fencing token.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -17,13 +19,15 @@ use jangada_raft::Time;
 use super::WorkloadClient;
 use crate::run::call_history::outcome_of;
 
-/// The locks. The first is held by guards, which wait for it; the others by single calls.
+/// The names of the locks. The first is used through a `Lock` guard, which waits for the lock and
+/// renews it. The others are taken, renewed and released by explicit calls.
 pub(crate) const LOCKS: [&str; 3] = ["locks/gate", "locks/hive", "locks/nest"];
 
+/// One simulated client that contends for locks.
 pub(super) struct Contender {
     client: WorkloadClient,
     ttl: Duration,
-    /// How many lines it has written.
+    /// How many lines the contender has written.
     lines: u64,
 }
 
@@ -48,6 +52,7 @@ impl Contender {
         }
     }
 
+    /// Takes a lock, uses it and usually releases it, all with explicit calls.
     async fn hold_with_calls(&mut self, lock: &'static str) {
         let client = self.any_server();
         let ttl = self.ttl;
@@ -90,8 +95,9 @@ impl Contender {
     /// until others have had time to take it.
     async fn stall(&mut self, renewed: Time) {
         self.count("holder stalled");
+        let wakes_before_expiry = self.client.random_below(2) == 0;
         let mut millis = |limit| Duration::from_millis(self.client.random_below(limit));
-        let time = if millis(2).is_zero() {
+        let time = if wakes_before_expiry {
             self.ttl.saturating_sub(millis(30))
         } else {
             self.ttl + millis(1000)
@@ -99,7 +105,8 @@ impl Contender {
         self.client.caller.clock.sleep_until(renewed + time).await;
     }
 
-    /// Awaits a call, and sometimes stalls between two of its steps: an answer is old by then.
+    /// Awaits a call, and sometimes stalls between two polls of it, so that the answer is outdated
+    /// when the contender sees it.
     async fn stall_amid<T>(&mut self, call: impl Future<Output = T>) -> T {
         let mut call = pin!(call);
         let mut steps = self.client.random_below(16);
@@ -128,8 +135,8 @@ impl Contender {
         dies
     }
 
-    /// Takes a lock through a guard, and works under it. Only the taking is recorded in the
-    /// history: renewals change nothing there, and a release nothing that an expiry could not.
+    /// Takes a lock through a guard, and works under it. The history records only the acquisition:
+    /// renewals do not matter to the check, and a release has the same effect as an expiry.
     async fn hold_with_a_guard(&mut self, lock: &'static str) {
         let caller = self.client.caller.clone();
         let began = self.now();
@@ -176,7 +183,7 @@ impl Contender {
         tell(false);
     }
 
-    /// Reads the file that the lock guards, or changes it with a fence.
+    /// Reads the lock's ledger, or writes to it with the fencing token.
     async fn use_ledger(&mut self, Taken { lock, token }: Taken) {
         let name = format!("{lock}.ledger");
         let kind = self.client.random_below(6);
@@ -203,7 +210,8 @@ impl Contender {
         let _ = self.record(fenced, write).await;
     }
 
-    /// Makes a call, which returns a token if it takes a lock, and sometimes gives it up early.
+    /// Makes a call, and records it in the history. Sometimes the call is abandoned after a short
+    /// timeout. `call` returns a token if it takes a lock.
     async fn record(
         &mut self,
         operation: LockOperation,

@@ -30,20 +30,25 @@ use contenders::Contender;
 const NAMES: [&str; 5] = ["ants", "bees", "cats", "dogs", "eels"];
 /// A file of several chunks, which is always replaced as a whole.
 const LARGE: &str = "flock";
-/// A random number below 1000 that is in this range reads a file with the given consistency.
+/// Each command is chosen by a random number below 1000. The numbers in this range choose a read
+/// with the client's configured consistency.
 const READS: Range<u64> = 450..750;
 const LINEARIZABLE: Consistency = Consistency::Linearizable;
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(4);
 
+/// One simulated client. The other workloads use it too, for pacing and for random choices.
 pub(super) struct WorkloadClient {
     pub(super) caller: Caller,
     pub(super) recorder: Recorder,
     rng: ChaCha8Rng,
+    /// How many servers the cluster started with.
     servers: u64,
-    /// Whether it contacts one server only.
+    /// Whether the client contacts one server only.
     pinned: bool,
     ends_at: Time,
+    /// The average pause between two commands.
     every: Duration,
+    /// The consistency of the client's reads.
     pub(super) reading: Consistency,
 }
 
@@ -52,7 +57,7 @@ impl<C: Cluster> Runner<C> {
         let clock = self.cluster.clock();
         let servers = self.founders;
         let at = self.resolve_one(clients.at)?;
-        let model = (clients.workload == Workload::All).then(|| self.model()).transpose()?;
+        let model = if clients.workload == Workload::All { Some(self.model()?) } else { None };
         self.jobs.extend_clients_end(clock.now() + clients.time);
 
         for _ in 0..clients.count {
@@ -100,16 +105,16 @@ impl WorkloadClient {
         }
     }
 
-    /// Waits before the next command. Returns whether its time is not over yet.
+    /// Waits before the next command. Returns whether the client should continue.
     pub(super) async fn pause(&mut self) -> bool {
-        // Twice the average at most, so that the clients do not run in lockstep.
+        // The pause is random, up to twice the average, so that the clients do not run in lockstep.
         let range = 2 * self.every.as_nanos() as u64 + 1;
         let pause = Duration::from_nanos(self.rng.next_u64() % range);
         self.caller.clock.sleep(pause).await;
         self.caller.clock.now() < self.ends_at
     }
 
-    /// Returns how long it waits for the answer to the next command.
+    /// Returns how long the client waits for the answer to the next command.
     pub(super) fn random_timeout(&mut self) -> Duration {
         match self.random_below(16) {
             0 => Duration::from_millis(self.random_below(30)),
@@ -118,7 +123,8 @@ impl WorkloadClient {
         }
     }
 
-    /// Returns its caller, which sometimes asks only one server, whether that leads or not.
+    /// Returns a caller for the next command. Sometimes it asks only one random server, which may
+    /// not be the leader.
     pub(super) fn random_caller(&mut self) -> Caller {
         match self.random_below(4) {
             0 if !self.pinned => {
@@ -168,7 +174,8 @@ impl WorkloadClient {
                 let size = CHUNK_BYTES + 1 + line.len();
                 let mut content = line.repeat(size.div_ceil(line.len()));
                 content.truncate(size);
-                drop(caller.create(LARGE, Bytes::from(content).into(), true).await);
+                let replace = true;
+                drop(caller.create(LARGE, Bytes::from(content).into(), replace).await);
             }
         }
     }

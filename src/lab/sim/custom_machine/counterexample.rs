@@ -58,7 +58,7 @@ struct Report {
     machine: &'static str,
     scenario: Scenario,
     violation: Violation,
-    /// The seed of the world that the scenario was shrunk from, and the orders of that.
+    /// The seed of the world that the scenario was shrunk from, and that world's number of orders.
     world: Option<(u64, usize)>,
     file: io::Result<PathBuf>,
     /// The test that runs the simulation.
@@ -72,7 +72,7 @@ pub(super) enum Origin<'a> {
         scenario: &'a Scenario,
     },
     File(&'a Path),
-    /// No scenario is needed: the types show it.
+    /// The failure needs no scenario, because the state machine's types alone show it.
     Types,
 }
 
@@ -97,7 +97,8 @@ impl Counterexample {
         Self(Box::new(Report { machine, scenario, violation, world, file, test }))
     }
 
-    /// Returns the seed that failed; `None` if a saved scenario did, or the types of an upgrade.
+    /// Returns the seed that failed. Returns `None` if a saved scenario failed, or the check of an
+    /// upgrade's types.
     pub fn seed(&self) -> Option<u64> {
         self.0.world.map(|(seed, _)| seed)
     }
@@ -130,6 +131,7 @@ impl Counterexample {
         // Find out which features the scenario needs.
         let mut snapshots = scenario.snapshots.is_some();
         let mut restarts = false;
+        // Whether the scenario is a plain sequence of calls, apart from snapshots and restarts.
         let mut is_sequence = true;
         let mut is_upgrade = false;
         let mut is_raised = false;
@@ -156,25 +158,41 @@ impl Counterexample {
         }
 
         // Choose the first hint that fits these features and the kind of violation.
-        let breaks = violation.property.starts_with(INVARIANT);
-        let stops = violation.property.starts_with(PANIC) || violation.property == ERROR;
-        let is_of_machine = breaks || stops || violation.is_difference();
-        match violation {
-            _ if violation.is_endless() => Some(ENDLESS),
-            _ if [PROPERTY, UPGRADE].iter().any(|it| violation.property.starts_with(it)) => None,
+        if violation.is_endless() {
+            return Some(ENDLESS);
+        }
+        if violation.property.starts_with(PROPERTY) || violation.property.starts_with(UPGRADE) {
+            return None;
+        }
+
+        let breaks_invariant = violation.property.starts_with(INVARIANT);
+        let stops_server = violation.property.starts_with(PANIC) || violation.property == ERROR;
+        let is_machine_violation = breaks_invariant || stops_server || violation.is_difference();
+        let needs_faults = !is_sequence && !snapshots;
+        if !is_machine_violation || needs_faults {
             // A scenario file may have been written by hand, so its faults are not necessarily
-            // needed.
-            _ if !is_of_machine || !(is_sequence || snapshots) => self.seed().map(|_| NEEDS_FAULTS),
-            _ if snapshots && is_upgrade && !is_raised => Some(NOT_STORED_YET),
-            _ if snapshots => Some(INCOMPLETE_SNAPSHOT),
-            _ if restarts => Some(NEEDS_RESTART),
-            _ if calls_after_raise => Some(NEEDS_RAISE),
-            _ if is_raised && breaks => Some(MIGRATION_BREAKS),
-            _ if is_raised && stops => Some(MIGRATION_STOPS),
-            _ if is_raised => Some(MIGRATION_DIFFERS),
-            _ if breaks => None,
-            _ if stops => Some(STOPS_SERVERS),
-            _ => Some(NOT_DETERMINISTIC),
+            // needed. Only a shrunk world, which has a seed, gets this hint.
+            self.seed().map(|_| NEEDS_FAULTS)
+        } else if snapshots && is_upgrade && !is_raised {
+            Some(NOT_STORED_YET)
+        } else if snapshots {
+            Some(INCOMPLETE_SNAPSHOT)
+        } else if restarts {
+            Some(NEEDS_RESTART)
+        } else if calls_after_raise {
+            Some(NEEDS_RAISE)
+        } else if is_raised && breaks_invariant {
+            Some(MIGRATION_BREAKS)
+        } else if is_raised && stops_server {
+            Some(MIGRATION_STOPS)
+        } else if is_raised {
+            Some(MIGRATION_DIFFERS)
+        } else if breaks_invariant {
+            None
+        } else if stops_server {
+            Some(STOPS_SERVERS)
+        } else {
+            Some(NOT_DETERMINISTIC)
         }
     }
 
@@ -262,8 +280,8 @@ fn write_indented<'a>(
     lines.try_for_each(|line| writeln!(f, "{}", format!("    {}", escape_control(line)).trim_end()))
 }
 
-/// Writes a new file in cargo's target directory if this program is there, and otherwise in the
-/// temporary one.
+/// Saves a scenario in a new file, and returns its path. The file is in cargo's target directory if
+/// this program runs from there, and otherwise in the temporary directory.
 fn save(machine: &str, text: &str) -> io::Result<PathBuf> {
     let program = env::current_exe().unwrap_or_default();
     let target = program.ancestors().find(|folder| folder.join("CACHEDIR.TAG").is_file());
@@ -274,19 +292,21 @@ fn save(machine: &str, text: &str) -> io::Result<PathBuf> {
     builder.prefix(&prefix).suffix(".jangada");
     let mut file = builder.tempfile_in(folder.unwrap_or_else(env::temp_dir))?;
     file.write_all(text.as_bytes())?;
-    Ok(file.keep()?.1)
+    let (_, path) = file.keep()?;
+    Ok(path)
 }
 
-/// Returns the option without which `cargo test` does not run this program: that of an example,
-/// which is `examples/NAME-HASH`.
+/// Returns the `--example` option that `cargo test` needs if this program is an example. An
+/// example's executable is `examples/NAME-HASH`.
 fn target_option() -> Option<String> {
     let program = env::current_exe().ok()?;
     let (name, _) = program.file_stem()?.to_str()?.rsplit_once('-')?;
-    // The name of the file has `_` for `-`, which only a pattern can stand for.
+    // Cargo replaces `-` with `_` in the file name, so use a glob pattern that matches either.
     let pattern = shell_word(&name.replace('_', "?"));
     program.parent()?.ends_with("examples").then(|| format!(" --example {pattern}"))
 }
 
+/// Quotes a text for a POSIX shell, if necessary.
 fn shell_word(text: &str) -> String {
     if text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-:".contains(c)) {
         text.to_owned()

@@ -17,10 +17,10 @@ const MAX_NAMED: usize = 12;
 
 /// What the worlds of a [`Simulation`](super::Simulation) have done, and what they have not.
 ///
-/// The kind of a command or a reply is the name of its variant. If that contains an enum, a
-/// `Result`, an `Option` or a `bool`, the kind of that follows: `Ack`, `Ok(None)`, `Err(Expired)`,
-/// `Done(true)`. A struct has the kind of its first enum, and any other type has one kind, `""`.
-/// `Display` writes the counts, without the warnings.
+/// The *kind* of a command or a reply is the name of its variant. If the variant contains an enum,
+/// a `Result`, an `Option` or a `bool`, the inner kind follows in parentheses: `Ack`, `Ok(None)`,
+/// `Err(Expired)`, `Done(true)`. A struct has the kind of its first enum, and any other type has
+/// one kind, `""`. `Display` writes the counts, without the warnings.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Coverage {
     machine: &'static str,
@@ -37,11 +37,13 @@ pub(super) struct Counts {
     effective: BTreeSet<String>,
     /// Up to two different replies to each kind of command.
     replies: BTreeMap<String, BTreeSet<Vec<u8>>>,
+    /// How often the state machine was woken by an alarm.
     wakes: u64,
 }
 
 impl Counts {
-    /// Applies the log of a run, and counts what that does.
+    /// Replays the log of a run on a fresh state machine, and counts the commands, replies and
+    /// alarms.
     pub(super) fn of<M: AnyMachine>(shapes: &Shapes, inputs: &Inputs<'_>) -> DiskResult<Self> {
         let mut counts = Self::default();
         let mut copy = Specimen::<M>::new()?;
@@ -49,12 +51,16 @@ impl Counts {
             Ok(copy.stored(M::VERSION)?.into_iter().map(|(hash, _)| hash).collect())
         };
         for &(index, input) in inputs {
+            // An input that is not a command is counted only if it wakes the state machine.
             let Input::Command(_, command) = input else {
                 let calls = copy.calls();
                 copy.take(index, input)?;
                 counts.wakes += u64::from(matches!(input, Input::Time(_)) && copy.calls() > calls);
                 continue;
             };
+
+            // Compare the state before and after the command, until one of its kind has had an
+            // effect.
             let kind = shapes.command().kind_of(command);
             let before = (!counts.effective.contains(&kind)).then(|| hashes(&mut copy));
             let reply = copy.take(index, input)?.and_then(|reply| encode(&reply).ok());
@@ -135,6 +141,7 @@ impl Counts {
     }
 }
 
+/// Joins kinds with "or" for a warning. Returns `None` if there is none to name.
 fn listed(kinds: &[String]) -> Option<String> {
     let named = kinds.iter().filter(|kind| !kind.is_empty()).take(MAX_NAMED);
     let mut named: Vec<_> = named.map(|kind| format!("`{kind}`")).collect();
@@ -177,9 +184,9 @@ impl Coverage {
         self.counts.wakes
     }
 
-    /// Returns sentences that name the kinds of commands and replies that never came, and the
-    /// commands that never changed the state although they were always refused or always had the
-    /// same reply. A test may require that there are none.
+    /// Returns warnings about the kinds of commands and replies that never occurred. There is also
+    /// a warning for each kind of command that never changed the state, and was always refused or
+    /// always got the same reply. A test may require that there are no warnings.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }

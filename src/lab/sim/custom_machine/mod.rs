@@ -70,10 +70,11 @@ const MAX_SERVERS: u64 = 9;
 /// The most bytes of a command or a query as JSON. The rest of its line is shorter than the margin.
 const MAX_JSON_BYTES: usize = MAX_LINE - 64;
 
+/// A condition that must hold for every state.
 type Invariant<S> = Arc<dyn Fn(&S) -> bool + Send + Sync>;
 type Verdict = Result<Coverage, Counterexample>;
 
-/// Tests a state machine of your own in simulated clusters, amid all the faults that jangada itself
+/// Tests your own state machine in simulated clusters, under all the faults that jangada itself
 /// is tested with.
 ///
 /// ```
@@ -117,7 +118,7 @@ type Verdict = Result<Coverage, Counterexample>;
 ///   or, if it is on disk, returns an error;
 /// - two servers differ in a reply or in their states;
 /// - the calls are not linearizable: a new copy of the machine, which applies the log and never
-///   sees a snapshot, must give every reply and answer that a client got;
+///   sees a snapshot, must reproduce every reply and answer that a client received;
 /// - it differs from the program that it is an [upgrade](Self::upgrade_from) of;
 /// - the cluster makes no progress once the faults are over, leaves an alarm overdue, or violates a
 ///   property of Raft.
@@ -125,10 +126,10 @@ type Verdict = Result<Coverage, Counterexample>;
 /// If the machine [uses time](jangada_machine::Machine::USES_TIME), all clocks are set forward
 /// about once a second, by a second up to a day, so that its timeouts expire.
 ///
-/// The seed governs neither a `HashMap` nor the system's clock. To catch a machine that depends on
-/// one, a short log is applied to up to 32 copies after some real time has passed. A machine that
-/// reads only the minute or the date is not caught. A state or an answer may contain a `HashMap` or
-/// a `HashSet`, but a reply must not, because replies are compared by their bytes.
+/// The seed controls neither a `HashMap`'s order nor the system clock. To catch a machine that
+/// depends on either, a short log is applied to up to 32 copies after some real time has passed. A
+/// machine that reads only the minute or the date is not caught. A state or an answer may contain a
+/// `HashMap` or a `HashSet`, but a reply must not, because replies are compared by their bytes.
 ///
 /// A failure is shrunk to a few lines, which are saved under `target/jangada/`. Its report has the
 /// likely cause, and the command that replays it.
@@ -154,8 +155,8 @@ pub struct Simulation<M: AnyMachine> {
 impl<M: AnyMachine> Simulation<M> {
     /// Returns a simulation whose clients propose the commands that this function draws.
     ///
-    /// Draw from few keys and small numbers, so that commands meet. Scenarios have them as JSON, in
-    /// lines of at most 64 KiB.
+    /// Use few keys and small numbers, so that commands often affect the same data. Scenarios store
+    /// the commands as JSON, in lines of at most 64 KiB.
     pub fn new(commands: impl Fn(&mut Random) -> M::Command + Send + Sync + 'static) -> Self {
         Self { looks_back: false, ..Self::with_past(move |rng, _| commands(rng)) }
     }
@@ -212,8 +213,8 @@ impl<M: AnyMachine> Simulation<M> {
     /// # Ok::<(), jangada_lab::sim::Counterexample>(())
     /// ```
     ///
-    /// The function must depend on its arguments alone. While a failure is shrunk, it draws each
-    /// call again, and so follows a reply that changes because an earlier line is left out.
+    /// The function must depend on its arguments alone. While a failure is shrunk, each call is
+    /// generated again, so it adapts if removing an earlier line changes a reply.
     pub fn with_past(
         commands: impl Fn(&mut Random, &Past<'_, M>) -> M::Command + Send + Sync + 'static,
     ) -> Self {
@@ -248,8 +249,9 @@ impl<M: AnyMachine> Simulation<M> {
         Self { queries, looks_back: true, ..self }
     }
 
-    /// Adds something that must be true of the state: on every server, after every command, and
-    /// after every restore from a snapshot. `holds` may also `assert!`, to say more.
+    /// Adds a condition that the state must satisfy: on every server, after every command, and
+    /// after every restore from a snapshot. `holds` may also use `assert!`, for a more detailed
+    /// message.
     pub fn invariant(
         mut self,
         name: impl Into<String>,
@@ -259,8 +261,8 @@ impl<M: AnyMachine> Simulation<M> {
         self
     }
 
-    /// Adds something that must be true of every command, its reply, and the states before and
-    /// after it. `holds` may also `assert!`, to say more. [`with_past`](Self::with_past) has an
+    /// Adds a condition on every command, its reply, and the states before and after it. `holds`
+    /// may also use `assert!`, for a more detailed message. [`with_past`](Self::with_past) has an
     /// example.
     pub fn property(
         mut self,
@@ -271,9 +273,9 @@ impl<M: AnyMachine> Simulation<M> {
         self
     }
 
-    /// Lets each world begin with an earlier program of the same machine, and upgrades it amid the
-    /// faults. Servers are stopped or crashed for that, one by one or all at once. In half of the
-    /// worlds some go back, and in the end the version is raised.
+    /// Starts each world with an earlier program of the same machine, and upgrades it during the
+    /// faults. Servers are stopped or crashed for the upgrade, one by one or all at once. In half
+    /// of the worlds some servers roll back. Finally, the *raise* puts the new version in force.
     ///
     /// ```
     /// use jangada_lab::Simulation;
@@ -340,10 +342,10 @@ impl<M: AnyMachine> Simulation<M> {
         self
     }
 
-    /// Sets how many servers found each cluster. By default, that is drawn from the seed.
+    /// Sets how many servers each cluster starts with. By default, the number depends on the seed.
     ///
     /// # Panics
-    /// Unless it is from 1 to 9.
+    /// Unless `servers` is from 1 to 9.
     #[track_caller]
     pub fn servers(mut self, servers: u64) -> Self {
         assert!(
@@ -358,7 +360,7 @@ impl<M: AnyMachine> Simulation<M> {
     /// with one or two hundred calls. Make it longer if the machine needs more to get interesting.
     ///
     /// # Panics
-    /// Unless it is from a second to an hour.
+    /// Unless the duration is from a second to an hour.
     #[track_caller]
     pub fn duration(mut self, duration: Duration) -> Self {
         let possible = Duration::from_secs(1)..=Duration::from_secs(3600);
@@ -378,11 +380,11 @@ impl<M: AnyMachine> Simulation<M> {
         self
     }
 
-    /// Runs the worlds on all processors, and prints their [`Coverage`]. Its warnings go to the
-    /// standard error, where they are seen although the test passes.
+    /// Runs the worlds on all processors, and prints their [`Coverage`]. Coverage warnings go
+    /// directly to standard error, so they are visible even if the test passes.
     ///
     /// # Panics
-    /// With the report, if one fails; and as [`check`](Self::check).
+    /// With the report, if a world fails. Also panics whenever [`check`](Self::check) would.
     #[track_caller]
     pub fn run(&self) {
         let coverage = match self.coverage() {
@@ -411,7 +413,7 @@ impl<M: AnyMachine> Simulation<M> {
     }
 
     /// Runs the worlds as [`check`](Self::check) does, and also returns how often each kind of
-    /// command and reply came.
+    /// command and reply occurred.
     ///
     /// # Errors
     /// Returns a counterexample whenever [`check`](Self::check) would.
@@ -435,6 +437,8 @@ impl<M: AnyMachine> Simulation<M> {
         }
     }
 
+    /// Returns a function that panics if a state breaks an invariant. `run.rs` recognizes the
+    /// message.
     fn check_invariants(&self) -> impl Fn(&M::State) + Send + Sync + use<M> {
         let invariants = self.invariants.clone();
         move |state| {
@@ -457,6 +461,8 @@ impl<M: AnyMachine> Simulation<M> {
         }
     }
 
+    /// Returns the machine together with the checks of each run. `is_quiet` suppresses the output
+    /// of panics.
     fn subject(&self, is_quiet: bool) -> Subject {
         let mut reviews = Vec::<Review>::new();
         if self.upgrade.is_some() && !self.invariants.is_empty() {
@@ -486,7 +492,7 @@ impl<M: AnyMachine> Simulation<M> {
     }
 
     fn check_here(&self, test: Option<&str>) -> io::Result<Verdict> {
-        // Incompatible types show without running any scenario.
+        // Incompatible types can be detected without running any scenario.
         if let Some(mistake) = self.upgrade.as_ref().and_then(|it| (it.check_types)()) {
             let scenario = Scenario::default();
             let violation = mistake.at(Duration::ZERO);
@@ -504,14 +510,18 @@ impl<M: AnyMachine> Simulation<M> {
         if let Some(file) = variable(SCENARIO_VARIABLE).map(PathBuf::from) {
             // One test may simulate several machines, or one machine with and without an upgrade. A
             // simulation that the scenario is not meant for passes.
-            return match machine_of(&file) {
-                Some((name, is_upgrade))
-                    if name != M::NAME || is_upgrade && self.upgrade.is_none() =>
-                {
-                    Ok(Ok(Coverage::new(M::NAME, Tally::default(), Counts::default(), None)))
+            if let Some((name, is_upgrade)) = machine_of(&file) {
+                let lacks_upgrade = is_upgrade && self.upgrade.is_none();
+                if name != M::NAME || lacks_upgrade {
+                    return Ok(Ok(Coverage::new(
+                        M::NAME,
+                        Tally::default(),
+                        Counts::default(),
+                        None,
+                    )));
                 }
-                _ => self.check_file(&file, test),
-            };
+            }
+            return self.check_file(&file, test);
         }
 
         // Otherwise, run the saved scenarios and then the seeds.
@@ -529,7 +539,8 @@ impl<M: AnyMachine> Simulation<M> {
 
     fn check_file(&self, file: &Path, test: Option<&str>) -> io::Result<Verdict> {
         let counts = Arc::default();
-        let subject = Self::counting(self.subject(false), &counts);
+        let is_quiet = false;
+        let subject = Self::counting(self.subject(is_quiet), &counts);
         let scenario = read_scenario_for(file, Some(&subject.blueprint));
         let scenario = scenario.map_err(|failure| io::Error::other(failure.to_string()))?;
         let outcome = subject.run(&scenario, BTreeMap::new(), Pause::UntilNextSecond)?;
@@ -540,10 +551,11 @@ impl<M: AnyMachine> Simulation<M> {
     }
 
     fn check_seeds(&self, seeds: Range<u64>, test: Option<&str>) -> io::Result<Verdict> {
-        let subject = self.subject(true);
+        let is_quiet = true;
+        let subject = self.subject(is_quiet);
         let generators = self.generators();
         let counts = Arc::default();
-        // The records of the worlds that are running or have failed.
+        // The generated calls of the worlds that are running or have failed, by seed.
         let records = Arc::new(Mutex::new(BTreeMap::new()));
         let running = Self::counting(subject.clone(), &counts);
 
@@ -611,7 +623,8 @@ impl<M: AnyMachine> fmt::Debug for Simulation<M> {
     }
 }
 
-/// Returns a generator of the JSON of what `draw` returns. It panics unless `read` takes that.
+/// Wraps `draw` in a generator that returns JSON. The generator panics unless `read` accepts that
+/// JSON.
 fn generator<M: AnyMachine, T: Serialize + 'static>(
     kind: &'static str,
     draw: impl Fn(&mut Random, &Past<'_, M>) -> T + Send + Sync + 'static,
@@ -642,8 +655,11 @@ fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// Returns the machine that a scenario file names, and whether the scenario upgrades it.
 fn machine_of(file: &Path) -> Option<(String, bool)> {
-    // A pipe can be read only once.
-    let bytes = file.is_file().then(|| fs::read(file))?.ok()?;
+    // Leave a pipe alone, because it can be read only once.
+    if !file.is_file() {
+        return None;
+    }
+    let bytes = fs::read(file).ok()?;
     let scenario = Scenario::parse(&bytes).ok()?;
     let mut statements = scenario.statements().into_iter().map(|(_, statement)| statement);
     let Statement::Machine(name) = statements.next()? else { return None };

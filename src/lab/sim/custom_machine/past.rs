@@ -1,14 +1,15 @@
-//! Some generators of commands look at the time and at earlier replies, which they get as a
-//! [`Past`].
+//! In the simulation of a custom state machine, a generator of commands may depend on the time and
+//! on earlier replies, which it receives as a [`Past`].
 //!
-//! Their calls cannot be generated before a world runs. So each line of such a world has a number
-//! in place of its JSON, and is generated when it is reached, from its own random stream. A
-//! counterexample has the JSON filled in.
+//! Such calls cannot be generated before the world runs. So the world's scenario has *numbered
+//! lines*, with a number in place of the JSON. The call is *drawn*, or generated, when its line is
+//! reached, from a random stream that depends on the number. A `Record` keeps the drawn calls, so
+//! that a counterexample can have the JSON filled in.
 //!
-//! A reply may depend on everything before it; an example is a receipt that contains the log index.
-//! So while a scenario is shrunk, its lines are regenerated: from the same random numbers, and from
-//! the same past, in which the lines that remain have their new replies. A command that had the
-//! receipt of one line then has the new receipt of that line, however the generator has derived it.
+//! A reply may depend on everything before it. For example, a receipt may contain the log index,
+//! which changes when shrinking removes an earlier line. So each candidate's lines are drawn again,
+//! from the same random numbers and the same past, except that the remaining lines have their new
+//! replies. A command that used the receipt of some line then uses that line's new receipt.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -29,8 +30,9 @@ use jangada_script::internal::{FileCommand, Json, Statement};
 use super::Random;
 use crate::run::{Answered, Drawer};
 
-/// How many of the latest calls count as recent, and how many `pick` looks at.
+/// How many of the latest calls count as recent.
 const RECENT: usize = 8;
+/// The most calls that `pick` looks at.
 const MAX_SEARCHED: usize = 10_000;
 
 /// What a generator knows when it draws a call: see
@@ -67,8 +69,9 @@ impl<'a, M: AnyMachine> Past<'a, M> {
         self.calls
     }
 
-    /// Returns a value that `find` takes from an earlier command and its reply, such as a receipt:
-    /// half of the time a recent one, and otherwise one of any age. It looks at up to 10,000 calls.
+    /// Picks a random earlier call from which `find` extracts a value, such as a receipt, and
+    /// returns that value. Half of the time it prefers a recent call, and otherwise one of any age.
+    /// It looks at up to 10,000 calls.
     pub fn pick<T>(
         &self,
         rng: &mut Random,
@@ -76,6 +79,7 @@ impl<'a, M: AnyMachine> Past<'a, M> {
     ) -> Option<T> {
         let count = self.calls.len();
         let oldest = if rng.chance(0.5) { count.saturating_sub(RECENT) } else { 0 };
+        // Search backwards from a random position, and then forwards.
         let (earlier, later) = self.calls.split_at(rng.range(oldest..=count));
         let mut calls = earlier.iter().rev().chain(later).take(MAX_SEARCHED);
         calls.find_map(|call| find(&call.command, &call.reply))
@@ -105,14 +109,16 @@ impl<M: AnyMachine> fmt::Debug for Exchange<M> {
 
 /// Draws a command or a query.
 pub(super) type Draw<M> = Arc<dyn Fn(&mut Random, &Past<'_, M>) -> Json + Send + Sync>;
-/// Returns what draws the lines of one run, and keeps them in this record.
+/// Creates the drawer for one run, which keeps its calls in the given record.
 pub(super) type NewDrawer = Arc<dyn Fn(SharedRecord) -> Rc<dyn Drawer> + Send + Sync>;
 
-/// What the numbered lines of a world have stood for.
+/// The calls that were drawn for the numbered lines of a world, and their replies.
 #[derive(Clone, Default)]
 pub(super) struct Record {
     seed: u64,
+    /// The drawn calls, by their line's number.
     lines: BTreeMap<u64, Line>,
+    /// The commands that were answered, in the order of their answers.
     answered: Vec<Answered>,
     /// Whether lines are drawn again, and replies replace those in `answered`.
     is_repeated: bool,
@@ -120,16 +126,18 @@ pub(super) struct Record {
     pub(super) panic: Option<String>,
 }
 
+/// The call that was drawn for a numbered line.
 #[derive(Clone)]
 struct Line {
     call: FileCommand,
     time: Duration,
-    /// How many of the answered commands its generator has seen, and its own place among them.
+    /// How many answered commands the generator could see.
     seen: usize,
+    /// The position of this call in `Record::answered`, once it is answered.
     place: Option<usize>,
 }
 
-/// A record that can be read although its world never ends.
+/// A record that is shared between threads, so that it can be read even if its world never ends.
 #[derive(Clone)]
 pub(super) struct SharedRecord(Arc<Mutex<Record>>);
 
@@ -186,7 +194,8 @@ impl Record {
         Scenario::new(&scenario.settings(), &statements.collect::<Vec<_>>())
     }
 
-    /// Returns the numbered line of a call that was made at this index, and when it was drawn.
+    /// Finds the line that made this call at this log index, or else an unanswered line with the
+    /// same call. Returns it as a numbered line, with the time when it was drawn.
     pub(super) fn line_of(
         &self,
         index: Index,
@@ -203,6 +212,7 @@ impl Record {
     }
 }
 
+/// The `Drawer` that calls the user's generators.
 struct TypedDrawer<M: AnyMachine> {
     commands: Draw<M>,
     queries: Option<Draw<M>>,
@@ -228,14 +238,19 @@ impl<M: AnyMachine> Drawer for TypedDrawer<M> {
         let number = number_of(line)?;
         let calls = self.calls.borrow();
         let generator = if line.is_write() { &self.commands } else { self.queries.as_ref()? };
-        let (seed, (seen, place)) = {
+
+        // A line that is drawn again sees the same part of the past as the first time.
+        let (seed, seen, place) = {
             let record = self.record.lock();
-            let earlier = record.lines.get(&number).map(|it| (it.seen, it.place));
-            (record.seed, earlier.unwrap_or((calls.len(), None)))
+            match record.lines.get(&number) {
+                Some(earlier) => (record.seed, earlier.seen, earlier.place),
+                None => (record.seed, calls.len(), None),
+            }
         };
         let rng = &mut Random::new(jangada_files::internal::checksum::mix(seed, number));
         let past = Past { time, calls: &calls[..seen] };
-        let (json, panic) = catch_panics(true, || generator(rng, &past));
+        let is_quiet = true;
+        let (json, panic) = catch_panics(is_quiet, || generator(rng, &past));
         let record = &mut *self.record.lock();
         let Some(json) = json else {
             let panic = panic.map(|it| format!("{} (at {})", it.message, it.location));
@@ -251,7 +266,7 @@ impl<M: AnyMachine> Drawer for TypedDrawer<M> {
         let record = &mut *self.record.lock();
         let calls = &mut *self.calls.borrow_mut();
         let line = number_of(line).and_then(|number| record.lines.get_mut(&number));
-        let Some((line, exchange)) = line.zip(Exchange::of(&answered)) else { return };
+        let (Some(line), Some(exchange)) = (line, Exchange::of(&answered)) else { return };
         let kind = |it: &Answered| self.shapes.reply().kind_of(&it.reply);
         match line.place {
             None if !record.is_repeated => {
@@ -259,7 +274,8 @@ impl<M: AnyMachine> Drawer for TypedDrawer<M> {
                 record.answered.push(answered);
                 calls.push(exchange);
             }
-            // After a reply of another kind, generators would choose other lines than before.
+            // Replace a reply only with one of the same kind. Otherwise, the generators would pick
+            // other earlier calls than in the original run.
             Some(place) if kind(&record.answered[place]) == kind(&answered) => {
                 record.answered[place] = answered;
                 calls[place] = exchange;

@@ -1,6 +1,6 @@
-//! A user can state properties that every command must have, in terms of the states before and
-//! after it. They are checked on two copies of the state machine that apply the log of a run, one
-//! of them a command behind the other.
+//! In the simulation of a custom state machine, the user can state properties that every command
+//! must satisfy, in terms of the states before and after it. This module checks them by replaying a
+//! run's log on two copies of the state machine, one of which stays a command behind the other.
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -43,7 +43,10 @@ pub(super) fn check<M: AnyMachine>(
     let mut before = Specimen::<M>::new()?;
     let mut after = Specimen::<M>::new()?;
     for &(index, input) in inputs {
-        if let (Some(reply), Input::Command(_, command)) = (after.take(index, input)?, input) {
+        let reply = after.take(index, input)?;
+        if let Some(reply) = reply
+            && let Input::Command(_, command) = input
+        {
             let step = Step {
                 command: &decode(command)?,
                 reply: &reply,
@@ -63,6 +66,7 @@ pub(super) fn check<M: AnyMachine>(
 }
 
 impl<M: AnyMachine> Step<'_, M> {
+    /// Checks one property, and describes the failure if it returns `false` or panics.
     fn breaks(&self, name: &str, holds: &Property<M>) -> Option<Finding> {
         let remark = match catch_unwind(AssertUnwindSafe(|| holds(self))) {
             Ok(true) => return None,

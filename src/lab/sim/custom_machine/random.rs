@@ -23,7 +23,7 @@ use crate::sim::random::SimRng;
 pub struct Random(ChaCha8Rng);
 
 impl Random {
-    /// Returns the numbers of this seed.
+    /// Creates a generator from this seed.
     pub fn new(seed: u64) -> Self {
         Self(SimRng::for_generators(seed))
     }

@@ -1,5 +1,9 @@
-//! This module runs one scenario on a custom state machine. It reports a failure in the program's
-//! terms, as a panic, a broken invariant or property, or a mistake in an upgrade.
+//! Runs one simulated scenario on a custom state machine. A failure is reported in the user's
+//! terms: as a panic, a broken invariant or property, or a mistake in an upgrade.
+//!
+//! After the run, *reviews* replay the committed log on fresh copies of the state machine, for
+//! example to check the user's properties. The constants below are prefixes of
+//! `Violation::property`, by which the report tells the kinds of failure apart.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -22,21 +26,22 @@ use crate::run::{Failure, Runner};
 use crate::sim::run::{Setup, run_and_inspect};
 use crate::sim::{Fault, Outcome, Tally, Violation};
 
-/// How the panic of a broken invariant begins, and the name of its property.
+/// The prefix of a broken invariant's panic message, and of its property name.
 pub(super) const INVARIANT: &str = "the invariant ";
-/// How that panic ends.
+/// The suffix of that panic message.
 pub(super) const IS_BROKEN: &str = " is broken";
-/// How the name of a property of the program's own begins.
+/// The prefix for a property that the user has defined.
 pub(super) const PROPERTY: &str = "the property ";
-/// How the name of a mistake in an upgrade begins.
+/// The prefix for a mistake in an upgrade.
 pub(super) const UPGRADE: &str = "upgrade: ";
-/// How the property of any other panic begins. Its location follows.
+/// The prefix for any other panic. The panic's location follows.
 pub(super) const PANIC: &str = "panic at ";
 /// The property that a machine on disk violates by returning an error.
 pub(super) const ERROR: &str = "machine_error";
 
-/// How much real time passes before a new copy of the machine applies the log. A machine that reads
-/// the clock must find another time there than the servers did.
+/// How much real time passes before a new copy of the machine applies the log. The pause exposes a
+/// machine that reads the system clock, because the copy then sees another time than the servers
+/// did.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Pause {
     /// A pause that a clock in milliseconds, or a finer one, notices.
@@ -48,16 +53,16 @@ pub(super) enum Pause {
 /// The commands, times and raises that a log gives a machine, each with its index.
 pub(super) type Inputs<'a> = [(Index, Input<'a>)];
 
-/// What is wrong with what a machine does with a log.
+/// A failure that a review has found.
 pub(super) struct Finding {
     pub(super) property: String,
     pub(super) text: String,
 }
 
-/// Looks at what the machine does with the log of a run.
+/// A check that replays the log of a run.
 pub(super) type Review = Arc<dyn Fn(&Inputs<'_>) -> DiskResult<Option<Finding>> + Send + Sync>;
 
-/// A machine with its invariants and properties.
+/// The state machine under test, with its invariants and properties.
 #[derive(Clone)]
 pub(super) struct Subject {
     pub(super) blueprint: Blueprint,
@@ -66,7 +71,8 @@ pub(super) struct Subject {
     /// The further checks of each run that has had no violation.
     pub(super) reviews: Vec<Review>,
     pub(super) upgrade: Option<Upgrade>,
-    /// Draws numbered lines, if there is a record to keep them in.
+    /// Creates the generator for the placeholder lines that `past.rs` describes. It is used only if
+    /// `record` is set.
     pub(super) new_drawer: NewDrawer,
     pub(super) record: Option<SharedRecord>,
 }
@@ -139,30 +145,25 @@ impl Subject {
         let (mut outcome, (calls, difference, error)) = done?;
         outcome.tally.add(&calls);
 
-        // Restate the violation in the program's terms. A panic in a query stops no server, but it
-        // is still a bug in the state machine.
-        let contained = || panic.clone().map(|panic| violation_of(panic, Duration::ZERO));
-        outcome.violation = outcome.violation.or_else(contained).map(|violation| {
-            match (panic, error, difference) {
-                (_, Some(text), _) => Violation { property: ERROR.to_owned(), text, ..violation },
-                (Some(panic), ..) => violation_of(panic, violation.at),
-                (.., Some(text)) if violation.is_difference() => Violation { text, ..violation },
-                _ => violation,
-            }
-        });
+        outcome.violation = restate(outcome.violation, panic, error, difference);
 
         // Review what the state machine does with the committed log.
         let inputs = specimen::inputs(log.iter().map(|(index, entry)| (*index, &entry[..])));
         let review = |review: &Review| self.review(review, &inputs, outcome.tally.virtual_time);
-        let upgrade = self.upgrade.as_ref().filter(|_| is_upgrade);
-        // A mistake in an upgrade is the cause of whatever the servers have noticed.
-        outcome.violation = match upgrade.and_then(|it| review(&it.compare)) {
+        let upgrade_finding = match &self.upgrade {
+            Some(upgrade) if is_upgrade => review(&upgrade.compare),
+            _ => None,
+        };
+        // A mistake in an upgrade takes precedence, because it is the cause of whatever the servers
+        // have noticed.
+        outcome.violation = match upgrade_finding {
             Some(mistake) if mistake.property.starts_with(UPGRADE) => Some(mistake),
             other => outcome.violation.or(other).or_else(|| self.reviews.iter().find_map(review)),
         };
         Ok(outcome)
     }
 
+    /// Runs one review, and turns its finding, error or panic into a violation.
     fn review(&self, review: &Review, inputs: &Inputs<'_>, at: Duration) -> Option<Violation> {
         match catch_panics(self.is_quiet, || review(inputs)) {
             (Some(Ok(finding)), _) => finding.map(|it| it.at(at)),
@@ -172,6 +173,34 @@ impl Subject {
             (None, panic) => panic.map(|panic| violation_of(panic, at)),
         }
     }
+}
+
+/// Restates the violation of a run in the user's terms. The state machine's `error` takes
+/// precedence, then its `panic`, and then the `difference` that an expectation has found.
+fn restate(
+    violation: Option<Violation>,
+    panic: Option<Panic>,
+    error: Option<String>,
+    difference: Option<String>,
+) -> Option<Violation> {
+    // A panic in a query stops no server and causes no violation, but it is still a bug in the
+    // state machine.
+    let violation = match violation {
+        Some(violation) => violation,
+        None => violation_of(panic.clone()?, Duration::ZERO),
+    };
+
+    Some(if let Some(text) = error {
+        Violation { property: ERROR.to_owned(), text, ..violation }
+    } else if let Some(panic) = panic {
+        violation_of(panic, violation.at)
+    } else if let Some(text) = difference
+        && violation.is_difference()
+    {
+        Violation { text, ..violation }
+    } else {
+        violation
+    })
 }
 
 fn count_calls(runner: &Runner) -> Tally {
@@ -219,6 +248,7 @@ impl Violation {
         matches!(self.property.as_str(), "linearizable" | "state_hash")
     }
 
+    /// Whether two violations count as the same failure during shrinking.
     pub(super) fn is_like(&self, other: &Self) -> bool {
         self.property == other.property || self.is_difference() && other.is_difference()
     }

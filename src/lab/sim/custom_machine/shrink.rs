@@ -1,10 +1,12 @@
 //! This module shrinks a failure of a custom state machine to the few calls that cause it.
 //!
 //! A state machine sees nothing of a cluster but commands, queries, times, version activations and
-//! snapshots. So its bugs show on a server that is given the same calls one after the other, at
-//! worst with a restore after each command. Such a sequence runs fast, and leaving out one line
-//! does not disturb the others. Only a failure that no sequence shows is shrunk as a full cluster
-//! scenario.
+//! snapshots. So its bugs also appear in a *sequence*: a scenario that makes the same calls one
+//! after the other, without faults, and at worst with a restore after each command. A sequence runs
+//! fast, and removing one of its lines does not disturb the others. Only a failure that no sequence
+//! reproduces is shrunk as a full cluster scenario.
+//!
+//! A *numbered line* is a placeholder for a call that is generated during the run; see `past.rs`.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -29,14 +31,15 @@ use crate::sim::random::ms;
 use crate::sim::shrink::Shrinker;
 use crate::sim::{FailedWorld, Shrunk, Violation, World};
 
-/// The most runs for shrinking: of a sequence, of one in which each takes a second, and of a world.
+/// The most runs for shrinking a sequence.
 const SEQUENCE_RUNS: u64 = 2000;
+/// The most runs for shrinking a sequence if each run pauses until the next second of real time.
 const SLOW_RUNS: u64 = 60;
+/// The most runs for shrinking a full cluster scenario.
 const WORLD_RUNS: u64 = 400;
-/// A scenario with at most this many orders is not worth shrinking further at a second for each
-/// run.
+/// A scenario with at most this many orders is not worth shrinking further with slow runs.
 const FEW_ORDERS: usize = 10;
-/// From this time between two calls on, a sequence sets the clock forward, and does not wait.
+/// If two calls are at least this far apart, a sequence sets the clock forward instead of waiting.
 const LONG: Duration = Duration::from_secs(2);
 
 /// What happens after each command of a sequence.
@@ -45,16 +48,18 @@ enum Interlude {
     Nothing,
     /// The only server restarts from a snapshot.
     Restart,
-    /// One of three servers gets the snapshot of another. Only then does a machine on disk import.
+    /// One of three servers receives another's snapshot. Only this makes an on-disk machine import
+    /// a snapshot.
     Transfer,
-    /// Until the raise, the only server gives its snapshot to the other program, and gets one back.
+    /// Until the raise, the only server passes its snapshot to the old program, and then back to
+    /// the new one.
     Exchange,
 }
 
-/// What a machine has seen of a world.
+/// One input that the state machine received in a world.
 enum Happening {
     Call(FileCommand),
-    /// Its time has reached this.
+    /// The machine's time has advanced to this value.
     Time(Duration),
     Raise,
 }
@@ -62,12 +67,13 @@ enum Happening {
 /// Runs the candidates of one attempt to shrink.
 struct Trials<'a> {
     subject: &'a Subject,
-    /// What the lines of the last candidate that has failed stand for, if they have numbers.
+    /// The calls that were generated for the numbered lines of the last failing candidate, if there
+    /// are such lines.
     record: Option<Record>,
 }
 
-/// Shrinks a failed world. If its lines have numbers in place of calls, `record` has the calls; in
-/// the result they are filled in.
+/// Shrinks a failed world. If the world has numbered lines, `record` holds their calls, and the
+/// result has the calls filled in.
 pub(super) fn shrink(
     subject: &Subject,
     generators: &Generators,
@@ -85,8 +91,9 @@ pub(super) fn shrink(
     let mut fails_alike = |scenario: &Scenario| {
         trials.reproduce(scenario, Pause::Short, |found| found.is_like(violation))
     };
-    let in_time = violation.is_about_time();
-    let mut shrinker = Shrinker::of_world(world, violation, in_time, WORLD_RUNS, &mut fails_alike);
+    let is_about_time = violation.is_about_time();
+    let mut shrinker =
+        Shrinker::of_world(world, violation, is_about_time, WORLD_RUNS, &mut fails_alike);
     // The numbers in another world would stand for other calls.
     if !generators.numbers_lines {
         shrinker.try_smaller_worlds(world, |seed, options| {
@@ -97,6 +104,8 @@ pub(super) fn shrink(
     Ok(Shrunk { scenario: trials.fill_in(&shrunk.scenario), ..shrunk })
 }
 
+/// Rebuilds the failure as a sequence, and shrinks that. Returns `None` if no sequence reproduces
+/// it.
 fn shrink_as_sequence(
     subject: &Subject,
     generators: &Generators,
@@ -138,20 +147,23 @@ fn shrink_as_sequence(
     }
 
     // If the calls alone do not fail, add a snapshot and a restore of some kind after each command.
-    let exchange = generators.is_upgrade().then_some(Interlude::Exchange);
-    for interlude in
-        [Some(Interlude::Restart), exchange, Some(Interlude::Transfer)].iter().flatten()
-    {
+    let mut interludes = vec![Interlude::Restart];
+    if generators.is_upgrade() {
+        interludes.push(Interlude::Exchange);
+    }
+    interludes.push(Interlude::Transfer);
+    for interlude in interludes {
         if shrunk.is_none() {
-            shrunk = shrink(&sequence(*interlude), record.clone(), Pause::Short, SEQUENCE_RUNS)?;
+            shrunk = shrink(&sequence(interlude), record.clone(), Pause::Short, SEQUENCE_RUNS)?;
         }
     }
     Ok(shrunk)
 }
 
 impl Trials<'_> {
-    /// Returns the violation of a candidate, if it is `wanted`. Numbered lines are drawn again; if
-    /// that does not show the violation, they stand for the same calls as before.
+    /// Runs a candidate, and returns its violation if that is `wanted`. Numbered lines are first
+    /// generated anew. If that does not reproduce the violation, the candidate is run with the
+    /// previous calls.
     fn reproduce(
         &mut self,
         scenario: &Scenario,
@@ -168,6 +180,8 @@ impl Trials<'_> {
             *record = drawn;
             return Ok(found);
         }
+
+        // A second run is pointless if the newly generated calls are the previous ones.
         let as_before = record.fill_in(scenario);
         if drawn.panic.is_none() && drawn.fill_in(scenario) == as_before {
             Ok(None)
@@ -181,9 +195,9 @@ impl Trials<'_> {
     }
 }
 
-/// Returns the violation of a scenario, if it is `wanted`. The seed does not govern a clock or a
-/// `HashMap`, so a difference counts only if it shows again and again: a scenario that has failed
-/// by luck could not be shrunk further, nor be replayed.
+/// Runs a scenario, and returns its violation if that is `wanted`. The seed does not control a
+/// clock or a `HashMap`, so a difference between copies must appear three times in a row, unless
+/// the runs are slow. A scenario that failed by luck could be neither shrunk further nor replayed.
 fn reproduce(
     subject: &Subject,
     scenario: &Scenario,
@@ -200,8 +214,8 @@ fn reproduce(
     }
 }
 
-/// Returns what the log has, with each query after the last entry that it has seen. Queries without
-/// an answer come last: one of them may have ended the run with a panic.
+/// Returns the inputs of a run in log order, with each query after the last entry that it has seen.
+/// Unanswered queries come last, because one of them may have ended the run with a panic.
 fn happenings(runner: &Runner, machine: &Blueprint) -> Vec<(Index, Happening)> {
     let log = runner.machine_log();
     let mut calls = Vec::new();
@@ -230,6 +244,7 @@ fn happenings(runner: &Runner, machine: &Blueprint) -> Vec<(Index, Happening)> {
     calls
 }
 
+/// Builds the sequence that replays these inputs, with the interlude after each command.
 fn sequence(
     generators: &Generators,
     happenings: &[(Index, Happening)],
@@ -241,7 +256,9 @@ fn sequence(
     let uses_time = generators.machine.uses_time();
     let mut now = None;
     let mut is_raised = !generators.is_upgrade();
-    statements.extend((!is_raised).then(|| install(Program::New, Servers::All)));
+    if !is_raised {
+        statements.push(install(Program::New, Servers::All));
+    }
 
     // `reach` returns the statement that advances to a time: a wait or, for a long gap, a clock
     // jump.
@@ -264,7 +281,9 @@ fn sequence(
                 continue;
             }
             (Happening::Raise, _) => {
-                statements.extend((!is_raised).then_some(Statement::Raise));
+                if !is_raised {
+                    statements.push(Statement::Raise);
+                }
                 is_raised = true;
                 continue;
             }
@@ -272,7 +291,9 @@ fn sequence(
             (Happening::Call(command), Some(record)) => {
                 let Some((line, time)) = record.line_of(*index, command) else { continue };
                 // The call's generator may have put the time into the command.
-                statements.extend((!uses_time && line.is_write()).then(|| reach(time)).flatten());
+                if !uses_time && line.is_write() {
+                    statements.extend(reach(time));
+                }
                 line
             }
         };

@@ -4,6 +4,10 @@
 //! A mixed cluster would also detect a difference, but only as a hash mismatch, and only while both
 //! versions run. The direct comparison finds the first command that differs, and can report the
 //! cause.
+//!
+//! The *raise* is the log entry that puts the new version in force. Until then, both programs must
+//! behave identically. A `Specimen` is a standalone copy of a state machine, outside any cluster.
+//! `Shapes` describes the serialized types of a state machine.
 
 use std::sync::Arc;
 
@@ -13,7 +17,8 @@ use jangada_machine::{AnyMachine, DiskResult};
 
 use super::run::{Finding, Inputs, Review, UPGRADE};
 
-/// What is wrong with an upgrade, after "the upgrade of `NAME`", and what to do.
+/// A kind of mistake in an upgrade: a phrase that completes "the upgrade of `NAME`", and advice on
+/// how to fix it.
 struct Mistake(&'static str, &'static str);
 
 const OTHER_TYPES: Mistake = Mistake("would misread what the old program has written", "");
@@ -50,7 +55,7 @@ impl Mistake {
 #[derive(Clone)]
 pub(super) struct Upgrade {
     pub(super) old: Blueprint,
-    /// Returns what is wrong whatever the commands are.
+    /// Finds the mistakes that the types alone show, without any commands.
     pub(super) check_types: fn() -> Option<Finding>,
     /// Returns the first thing that the programs do differently before the raise.
     pub(super) compare: Review,
@@ -86,13 +91,15 @@ fn check_types<Old: AnyMachine, New: AnyMachine>() -> Option<Finding> {
         );
         return Some(OTHER_TYPES.with(&evidence));
     }
-    (Shapes::of::<New>(version) != Shapes::of::<New>(u32::MAX)).then(|| {
+    if Shapes::of::<New>(version) != Shapes::of::<New>(u32::MAX) {
         let evidence = format!("A `Since` or a `Before` names a version above {version}.");
-        LOW_VERSION.with(&evidence)
-    })
+        return Some(LOW_VERSION.with(&evidence));
+    }
+    None
 }
 
-/// Shows the state to `check` after the migration. Servers do so only after the next command.
+/// Calls `check` on the state directly after the migration. Servers check the invariants only after
+/// the next command.
 pub(super) fn check_migration<M: AnyMachine>(
     inputs: &Inputs<'_>,
     check: impl Fn(&M::State),
@@ -120,13 +127,14 @@ enum Treatment {
 
 /// The first input after which two copies differ.
 struct Difference {
-    /// How many inputs it takes.
+    /// How many inputs were applied, including the one that shows the difference.
     inputs: usize,
     /// The call, as "`propose 5`".
     call: String,
     what: What,
 }
 
+/// How two copies differ.
 enum What {
     /// The first copy cannot read the command.
     Command,
@@ -137,6 +145,7 @@ enum What {
     Alarm,
 }
 
+/// Replays the inputs on both programs, and explains the first difference before the raise.
 fn compare<Old: AnyMachine, New: AnyMachine>(
     [old, new]: &[Shapes; 2],
     inputs: &Inputs<'_>,
@@ -156,7 +165,9 @@ fn compare<Old: AnyMachine, New: AnyMachine>(
     };
     let inputs = &inputs[..found.inputs];
     let is_unknown = matches!(found.what, What::Command);
-    if !(is_unknown || is_deterministic::<Old>(inputs)? && is_deterministic::<New>(inputs)?) {
+    let is_reliable =
+        is_unknown || (is_deterministic::<Old>(inputs)? && is_deterministic::<New>(inputs)?);
+    if !is_reliable {
         // The machine is not deterministic, which the ordinary checks find and explain better.
         return Ok(None);
     }
@@ -193,7 +204,8 @@ fn compare<Old: AnyMachine, New: AnyMachine>(
     Ok(Some(mistake.with(&evidence)))
 }
 
-/// Compares the parts of the types that only real values lead to.
+/// Compares those parts of the types that can be discovered only from actual values, which are
+/// taken from the run's commands and states.
 fn check_hidden_types<Old: AnyMachine, New: AnyMachine>(
     inputs: &Inputs<'_>,
 ) -> DiskResult<Option<Finding>> {
@@ -218,7 +230,8 @@ fn check_hidden_types<Old: AnyMachine, New: AnyMachine>(
     Ok(checked.err().map(|difference| OTHER_TYPES.with(&difference)))
 }
 
-/// Finds a new rule that waits for a version which the program does not have.
+/// Detects a forgotten `VERSION` increase: the new program would behave differently in the next
+/// version, which it never reaches.
 fn unreachable_rule<Old: AnyMachine, M: AnyMachine>(
     inputs: &Inputs<'_>,
 ) -> DiskResult<Option<Finding>> {
@@ -245,6 +258,7 @@ fn is_deterministic<M: AnyMachine>(inputs: &Inputs<'_>) -> DiskResult<bool> {
     Ok(true)
 }
 
+/// Applies the inputs to a copy of `A` and a copy of `B`, until they differ.
 fn first_difference<A: AnyMachine, B: AnyMachine>(
     inputs: &Inputs<'_>,
     treatment: Treatment,

@@ -1,6 +1,10 @@
-//! This module adapts a simulated world to a custom state machine. Each call becomes a line, so
-//! that the scenario runs without the generators, and servers often start from snapshots. Clocks
-//! are set forward if the state machine uses time, and programs are replaced if it is upgraded.
+//! Adapts a simulated world, which is generated for the file store, to a custom state machine.
+//!
+//! - The file store's `clients` statements are replaced by one line for each call, so that the
+//!   scenario can run without the generators.
+//! - Servers often restart from snapshots.
+//! - If the state machine uses time, the clocks are set forward.
+//! - If an upgrade is tested, the servers' programs are replaced.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,43 +25,49 @@ use crate::sim::Fault;
 use crate::sim::faults::ScenarioBuilder;
 use crate::sim::random::{SimRng, ms};
 
-/// The least and the most calls per second in place of one line of clients. These wait for their
-/// answers, whereas lines do not: at their rate, calls would only pile up.
+/// The minimum and maximum calls per second that replace one `clients` statement. Clients wait for
+/// their answers, but background calls do not, so at the clients' nominal rate calls would only
+/// pile up.
 const RATE: [f64; 2] = [15.0, 50.0];
-/// The most calls in place of clients that come for a moment.
+/// The most calls that replace a short burst of clients.
 const BURST: u64 = 16;
 /// The mean time between two restarts from a snapshot.
 const RESTART_EVERY: Duration = Duration::from_millis(1500);
-/// The mean time between two jumps of all clocks, and how many seconds each has at least. It has up
-/// to twice as many, and at most a day.
+/// The mean time between two jumps of all clocks.
 const JUMP_EVERY: Duration = Duration::from_millis(1000);
+/// The choices for the minimum length of a jump, in seconds. A jump is up to twice as long, and at
+/// most a day.
 const JUMPS: [u64; 10] = [1, 3, 10, 30, 30, 60, 300, 1800, 7200, 86_400];
 
 /// Draws a command or a query.
 pub(super) type Generator = Arc<dyn Fn(&mut Random) -> Json + Send + Sync>;
 
-/// What the clients of a machine do.
+/// A custom state machine, and the generators of its calls.
 #[derive(Clone)]
 pub(crate) struct Generators {
     pub(super) machine: Blueprint,
     pub(super) commands: Generator,
     pub(super) queries: Option<Generator>,
-    /// Whether lines get numbers, because their calls are drawn only when they are reached.
+    /// Whether each line gets a number in place of its call, which is then generated only when the
+    /// line is reached.
     pub(super) numbers_lines: bool,
 }
 
-/// Changes one world. Its random numbers are not those of the faults, nor of the generators.
+/// Adapts one world.
 pub(crate) struct Adapter<'a> {
     generators: &'a Generators,
+    /// The random numbers for the user's generators.
     random: Random,
+    /// The adapter's own random numbers, independent of those of the faults and of the generators.
     rng: SimRng,
     servers: u64,
+    /// How many calls have been added.
     calls: u64,
 }
 
 impl Generators {
-    /// Returns the first lines of a scenario. The first client puts a cluster at the version of the
-    /// program that it has then.
+    /// Returns the first lines of a scenario. For an upgrade, they install the old program and make
+    /// a call, because a cluster's first call puts the version of its current program in force.
     pub(crate) fn heading(&self) -> Vec<Statement> {
         let mut lines = vec![Statement::Machine(self.machine.name().to_owned())];
         if self.is_upgrade() {
@@ -85,7 +95,8 @@ pub(super) fn progress() -> Statement {
     Statement::Expect(Expectation::Progress { within: ms(5000) })
 }
 
-/// Sets all clocks forward, which costs no time, however long the timeouts of a machine are.
+/// Sets all clocks forward. Unlike waiting, this takes no simulated time, however long the
+/// machine's timeouts are.
 pub(super) fn jump(by: Duration) -> Statement {
     Statement::Order(Order::ClockJump {
         servers: Servers::All,
@@ -117,7 +128,8 @@ impl Adapter<'_> {
         }
     }
 
-    /// Replaces the clients of the file store by calls, spread over the time of these.
+    /// Replaces each `clients` statement by single calls, spread over the time for which those
+    /// clients would run.
     pub(in crate::sim) fn replace_clients(&mut self, script: &mut ScenarioBuilder) {
         for (from, clients) in script.take_clients() {
             let rate = (clients.count as f64 / clients.every.as_secs_f64()).clamp(RATE[0], RATE[1]);
@@ -129,7 +141,7 @@ impl Adapter<'_> {
         }
     }
 
-    /// Lets the timeouts of a machine expire, if it has time.
+    /// Adds clock jumps that make the machine's timeouts expire, if the machine uses time.
     pub(in crate::sim) fn add_time(&mut self, script: &mut ScenarioBuilder, time: Duration) {
         let mut at = Duration::ZERO;
         while self.generators.machine.uses_time() && at < time {
@@ -185,8 +197,9 @@ impl Adapter<'_> {
         }
     }
 
-    /// Stops or crashes servers, and starts them with a program within this many milliseconds. They
-    /// often come back to a snapshot of the other program: their own, or that of the leader.
+    /// Stops or crashes servers, and restarts them with `program` within `within` milliseconds.
+    /// They often restart from a snapshot that the other program has written: their own, or the
+    /// leader's.
     fn replace(
         &mut self,
         script: &mut ScenarioBuilder,
@@ -208,9 +221,11 @@ impl Adapter<'_> {
         script.order(back, Order::Recover(servers));
     }
 
-    /// Adapts the end of a world, whose clients come all at once.
+    /// Adapts the final checks of a world. The calls that replace their clients all start at once.
     pub(crate) fn adapt_checks(&mut self, mut checks: Vec<Statement>) -> Vec<Statement> {
         if self.generators.is_upgrade() {
+            // Complete the upgrade: install the new program first, and raise the version once the
+            // cluster works.
             let healthy = checks.iter().position(|it| *it == progress()).map_or(0, |it| it + 1);
             checks.insert(healthy, Statement::Raise);
             checks.insert(0, install(Program::New, Servers::All));
@@ -231,9 +246,10 @@ impl Adapter<'_> {
 
     /// Draws a call. Some go to one server only, whether that leads or not.
     fn call(&mut self, clients: &Clients) -> Statement {
-        let at = clients
-            .at
-            .or_else(|| (self.rng.below(6) == 0).then(|| OneServer::Number(self.server())));
+        let at = match clients.at {
+            None if self.rng.below(6) == 0 => Some(OneServer::Number(self.server())),
+            at => at,
+        };
         let Generators { commands, queries, numbers_lines, .. } = self.generators;
         self.calls += 1;
         let mut draw = |generator: &Generator| {

@@ -1,5 +1,6 @@
 //! No replay reproduces a run in real time exactly. To answer `why` about one, this module replays
-//! its orders in virtual time, and names a cause only if the symptom occurs there too.
+//! its orders in virtual time. It names a cause only if the *symptom*, the event or state that the
+//! question asks about, occurs there too.
 
 mod restage;
 
@@ -69,7 +70,8 @@ pub fn explain_live(
 
     // Find the symptom in the events of the real run.
     let run_log = RunLog::of(&events, at);
-    let mut observation = Observation { run_log, statuses: vec![status], servers: settings.0 };
+    let (servers, _, _) = settings;
+    let mut observation = Observation { run_log, statuses: vec![status], servers };
     let symptom = match Symptom::find(inquiry.question, at, &observation) {
         Ok(symptom) => symptom,
         Err(instead) => return Ok(Answer::not_true(instead)),
@@ -87,7 +89,7 @@ pub fn explain_live(
     }
 
     // `again` replays the lines in virtual time. It returns the answer only if the replay shows the
-    // same incident.
+    // same incident. `added` is the position of a line that was not part of the real run.
     let again = |lines: &[(Time, String)], added: Option<usize>| -> io::Result<Option<Answer>> {
         let Some(timeline) = Timeline::recorded(settings, lines) else { return Ok(None) };
         let mut answer = explain_unless(given_up, &timeline, added.as_slice(), &inquiry, at)?;
@@ -119,10 +121,12 @@ pub fn explain_live(
     Ok(symptom.into_answer(answer, &observation, timing))
 }
 
-/// Handles a replay in which another server leads, so that what was done to the last leader has no
-/// effect: replays the run with an extra order, which makes that leader stand for election at the
-/// moment when it was elected. Timeouts in real time are never the same as in virtual time, so
-/// after an election or two this is the rule.
+/// Replays the run with an extra order, which makes the original leader stand for election at the
+/// moment when it was elected.
+///
+/// This is needed if another server leads in the plain replay, so that the orders against the
+/// original leader have no effect. That is the usual case after an election or two, because
+/// timeouts in real time never match those in virtual time.
 fn replay_with_forced_leader(
     symptom: &Symptom,
     run_log: &RunLog,
@@ -146,8 +150,10 @@ fn replay_with_forced_leader(
     Ok(again(&lines, Some(place))?.map(|it| Answer { symptom: None, ..it }))
 }
 
-/// Replaces the leader and the followers in orders with the servers that were meant at the time.
+/// Replaces `leader` and `followers` in the orders with the servers that they meant in the real
+/// run.
 fn resolved(mut lines: Vec<(Time, String)>, run_log: &RunLog) -> Vec<(Time, String)> {
+    // Each line ends when the next one begins.
     let ends = lines.iter().skip(1).map(|(began, _)| Some(*began)).chain([None]);
     let ends: Vec<_> = ends.collect();
     let mut carried_out = run_log.orders().peekable();

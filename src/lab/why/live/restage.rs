@@ -1,6 +1,6 @@
-//! A run in real time does not record the past of its logs. To answer questions about that, this
-//! module repeats the run in virtual time, and fires the election timers so that the same leaders
-//! are elected.
+//! A run in real time does not record what its logs contained earlier. To answer why an entry was
+//! overwritten, this module repeats the run in virtual time. It holds all election timers, and
+//! fires each at its original time, so that the same leaders are elected.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -17,7 +17,8 @@ use super::LiveRun;
 use crate::replay::Timeline;
 use crate::why::{explain_unless, trial};
 
-/// A timeout this soon after `timer ... expire` is taken for the effect of that order.
+/// An election timeout this soon after `timer ... expire` is assumed to be the effect of that
+/// order.
 const AT_ONCE: Duration = Duration::from_millis(20);
 
 /// Answers a question about the past of the logs, which a run in real time does not record.
@@ -28,8 +29,10 @@ pub(super) fn explain(
     at: Time,
 ) -> io::Result<Answer> {
     if let Some((timeline, added)) = timeline(live) {
+        let thorough = false;
         let replay =
-            trial::run(&timeline, &BTreeSet::new(), &[at], RunLog::new(false))?.observation;
+            trial::run(&timeline, &BTreeSet::new(), &[at], RunLog::new(thorough))?.observation;
+        // The replay is trusted only if it has the same elections as the real run.
         if replay.run_log.elected() == RunLog::of(&live.events, at).elected() {
             let inquiry = AnyInquiry { question, at: None };
             let answer = explain_unless(given_up, &timeline, &added, &inquiry, at)?;
@@ -41,30 +44,36 @@ pub(super) fn explain(
     Ok(Answer::not_true(instead.to_owned()))
 }
 
-/// Returns the run with election timers that end only when they did, and the steps that see to
-/// that.
+/// Returns a timeline of the run in which election timers fire only when they did originally. Also
+/// returns the steps that were added to control the timers.
 fn timeline(live: &LiveRun) -> Option<(Timeline, Vec<usize>)> {
-    // Every line has its time, and none may hold up a timeout by waiting.
     let typed =
-        live.lines.as_ref()?.iter().filter_map(|(at, line)| match jangada_script::internal::parse(
-            line,
-            &Variables::new(),
-        ) {
-            Ok(Some(Statement::Wait(_))) => None,
-            Ok(Some(Statement::Expect(expectation))) => {
-                use jangada_script::internal::Expectation::{Refused, Unknown};
-                let (Unknown(call) | Refused { call, .. }) = expectation else { return None };
-                Some((*at, format!("& {call}")))
-            }
-            Ok(Some(Statement::File { call, .. })) => Some((*at, format!("& {call}"))),
-            _ => Some((*at, line.clone())),
-        });
+        live.lines.as_ref()?.iter().filter_map(|(at, line)| Some((*at, non_blocking(line)?)));
+
+    // Merge the timer orders with the typed lines. The flag marks a line as added.
     let mut lines: Vec<_> = timeouts(&live.events).into_iter().map(|line| (line, true)).collect();
     lines.extend(typed.map(|line| (line, false)));
     lines.sort_by_key(|((at, _), _)| *at);
-    let added = (0..lines.len()).filter(|step| lines[*step].1).collect();
+    let added = lines.iter().enumerate().filter(|(_, (_, is_added))| *is_added);
+    let added = added.map(|(step, _)| step).collect();
     let lines: Vec<_> = lines.into_iter().map(|(line, _)| line).collect();
     Some((Timeline::recorded(live.settings, &lines)?, added))
+}
+
+/// Rewrites a line so that it does not wait, which would delay the timer orders after it. Calls are
+/// moved to the background. Returns `None` for waits and other expectations, which are not needed
+/// because every line has its time.
+fn non_blocking(line: &str) -> Option<String> {
+    use jangada_script::internal::Expectation::{Refused, Unknown};
+    match jangada_script::internal::parse(line, &Variables::new()) {
+        Ok(Some(Statement::Wait(_))) => None,
+        Ok(Some(Statement::Expect(expectation))) => {
+            let (Unknown(call) | Refused { call, .. }) = expectation else { return None };
+            Some(format!("& {call}"))
+        }
+        Ok(Some(Statement::File { call, .. })) => Some(format!("& {call}")),
+        _ => Some(line.to_owned()),
+    }
 }
 
 /// Returns the orders that repeat the election timeouts among these events, and allow no others.

@@ -7,8 +7,9 @@ use super::AllCommands;
 use crate::model::{DAY, FIRST_DATE};
 
 impl AllCommands {
-    /// Changes settings without a pause, so that a rule changes between the moment when a leader
-    /// finds a file to be due, and the one when its entry is applied.
+    /// Changes bucket settings in quick succession. This provokes a race: an expiry rule changes
+    /// after the leader has found a file to be expired, but before the entry that deletes it is
+    /// applied.
     pub(super) async fn keep_configuring(&mut self) {
         for _ in 0..12 {
             self.kinds.clear();
@@ -17,13 +18,15 @@ impl AllCommands {
         }
     }
 
+    /// Generates a command that resets a bucket's settings, or changes a random subset of them.
     pub(super) fn configure_bucket(&mut self) -> Command {
         let name = self.bucket();
         let mut change = BucketChange::default();
         if self.one_in(8) {
             change = BucketSettings::default().into();
         } else {
-            // A quota is nearly used up, or exceeded already. Mostly it is lifted again.
+            // Choose a quota that is nearly used up or already exceeded. Usually, though, lift the
+            // quota with 0.
             let quota = (self.state.bucket(&name).bytes + self.below(2000)).saturating_sub(500);
             change.quota = Some(if self.one_in(3) { quota } else { 0 });
             change.public_read = self.maybe(Self::prefixes);
@@ -51,7 +54,8 @@ impl AllCommands {
         Vec::from_iter(self.maybe(Self::prefix))
     }
 
-    /// Draws a rule that is due at once, or only when clocks have jumped. One of 0 days is invalid.
+    /// Generates an expiry rule that is due at once, or only after the clocks have jumped. A rule
+    /// of 0 days is deliberately invalid.
     fn rule(&mut self) -> ExpiryRule {
         let mut rule = ExpiryRule::default();
         rule.prefix = self.prefix();

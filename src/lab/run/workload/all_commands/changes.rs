@@ -1,4 +1,8 @@
-//! Generates random changes for simulated clients, with content, conditions and idempotency keys.
+//! Generates random changes for the simulated clients that use all commands of the file store, with
+//! content, preconditions and idempotency keys.
+//!
+//! The ranges of each `match self.below(n)` are the weights of its cases. `self.kind(label, x)`
+//! returns `x`, and labels the call for the statistics.
 
 use std::rc::Rc;
 
@@ -16,15 +20,18 @@ use crate::model::{File, Upload};
 /// Folders to rename, into each other, into themselves and into another bucket.
 const FOLDERS: [&str; 4] = ["model-a/d", "model-a/e", "model-a/d/e", "model-b"];
 pub(super) const ACCESS: [Access; 3] = [Access::Read, Access::Write, Access::Admin];
-/// With more files, uploads in parts or bytes in a file, the clients tidy up.
+/// With more files than this, the clients' single-file changes are all deletions.
 const MANY_FILES: usize = 12;
+/// With this many multipart uploads open, the clients usually begin no further one.
 const MANY_UPLOADS: usize = 3;
+/// From a file of this size, only short ranges are copied into a part.
 const MANY_BYTES: u64 = 200 << 10;
 
 /// A command and its data.
 type Change = (Command, Bytes);
 
 impl AllCommands {
+    /// Generates one random change, and sends it.
     pub(super) async fn make_a_change(&mut self) {
         let (command, data) = match self.below(19) {
             0..4 if self.has_lowered_limits() => (self.restore_limits(), Bytes::new()),
@@ -48,7 +55,7 @@ impl AllCommands {
         self.change(command, data, key).await;
     }
 
-    /// Draws a change that can be part of a batch.
+    /// Generates a change of a single file, which can also be part of a batch.
     async fn on_a_file(&mut self) -> Change {
         let uuid = self.new_uuid();
         let name = self.any_name();
@@ -113,12 +120,13 @@ impl AllCommands {
         (command, data)
     }
 
+    /// Generates a step of a multipart upload.
     async fn on_an_upload(&mut self) -> Change {
         let count = self.state.uploads.len();
         let known = self.some_upload();
         // Begin an upload if none is known, and sometimes also while few are open.
-        let Some((upload, open)) = known.filter(|_| count >= MANY_UPLOADS || !self.one_in(6))
-        else {
+        let continued = known.filter(|_| count >= MANY_UPLOADS || !self.one_in(6));
+        let Some((upload, open)) = continued else {
             let upload = Multipart::new(self.any_name(), self.new_uuid());
             let command = Command::BeginMultipart { upload, attributes: self.attributes() };
             return (self.kind("begin multipart", command), Bytes::new());
@@ -140,11 +148,15 @@ impl AllCommands {
             5..7 => {
                 let (file, known) = self.some_file();
                 let size = known.as_ref().map_or(0, |file| file.size());
-                // A copy may have only a limited number of pieces, and a joined file has those of
-                // all its parts.
+                // A copy may consist of only a limited number of pieces. A file from a multipart
+                // upload has the pieces of all its parts, so copy only a short range of such a
+                // file, or of a large one.
                 let is_plain = known.is_some_and(|it| it.layout.is_empty() && size < MANY_BYTES);
                 let start = self.below(size + 1);
-                let length = self.below((size - start).min(if is_plain { size } else { 60 }) + 2);
+                let max_length = (size - start).min(if is_plain { size } else { 60 });
+                // The length may exceed the maximum by one, and so reach beyond the end of the
+                // file.
+                let length = self.below(max_length + 2);
                 let range = (!is_plain || self.one_in(2)).then_some(start..start + length);
                 self.kind("copy part", Command::CopyPart { upload, label, file, range })
             }
@@ -167,6 +179,7 @@ impl AllCommands {
         Some((Multipart::new(name, *id), Rc::clone(open)))
     }
 
+    /// Generates the request that completes an upload. It sometimes omits or misorders parts.
     fn completion(&mut self, open: &Upload) -> Completion {
         let labels = open.parts.values().map(|part| (part.label.number, part.label.etag.clone()));
         let mut completion = Completion::new(labels.filter(|_| !self.one_in(8)).collect());
@@ -183,7 +196,8 @@ impl AllCommands {
         completion
     }
 
-    /// Draws a change of several files, or of none.
+    /// Generates a change that affects several files, a bucket, an access key or the store's
+    /// limits.
     fn on_the_store(&mut self) -> Command {
         match self.below(14) {
             0..3 => {
@@ -226,8 +240,9 @@ impl AllCommands {
         }
     }
 
-    /// Generates random content, and sometimes stages it in two chunks. Returns its size, and
-    /// either its upload or its data. If a chunk fails, the command that follows must be refused.
+    /// Generates random content, and sometimes stages it in two chunks. Returns the size, the ID of
+    /// the upload if the content was staged, and otherwise the data. If staging a chunk fails, the
+    /// store must refuse the command that uses the upload.
     async fn content(
         &mut self,
         stage: impl Fn(Uuid, u64) -> (&'static str, Command),
@@ -320,6 +335,7 @@ impl AllCommands {
         }
     }
 
+    /// Generates a precondition from the file's known state, which may or may not hold.
     fn test(&mut self, file: Option<&File>) -> Test {
         let etags = Vec::from_iter(file.map(File::etag));
         let seconds = file.and_then(|file| file.attributes.modified).map_or(0, Timestamp::seconds);
@@ -341,8 +357,8 @@ impl AllCommands {
         self.kind(kind, test)
     }
 
-    /// Sometimes draws a key: a new one, or one that any of the clients may have used, perhaps long
-    /// ago or for another request.
+    /// Sometimes generates an idempotency key: a new one, or one that any of the clients may have
+    /// used, perhaps long ago or for another request.
     fn key(&mut self) -> Option<IdempotencyKey> {
         let client = 1 + self.below(2);
         let highest = self.model.borrow().highest_key(client);
@@ -366,12 +382,13 @@ impl AllCommands {
     }
 }
 
-/// Makes the chunks of a new file, or of an append to this one.
+/// Returns a function that builds the `Stage` command for a chunk of a new file, or of an append to
+/// the file `onto`.
 fn stage(onto: Option<Uuid>) -> impl Fn(Uuid, u64) -> (&'static str, Command) {
     move |upload, offset| ("stage", Command::Stage { upload, offset, onto })
 }
 
-/// Returns the name of the file that a command writes, if that is one.
+/// Returns the name of the file that a command writes, if it writes a single file.
 fn target_of(command: &Command) -> Option<&str> {
     match command {
         Command::Create { name, .. }

@@ -1,8 +1,11 @@
 //! These simulated clients use every command and query of the file store, on files for which a
 //! [model](crate::model) predicts each response.
 //!
-//! They look at the model to choose names, revisions and ETags that are right when they ask, and
-//! are often wrong by the time that the command is applied.
+//! The clients consult the model to choose names, revisions and ETags. Those are correct when the
+//! request is sent, but often outdated by the time that it is applied.
+//!
+//! A client works in *turns*, each of which generates and sends one random change or query. A call
+//! has one or more *kinds*: labels such as `"copy"` or `"if revision"`, under which it is counted.
 
 mod buckets;
 mod changes;
@@ -35,16 +38,17 @@ const NAMES: [&str; 9] = [
 ];
 const ACCESS_KEYS: [&str; 2] = ["model-k", "model-l"];
 
+/// One simulated client.
 pub(super) struct AllCommands {
     client: WorkloadClient,
     model: Rc<RefCell<Model>>,
-    /// The state when its turn began.
+    /// The model's state at the start of the current turn.
     state: Rc<State>,
-    /// What the call that it is putting together counts as.
+    /// The kinds of the call that is being generated.
     kinds: Vec<&'static str>,
-    /// How many texts it has made up.
+    /// How many unique texts the client has generated.
     texts: u64,
-    /// The index up to which it has watched the changes.
+    /// The log index up to which the client has fetched the changes.
     watched: u64,
 }
 
@@ -56,6 +60,8 @@ impl<C: Cluster> Runner<C> {
         let calls = &mut *self.calls.borrow_mut();
         let model = calls.model.get_or_insert_with(|| {
             let model = Rc::new(RefCell::new(Model::new()));
+
+            // Track the servers' clocks: first from the past events, then from each new one.
             let mut clocks = Clocks::new(recorder.clock(), servers);
             for event in &recorder.latest(usize::MAX) {
                 clocks.follow(&event.kind);
@@ -67,6 +73,8 @@ impl<C: Cluster> Runner<C> {
                     clocks.follow(&event.kind);
                 }
             });
+
+            // Apply each committed command to the model.
             let follower = Rc::clone(&model);
             recorder.watch_commands(move |index, payload, answer, store| {
                 follower.borrow_mut().follow(index.0, payload, answer, store);
@@ -93,6 +101,8 @@ impl AllCommands {
             let limit = self.client.random_timeout();
             let _ = tokio::time::timeout(limit, self.turn()).await;
         }
+
+        // Do not leave the store with lowered limits.
         self.state = self.model.borrow().state(0);
         if self.has_lowered_limits() {
             self.kinds.clear();
@@ -102,10 +112,12 @@ impl AllCommands {
     }
 
     async fn turn(&mut self) {
-        // The model has seen an entry once the session is open.
+        // Opening the session logs an entry, so afterwards the model has seen at least one.
         let Ok(session) = self.client.caller.client.session().await else { return };
         self.state = self.model.borrow().state(0);
         self.kinds.clear();
+
+        // First discard any chunks that this client has staged in an earlier turn and not used.
         let left_over = self.state.staged.keys().find(|(owner, _)| *owner == session).copied();
         if let Some((_, upload)) = left_over {
             self.kinds.push("discard");
@@ -126,33 +138,43 @@ impl AllCommands {
         }
         let call = Call { command, data, key };
         self.model.borrow_mut().begin(session, call.clone());
-        self.count(1, 0);
+        self.count_run();
         let told = client.change(call.command.clone(), &call.data).await;
         self.model.borrow_mut().end(session, &call, &told);
-        self.count(0, u64::from(told.is_ok()));
+        self.count_done(told.is_ok());
         told.is_ok()
     }
 
+    /// Sends a query, and checks its answer against the model.
     async fn query(&mut self, query: Query) -> Result<ClientResponse, ClientError> {
         let consistency = if self.one_in(4) { Consistency::Stale } else { self.client.reading };
         // A server that has applied nothing yet has limits that the model has never seen.
         let consistency = if query == Query::Usage { Consistency::default() } else { consistency };
+        // Unless the read is stale, its answer must include all that has been applied so far.
         let includes = (consistency != Consistency::Stale).then(|| self.model.borrow().applied());
         let client = self.client.random_caller().client.with(consistency);
-        self.count(1, 0);
+        self.count_run();
         let told = client.query(query.clone()).await;
         self.model.borrow_mut().check_query(&query, includes, &told);
-        self.count(0, u64::from(told.is_ok()));
+        self.count_done(told.is_ok());
         told
     }
 
-    fn count(&self, run: u64, done: u64) {
+    /// Counts the current call as started, under each of its kinds.
+    fn count_run(&self) {
         for kind in &self.kinds {
-            self.model.borrow_mut().count(kind, run, done);
+            self.model.borrow_mut().count(kind, 1, 0);
         }
     }
 
-    /// Counts a call as this kind, too.
+    /// Counts the current call as done if it has succeeded, under each of its kinds.
+    fn count_done(&self, succeeded: bool) {
+        for kind in &self.kinds {
+            self.model.borrow_mut().count(kind, 0, u64::from(succeeded));
+        }
+    }
+
+    /// Adds a kind to the call that is being generated, and returns `call` unchanged.
     fn kind<T>(&mut self, kind: &'static str, call: T) -> T {
         self.kinds.push(kind);
         call
@@ -180,7 +202,10 @@ impl AllCommands {
         let state = Rc::clone(&self.state);
         let place = self.below(1000) as usize;
         let existing = state.files.keys().nth(place % state.files.len().max(1));
-        let name = existing.filter(|_| !self.one_in(8)).cloned().unwrap_or_else(|| self.any_name());
+        let name = match existing {
+            Some(name) if !self.one_in(8) => name.clone(),
+            _ => self.any_name(),
+        };
         let file = state.files.get(&name).cloned();
         (name, file)
     }
@@ -217,6 +242,7 @@ impl AllCommands {
         &among[self.below(among.len() as u64) as usize]
     }
 
+    /// Returns a generated value or `None`, with equal probability.
     fn maybe<T>(&mut self, draw: impl FnOnce(&mut Self) -> T) -> Option<T> {
         self.one_in(2).then(|| draw(self))
     }

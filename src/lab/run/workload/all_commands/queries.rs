@@ -10,6 +10,7 @@ use super::{AllCommands, NAMES};
 use crate::model::PREFIX;
 
 impl AllCommands {
+    /// Generates one random query, and sends it.
     pub(super) async fn ask(&mut self) {
         let query = match self.below(15) {
             0..2 => return self.watch().await,
@@ -38,7 +39,7 @@ impl AllCommands {
         let _ = self.query(query).await;
     }
 
-    /// Asks for the next page of changes, at whatever server.
+    /// Fetches the next page of changes, from any server.
     async fn watch(&mut self) {
         let after = self.watched;
         let limit = *self.choose(&[1, 7, 500]);
@@ -69,6 +70,7 @@ impl AllCommands {
         }
     }
 
+    /// Generates a query of an anonymous client, which only a public bucket or file permits.
     fn without_a_key(&mut self) -> Query {
         let query = Box::new(if self.one_in(2) {
             Query::Get { file: format!("/{}", self.some_file().0), span: Span::From(0), limit: 9 }
@@ -117,6 +119,7 @@ impl AllCommands {
         }
     }
 
+    /// Generates a query about an earlier state, and sets `state` to that state.
     fn about_the_past(&mut self) -> Query {
         let ago = self.below(12) as usize;
         self.state = self.model.borrow().state(ago);
