@@ -1,7 +1,8 @@
-//! A log record can have key-value pairs, which say which server is meant and why something failed.
+//! A log record can have key-value pairs, such as the server that it is about or the cause of an
+//! error.
 //!
-//! Most loggers drop them: `env_logger` does without its feature `kv`, and so does the bridge to
-//! `tracing`. So they are appended to the message, unless the logger is jangada's own.
+//! Most loggers drop these pairs, including `env_logger` without its feature `kv`, and the bridge
+//! to `tracing`. So this module appends them to the message, unless the logger is jangada's own.
 
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -11,12 +12,13 @@ use log::{Log, Metadata, Record};
 
 static LOGGER_SHOWS_PAIRS: AtomicBool = AtomicBool::new(false);
 
-/// Says that the logger of the process shows the pairs itself.
+/// Declares that the process's logger shows the pairs itself, so they need not be appended to the
+/// message.
 pub fn leave_pairs_to_the_logger() {
     LOGGER_SHOWS_PAIRS.store(true, Relaxed);
 }
 
-/// Passes records on to the logger of the process, with their pairs in the message, too.
+/// Forwards records to the process's logger, with their pairs also appended to the message.
 pub struct PairsInText;
 
 impl Log for PairsInText {
@@ -49,13 +51,15 @@ struct Text(String);
 impl<'kvs> VisitSource<'kvs> for Text {
     fn visit_pair(&mut self, key: Key<'kvs>, value: Value<'kvs>) -> Result<(), kv::Error> {
         let text = value.to_string();
-        // It may be from others, such as the address of a server, and be shown by a terminal.
-        let is_plain = |it: char| it.is_alphanumeric() || it.is_ascii_graphic() && it != '"';
-        self.0 += &if !text.is_empty() && text.chars().all(is_plain) {
+        // The value may be untrusted, such as a peer's address, and may be shown in a terminal. So
+        // quote and escape it unless it is plain.
+        let is_plain = |it: char| it.is_alphanumeric() || (it.is_ascii_graphic() && it != '"');
+        let pair = if !text.is_empty() && text.chars().all(is_plain) {
             format!(" {key}={text}")
         } else {
             format!(" {key}={text:?}")
         };
+        self.0.push_str(&pair);
         Ok(())
     }
 }
