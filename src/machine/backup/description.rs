@@ -1,6 +1,9 @@
-//! A backup begins with a description of the state machine that it was taken from: its name, its
-//! version and the shapes of its types. Before an import, each server uses the description to check
-//! that its binary can read the backup.
+//! A backup of a custom state machine begins with a description of that machine: its name, its
+//! version and the *shapes* of its types, which are their serde schemas. Before an import, each
+//! server uses the description to check that its binary can read the backup.
+//!
+//! `Context::index`, which a state machine may use as a unique ID, is the log index plus an offset.
+//! An import raises the offset, so that the new cluster repeats no number of the old one.
 
 use std::time::Duration;
 
@@ -25,10 +28,11 @@ pub(crate) struct Description {
     /// Whether the machine has never been given a command or a backup.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) unused: bool,
-    /// What `Context::index` has added to `index`.
+    /// The offset that `Context::index` added to log indexes when the backup was taken.
     #[serde(default, skip_serializing_if = "is_zero")]
     offset: u64,
-    /// In the log, but not in a backup: the number from which `Context::index` continues.
+    /// The number from which `Context::index` continues after the import. It is set only in the
+    /// import's log entry, and not in a backup.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) continues_at: Option<u64>,
     #[serde(flatten)]
@@ -49,26 +53,29 @@ impl Description {
         Self { machine, on_disk, index: 0, unused: false, offset, continues_at, setting, shapes }
     }
 
-    /// Returns the JSON of a backup's description for an import at this time, after which
-    /// `Context::index` repeats no number.
+    /// Adds `continues_at` to a backup's description, for an import at the time `now`. The value
+    /// ensures that `Context::index` repeats no number.
     pub(super) fn for_import(json: &[u8], now: Duration) -> Result<Vec<u8>, String> {
         let description = Self::parse(json)?;
         let unusable = |it: serde_json::Error| it.to_string();
         let next = description.index.saturating_add(description.offset).saturating_add(1);
-        // The members may know fields that this binary does not.
+        // Edit the raw JSON, to preserve fields that other members know but this binary does not.
         let mut fields: serde_json::Map<_, _> = serde_json::from_slice(json).map_err(unusable)?;
         fields.insert("continues_at".to_owned(), next.max(index_at(now)).into());
         serde_json::to_vec(&fields).map_err(unusable)
     }
 
-    /// Traces the types again, with the examples that are known by now.
+    /// Derives the shapes of the types again, with the example values that have been collected by
+    /// now.
     pub(super) fn retraced<M: AnyMachine>(self, examples: &Examples) -> Self {
         Self { shapes: Shapes::traced_with::<M>(self.setting.version, examples.all()), ..self }
     }
 
     pub(super) fn check_size(json: &[u8]) -> Result<(), String> {
-        let too_large = || format!("its description has more than {MAX_BYTES} bytes");
-        (json.len() <= MAX_BYTES).then_some(()).ok_or_else(too_large)
+        if json.len() > MAX_BYTES {
+            return Err(format!("its description has more than {MAX_BYTES} bytes"));
+        }
+        Ok(())
     }
 
     pub(super) fn parse(json: &[u8]) -> Result<Self, String> {
@@ -81,8 +88,8 @@ impl Description {
         serde_json::to_vec(self).expect("invariant: no map has keys that are not text")
     }
 
-    /// Checks that this program reads the state as it was meant. The types of commands and queries
-    /// do not matter, because a backup has none.
+    /// Checks that this binary would read the backup's state correctly. The types of commands and
+    /// queries do not matter, because a backup contains none.
     pub(super) fn check<M: AnyMachine>(&self, on_disk: bool) -> Result<(), String> {
         let name = M::NAME;
         let own = M::VERSION;

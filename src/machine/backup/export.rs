@@ -1,5 +1,5 @@
-//! A backup is taken by exporting the state of one server's state machine. This module is the
-//! reading side: it asks the state machine to begin an export, and fetches the state chunk by
+//! A backup of a custom state machine is taken by exporting its state on one server. This module is
+//! the reading side: it asks the state machine to begin an export, and fetches the state chunk by
 //! chunk.
 
 use bytes::Bytes;
@@ -12,14 +12,14 @@ use tokio::time::sleep;
 use super::description::Description;
 use crate::wire::backup::{Question, parse_answer};
 
-/// An export that has begun. A state machine has one at a time, and keeps it until it is
-/// [ended](Self::end).
+/// A handle for exporting a server's state. A state machine has at most one export at a time, and
+/// keeps it until it is [ended](Self::end).
 pub struct Export(Proposer);
 
 jangada_engine::impl_debug!(Export);
 
 impl Export {
-    /// Returns the export of a server of this process.
+    /// Returns a handle for a server in this process.
     pub fn at(server: Proposer) -> Self {
         Self(server)
     }
@@ -33,8 +33,13 @@ impl Export {
         }
         let mut description = Description::parse(&json)?;
         description.index = index.0;
+
+        // Have the state machine complete the description. It answers `None` while it is still
+        // encoding the state.
         loop {
-            match self.ask(Question::Describe(description.to_json().into())).await?.1 {
+            let (_, answer): (_, Option<Bytes>) =
+                self.ask(Question::Describe(description.to_json().into())).await?;
+            match answer {
                 Some(complete) => return Ok(complete),
                 None => sleep(EXPORT_PAUSE).await,
             }
@@ -44,7 +49,9 @@ impl Export {
     /// Returns the next part of the state, of at most 1 MiB; `None` after the last.
     pub async fn next(&self) -> Result<Option<Bytes>, String> {
         loop {
-            match self.ask::<Option<Bytes>>(Question::NextChunk).await?.1 {
+            let (_, chunk) = self.ask::<Option<Bytes>>(Question::NextChunk).await?;
+            match chunk {
+                // An empty chunk means that the next one is not ready yet.
                 Some(chunk) if chunk.is_empty() => sleep(EXPORT_PAUSE).await,
                 chunk => return Ok(chunk),
             }
@@ -53,10 +60,11 @@ impl Export {
 
     /// Ends the export, so that the state machine can release the state that it has kept for it.
     pub async fn end(&self) {
-        // If this fails, the next export drops it.
+        // If this fails, the next export releases the state.
         let _ = self.ask::<()>(Question::EndExport).await;
     }
 
+    /// Sends a question to the server's state machine. Returns its applied index and the answer.
     async fn ask<T: DeserializeOwned>(&self, question: Question) -> Result<(Index, T), String> {
         let response = self.0.query(question.query(), Consistency::Stale).await;
         let response = response.map_err(|error| format!("the node does not respond: {error}"))?;

@@ -1,6 +1,7 @@
-//! Any server can import a backup into its cluster. This module is the sending side: it has every
-//! member examine the backup, proposes the state in parts, and proposes the final entry once all
-//! members are ready. It also lets a leader abandon an import whose sender has disappeared.
+//! Any server can import a backup of a custom state machine into its cluster. This module is the
+//! sending side: it has every member examine the backup, proposes the state in parts, and proposes
+//! the final entry once all members are ready. It also lets a leader abandon an import whose sender
+//! has disappeared.
 
 use std::time::Duration;
 
@@ -17,16 +18,19 @@ use super::description::Description;
 use crate::wire::backup::{Question, Step, parse_answer};
 use crate::wire::{self, Outcome};
 
-/// How long an entry may take, and how long a member may be down. Whatever waits for work on the
-/// whole state has one more second for each MiB.
+/// How long an entry may take to commit, and how long a member may be down. Steps that process the
+/// whole state get one more second for each MiB.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a member may take to examine a description.
 const EXAMINE_WITHIN: Duration = Duration::from_secs(10);
+/// The pause before a member is asked again.
 const ASK_EVERY: Duration = Duration::from_millis(100);
+/// The pause before an entry is proposed again.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
-/// How often an import that waits for a member logs an entry, and how often a leader looks for one.
+/// How often a waiting import logs a keep-alive entry, and how often a leader checks an import for
+/// new entries.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
-/// After this many looks that find no new entry, a leader abandons an import.
+/// After this many checks that find no new entry, a leader abandons an import.
 const STALLED_LOOKS: u32 = 6;
 
 /// An import that has taken effect.
@@ -47,9 +51,11 @@ pub enum ImportError {
     Unknown(String),
 }
 
-/// Imports a backup into the cluster of the state machine named `machine`. `next` returns the parts
-/// of the backup's state, of at most 1 MiB each, and `None` only if all of them were intact. `now`
-/// is the time since the Unix epoch.
+/// Imports a backup into the cluster of the state machine named `machine`.
+///
+/// `members` returns the current members. `replace` allows the import even if the state machine has
+/// been used. `now` is the time since the Unix epoch. `next` returns the parts of the backup's
+/// state, of at most 1 MiB each. It must return `None` only if all parts were intact.
 pub async fn import(
     (servers, machine): (&StateMachineClient, &str),
     members: impl AsyncFn() -> Vec<ServerId>,
@@ -88,7 +94,7 @@ pub async fn import(
     finished
 }
 
-/// Fails unless every member would take the backup.
+/// Asks every member the question, and fails if one refuses or does not respond.
 async fn examine(
     servers: &StateMachineClient,
     members: Vec<ServerId>,
@@ -173,14 +179,17 @@ async fn open_session(servers: &StateMachineClient, machine: &str) -> Result<u64
     }
 }
 
+/// Proposes the entries of one import.
 struct Sender<'a> {
     servers: &'a StateMachineClient,
+    /// The ID of the import, which is that of its session.
     id: u64,
-    /// The bytes that were sent.
+    /// How many bytes of the state have been sent.
     length: u64,
 }
 
 impl Sender<'_> {
+    /// Returns the timeout for a step that processes the whole state.
     fn long_timeout(&self) -> Duration {
         TIMEOUT + Duration::from_secs(self.length >> 20)
     }
@@ -204,30 +213,33 @@ impl Sender<'_> {
         self.send(Step::Seal, self.long_timeout()).await
     }
 
-    /// Waits until a member has built the state.
+    /// Waits until a member has built its *candidate*: a second state machine with the imported
+    /// state.
     async fn await_candidate(&self, member: ServerId) -> Result<(), String> {
         let began = Instant::now();
-        let mut seen = began;
-        let mut logged = began;
+        let mut last_alive = began;
+        let mut last_keep_alive = began;
         loop {
             let asked = Instant::now();
             match ask(self.servers, member, &Question::IsReady(self.id)).await? {
                 Some(true) => return Ok(()),
                 // A member that is down fails at once, whereas a busy one takes its time.
                 None if asked.elapsed() < Duration::from_secs(1) => {}
-                _ => seen = Instant::now(),
+                _ => last_alive = Instant::now(),
             }
-            if seen.elapsed() >= TIMEOUT || began.elapsed() >= self.long_timeout() {
+            if last_alive.elapsed() >= TIMEOUT || began.elapsed() >= self.long_timeout() {
                 return Err(absent(member));
             }
-            if logged.elapsed() >= LOOK_EVERY {
+            // Log an empty part, so that the leader does not abandon the import as stalled.
+            if last_keep_alive.elapsed() >= LOOK_EVERY {
                 self.send(Step::Part { offset: 0, bytes: Bytes::new() }, TIMEOUT).await?;
-                logged = Instant::now();
+                last_keep_alive = Instant::now();
             }
             sleep(ASK_EVERY).await;
         }
     }
 
+    /// Proposes the final entry, which replaces the state.
     async fn finish(&self) -> Result<Imported, ImportError> {
         let entry = Step::Finish.entry(self.id);
         let (done, maybe_applied) = write(self.servers, entry, self.long_timeout()).await;
@@ -249,17 +261,21 @@ pub async fn abandon_stalled_imports(
     own: ServerId,
     leads: impl Fn() -> bool,
 ) {
-    let mut last = None;
-    let mut looks = 0;
+    let mut previous = None;
+    let mut unchanged_looks = 0;
     loop {
         sleep(LOOK_EVERY).await;
+        // The ID of the import in progress, and the index of its latest entry.
         let progress: Option<(u64, u64)> = if leads() {
             ask(&servers, own, &Question::Progress).await.ok().flatten().flatten()
         } else {
             None
         };
-        looks = if std::mem::replace(&mut last, progress) == progress { looks + 1 } else { 0 };
-        if let Some((id, _)) = progress.filter(|_| looks >= STALLED_LOOKS) {
+        unchanged_looks = if progress == previous { unchanged_looks + 1 } else { 0 };
+        previous = progress;
+        if let Some((id, _)) = progress
+            && unchanged_looks >= STALLED_LOOKS
+        {
             // If this fails, the next look finds the import again.
             let _ = Sender { servers: &servers, id, length: 0 }.send(Step::Abandon, TIMEOUT).await;
         }

@@ -9,9 +9,9 @@
 //! 2. The snapshot is logged in parts. Each server keeps them in a temporary file, and builds a
 //!    second state machine from them, the candidate. If the backup is of an earlier version, the
 //!    candidate is migrated.
-//! 3. Every member is asked whether its candidate is intact. Only this answer depends on what a
-//!    server can decode; no outcome of an entry does.
-//! 4. One entry gives the candidate's state to the state machine, which keeps its sessions.
+//! 3. Every member is asked whether its candidate is intact. Only this query depends on what a
+//!    server can decode. The outcome of a log entry never does, so all servers agree on it.
+//! 4. A final entry replaces the state machine's state with the candidate's. The sessions are kept.
 //!
 //! The parts are in every snapshot that is taken meanwhile, so a server that restarts or falls
 //! behind builds its candidate again.

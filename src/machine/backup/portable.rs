@@ -1,6 +1,14 @@
 //! [`Portable`] adds exports and imports to a state machine, whether that is in memory or on disk.
 //! It wraps the state machine on its thread, handles the entries and queries about backups itself,
 //! and passes all others on.
+//!
+//! An import arrives as log entries: `Begin`, a number of `Part`s, `Seal` and `Finish`. The import
+//! in progress is the *staging*. It builds the *candidate*, a second state machine with the
+//! imported state. `Seal` marks the end of the data, and `Finish` puts the candidate's state in
+//! place.
+//!
+//! Despite their names, `OpenMachine::export` and `OpenMachine::import` at the end of this file
+//! write and restore Raft snapshots. A snapshot begins with the staging, if there is one.
 
 use std::cell::{Cell, Ref, RefCell};
 use std::iter::{self, Peekable};
@@ -47,7 +55,8 @@ pub(crate) trait Replaceable: OpenMachine + Sized + 'static {
         Ok(())
     }
 
-    /// Takes the state of another machine, which has committed all of it, and keeps all else.
+    /// Takes over the state of `other`, which must have committed all of it. Everything but the
+    /// state is kept.
     fn with_state_of(self, other: Self) -> Result<Self, String>;
 }
 
@@ -59,6 +68,7 @@ pub(super) struct Home {
 }
 
 impl Home {
+    /// Returns the directory of an import's candidate.
     pub(super) fn of_candidate(&self) -> PathBuf {
         self.directory.join("import")
     }
@@ -67,8 +77,9 @@ impl Home {
 /// A machine that can export and import. The fields that use the machine or its directory are
 /// declared before it, so that they are dropped first.
 pub(crate) struct Portable<R> {
-    /// The export that is being read.
+    /// The remaining chunks of the backup that is being exported.
     backup: RefCell<Option<Peekable<ExportedChunks>>>,
+    /// The import in progress.
     staging: Option<Staging<R>>,
     /// The wrapped machine. It is in a cell because an export, which is a query, must commit it. It
     /// is absent only while its state is exchanged.
@@ -97,10 +108,16 @@ impl<R: Replaceable> Portable<R> {
 
     fn around(machine: R, home: Home) -> Box<Self> {
         // A new machine on disk may need a first commit before it can export.
-        let uncommitted = Cell::new(Some(machine.checkpoint().index).filter(|it| *it == Index(0)));
-        let (backup, staging, snapshots, restoring) = Default::default();
-        let machine = RefCell::new(Some(machine));
-        Box::new(Self { backup, staging, machine, home, uncommitted, snapshots, restoring })
+        let is_new = machine.checkpoint().index == Index(0);
+        Box::new(Self {
+            backup: RefCell::new(None),
+            staging: None,
+            machine: RefCell::new(Some(machine)),
+            home,
+            uncommitted: Cell::new(is_new.then_some(Index(0))),
+            snapshots: RefCell::default(),
+            restoring: None,
+        })
     }
 
     #[inline]
@@ -117,7 +134,8 @@ impl<R: Replaceable> Portable<R> {
         work(self.machine.borrow_mut().as_mut().expect(IS_THERE))
     }
 
-    /// Does work on a whole state, during which the machine does not count as stalled.
+    /// Runs an operation that processes the whole state. The machine does not count as stalled
+    /// meanwhile.
     fn without_stall_check<T>(&mut self, work: impl FnOnce(&mut Self) -> T) -> T {
         let controls = self.machine_mut().instance().factory.controls.clone();
         controls.pause_for(|| work(self))
@@ -134,6 +152,7 @@ impl<R: Replaceable> Portable<R> {
         })
     }
 
+    /// Refuses an import into a machine that has been used, unless `replace` is set.
     fn check_unused(&self, replace: bool) -> Result<(), String> {
         if replace || self.with_machine(|machine| machine.instance().sessions.are_unused()) {
             return Ok(());
@@ -145,25 +164,26 @@ impl<R: Replaceable> Portable<R> {
         ))
     }
 
-    /// Returns the outcome of an entry of an import.
+    /// Applies an entry of an import, and returns its outcome.
     #[cold]
     fn take_step(&mut self, index: Index, entry: &Bytes) -> Result<Bytes, String> {
         let (id, step) = match Step::parse(entry) {
             Some((id, Step::Finish)) => return self.finish(index, id),
             Some(step) => step,
-            // The machine stops at an entry of a later release.
+            // The entry is from a later release. The wrapped machine stops when it is given such an
+            // entry.
             None => return self.machine_mut().apply(index, entry),
         };
-        self.pass(index)?;
+        self.skip_entry(index)?;
         Ok(answer(&self.stage(index, id, step)))
     }
 
-    /// Tells the machine of an entry that changes nothing for it.
-    fn pass(&mut self, index: Index) -> Result<(), String> {
+    /// Advances the wrapped machine past an entry without changing its state.
+    fn skip_entry(&mut self, index: Index) -> Result<(), String> {
         self.machine_mut().apply(index, &Bytes::new()).map(drop)
     }
 
-    /// Takes any step but the last. An error is a refusal, which all servers agree on.
+    /// Applies any step but `Finish`. An error is a refusal, which all servers agree on.
     fn stage(&mut self, index: Index, id: u64, step: Step) -> Result<(), String> {
         let Some(staging) = self.staging.as_mut().filter(|it| it.progress.id == id) else {
             let Step::Begin { description, replace } = step else { return Err(SUPERSEDED.into()) };
@@ -202,8 +222,9 @@ impl<R: Replaceable> Portable<R> {
         }
     }
 
-    /// Applies an entry that is no step of an import. A new edition ends the import, because a
-    /// server that builds its candidate again would migrate it by other rules than the rest have.
+    /// Applies an ordinary entry during an import. If the entry changes the machine's edition, the
+    /// import is abandoned. Otherwise, a server that rebuilds its candidate would migrate it under
+    /// other rules than the other servers did.
     fn apply_beside_import(&mut self, index: Index, entry: &Bytes) -> Result<Bytes, String> {
         let edition = self.edition();
         let outcome = self.machine_mut().apply(index, entry)?;
@@ -213,6 +234,7 @@ impl<R: Replaceable> Portable<R> {
         Ok(outcome)
     }
 
+    /// Starts staging an import, in place of any earlier one.
     fn begin(
         &mut self,
         index: Index,
@@ -240,11 +262,14 @@ impl<R: Replaceable> Portable<R> {
         Ok(())
     }
 
-    /// Replaces the state, unless that is refused or has been done.
+    /// Applies `Finish`: replaces the state, unless that is refused or has been done already.
     fn finish(&mut self, index: Index, id: u64) -> Result<Bytes, String> {
         let instance = self.machine_mut().instance();
         let in_force = instance.setting().version;
         let is_finished = instance.sessions.is_used(id);
+
+        // The verdict is the staging to put in place, `None` if there is nothing to do, or a
+        // refusal.
         let verdict = match self.staging.take_if(|it| it.progress.id == id && it.progress.is_sealed)
         {
             Some(staging) if staging.progress.version != in_force => {
@@ -258,7 +283,7 @@ impl<R: Replaceable> Portable<R> {
         match verdict {
             Ok(Some(staging)) => self.without_stall_check(|this| this.replace(index, staging))?,
             Ok(None) => {}
-            Err(refusal) => return self.pass(index).map(|()| answer::<()>(&Err(refusal))),
+            Err(refusal) => return self.skip_entry(index).map(|()| answer::<()>(&Err(refusal))),
         }
         // An empty request makes the session remember the entry, and marks the machine as used.
         let outcome = self.machine_mut().apply(index, &wire::request(id, 1, iter::empty()))?;
@@ -271,6 +296,7 @@ impl<R: Replaceable> Portable<R> {
         })
     }
 
+    /// Replaces the machine's state with that of the candidate.
     fn replace(&mut self, index: Index, mut staging: Staging<R>) -> Result<(), String> {
         let theirs = staging.setting().map_err(|why| {
             format!(
@@ -280,13 +306,16 @@ impl<R: Replaceable> Portable<R> {
             )
         })?;
         if R::IS_ON_DISK {
-            // Open exports and snapshots read from files that are about to be removed.
+            // Open exports and snapshots read from files that are about to be removed. So end the
+            // export, and copy the rest of each snapshot to a temporary file.
             self.backup.take();
             for snapshot in self.snapshots.take().iter().filter_map(Weak::upgrade) {
                 let rest = Spool::buffer(&self.home, &mut snapshot.borrow_mut())?;
                 *snapshot.borrow_mut() = rest;
             }
         }
+
+        // Switch to the new state. Neither the time nor the index offset may go backwards.
         let machine = staging.finish(self.machine.take().expect(IS_THERE))?;
         let instance = self.machine.get_mut().insert(machine).instance();
         let Setting { time, offset, .. } = instance.setting();
@@ -332,7 +361,8 @@ impl<R: Replaceable> Portable<R> {
                 }
             }),
             Question::Describe(description) => answer(&self.describe(&description)),
-            // Understanding this question is the answer: release 0.1.1 does not.
+            // Release 0.1.1 does not understand this question, so any answer shows that this server
+            // can renumber.
             Question::Renumbers => answer(&Ok(())),
             Question::EndExport => {
                 self.backup.take();
@@ -355,7 +385,9 @@ impl<R: Replaceable> Portable<R> {
         Ok(description.to_json().into())
     }
 
-    /// Answers [`Question::Describe`]. The examples in a clone are found while it is encoded.
+    /// Answers [`Question::Describe`]. Returns `None` while a clone of the state is still being
+    /// encoded, which empty chunks indicate. The description needs the example values that are
+    /// collected during the encoding.
     fn describe(&self, description: &[u8]) -> Result<Option<Bytes>, String> {
         let is_empty = |chunk: &Result<Bytes, String>| chunk.as_ref().is_ok_and(Bytes::is_empty);
         if self.backup.borrow_mut().as_mut().and_then(|it| it.next_if(is_empty)).is_some() {
@@ -414,8 +446,8 @@ impl<R: Replaceable> OpenMachine for Portable<R> {
 
     fn detach_query(&self, query: &Bytes) -> Result<DetachedQuery, String> {
         // The worker does not commit a machine that has applied nothing yet.
-        if let Some(index) = self.uncommitted.get().filter(|it| *it == Index(0)) {
-            self.save(Checkpoint { index, fingerprint: None })?;
+        if self.uncommitted.get() == Some(Index(0)) {
+            self.save(Checkpoint { index: Index(0), fingerprint: None })?;
         }
         self.machine().detach_query(query)
     }
@@ -428,6 +460,8 @@ impl<R: Replaceable> OpenMachine for Portable<R> {
     }
 
     fn commit(&mut self, checkpoint: Checkpoint) -> Result<(), String> {
+        // A commit ends a restore. If the restored import was sealed, seal its rebuilt candidate
+        // too.
         let is_sealed = self.staging.as_ref().is_some_and(|it| it.progress.is_sealed);
         if self.restoring.take().is_some() && is_sealed {
             self.seal();
@@ -438,6 +472,8 @@ impl<R: Replaceable> OpenMachine for Portable<R> {
     fn export(&self) -> Result<ExportedChunks, String> {
         let mut chunks = self.machine().export()?;
         if R::IS_ON_DISK {
+            // Keep a handle to the snapshot, so that `replace` can save its rest before the files
+            // are removed.
             let shared = Rc::new(RefCell::new(chunks));
             let mut snapshots = self.snapshots.borrow_mut();
             snapshots.retain(|it| it.strong_count() > 0);
@@ -463,6 +499,7 @@ impl<R: Replaceable> OpenMachine for Portable<R> {
 
     fn import(&mut self, chunk: &Bytes) -> Result<(), String> {
         match (self.restoring, &mut self.staging) {
+            // The first chunk tells whether the snapshot begins with a staging.
             (None, _) => {
                 let factory = self.machine_mut().instance().factory.clone();
                 let (staging, left) = Staging::resume(chunk, &self.home, &factory)?.unzip();
@@ -470,6 +507,7 @@ impl<R: Replaceable> OpenMachine for Portable<R> {
                 self.restoring = Some(left.unwrap_or(0));
                 if left.is_some() { Ok(()) } else { self.machine_mut().import(chunk) }
             }
+            // The chunk belongs to the staging.
             (Some(left @ 1..), Some(staging)) => {
                 staging.feed(chunk);
                 self.restoring = Some(left.saturating_sub(chunk.len() as u64));
