@@ -25,7 +25,7 @@ struct Parts {
     version: u32,
     uses_time: bool,
     shapes: fn(u32) -> Shapes,
-    /// The program that this one is an upgrade of, and its shapes.
+    /// The blueprint of the binary that this one upgrades, and the shapes of that binary's types.
     earlier: Option<(Blueprint, Shapes)>,
     build: Build,
     command: Codec,
@@ -35,10 +35,11 @@ struct Parts {
     answer_hash: fn(&[u8]) -> Option<StateHash>,
 }
 
-/// Builds a copy of the machine. Its argument is the earlier program, if the cluster began with
-/// one.
+/// Builds a copy of the state machine. The argument describes the earlier binary, if the cluster
+/// began with one.
 type Build = Box<dyn Fn(Option<&(Blueprint, Shapes)>) -> Box<dyn StateMachine> + Send + Sync>;
 
+/// Converts the values of one type between their wire encoding and JSON.
 struct Codec {
     from_json: fn(&str) -> Result<Bytes, String>,
     to_json: fn(&[u8]) -> String,
@@ -65,8 +66,7 @@ impl Blueprint {
     }
 
     /// Returns an [`observed`](Self::observed) blueprint of an upgrade from the `earlier` binary.
-    /// Its copies show their states only after entries that they apply while their own version is
-    /// active.
+    /// Its copies call `after_apply` only while their own version is the active one.
     pub fn upgraded<M: AnyMachine>(
         earlier: Self,
         after_apply: impl Fn(&M::State) + Send + Sync + 'static,

@@ -35,11 +35,12 @@ pub fn entry<M: AnyMachine>(entry: &[u8]) -> String {
     }
 }
 
-/// Describes one call of the program that an entry makes. Its place is as in a `Skip`.
+/// Describes one of the calls into the application's code that an entry causes. `place` is 0 for
+/// the call of `wake`, and counts the entry's commands, or its migration, from 1.
 pub(crate) fn call<M: AnyMachine>(entry: &[u8], place: usize) -> String {
     match (Message::parse(entry), place.checked_sub(1)) {
         (Some(Message::Request { mut commands, .. }), Some(before)) => {
-            // It may be the decoding that panics.
+            // The failure that is being described may be a panic in decoding this command.
             let shown =
                 std::panic::catch_unwind(move || command::<M>(commands.nth(before), IN_ERRORS));
             format!("the command {}", shown.as_deref().unwrap_or("that it cannot decode"))
@@ -49,19 +50,21 @@ pub(crate) fn call<M: AnyMachine>(entry: &[u8], place: usize) -> String {
     }
 }
 
-fn command<M: AnyMachine>(command: Option<Item<'_>>, most: usize) -> String {
+/// Shows a command as JSON, truncated to `max_chars` characters.
+fn command<M: AnyMachine>(command: Option<Item<'_>>, max_chars: usize) -> String {
     let json = match command {
         Some(Item::Value(command)) => to_json::<M::Command>(command),
         Some(_) => return "an unreadable command".to_owned(),
         None => return "no command".to_owned(),
     };
-    match json.char_indices().nth(most) {
+    match json.char_indices().nth(max_chars) {
         Some((end, _)) => format!("{}...", escape_control(&json[..end])),
         None => escape_control(&json).into_owned(),
     }
 }
 
-/// Whether no command of an entry reached the machine, although it had some.
+/// Whether an entry was refused: it was not executed, or it had commands and none of them reached
+/// the state machine.
 pub(crate) fn is_refusal(outcome: &[u8]) -> bool {
     match Outcome::parse(outcome) {
         Some(Outcome::Done { results, .. }) => {

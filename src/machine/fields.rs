@@ -63,9 +63,11 @@ pub struct Since<const VERSION: u32, T>(pub T);
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Before<const VERSION: u32, T>(pub T);
 
-/// A field that is not stored is an empty tuple, which postcard and the hash do not see.
+/// A field that is not stored is serialized as an empty tuple, which adds nothing to the postcard
+/// encoding or to the hash.
 type Absent = [(); 0];
 
+// Implements `Since` and `Before`, which differ only in the comparison operator.
 macro_rules! field {
     ($name:ident, stored if version $is:tt VERSION) => {
         impl<const VERSION: u32, T> $name<VERSION, T> {

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::json_hash;
 
-/// How many values are hashed for each command, on average.
+/// The hashing budget: on average, this many values are hashed per applied command.
 const VALUES_PER_COMMAND: u64 = 8;
 /// How many bytes of a string cost as much as one value.
 const BYTES_PER_VALUE: u64 = 32;
@@ -58,10 +58,11 @@ impl StateHash {
 
     #[inline]
     fn with<T: Serialize + ?Sized>(value: &T, reads_json: bool) -> (Self, Option<&'static str>) {
-        let mut hasher = Hasher(Self::from(0), None, reads_json);
+        let mut hasher = Hasher { hash: Self::from(0), skipped_field: None, reads_json };
         // A value that fails to serialize does so on every server, but perhaps after different
         // elements, so the partial hash is discarded.
-        (value.serialize(&mut hasher).map_or(Self::from(0), |()| hasher.0), hasher.1)
+        let hash = value.serialize(&mut hasher).map_or(Self::from(0), |()| hasher.hash);
+        (hash, hasher.skipped_field)
     }
 
     pub(crate) fn cost(self) -> u64 {
@@ -79,7 +80,8 @@ impl From<u64> for StateHash {
     }
 }
 
-/// The hash that a state had when it was last computed. When that happens depends on the log alone.
+/// The most recently computed hash of a state. The more a hash costs, the more commands pass before
+/// the next one. That depends on the log alone, so all servers hash at the same entries.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(crate) struct LastHash {
     value: u64,
@@ -88,8 +90,7 @@ pub(crate) struct LastHash {
 }
 
 impl LastHash {
-    /// Counts commands that were applied, and computes the hash if it is due. Returns whether it
-    /// was.
+    /// Counts applied commands, and recomputes the hash if it is due. Returns whether it did so.
     pub(crate) fn advance(&mut self, commands: u64, hash: impl FnOnce() -> StateHash) -> bool {
         let is_due = commands > self.owed;
         if is_due {
@@ -106,12 +107,21 @@ impl LastHash {
     }
 }
 
-/// The hash so far, the last field that was skipped, and whether strings are read as JSON.
-struct Hasher(StateHash, Option<&'static str>, bool);
+/// A serializer that hashes its input.
+struct Hasher {
+    /// The hash so far.
+    hash: StateHash,
+    /// The last field that `skip_serializing_if` has left out.
+    skipped_field: Option<&'static str>,
+    /// Whether strings that contain JSON are hashed without regard to the order of object members.
+    reads_json: bool,
+}
 
-/// A collection whose elements are hashed each by itself, and then added up.
+/// Hashes a collection regardless of its order: each element is hashed separately, and the hashes
+/// are added up.
 struct Unordered<'a> {
     hasher: &'a mut Hasher,
+    /// The hash before the collection began.
     before: u64,
     sum: u64,
 }
@@ -131,7 +141,7 @@ impl ser::Error for Failed {
 impl Hasher {
     #[inline]
     fn add(&mut self, word: u64) -> &mut Self {
-        self.0 = StateHash { value: mix(self.0.value, word), cost: self.0.cost + 1 };
+        self.hash = StateHash { value: mix(self.hash.value, word), cost: self.hash.cost + 1 };
         self
     }
 
@@ -142,13 +152,13 @@ impl Hasher {
     }
 
     fn unordered(&mut self) -> Unordered<'_> {
-        Unordered { before: std::mem::take(&mut self.0.value), sum: 0, hasher: self }
+        Unordered { before: std::mem::take(&mut self.hash.value), sum: 0, hasher: self }
     }
 }
 
 /// Whether the order of this collection is known to be part of its value. To serde, a `HashSet` is
-/// a sequence like any other, so only its name tells. A difference that is missed is better than a
-/// healthy server that is stopped.
+/// a sequence like any other, so only the type's name tells them apart. Unknown types count as
+/// unordered, because missing a difference is better than stopping a healthy server.
 fn is_ordered<Collection>() -> bool {
     let name = type_name::<Collection>().trim_start_matches('&');
     let path = name.split('<').next().unwrap_or(name);
@@ -201,8 +211,8 @@ impl<'a> Serializer for &'a mut Hasher {
     }
 
     fn serialize_bytes(self, bytes: &[u8]) -> Hashed {
-        self.0.cost += bytes.len() as u64 / BYTES_PER_VALUE;
-        let json = if self.2 { json_hash::hash(bytes) } else { None };
+        self.hash.cost += bytes.len() as u64 / BYTES_PER_VALUE;
+        let json = if self.reads_json { json_hash::hash(bytes) } else { None };
         self.finish_with(json.unwrap_or_else(|| checksum::of(bytes)))
     }
 
@@ -307,7 +317,7 @@ macro_rules! fields {
             }
 
             $(fn skip_field(&mut self, name: $name) -> Hashed {
-                self.1 = Some(name);
+                self.skipped_field = Some(name);
                 Ok(())
             })?
 
@@ -332,12 +342,13 @@ impl ser::SerializeSeq for Unordered<'_> {
 
     fn serialize_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Hashed {
         value.serialize(&mut *self.hasher)?;
-        self.sum = self.sum.wrapping_add(mix(std::mem::take(&mut self.hasher.0.value), 1));
+        let element_hash = std::mem::take(&mut self.hasher.hash.value);
+        self.sum = self.sum.wrapping_add(mix(element_hash, 1));
         Ok(())
     }
 
     fn end(self) -> Hashed {
-        self.hasher.0.value = self.before;
+        self.hasher.hash.value = self.before;
         self.hasher.finish_with(self.sum)
     }
 }

@@ -4,7 +4,7 @@
 
 use jangada_files::internal::checksum::{self, mix};
 
-/// In text that is nested more deeply, the order counts.
+/// Text that is nested more deeply is not hashed as JSON, so the order of its members counts.
 const MAX_DEPTH: usize = 128;
 
 /// Returns the hash of a JSON object or array, or `None` for most other text. Any difference other
@@ -17,6 +17,7 @@ pub(crate) fn hash(text: &[u8]) -> Option<u64> {
     // For each open bracket: the bracket, the hash before it, and the sum of its finished members.
     let mut open: Vec<(u8, u64, u64)> = Vec::new();
     let mut hash = 0;
+    // The offset of the first byte that has not been hashed yet.
     let mut start = 0;
     let mut bytes = text.iter().copied().enumerate();
 
@@ -53,6 +54,7 @@ pub(crate) fn hash(text: &[u8]) -> Option<u64> {
         }
     }
 
+    // The text must end with the bracket that closes the outermost value.
     (open.is_empty() && start == text.len()).then(|| mix(hash, text.len() as u64))
 }
 

@@ -1,8 +1,9 @@
 //! The session table makes sure that each request is applied once, however often a client retries
 //! it (Raft thesis, section 6.3).
 //!
-//! The implementation is shared with the file store. A session has one request at a time, which
-//! acknowledges all before it, and may carry many commands. So a session keeps one outcome.
+//! The implementation is shared with the file store. Here a session has one request at a time,
+//! which may carry many commands, and implicitly acknowledges all earlier requests. So a session
+//! keeps only one outcome, the encoded results of its latest request.
 
 use bytes::Bytes;
 use jangada_files::internal::checksum;
@@ -13,10 +14,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::wire::Outcome;
 
-/// The most sessions; one more expires the least recently used. Like `MAX_KEPT_BYTES`, this
-/// determines what entries do, and is therefore part of the format.
+/// The maximum number of sessions. Opening one more expires the least recently used. Like
+/// `MAX_KEPT_BYTES`, this affects the results of entries, and is therefore part of the format.
 const MAX_SESSIONS: usize = 4096;
-/// The most bytes of all kept outcomes; beyond it, the sessions with the largest expire.
+/// The maximum total size of the kept outcomes. Above it, the sessions with the largest outcomes
+/// expire.
 const MAX_KEPT_BYTES: u64 = 64 << 20;
 
 /// The sessions of one copy of a machine.
@@ -50,7 +52,8 @@ impl Default for SessionTable {
 }
 
 impl SessionTable {
-    /// Whether no session was ever opened: the last one never expires.
+    /// Whether no session was ever opened. The table never becomes empty again, because the last
+    /// session never expires.
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.sessions.ids().next().is_none()
@@ -61,7 +64,8 @@ impl SessionTable {
         self.sessions.get(id).map(|session| session.acknowledged > 0)
     }
 
-    /// Whether no session has ever had a request. A full table may have forgotten one that has.
+    /// Whether it is certain that no session has ever had a request. A full table may have evicted
+    /// a session that had one.
     pub(crate) fn are_unused(&self) -> bool {
         self.sessions.ids().all(|id| self.is_used(id) == Some(false))
             && self.sessions.ids().count() < MAX_SESSIONS
@@ -72,8 +76,8 @@ impl SessionTable {
         self.sessions.open(index.0, &self.limits);
     }
 
-    /// Returns whether a request is new. If so, this writes the head of its outcome, and otherwise
-    /// the whole outcome.
+    /// Returns whether a request is new, and must be executed. For a new request, this writes only
+    /// the header to `outcome`. Otherwise it writes the whole outcome: the saved one, or a refusal.
     pub(crate) fn admit(
         &mut self,
         index: Index,
@@ -134,8 +138,8 @@ impl SessionTable {
     }
 }
 
-/// Keeps an outcome. Its checksum ignores the order of the bytes: a reply may hold a `HashMap`,
-/// which is no reason to stop a server.
+/// Saves the outcome of a request. The checksum ignores the order of the bytes, because a reply may
+/// contain a `HashMap`, whose order differs between servers and is no reason to stop one.
 fn record(sessions: &mut Sessions, session: u64, serial: u64, outcome: &[u8]) {
     let checksums = outcome.iter().map(|&byte| checksum::mix(0, byte.into()));
     sessions.record_with(session, serial, outcome.into(), checksums.fold(0, u64::wrapping_add));

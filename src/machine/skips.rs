@@ -31,7 +31,7 @@ pub struct Skip {
 pub struct Skips {
     all: Mutex<BTreeSet<Skip>>,
     count: AtomicUsize,
-    /// Whether another program has applied the current entry without a panic.
+    /// Whether another binary has applied the current entry without a panic.
     is_applied_before: AtomicBool,
     /// The file in which an operator lists the skips, if the server has one.
     file: OnceLock<PathBuf>,
@@ -74,6 +74,8 @@ impl Skips {
         lock(&self.all).iter().copied().collect()
     }
 
+    /// Whether the call at this place of this entry is to be skipped. It takes no lock if the list
+    /// is empty.
     #[inline]
     pub(crate) fn has(&self, index: Index, place: usize, entry: &[u8]) -> bool {
         self.count() > 0 && self.lists(index, place, entry)
@@ -87,7 +89,8 @@ impl Skips {
         all.range(here(0)..=here(u16::MAX)).any(|it| *it == Skip::new(index, place, entry))
     }
 
-    /// Returns what an operator can do about a call that has panicked, or else returned an error.
+    /// Returns advice for the operator about a call that has panicked or, unless `is_panic`,
+    /// returned an error.
     pub(crate) fn advice(&self, skip: Skip, is_panic: bool) -> String {
         let Some(file) = self.file.get() else { return String::new() };
         let (local, failure) = if is_panic {

@@ -7,7 +7,7 @@
 //! A state machine at version 1 that has never used the leader's time keeps format 1, which release
 //! 0.1.0 (2026-12-26) reads. Format 3 is used only after a restore or a salvage, and format 4 only
 //! [on disk](crate::disk). [`Head`] and [`Setting`] are encoded by postcard, and the state by the
-//! state machine. Each begins a chunk, so the chunks of a state that has not changed are not stored
+//! state machine. The state begins a new chunk, so the chunks of an unchanged state are not stored
 //! again.
 
 use bytes::Bytes;
@@ -26,7 +26,7 @@ const MAGIC: &[u8] = b"jangada machine\n";
 /// The newest format, here and for machines on disk.
 pub(crate) const FORMAT: u8 = 4;
 
-/// What a snapshot has beside the state.
+/// The metadata that precedes the state in a snapshot.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Head {
     pub(crate) machine: String,
@@ -60,12 +60,14 @@ impl StateSnapshot for Snapshot {
     }
 }
 
-/// Encodes a head after its magic and its format, and the setting if it needs one.
+/// Encodes the magic, the format number, the head and the setting. It uses the oldest format that
+/// can represent the setting.
 pub(crate) fn encode_head(magic: &[u8], head: &impl Serialize, setting: Setting) -> Vec<u8> {
     let format = match setting {
         Setting { edition: 2.., .. } => 4,
         Setting { offset: 1.., .. } => 3,
-        _ => 1 + u8::from(setting != Setting::default()),
+        _ if setting != Setting::default() => 2,
+        _ => 1,
     };
     let mut bytes = [magic, &[format]].concat();
     let appended = match format {
@@ -78,7 +80,8 @@ pub(crate) fn encode_head(magic: &[u8], head: &impl Serialize, setting: Setting)
     bytes
 }
 
-/// Decodes what follows the magic and the format. Also returns the rest.
+/// Decodes the head and the setting that follow the format number. Also returns the remaining
+/// bytes.
 pub(crate) fn decode_head<T: DeserializeOwned>(
     format: u8,
     bytes: &[u8],
@@ -91,10 +94,10 @@ pub(crate) fn decode_head<T: DeserializeOwned>(
     Ok((head, Setting { offset, edition, ..setting }, rest))
 }
 
-/// Returns the format and what follows it, if the bytes begin like a snapshot.
+/// Checks the magic and the format number. Returns the format number and the bytes after it.
 ///
 /// # Errors
-/// Why they are not one that this program can read.
+/// If the bytes are not a snapshot in a format that this binary can read.
 pub(crate) fn check_beginning<'a>(
     machine: &str,
     bytes: &'a [u8],
@@ -112,7 +115,7 @@ pub(crate) fn check_beginning<'a>(
 /// Splits a snapshot of this machine into its head, its setting and its state.
 ///
 /// # Errors
-/// Why it is not one.
+/// If the snapshot is malformed, has a newer format, or belongs to another state machine.
 pub(crate) fn parse<'a>(
     machine: &str,
     bytes: &'a [u8],

@@ -18,9 +18,9 @@ use crate::wire::{self, Item, Message};
 /// One step that an entry makes a state machine take. An entry may contain several.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Input<'a> {
-    /// The cluster begins at this version.
+    /// The cluster is bootstrapped at this version.
     Found(u32),
-    /// It is this many milliseconds after the Unix epoch, or later.
+    /// The log's time advances to at least this many milliseconds since the Unix epoch.
     Time(u64),
     /// A command, with its place in the entry.
     Command(usize, &'a [u8]),
@@ -40,8 +40,10 @@ pub fn inputs<'a>(log: impl Iterator<Item = (Index, &'a [u8])>) -> Vec<(Index, I
 
         match Message::parse(entry) {
             Some(Message::Open { bootstraps_at, .. }) => {
-                let version = bootstraps_at.filter(|_| sessions.is_empty());
-                if let Some(version) = version {
+                // Only the cluster's first session sets the version.
+                if let Some(version) = bootstraps_at
+                    && sessions.is_empty()
+                {
                     add(Input::Found(version));
                 }
                 sessions.open(index);
@@ -78,13 +80,13 @@ pub fn to_json<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> String {
     value::to_json::<T>(bytes)
 }
 
-/// Returns a context for a test, at another edition than the newest.
+/// Returns `context` with another active edition, for a test.
 pub fn at_edition<M>(mut context: Context<M>, edition: u32) -> Context<M> {
     context.setting.edition = edition;
     context
 }
 
-/// A state with its context.
+/// A copy of a state machine outside any server: its state, and the context of its calls.
 pub struct Specimen<M: AnyMachine> {
     housed: Housed<M::State>,
     context: Context<M>,

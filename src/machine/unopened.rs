@@ -18,9 +18,10 @@ use crate::machine::any::AnyMachine;
 use crate::machine::controls::Controls;
 use crate::machine::factory::MachineFactory;
 
-/// Tells a server how to open the state machine. Whoever applies commands to this value itself, as
-/// a simulation does to check the replies, gets a copy in a temporary directory, and a panic for an
-/// error.
+/// Tells a server how to open the state machine.
+///
+/// Commands can also be applied to this value directly, as a simulation does to check the replies.
+/// It then opens a copy of the state machine in a temporary directory, and panics on any error.
 pub struct Unopened<M> {
     opener: Arc<dyn MachineOpener>,
     controls: Arc<Controls>,

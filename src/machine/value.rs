@@ -15,12 +15,13 @@ pub(crate) fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, String
     append(value, &mut bytes).map(|()| bytes)
 }
 
-/// Appends a value to `bytes`, or part of it if it fails.
+/// Appends an encoded value to `bytes`. After an error, `bytes` may contain a part of the value.
 pub(crate) fn append<T: Serialize + ?Sized>(value: &T, bytes: &mut Vec<u8>) -> Result<(), String> {
     postcard::serialize_with_flavor(value, Appending(bytes)).map_err(explain)
 }
 
-/// Decodes a value, which must take all of the bytes: the rest would be a field that it lacks.
+/// Decodes a value, which must consume all of the bytes. Leftover bytes would mean that the
+/// writer's type has a field that this one lacks.
 #[inline]
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     match postcard::take_from_bytes(bytes).map_err(explain)? {
@@ -54,8 +55,8 @@ pub(crate) fn encode_checked<T: Serialize + DeserializeOwned>(
     checked.map_err(|reason| format!("in `{}`, {reason}", type_name::<T>()))
 }
 
-/// Encodes a command or a query, unless it is too large.
-/// If its type `is_suspect`, the value must also be read back unchanged.
+/// Encodes a command or a query, unless it is too large. If `is_suspect`, some values of the type
+/// are known to fail a round trip, so this also checks that the value is read back unchanged.
 #[inline]
 pub(crate) fn encode_request<T>(value: &T, is_suspect: bool) -> Result<Vec<u8>, Error>
 where

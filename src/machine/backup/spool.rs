@@ -12,8 +12,8 @@ use jangada_storage::MAX_CHUNK_BYTES;
 
 use super::portable::Home;
 
-/// An append-only temporary file. A clone keeps the length that the file had, and can be read while
-/// the file grows.
+/// An append-only temporary file. A clone shares the file, but sees only the bytes that had been
+/// appended when it was made. So a clone can be read while the original keeps growing.
 #[derive(Clone)]
 pub(super) struct Spool {
     file: Rc<RefCell<Box<dyn TemporaryFile>>>,
@@ -53,13 +53,13 @@ impl Spool {
         chunks: &mut ExportedChunks,
     ) -> Result<ExportedChunks, String> {
         let mut spool = Self::new(home)?;
-        let mut places = Vec::new();
+        let mut extents = Vec::new();
         for chunk in chunks {
             let chunk = chunk?;
-            places.push((spool.length, chunk.len()));
+            extents.push((spool.length, chunk.len()));
             spool.append(&chunk)?;
         }
-        Ok(Box::new(places.into_iter().map(move |(offset, length)| spool.read(offset, length))))
+        Ok(Box::new(extents.into_iter().map(move |(offset, length)| spool.read(offset, length))))
     }
 }
 

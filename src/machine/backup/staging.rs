@@ -1,6 +1,10 @@
-//! While an import is in progress, each server stages it: it keeps the parts in a temporary file,
-//! and builds a second state machine from them, the candidate. A snapshot that is taken meanwhile
-//! begins with the staged import:
+//! Stages the import of a backup into a running cluster.
+//!
+//! The backup arrives in parts, through the log. Each server appends the parts to a temporary file
+//! (the spool), and builds a second state machine from them (the candidate). After the last part,
+//! the import is *sealed*: the candidate is completed, and can then replace the current state.
+//!
+//! A snapshot that is taken during an import begins with the staged import:
 //!
 //! ```text
 //! snapshot = "jangada import\n", 1, progress, has_bytes     one chunk, by postcard
@@ -33,23 +37,26 @@ pub(super) struct Progress {
     pub(super) id: u64,
     pub(super) description: Bytes,
     pub(super) replace: bool,
-    /// The version in force and the time when the import began. An earlier backup is migrated to
-    /// these.
+    /// The active version and the log's time when the import began. A backup of an earlier version
+    /// is migrated to this version, at this time.
     pub(super) version: u32,
     pub(super) time: u64,
-    /// The bytes of the snapshot so far, and whether those are all.
+    /// The number of snapshot bytes received so far.
     pub(super) length: u64,
+    /// Whether the last part has been received.
     pub(super) is_sealed: bool,
     pub(super) last_entry: u64,
 }
 
+/// An import in progress on one server. `R` is the type of the open state machine.
 pub(super) struct Staging<R> {
     pub(super) progress: Progress,
-    /// What this server has made of the bytes, or why it has failed to. That stops no server: the
-    /// import is abandoned when its sender asks.
+    /// This server's spool and candidate, or the reason why it failed to build them. Such a failure
+    /// does not stop the server. The import is abandoned when its sender asks for the status.
     work: Result<Work<R>, String>,
 }
 
+/// The local, unreplicated part of an import's state.
 struct Work<R> {
     spool: Spool,
     candidate: R,
@@ -62,19 +69,19 @@ struct Folder(Option<PathBuf>);
 
 impl Drop for Folder {
     fn drop(&mut self) {
-        // What is left is removed before the next import, or at the next start.
+        // If the removal fails, it is repeated before the next import, or at the next start.
         if let Some(path) = &self.0 {
             drop(fs::remove_dir_all(path));
         }
     }
 }
 
-/// Removes the candidate that a crash has left.
+/// Removes the directory of a candidate that a crash has left behind.
 pub(super) fn clean_up<R: Replaceable>(home: &Home) {
     drop(Folder(R::IS_ON_DISK.then(|| home.of_candidate())));
 }
 
-/// Runs code of the user's machine, and turns a panic into an error.
+/// Runs code of the application's state machine, and turns a panic into an error.
 fn catching_panics<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
     let done = catch_unwind(AssertUnwindSafe(work));
     done.unwrap_or_else(|panic| {
@@ -83,6 +90,7 @@ fn catching_panics<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, Str
 }
 
 impl<R: Replaceable> Staging<R> {
+    /// Begins to stage an import, with an empty spool and an empty candidate.
     pub(super) fn new(
         progress: Progress,
         home: &Home,
@@ -92,7 +100,7 @@ impl<R: Replaceable> Staging<R> {
             Description::parse(&progress.description)?.check::<R::Machine>(R::IS_ON_DISK)?;
             clean_up::<R>(home);
             let folder = Folder(R::IS_ON_DISK.then(|| home.of_candidate()));
-            // Nobody is to see the candidate, so it shares neither controls nor observer.
+            // The candidate must stay invisible, so it gets its own controls and no observer.
             let factory = MachineFactory::new(factory.arguments.clone());
             let candidate = R::open(&home.of_candidate(), home.cluster, factory)?;
             Ok(Work { spool: Spool::new(home)?, candidate, folder })
@@ -100,6 +108,8 @@ impl<R: Replaceable> Staging<R> {
         Self { progress, work }
     }
 
+    /// Runs a step of the import, unless an earlier step has failed. If this step fails, the spool
+    /// and the candidate are dropped, and only the reason is kept.
     fn attempt(&mut self, step: impl FnOnce(&mut Work<R>) -> Result<(), String>) {
         if let Ok(work) = &mut self.work
             && let Err(reason) = catching_panics(|| step(work))
@@ -108,6 +118,7 @@ impl<R: Replaceable> Staging<R> {
         }
     }
 
+    /// Appends the next part of the backup to the spool, and imports it into the candidate.
     pub(super) fn feed(&mut self, bytes: &Bytes) {
         self.attempt(|work| work.spool.append(bytes).and_then(|()| work.candidate.import(bytes)));
     }
@@ -122,6 +133,9 @@ impl<R: Replaceable> Staging<R> {
                 return Err("it has no state".to_owned());
             }
             candidate.commit(Checkpoint::default())?;
+
+            // Bring the candidate's index, edition and version up to date, by applying the same
+            // entries that would do so in a running cluster.
             if let Some(index) = description?.continues_at {
                 candidate.apply(Index(id), &wire::renumbered(index, &[]))?;
             }
@@ -131,10 +145,15 @@ impl<R: Replaceable> Staging<R> {
             if candidate.instance().setting().version < version {
                 let raise = wire::raise(version);
                 let raise = if time > 0 { wire::timed(time, &raise) } else { raise };
-                wire::refusal_of(&candidate.apply(Index(id), &raise)?).map_or(Ok(()), Err)?;
+                let outcome = candidate.apply(Index(id), &raise)?;
+                if let Some(reason) = wire::refusal_of(&outcome) {
+                    return Err(reason.to_owned());
+                }
                 candidate.commit(Checkpoint::default())?;
             }
-            // A state that cannot be hashed would stop every server later.
+
+            // Hash the state now, while a panic only fails the import. Later it would stop every
+            // server.
             candidate.whole_hash();
             Ok(())
         });
@@ -143,7 +162,7 @@ impl<R: Replaceable> Staging<R> {
     /// Returns whether the candidate is complete.
     ///
     /// # Errors
-    /// Why this server cannot have one.
+    /// Returns the reason if this server has failed to build the candidate.
     pub(super) fn is_ready(&self) -> Result<bool, String> {
         self.work.as_ref().map(|_| self.progress.is_sealed).map_err(String::clone)
     }
@@ -156,7 +175,7 @@ impl<R: Replaceable> Staging<R> {
             .map_err(|why| why.clone())
     }
 
-    /// Returns the machine with the state of the candidate.
+    /// Returns `machine`, with its state replaced by that of the candidate.
     pub(super) fn finish(self, machine: R) -> Result<R, String> {
         let Work { candidate, folder: _kept_until_moved, .. } = self.work?;
         machine.with_state_of(candidate)
@@ -171,8 +190,9 @@ impl<R: Replaceable> Staging<R> {
         Box::new(head.chain(spool.into_iter().flat_map(Spool::into_chunks)))
     }
 
-    /// Reads the first chunk of a snapshot. If that has an import, returns it, and the number of
-    /// its bytes that follow.
+    /// Resumes an import from the first chunk of a snapshot. Returns the import, and how many of
+    /// the snapshot's following bytes belong to it. Returns `None` if the snapshot contains no
+    /// import.
     pub(super) fn resume(
         chunk: &[u8],
         home: &Home,
@@ -186,15 +206,11 @@ impl<R: Replaceable> Staging<R> {
                 return Err("the snapshot has an import of a later format: upgrade jangada".into());
             }
         };
-        let length = progress.length;
-        let lost = || {
-            Err("this node restored a snapshot from a server that could not read the backup"
-                .to_owned())
-        };
-        Ok(Some(if has_bytes {
-            (Self::new(progress, home, factory), length)
-        } else {
-            (Self { progress, work: lost() }, 0)
-        }))
+        if has_bytes {
+            let length = progress.length;
+            return Ok(Some((Self::new(progress, home, factory), length)));
+        }
+        let reason = "this node restored a snapshot from a server that could not read the backup";
+        Ok(Some((Self { progress, work: Err(reason.to_owned()) }, 0)))
     }
 }

@@ -73,7 +73,7 @@ impl<M: AnyMachine> BlockingClient<M> {
         self.wait(self.0.query_with_index(query, consistency))
     }
 
-    /// Blocks until a query has an answer that `is_wanted`. See [`Client::wait_for`].
+    /// Blocks until `is_wanted` accepts the answer to a query. See [`Client::wait_for`].
     ///
     /// # Errors
     /// Fails for the same reasons as [`Client::wait_for`].
@@ -111,7 +111,7 @@ impl<M: AnyMachine> BlockingClient<M> {
         self.wait(self.0.watch_from_now()).map(BlockingWatch)
     }
 
-    /// Returns a clone whose queries this node answers. See [`Client::with_reads_at`].
+    /// Returns a clone whose queries are answered by `node`. See [`Client::with_reads_at`].
     #[must_use]
     pub fn with_reads_at(&self, node: impl Into<ServerId>) -> Self {
         Self(self.0.with_reads_at(node))
@@ -123,6 +123,7 @@ impl<M: AnyMachine> BlockingClient<M> {
         Self(self.0.with_timeout(timeout))
     }
 
+    /// Blocks on a call, unless the call needs this thread to make progress.
     fn wait<T>(&self, call: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
         if self.0.driver.needs_this_thread() {
             return Err(Error::WouldDeadlock);
@@ -130,6 +131,8 @@ impl<M: AnyMachine> BlockingClient<M> {
         block_on(call)
     }
 
+    /// Like `wait`, but returns `None` after `timeout`. The calling thread has no timers, so the
+    /// driver does the sleeping.
     fn wait_at_most<T>(
         &self,
         timeout: Duration,
@@ -169,7 +172,10 @@ impl<M: AnyMachine> Iterator for BlockingWatch<M> {
     type Item = Result<ChangeOf<M>, Error>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let received = (!self.0.has_ended).then(|| self.recv())?;
+        if self.0.has_ended {
+            return None;
+        }
+        let received = self.recv();
         self.0.has_ended = is_last(&received);
         Some(received)
     }

@@ -1,8 +1,9 @@
-//! The driver is the task that does the work of a client and its clones. It runs on the thread of
-//! their server or their connections, and receives their calls through a channel.
+//! The driver is the task that does the work of a `Client` and its clones. It runs on the thread of
+//! the client's server or connections, and receives the client's calls through a channel.
 //!
-//! Commands that wait together become one entry. So the more callers there are, the less each of
-//! them costs in the log, on the network and in the session table.
+//! The driver batches the commands that are queued at the same time into one log entry. So the more
+//! callers there are, the less each of them costs in the log, on the network and in the session
+//! table.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -22,21 +23,22 @@ use super::session::{Done, SessionClient};
 use super::waiters::{Topic, Waiters};
 use crate::error::Error;
 
-/// The most calls that wait for the driver. Further callers wait for space, in their order.
+/// The capacity of the channel to the driver. Further callers wait for space, in FIFO order.
 const MAX_QUEUED: usize = 1024;
 /// The driver takes no calls while it holds this many bytes of queries and of unsent commands.
 const MAX_HELD_BYTES: usize = 64 << 20;
 /// The overhead that is counted for each call, in addition to the bytes of its value.
 const CALL_BYTES: usize = 2048;
-/// The most entries under way, and therefore sessions.
+/// The maximum number of entries in flight. Each of them needs its own session.
 const MAX_ENTRIES: usize = 16;
-/// The most commands of an entry: they are applied without a pause.
+/// The maximum number of commands in an entry. It is limited because a server applies them all
+/// without a pause.
 const MAX_BATCH: usize = 256;
-/// The most bytes of an entry's commands, unless it has only one. Each server decodes them
-/// while they are still in the processor's cache.
+/// The maximum size of an entry's commands, unless it has only one. At this size, a server decodes
+/// the commands while they are still in the processor's cache.
 const MAX_BATCH_BYTES: usize = 64 << 10;
-/// How much too late a call may be given up: unsent commands are looked at this often, and those of
-/// an entry share the last of their deadlines.
+/// How late a command may time out. The deadlines of unsent commands are checked at this interval.
+/// It also limits the spread of the deadlines in one batch, whose commands all get the latest one.
 const PRECISION: Duration = Duration::from_millis(25);
 /// Timeouts are capped at this, so that computing a deadline cannot overflow.
 const MAX_TIMEOUT: Duration = Duration::from_secs(1 << 30);
@@ -47,30 +49,33 @@ pub(super) enum Kind {
     Write,
     Read(Consistency, Option<ServerId>),
     LongRead(Option<ServerId>),
-    /// A read of a later state than the one with this index.
+    /// A read that waits until the state is newer than the given index, if there is one.
     Wait(Topic, Option<ServerId>, Option<Index>),
-    /// An empty answer with the index of a linearizable read.
+    /// Gets the index of a linearizable read. The answer is empty.
     Now,
-    /// An empty answer when the timeout is over, for a thread that has no timers.
+    /// Sleeps for the call's timeout, on behalf of a thread that has no timers. The answer is
+    /// empty.
     Sleep,
 }
 
 /// What a caller hands to the driver.
 pub(super) struct Call {
+    /// The encoded command or query.
     pub(super) value: Vec<u8>,
-    /// Decodes the value locally. If the server cannot read the value, this tells whether its type
-    /// is to blame.
+    /// Decodes the value locally. If the server cannot decode the value, this tells whether the
+    /// cause is a type that postcard does not support.
     pub(super) check: fn(&[u8]) -> Result<(), Error>,
     pub(super) kind: Kind,
     pub(super) timeout: Duration,
     pub(super) result: oneshot::Sender<Result<Response, Error>>,
 }
 
-/// The callers' end of a driver, which ends when this is dropped.
+/// The sending end of the channel to the driver. The driver ends when this is dropped.
 pub(super) struct Handle {
     pub(super) calls: mpsc::Sender<Call>,
+    /// The thread on which the driver runs, once it has started.
     thread: Arc<OnceLock<ThreadId>>,
-    /// The thread of the server's machine, if that has one.
+    /// The thread of the server's state machine, if it has a thread of its own.
     machine_thread: Arc<OnceLock<ThreadId>>,
 }
 
@@ -83,9 +88,11 @@ pub(super) struct Inbox {
 struct Driver {
     client: SessionClient,
     waiters: Rc<Waiters>,
-    /// Commands that wait for an entry, with their deadlines.
+    /// The commands that have not been put into a batch yet, with their deadlines.
     unsent: RefCell<VecDeque<(Instant, Call)>>,
-    entries: Cell<usize>,
+    /// The number of entries in flight.
+    entries_in_flight: Cell<usize>,
+    /// The memory that is counted against `MAX_HELD_BYTES`.
     held_bytes: Cell<usize>,
 }
 
@@ -99,9 +106,11 @@ pub(super) fn channel(machine_thread: Arc<OnceLock<ThreadId>>) -> (Handle, Inbox
 }
 
 impl Handle {
-    /// Whether a call may need this thread to go on.
+    /// Whether the current thread runs the driver or the state machine. Blocking it on a call could
+    /// then deadlock.
     pub(super) fn needs_this_thread(&self) -> bool {
-        [self.thread.get(), self.machine_thread.get()].contains(&Some(&thread::current().id()))
+        let current = thread::current().id();
+        self.thread.get() == Some(&current) || self.machine_thread.get() == Some(&current)
     }
 }
 
@@ -110,7 +119,9 @@ impl Call {
         CALL_BYTES + self.value.len()
     }
 
+    /// Sends the result to the caller.
     pub(super) fn finish(self, mut result: Result<Response, Error>) {
+        // If this binary cannot decode the value either, report that more precise error.
         if matches!(result, Err(Error::NotUnderstood)) {
             result = (self.check)(&self.value).and(result);
         }
@@ -138,13 +149,13 @@ impl Inbox {
         has_ended: impl Fn() -> bool + 'static,
     ) -> impl Future<Output = ()> {
         self.thread.get_or_init(|| thread::current().id());
-        let (unsent, entries, held_bytes) = Default::default();
+        let (unsent, entries_in_flight, held_bytes) = Default::default();
         let waiters = Waiters::new(client.clone(), Box::new(has_ended));
-        let driver = Rc::new(Driver { client, waiters, unsent, entries, held_bytes });
+        let driver = Rc::new(Driver { client, waiters, unsent, entries_in_flight, held_bytes });
 
         async move {
             let mut calls = Vec::new();
-            let mut next_look = Instant::now();
+            let mut next_expiry_check = Instant::now();
             loop {
                 // Receive calls only while there is memory for them. While commands are waiting to
                 // be sent, wake up regularly to expire them.
@@ -155,8 +166,8 @@ impl Inbox {
                 } else {
                     tokio::select! {
                         biased;
-                        () = sleep_until(next_look) => {
-                            next_look = Instant::now() + PRECISION;
+                        () = sleep_until(next_expiry_check) => {
+                            next_expiry_check = Instant::now() + PRECISION;
                             driver.expire_unsent();
                             true
                         }
@@ -209,10 +220,10 @@ impl Driver {
         }
 
         // Send the queued commands in batches, with a limited number of entries in flight.
-        while self.entries.get() < MAX_ENTRIES
+        while self.entries_in_flight.get() < MAX_ENTRIES
             && let Some(batch) = self.next_batch()
         {
-            self.entries.update(|entries| entries + 1);
+            self.entries_in_flight.update(|entries| entries + 1);
             spawn_local(self.clone().write(batch));
         }
     }
@@ -234,7 +245,7 @@ impl Driver {
         call.finish(done.map(|done| Response { index: done.index, answer: Bytes::new() }));
     }
 
-    /// Proposes this batch, and then others for as long as commands wait.
+    /// Proposes this batch, and then further batches until no command is queued.
     async fn write(self: Rc<Self>, batch: (Instant, Vec<Call>)) {
         let mut next = Some(batch);
         while let Some((deadline, mut calls)) = next {
@@ -244,8 +255,8 @@ impl Driver {
             let mut waiting = calls.into_iter();
             match done {
                 Ok(done) => {
-                    for (it, call) in done.results().zip(&mut waiting) {
-                        call.finish(it);
+                    for (result, call) in done.results().zip(&mut waiting) {
+                        call.finish(result);
                     }
                 }
                 Err(error) => {
@@ -259,13 +270,15 @@ impl Driver {
             calls = waiting.collect();
             next = if calls.is_empty() { self.next_batch() } else { Some((deadline, calls)) };
         }
-        self.entries.update(|entries| entries - 1);
+        self.entries_in_flight.update(|entries| entries - 1);
     }
 
-    /// Takes the commands of the next entry, and returns them with their deadline.
+    /// Takes the commands for the next entry from the queue. Returns them with their latest
+    /// deadline.
     fn next_batch(&self) -> Option<(Instant, Vec<Call>)> {
         let unsent = &mut *self.unsent.borrow_mut();
         loop {
+            // Count the commands that fit into one entry, and have about the same deadline.
             let (first, _) = *unsent.front()?;
             let mut count = 0;
             let mut bytes = 0;
@@ -279,6 +292,8 @@ impl Driver {
                 count += 1;
                 last = last.max(*deadline);
             }
+
+            // Dequeue them, and drop those whose callers have given up.
             let mut batch = Vec::with_capacity(count);
             for (_, call) in unsent.drain(..count) {
                 self.held_bytes.update(|held| held - call.bytes());
@@ -292,7 +307,7 @@ impl Driver {
         }
     }
 
-    /// Gives up the unsent commands whose time is over.
+    /// Fails the unsent commands that have timed out, and drops those whose callers have given up.
     fn expire_unsent(&self) {
         let now = Instant::now();
         for (deadline, call) in self.unsent.take() {

@@ -58,7 +58,8 @@ pub struct Client<M: AnyMachine> {
     driver: Arc<Handle>,
     timeout: Duration,
     reads_at: Option<ServerId>,
-    /// Whether some commands, or some queries, do not survive their encoding.
+    /// Whether each command, or each query, must be decoded again before it is sent. That is needed
+    /// if some values of its type fail a round trip through postcard.
     checks_commands: bool,
     checks_queries: bool,
     machine: PhantomData<fn() -> M>,
@@ -146,7 +147,8 @@ impl<M: AnyMachine> Client<M> {
         if let Err(refused) = self.driver.calls.try_send(call) {
             self.wait_for_space(refused).await?;
         }
-        // The driver was dropped with its thread, perhaps after it had sent the command.
+        // If the channel is closed, the driver was dropped with its thread. It may have sent the
+        // command before that, so the outcome is unknown.
         read_result(&received.await.map_err(|_| Error::Unknown)??)
     }
 
@@ -321,8 +323,8 @@ impl<M: AnyMachine> Client<M> {
         received.await.map_err(|_| Error::Stopped)?
     }
 
-    /// Queues a call that the driver could not take at once. The future is boxed, because it is
-    /// rare, and would be most of the size of its caller's.
+    /// Queues a call for which the driver's channel had no space. The future is boxed, because this
+    /// is rare, and it would otherwise make up most of the size of the caller's future.
     #[cold]
     fn wait_for_space(
         &self,

@@ -1,6 +1,9 @@
-//! This module chooses the server that answers a client's read. It prefers the server that the
-//! client has named, and falls back on the others if that one is slow or down, unless the read is
-//! stale. A server that is running the query is not slow in that sense, however long it takes.
+//! This module chooses the server that answers a client's read.
+//!
+//! A read goes first to the server that the client has named, the *chosen* server. If that server
+//! is down, or slow to start the query, the read falls back on the other servers. A stale read
+//! never falls back. A server that has started the query does not count as slow, however long the
+//! query takes.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -13,21 +16,21 @@ use jangada_net::Request;
 use jangada_raft::{Refusal, ServerId};
 use tokio::time::{Instant, sleep};
 
-/// How long a read that another server could answer waits for the chosen one.
+/// How long a read waits for the chosen server to start the query, before it falls back on others.
 const START_TIMEOUT: Duration = Duration::from_secs(1);
-/// When a server has let a read wait that long, only one read in this time tries it, until it
-/// answers.
+/// While a server counts as slow, only one read in this interval tries it.
 const AVOID_FOR: Duration = Duration::from_secs(2);
 /// The pause before a server is asked again.
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(25);
 
+/// Sends reads, and remembers which servers are slow.
 pub(super) struct Reader {
     servers: StateMachineClient,
     /// The servers that were too slow, and when a read last tried each.
     slow: RefCell<BTreeMap<ServerId, Instant>>,
 }
 
-/// Whether asking again cannot help.
+/// Whether an error is permanent, so that a retry cannot succeed.
 pub(super) fn is_final(reason: NotDone) -> bool {
     matches!(
         reason,
@@ -56,11 +59,12 @@ impl Reader {
             Some(server) if consistency == Consistency::Stale => {
                 return self.retry_at(server, &Request::Read(query, consistency), timeout).await;
             }
-            // The leader is asked first anyway, and waited for as long as it leads.
-            Some(server) if self.servers.leader() != Some(server) && self.may_try(server) => {
+            // The leader needs no attempt of its own: `repeat_query` asks it first, and waits for
+            // it as long as it leads.
+            Some(server) if self.servers.leader() != Some(server) && self.claim_attempt(server) => {
                 // The read is made linearizable, because with a lease a follower would wait for the
                 // next heartbeat to learn that the last entry is committed. For a linearizable
-                // read, the leader sends one at once.
+                // read, the leader sends a heartbeat at once.
                 let request = Request::Read(query.clone(), Consistency::Linearizable);
                 match self.try_once(server, &request, &mut timeout).await {
                     Err(_) if !timeout.is_zero() => {}
@@ -72,8 +76,9 @@ impl Reader {
         self.servers.repeat_query(Request::Read(query, consistency), timeout).await
     }
 
-    /// Asks every server for a linearizable read, until one gives an answer that `is_wanted`. Those
-    /// that do not answer are asked again until the timeout. Returns all answers, in their order.
+    /// Sends a linearizable read to each server in turn, until `is_wanted` accepts an answer.
+    /// Servers that do not answer are asked again until the timeout. Returns all answers, in order
+    /// of arrival.
     pub(super) async fn ask_all(
         &self,
         query: Bytes,
@@ -101,7 +106,7 @@ impl Reader {
         }
     }
 
-    /// Asks one server until it answers, or the time is over.
+    /// Retries a request at one server until it answers, or the timeout expires.
     async fn retry_at(
         &self,
         server: ServerId,
@@ -120,7 +125,9 @@ impl Reader {
         }
     }
 
-    fn may_try(&self, server: ServerId) -> bool {
+    /// Returns whether a read may try `server` now. A slow server gets one attempt per `AVOID_FOR`,
+    /// which this call uses up.
+    fn claim_attempt(&self, server: ServerId) -> bool {
         let slow = &mut *self.slow.borrow_mut();
         let Some(tried) = slow.get_mut(&server) else { return true };
         let is_due = tried.elapsed() >= AVOID_FOR;
@@ -130,6 +137,8 @@ impl Reader {
         is_due
     }
 
+    /// Sends a read to `server` once, and records whether the server is slow. The time spent is
+    /// subtracted from `timeout`.
     async fn try_once(
         &self,
         server: ServerId,
@@ -139,11 +148,14 @@ impl Reader {
         let start_timeout = START_TIMEOUT.min(*timeout / 2);
         let before = *timeout;
         let answered = self.servers.query_once(server, request, start_timeout, timeout).await;
-        if before - *timeout >= start_timeout / 2 && answered.is_err() {
-            self.slow.borrow_mut().insert(server, Instant::now())
+
+        // A quick refusal costs little, so only a late failure marks the server as slow.
+        let spent = before - *timeout;
+        if spent >= start_timeout / 2 && answered.is_err() {
+            self.slow.borrow_mut().insert(server, Instant::now());
         } else {
-            self.slow.borrow_mut().remove(&server)
-        };
+            self.slow.borrow_mut().remove(&server);
+        }
         answered
     }
 }

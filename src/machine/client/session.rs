@@ -25,6 +25,7 @@ use crate::wire::{self, Item, Items, Outcome};
 #[derive(Clone)]
 pub struct SessionClient {
     shared: Rc<Shared>,
+    /// The only server to ask, if `at` has set one.
     pinned: Option<ServerId>,
 }
 
@@ -33,6 +34,7 @@ struct Shared {
     reader: Reader,
     machine: &'static str,
     timeout: Cell<Duration>,
+    /// The open sessions that have no request in flight.
     idle: RefCell<Vec<Session>>,
 }
 
@@ -90,6 +92,8 @@ impl SessionClient {
     /// Commits one entry that has no command, and returns its index.
     pub async fn check_writable(&self) -> Result<Index, Error> {
         let session = self.open(self.shared.timeout.get()).await?;
+
+        // Keep the new session for later commands, unless there is an idle one already.
         let idle = &mut *self.shared.idle.borrow_mut();
         if idle.is_empty() {
             idle.push(session);
@@ -102,7 +106,8 @@ impl SessionClient {
         Ok(self.read(None, consistency, None, self.shared.timeout.get()).await?.index)
     }
 
-    /// Proposes commands as one entry. Commands without a result were not applied.
+    /// Proposes commands as one entry. The outcome may have fewer results than there are commands;
+    /// the remaining commands were not applied.
     pub(super) async fn request<'a>(
         &self,
         commands: impl Iterator<Item = &'a [u8]> + Clone,
@@ -187,7 +192,8 @@ impl SessionClient {
         &self.shared.reader
     }
 
-    /// Opens a session. Doing so twice is harmless, because an unused one expires.
+    /// Opens a session. A retry may open a second one, which is harmless: an unused session
+    /// expires.
     async fn open(&self, timeout: Duration) -> Result<Session, Error> {
         // Boxed, because it is rare, and would double the size of every request's future.
         let opened = Box::pin(self.call(Request::Write(wire::open(self.shared.machine)), timeout));
@@ -200,7 +206,7 @@ impl SessionClient {
         self.done(answered.map_err(Error::NotDone)?)
     }
 
-    /// Fails unless a server has done what it was asked for.
+    /// Checks that a response has the outcome `Done`, and turns any other outcome into an error.
     pub(super) fn done(&self, Response { index, answer }: Response) -> Result<Done, Error> {
         match Outcome::parse(&answer) {
             Some(Outcome::Done { .. }) => Ok(Done { index, outcome: answer }),
@@ -242,7 +248,10 @@ impl Done {
         })
     }
 
+    /// Returns the result of a request with one command or query.
     pub(super) fn only_result(self) -> Result<Response, Error> {
+        // A failed query has the item `Unwritable`, then a message, and then an optional item that
+        // tells the kind of failure. See `put_failure` in `instance/queries.rs`.
         let mut items = self.items();
         if let (Some(Item::Unwritable), Some(Item::Value(text))) = (items.next(), items.next()) {
             let text = String::from_utf8_lossy(text).into_owned();

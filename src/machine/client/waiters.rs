@@ -1,8 +1,9 @@
-//! Waiters are the calls of `wait_for` and of watches, which want an answer from a later state than
-//! they have seen. They have no time limit.
+//! Serves the calls of `wait_for` and of watches. Such a call, a *waiter*, wants an answer from a
+//! newer state than the one that it has seen, and has no time limit.
 //!
-//! All of them share one long poll, which returns when an entry has been applied. Those that then
-//! have the same question share one read.
+//! A waiter that has seen the latest known entry is *parked*. All parked waiters share one long
+//! poll, which returns when a further entry has been applied. They then become *due*, and the due
+//! waiters that have the same question share one read.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -25,22 +26,25 @@ use crate::error::Error;
 use crate::instance::history::Page;
 use crate::value::decode;
 
-/// After this time without an answer, a poll begins anew, unless its callers are gone.
+/// A long poll that gets no answer in this time is restarted, unless its callers are gone.
 const POLL_TIMEOUT: Duration = Duration::from_secs(3);
-/// Servers of release 0.1.0 (2026-12-26) hold no poll, and are asked this often instead.
+/// Servers of release 0.1.0 (2026-12-26) do not support long polls, and are polled at this
+/// interval.
 const SHORT_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long a watch looks for a server that has the changes which the first one lacks.
+/// How long a watch searches the other servers for changes that are missing in the first server's
+/// history.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What the value of a call is.
+/// What a waiter reads. This determines the meaning of its call's `value`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Topic {
-    /// A query of the machine.
+    /// The value is an encoded query of the application's state machine.
     State,
-    /// A whole query for a page of the history.
+    /// The value is a request for a page of the history, including its wire header.
     History,
 }
 
+/// What a waiter asks, and which server it prefers. Waiters with equal questions share their reads.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Question {
     topic: Topic,
@@ -48,15 +52,19 @@ struct Question {
     value: Bytes,
 }
 
+/// The waiters of a client and its clones.
 pub(super) struct Waiters {
     client: SessionClient,
+    /// Whether the client's server or sandbox has stopped.
     has_ended: Box<dyn Fn() -> bool>,
     /// The last entry that is known to be committed.
     known: Cell<Index>,
-    /// The calls that have seen the state after that entry, and whether a task polls for them.
+    /// The calls that have already seen the state as of `known`.
     parked: RefCell<Vec<(Question, Call)>>,
+    /// Whether a task runs the long poll for the parked calls.
     is_polling: Cell<bool>,
-    /// The questions for which a task reads, with the calls that wait for its next read.
+    /// The calls that wait for the next read of their question. Each key has a task that runs
+    /// `read`.
     due: RefCell<BTreeMap<Question, Vec<Call>>>,
 }
 
@@ -70,8 +78,8 @@ impl Waiters {
         (self.has_ended)()
     }
 
-    /// Answers a call by a linearizable read, as soon as there is an entry after the one it has
-    /// `seen`.
+    /// Answers a call with a linearizable read, as soon as an entry after the index `seen` is
+    /// committed. Without `seen`, the read begins at once.
     pub(super) fn add(
         self: &Rc<Self>,
         call: Call,
@@ -90,7 +98,8 @@ impl Waiters {
         }
     }
 
-    /// Takes note that an entry is committed.
+    /// Records that the entry at `index` is committed. If that is news, the parked calls become
+    /// due.
     fn learn(self: &Rc<Self>, index: Index) {
         if index > self.known.get() {
             self.known.set(index);
@@ -98,12 +107,14 @@ impl Waiters {
         }
     }
 
+    /// Makes all parked calls due.
     fn release(self: &Rc<Self>) {
         for (question, call) in self.parked.take() {
             self.make_due(question, call);
         }
     }
 
+    /// Queues a call for the next read of its question, and starts a reading task if there is none.
     fn make_due(self: &Rc<Self>, question: Question, call: Call) {
         match self.due.borrow_mut().entry(question) {
             Entry::Occupied(mut calls) => calls.get_mut().push(call),
@@ -114,8 +125,9 @@ impl Waiters {
         }
     }
 
-    /// Polls for as long as a call is parked. The poll is linearizable, so that a server which is
-    /// cut off refuses it. It goes to the leader if that is known, which learns of an entry first.
+    /// Polls for as long as a call is parked. The poll is linearizable, so that a partitioned
+    /// server refuses it. It goes to the leader, if that is known, because the leader learns of a
+    /// commit first.
     async fn poll(self: Rc<Self>) {
         loop {
             self.parked.borrow_mut().retain(|(_, call)| !call.result.is_closed());
@@ -130,6 +142,7 @@ impl Waiters {
                 Err(_) => sleep(RETRY_DELAY).await,
                 Ok(Response { index, answer }) => {
                     self.learn(index);
+                    // Only a server without long polls sends a non-empty answer.
                     if !answer.is_empty() {
                         sleep(SHORT_POLL_INTERVAL).await;
                     }
@@ -138,8 +151,8 @@ impl Waiters {
         }
     }
 
-    /// Reads for as long as calls have this question. A call takes only the answer to a read that
-    /// has begun after it came.
+    /// Repeats the read for a question, for as long as calls wait for it. A call gets only the
+    /// answer to a read that began after the call arrived.
     async fn read(self: Rc<Self>, question: Question) {
         let mut calls = Vec::new();
         loop {
@@ -164,12 +177,14 @@ impl Waiters {
         }
     }
 
+    /// Performs one read for a question.
     async fn ask(&self, question: &Question, timeout: Duration) -> Result<Response, Error> {
         let Question { topic, server, value } = question;
         if *topic == Topic::State {
             let done = self.client.read(Some(value), Linearizable, *server, timeout).await;
             return done.and_then(Done::only_result);
         }
+
         let reader = self.client.reader();
         let page = |it| self.client.done(it)?.only_result();
         let first = reader.read(value.clone(), Linearizable, *server, timeout).await;
@@ -177,17 +192,19 @@ impl Waiters {
         if lack(&first) == Lack::Nothing {
             return first;
         }
-        // Each server has its own history, and one that has restarted has little.
+        // Each server has its own history, and that of a restarted server is short. Ask the others,
+        // and return the response that lacks the least.
         let is_wanted = |it: &Response| lack(&page(it.clone())) == Lack::Nothing;
         let others = reader.ask_all(value.clone(), SEARCH_TIMEOUT, is_wanted).await;
         others.into_iter().map(page).fold(first, |best, it| std::cmp::min_by_key(best, it, lack))
     }
 }
 
-/// What a server lacks of the history that it was asked for. Less is better.
+/// How much of the requested history a server lacks. Less is better.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Lack {
     Nothing,
+    /// The server lacks the changes before this index.
     Before(u64),
     Everything,
 }

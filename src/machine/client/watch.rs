@@ -1,5 +1,8 @@
 //! A [`Watch`] delivers the changes of a state machine in the order of the log. It fetches them a
 //! page at a time from the history that each server keeps, and decodes them into [`Change`]s.
+//!
+//! A page consists of *pieces*. A wake or a raise of the version is one piece; a command is two,
+//! the command and its reply.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -73,11 +76,14 @@ pub struct Watch<M: AnyMachine> {
     pub(super) client: Client<M>,
     /// The first piece that has not been fetched.
     next: Cursor,
-    /// The index of the last page's state, unless that state had more pieces.
+    /// The index of the state that the last page came from. The next fetch waits for a newer state.
+    /// It is `None` if the server has further pieces already.
     seen: Option<Index>,
+    /// The request for the next page, while it is in flight.
     fetch: Option<Fetch>,
+    /// The pieces that were fetched, but not delivered yet.
     pieces: VecDeque<Piece>,
-    /// The command whose reply is the next piece, and its place.
+    /// The command whose reply is the next piece, and the command's position in its entry.
     command: (Bytes, usize),
     pub(super) has_ended: bool,
 }
@@ -121,6 +127,7 @@ impl<M: AnyMachine> Watch<M> {
         }
     }
 
+    /// Stores the pieces of a fetched page, and moves the cursor past them.
     fn take_page(&mut self, Response { index, answer }: &Response) -> Result<(), Error> {
         let (pieces, is_complete) = match decode(answer).map_err(|_| Error::NotUnderstood)? {
             Page::Pieces { pieces, is_complete } => (pieces, is_complete),
@@ -136,7 +143,8 @@ impl<M: AnyMachine> Watch<M> {
         Ok(())
     }
 
-    /// Returns the change that a piece completes.
+    /// Returns the change that a piece completes. For a command, this saves the command and returns
+    /// `None`, because its reply is in the next piece.
     fn change(&mut self, piece: Piece) -> Result<Option<ChangeOf<M>>, Error> {
         let Piece { at: Cursor { index, .. }, time, is_last_of_entry, content } = piece;
         let kind = match content {

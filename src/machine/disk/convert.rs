@@ -14,14 +14,15 @@ use crate::machine::disk::{DiskMachine, DiskResult, OnDisk};
 use crate::shape::Examples;
 use crate::value;
 
-/// Returns the description of a backup, followed by the parts of its state. The backup has what
-/// `state` has committed, at this version and at the newest edition.
+/// Returns the description of a backup, followed by the parts of its state. The backup contains the
+/// committed records of `state`, and is labelled with `version` and with the newest edition.
 pub fn to_backup<D: DiskMachine>(
     state: &D,
     version: u32,
 ) -> DiskResult<impl Iterator<Item = Result<Bytes, String>>> {
     let setting = Setting { version, edition: D::EDITION, ..Setting::default() };
-    let description = Description::of::<OnDisk<D>>(true, setting, &Examples::default());
+    let is_on_disk = true;
+    let description = Description::of::<OnDisk<D>>(is_on_disk, setting, &Examples::default());
     let head = Head { machine: D::NAME.to_owned(), replies: 0, sessions: Vec::new() };
 
     let frames = state.export()?.map(move |record| {
@@ -45,7 +46,12 @@ pub fn from_backup<D: DiskMachine>(
         for frame in &mut frames {
             uncommitted_bytes += frame.len();
             match version {
-                None => version = Some(format::decode::<Head>("the backup", &frame)?.1.version),
+                // The first frame is the head, which has the version. All further frames are
+                // records.
+                None => {
+                    let (_, setting) = format::decode::<Head>("the backup", &frame)?;
+                    version = Some(setting.version);
+                }
                 Some(version) => state.import(as_of(version, || value::decode(&frame))?)?,
             }
         }

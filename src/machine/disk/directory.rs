@@ -25,24 +25,27 @@ const OBSOLETE: &str = "obsolete";
 const DIVERGED: &str = "diverged";
 const KEPT: [&str; 2] = ["kept", "kept-latest"];
 
-/// A larger state is not built again for a new program, because each upgrade would take too long.
+/// A larger state is not rebuilt for a new binary, because each upgrade would take too long.
 const MAX_REBUILT_BYTES: u64 = 256 << 20;
 
-/// The directory of a machine, locked against other users.
+/// The directory of a state machine, exclusively locked.
 pub(super) struct Directory {
     path: PathBuf,
     is_complete: bool,
     /// Whether commits leave the state marked as incomplete, so that the next start discards it.
     is_provisional: bool,
     is_diverged: bool,
-    /// Whether a state was set aside, and if so, whether it can be compared with its replacement.
+    /// `Some` while an old state is set aside in `previous/`. The value tells whether that state
+    /// can be compared with its replacement.
     previous: Option<bool>,
     lock: Arc<File>,
 }
 
 impl Directory {
-    /// Creates the directory unless it exists, and locks it. This waits for a machine that still
-    /// blocked when its node stopped: that one could commit after this one has read its checkpoint.
+    /// Creates the directory if needed, locks it, and recovers from an interrupted run.
+    ///
+    /// Taking the lock waits for a state machine that was still blocked when its node stopped.
+    /// Otherwise that state machine could commit after the new one has read its checkpoint.
     pub(super) fn lock(path: &Path) -> io::Result<Self> {
         fs::create_dir_all(path)?;
         let lock = File::create(path.join(LOCK))?;
@@ -56,6 +59,9 @@ impl Directory {
             previous: None,
             lock: Arc::new(lock),
         };
+
+        // Finish an interrupted removal, move a diverged state away, and undo an interrupted
+        // rebuild.
         removed(fs::remove_dir_all(path.join(OBSOLETE)))?;
         if path.join(DIVERGED).try_exists()? {
             directory.keep_state()?;
@@ -75,14 +81,14 @@ impl Directory {
 
     /// Whether there is a state, and it is small enough to be built again.
     pub(super) fn can_rebuild(&self) -> io::Result<bool> {
-        // A link may lead to another disk, where the new state would not be.
+        // A symlink may point to another disk, and the rebuilt state would not end up on that disk.
         Ok(self.is_complete
             && !self.state().is_symlink()
             && bytes_in(&self.state())? <= MAX_REBUILT_BYTES)
     }
 
-    /// Moves the state away. It comes back when the directory is locked again before
-    /// [`drop_previous`](Self::drop_previous).
+    /// Moves the state to `previous/`. Unless [`drop_previous`](Self::drop_previous) is called, the
+    /// next start moves it back.
     pub(super) fn set_aside(&mut self, is_comparable: bool) -> io::Result<()> {
         fs::rename(self.state(), self.path.join(PREVIOUS))?;
         self.previous = Some(is_comparable);
@@ -90,7 +96,7 @@ impl Directory {
     }
 
     /// Removes the state that was set aside, or keeps it if it could not be compared. It is renamed
-    /// first, so that no half of it comes back.
+    /// before the removal, so that the next start cannot restore a partly removed state.
     pub(super) fn drop_previous(&mut self) -> io::Result<()> {
         match self.previous.take() {
             Some(true) => {
@@ -111,8 +117,8 @@ impl Directory {
         self.mark_incomplete()
     }
 
-    /// The first state that was kept is never overwritten: the later ones may have been rebuilt from
-    /// a corrupted snapshot.
+    /// Moves `state` to `kept/`, or to `kept-latest/` if `kept/` exists. The first kept state is
+    /// never overwritten, because the later ones may have been rebuilt from a corrupted snapshot.
     fn keep(&self, state: &Path) -> io::Result<()> {
         let [first, latest] = KEPT.map(|name| self.path.join(name));
         let kept = if first.try_exists()? { latest } else { first };
@@ -148,13 +154,11 @@ impl Directory {
         self.is_complete
     }
 
-    /// Records that the machine has committed a whole state. If a crash undoes this, the state is
-    /// only built again.
+    /// Records that the state machine has committed a whole state. The marker needs no fsync: if a
+    /// crash loses it, the state is merely rebuilt.
     pub(super) fn mark_complete(&mut self) -> io::Result<()> {
-        if !self.is_provisional
-            && !self.is_diverged
-            && !std::mem::replace(&mut self.is_complete, true)
-        {
+        if !self.is_provisional && !self.is_diverged && !self.is_complete {
+            self.is_complete = true;
             File::create(self.path.join(COMPLETE))?;
         }
         Ok(())
@@ -168,7 +172,7 @@ impl Directory {
         Ok(())
     }
 
-    /// Says whether the state is to be discarded at the next start, whatever is committed.
+    /// Sets whether the next start must discard the state, even if it has been committed.
     pub(super) fn set_provisional(&mut self, is_provisional: bool) -> io::Result<()> {
         self.is_provisional = is_provisional;
         if is_provisional { self.mark_incomplete() } else { Ok(()) }
@@ -181,7 +185,7 @@ impl Directory {
         fs::create_dir(self.state())
     }
 
-    /// Moves another folder into the place of the machine's files. The next commit completes it.
+    /// Replaces `state/` with the directory `other`. The state is incomplete until the next commit.
     pub(super) fn replace_state(&mut self, other: &Path) -> io::Result<()> {
         self.clear()?;
         fs::rename(other, self.state())?;
@@ -189,7 +193,7 @@ impl Directory {
     }
 }
 
-/// Returns the length of a file, or of all files below a folder.
+/// Returns the size of a file, or the total size of all files below a directory.
 fn bytes_in(path: &Path) -> io::Result<u64> {
     match fs::symlink_metadata(path)? {
         it if it.is_dir() => fs::read_dir(path)?.map(|entry| bytes_in(&entry?.path())).sum(),

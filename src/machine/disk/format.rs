@@ -7,10 +7,16 @@
 //! magic      = "jangada disk machine\n"
 //! ```
 //!
-//! Format 2 has the setting, and format 1 is kept for as long as that is the default. Format 3
-//! adds the offset of `Context::index`, and is used only after a restore or a salvage. Format 4 adds
-//! the edition, once that is above 1. Everything after the format is encoded by postcard.
-//! [`stream`](super::stream) has the frames.
+//! The oldest format that can represent the state is written:
+//!
+//! - Format 1 has none of the optional fields. It is used while the `Setting` has its default
+//!   value.
+//! - Format 2 adds the setting: the active version, the time and the alarm.
+//! - Format 3 adds the offset of `Context::index`, and is used only after a restore or a salvage.
+//! - Format 4 adds the edition, and is used once that is above 1.
+//!
+//! Everything after the format is encoded by postcard. [`stream`](super::stream) describes the
+//! frames.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -22,7 +28,7 @@ use crate::snapshot::{FORMAT, decode_head, encode_head};
 
 const MAGIC: &[u8] = b"jangada disk machine\n";
 
-/// The part of the replicated state that is not the machine's.
+/// The part of the replicated state that jangada maintains, not the application.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Head {
     pub(super) machine: String,
@@ -31,7 +37,7 @@ pub(super) struct Head {
     pub(super) sessions: Vec<SavedSession>,
 }
 
-/// What a machine commits with its state.
+/// The checkpoint that a `DiskMachine` commits atomically with its data.
 #[derive(Serialize, Deserialize)]
 pub(super) struct SavedCheckpoint {
     pub(super) head: Head,
@@ -44,7 +50,8 @@ pub(super) fn encode(saved: &impl Serialize, setting: Setting) -> Vec<u8> {
     encode_head(MAGIC, saved, setting)
 }
 
-/// Returns the format and what follows it. `what` names the bytes in an error.
+/// Checks the magic and the format number. Returns the format number and the bytes after it. `what`
+/// names the bytes in an error message.
 pub(super) fn check_beginning<'a>(what: &str, bytes: &'a [u8]) -> Result<(u8, &'a [u8]), String> {
     match bytes.strip_prefix(MAGIC) {
         Some([format @ 1..=FORMAT, rest @ ..]) => Ok((*format, rest)),
@@ -55,6 +62,7 @@ pub(super) fn check_beginning<'a>(what: &str, bytes: &'a [u8]) -> Result<(u8, &'
     }
 }
 
+/// Decodes what `encode` has written. `what` names the bytes in an error message.
 pub(super) fn decode<T: DeserializeOwned>(
     what: &str,
     bytes: &[u8],

@@ -117,14 +117,15 @@ impl<D: DiskMachine> fmt::Debug for OnDisk<D> {
 }
 
 impl<D: DiskMachine> Handling<D> {
+    /// Returns the functions with which a simulation creates, reads and copies a state on disk.
     pub(crate) fn on_disk() -> Self {
         Self {
             open: open::<D>,
-            stored: compared::<D>,
+            stored: commit_and_encode::<D>,
             restored: |state, version| {
                 let (mut restored, directory) = open::<D>()?;
                 state.commit(&[])?;
-                for (_, record) in stored(state.export()?, version)? {
+                for (_, record) in hash_and_encode(state.export()?, version)? {
                     restored.import(as_of(version, || decode(&record))?)?;
                 }
                 restored.commit(&[])?;
@@ -134,21 +135,23 @@ impl<D: DiskMachine> Handling<D> {
     }
 }
 
+/// Opens an empty state in a new temporary directory.
 fn open<D: DiskMachine>() -> DiskResult<Housed<D>> {
     let directory = tempfile::tempdir()?;
     Ok((D::open(directory.path())?, Some(directory)))
 }
 
 /// Commits a state, and returns the records by which it is compared with another.
-fn compared<D: DiskMachine>(state: &mut D, version: u32) -> DiskResult<Stored> {
+fn commit_and_encode<D: DiskMachine>(state: &mut D, version: u32) -> DiskResult<Stored> {
     state.commit(&[])?;
     match state.compared_records()? {
-        Some(records) => stored(records, version),
-        None => stored(state.export()?, version),
+        Some(records) => hash_and_encode(records, version),
+        None => hash_and_encode(state.export()?, version),
     }
 }
 
-fn stored<R: Serialize>(
+/// Returns the hash and the encoding of each record, with the fields that `version` stores.
+fn hash_and_encode<R: Serialize>(
     records: impl Iterator<Item = DiskResult<R>>,
     version: u32,
 ) -> DiskResult<Stored> {

@@ -1,5 +1,9 @@
 //! This module opens a [`DiskMachine`] in its directory and drives it for a server. It applies
 //! entries, commits checkpoints, and converts between the state machine's records and snapshots.
+//!
+//! When a node starts with a new binary, a small state is *rebuilt*: the original is hashed and set
+//! aside, the log is replayed into an empty directory, and the result must have the same hash. A
+//! *scan* is the computation of such a hash over all records.
 
 use std::cell::RefCell;
 use std::error::Error;
@@ -28,7 +32,8 @@ use crate::value;
 
 /// An import commits after this many bytes, because a transaction may be kept in memory.
 pub(super) const IMPORT_COMMIT_BYTES: usize = 16 << 20;
-/// How the name of a temporary directory begins. The rest is random, and stays out of traces.
+/// The name prefix of a temporary directory. The rest of the name is random, so it must not appear
+/// in error messages, which end up in traces.
 const TEMPORARY: &str = "jangada-machine-";
 /// What to do about a state that is corrupted or refused.
 const ADVICE: &str =
@@ -36,8 +41,10 @@ const ADVICE: &str =
 
 pub(super) struct Opener<D: DiskMachine>(pub(super) MachineFactory<OnDisk<D>>);
 
+/// An open `DiskMachine`, with all that its server needs to drive it.
 struct Open<D: DiskMachine> {
-    /// The fields are dropped in this order: the scan reads the state, which uses the directory.
+    /// The scan in progress. The fields are dropped in this order because the scan reads the state,
+    /// which uses the directory.
     scan: RefCell<Option<DiskResult<Scan>>>,
     instance: Instance<OnDisk<D>>,
     directory: Directory,
@@ -45,6 +52,7 @@ struct Open<D: DiskMachine> {
     /// A hash of all replies so far.
     replies: u64,
     checkpoint: Checkpoint,
+    /// The snapshot import in progress.
     import: Option<Import>,
     /// The last entry that was applied or restored.
     at: Index,
@@ -53,9 +61,11 @@ struct Open<D: DiskMachine> {
     original: Option<(Index, u64)>,
 }
 
+/// The progress of restoring a snapshot.
 #[derive(Default)]
 struct Import {
     frames: Frames,
+    /// Whether the first frame, the head, has been read.
     has_head: bool,
     uncommitted_bytes: usize,
 }
@@ -80,7 +90,8 @@ fn place(path: &Path) -> String {
     }
 }
 
-/// Returns a function that says what a machine could not do, with all causes.
+/// Returns a function for `map_err` that reports that the state machine cannot do `what` in `path`.
+/// The message includes all causes of the error.
 fn failed<'a, D: DiskMachine, E: Into<Box<dyn Error + Send + Sync>>>(
     what: &'a str,
     path: &'a Path,
@@ -90,7 +101,7 @@ fn failed<'a, D: DiskMachine, E: Into<Box<dyn Error + Send + Sync>>>(
     }
 }
 
-/// Returns a result, or an error if there is none because of a panic.
+/// Converts the result of `catch_panics`, where `None` means a panic, into an ordinary result.
 fn or_panic<T>(result: Option<DiskResult<T>>) -> DiskResult<T> {
     result.unwrap_or_else(|| Err("it panics".into()))
 }
@@ -173,6 +184,7 @@ impl<D: DiskMachine> Open<D> {
         Ok(Self { original, ..Self::load(directory, cluster, factory)? })
     }
 
+    /// Restores the sessions and the position in the log from a stored checkpoint.
     fn resume(&mut self, checkpoint: &[u8]) -> Result<(), String> {
         let what = &format!("the state in {}", place(self.directory.path()));
         let (SavedCheckpoint { head, cluster, index, fingerprint }, setting) =
@@ -195,6 +207,8 @@ impl<D: DiskMachine> Open<D> {
         Head { machine, replies: self.replies, sessions }
     }
 
+    /// Takes over the sessions, the hash of the replies and the setting from a checkpoint or a
+    /// snapshot.
     fn adopt(&mut self, what: &str, (head, setting): (Head, Setting)) -> Result<(), String> {
         if head.machine != D::NAME {
             let found = head.machine.escape_debug();
@@ -211,6 +225,7 @@ impl<D: DiskMachine> Open<D> {
         self.instance.factory.observe(&self.instance.state);
     }
 
+    /// Commits the state, together with this checkpoint and the current sessions.
     fn save(&mut self, Checkpoint { index, fingerprint }: Checkpoint) -> Result<(), String> {
         let head = self.head();
         let cluster = self.cluster;
@@ -236,11 +251,14 @@ impl<D: DiskMachine> Replaceable for Open<D> {
     ) -> Result<Self, String> {
         let mut directory =
             Directory::lock(path).map_err(failed::<D, _>("lock its directory", path))?;
+
+        // For a rebuild, hash the original state and set it aside.
         let unmovable = || failed::<D, _>("set its state aside", path);
         let mut original = None;
         if factory.rebuilds && directory.can_rebuild().map_err(unmovable())? {
             let scan = || scan_stored(&directory.state(), cluster, &factory);
-            match or_panic(catch_panics(true, scan).0) {
+            let (scanned, _) = catch_panics(true, scan);
+            match or_panic(scanned) {
                 Ok(scanned) => original = Some(scanned),
                 // No finding: the other nodes still verify this one.
                 Err(error) => log::warn!(
@@ -316,6 +334,8 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
             // A later snapshot has superseded the original, as it would without a new binary.
             _ => return Ok(Rebuild::Done),
         };
+
+        // The replay has reached the original's checkpoint, so both must have the same records.
         self.save(Checkpoint { index, fingerprint: None })?;
         let Instance { state, factory, .. } = &self.instance;
         let scan = || Scan::begin(state, self.instance.setting().version)?.finish();
@@ -330,13 +350,16 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
     fn begin_scan(&mut self, _: Index) -> Result<(), String> {
         self.scan.take();
         let begin = || Scan::begin(&self.instance.state, self.instance.setting().version);
-        self.scan.replace(Some(or_panic(catch_panics(false, begin).0)));
+        let (scan, _) = catch_panics(false, begin);
+        self.scan.replace(Some(or_panic(scan)));
         Ok(())
     }
 
     fn continue_scan(&self) -> Option<Result<Option<u64>, String>> {
         let step = self.scan.take()?.and_then(|mut scan| {
-            let hash = or_panic(catch_panics(false, || scan.step()).0)?;
+            let (stepped, _) = catch_panics(false, || scan.step());
+            let hash = or_panic(stepped)?;
+            // Put an unfinished scan back for the next step.
             self.scan.replace(hash.is_none().then_some(Ok(scan)));
             Ok(hash)
         });
@@ -357,7 +380,11 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
     fn detach_query(&self, query: &Bytes) -> Result<DetachedQuery, String> {
         let rest = self.instance.detach_query(query);
         let lock = self.directory.share_lock();
-        Ok(Box::new(move || (rest(), lock).0))
+        Ok(Box::new(move || {
+            // The directory stays locked until the query has finished.
+            let _lock = lock;
+            rest()
+        }))
     }
 
     fn commit(&mut self, checkpoint: Checkpoint) -> Result<(), String> {
@@ -373,7 +400,8 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
             self.observe();
         }
         let mut marked = self.directory.mark_complete();
-        // Entries of the log are committed only when the replay is proven.
+        // A checkpoint with a fingerprint covers log entries, and those are committed only after
+        // the replay has been verified. The state that was set aside is then no longer needed.
         if checkpoint.fingerprint.is_some() {
             marked = marked.and_then(|()| self.directory.drop_previous());
         }
@@ -421,7 +449,8 @@ impl<D: DiskMachine> OpenMachine for Open<D> {
         let mut import = self.import.take().unwrap_or_default();
         import.frames.feed(chunk);
         for frame in &mut import.frames {
-            if !std::mem::replace(&mut import.has_head, true) {
+            if !import.has_head {
+                import.has_head = true;
                 self.adopt(what, format::decode(what, &frame)?)?;
                 continue;
             }

@@ -30,7 +30,8 @@ impl Scan {
         Ok(Self { hashes: Box::new(state.export()?.map(hash)), sum: 0 })
     }
 
-    /// Hashes further records. Returns the result after the last one.
+    /// Hashes the next records, up to `STEP_COST`. Returns the total hash once all records are
+    /// hashed.
     pub(super) fn step(&mut self) -> DiskResult<Option<u64>> {
         let mut cost = 0;
         while cost < STEP_COST {

@@ -10,8 +10,9 @@ use jangada_storage::MAX_CHUNK_BYTES;
 const MIN_CHUNK_BYTES: usize = MAX_CHUNK_BYTES / 4;
 pub(super) const LENGTH_BYTES: usize = size_of::<u32>();
 
-/// Cuts frames into chunks. A frame's own bytes decide whether a chunk ends after it, so a change
-/// leaves most other chunks as they were, and those are neither stored nor sent again.
+/// Cuts frames into chunks, by content-defined chunking: a frame's checksum decides whether a chunk
+/// ends after it. So a change leaves most other chunks as they were, and those are neither stored
+/// nor sent again.
 pub(super) struct Chunks<F> {
     frames: F,
     pending: BytesMut,
@@ -41,10 +42,15 @@ impl<F: Iterator<Item = Result<Vec<u8>, String>>> Chunks<F> {
             && let Some(frame) = self.frames.next().transpose()?
         {
             self.add(&frame)?;
+
+            // Cut with a probability of the frame's size divided by `MIN_CHUNK_BYTES`, so that the
+            // average chunk size does not depend on the size of the frames.
             let draw = (checksum::of(&frame) % MIN_CHUNK_BYTES as u64) as usize;
             self.is_cut =
                 self.pending.len() >= MIN_CHUNK_BYTES && draw < LENGTH_BYTES + frame.len();
         }
+
+        // If the pending bytes exceed one chunk, the cut still applies after their remainder.
         let chunk = self.pending.split_to(self.pending.len().min(MAX_CHUNK_BYTES)).freeze();
         self.is_cut &= !self.pending.is_empty();
         Ok((!chunk.is_empty()).then_some(chunk))
@@ -68,7 +74,7 @@ impl Frames {
         self.0.put_slice(chunk);
     }
 
-    /// Whether no frame is begun.
+    /// Whether no bytes are buffered, so that the stream does not end in the middle of a frame.
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -3,8 +3,11 @@
 //! restored.
 //!
 //! Applying an entry only copies its bytes and its outcome. They are parsed only when a client asks
-//! for them. The client's query has a [`Request`] after its head, and the outcome has a [`Page`] as
-//! its only item.
+//! for them, and are then split into *pieces*: a wake, a raise of the version, a command or a
+//! reply.
+//!
+//! A client fetches the pieces a page at a time. Its query is the prefix `PAGE` followed by a
+//! [`Request`], and the outcome has a [`Page`] as its only item.
 
 use bytes::Bytes;
 use jangada_raft::Index;
@@ -13,16 +16,18 @@ use serde::{Deserialize, Serialize};
 use crate::value;
 use crate::wire::{Item, Items, Message, Outcome};
 
-/// How the query for a page begins.
+/// The prefix of the query for a page.
 const PAGE: [u8; 3] = [0x7f, 1, 5];
-/// The history has two halves. When the newer has this many bytes, the older is forgotten.
+/// The history has two halves. When the newer half reaches this size, the older half is dropped.
 const HALF_BYTES: usize = 8 << 20;
-/// A page ends when it has this many bytes. With the largest value on top, it fits into a message.
+/// A page ends once it has this many bytes. Even if its last value has the maximum size, the page
+/// fits into a message.
 const FULL_PAGE_BYTES: usize = 1 << 20;
 /// The overhead that is counted for each piece, in addition to the bytes of its value.
 const PIECE_BYTES: usize = 40;
 
-/// A place in the history, which is the same on all servers: an entry, and one of its pieces.
+/// A position in the history, which is the same on all servers: a log index, and the number of a
+/// piece within that entry.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub(crate) struct Cursor {
     pub(crate) index: u64,
@@ -37,7 +42,7 @@ struct Request<'a> {
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Page {
-    /// The pieces from the cursor on, and whether the server has no more.
+    /// The pieces from the cursor on. `is_complete` is true if the server has no further pieces.
     Pieces { pieces: Vec<Piece>, is_complete: bool },
     /// The history begins after the cursor, at this entry.
     Behind { oldest: u64 },
@@ -61,18 +66,19 @@ pub(crate) enum Content {
         place: usize,
         command: Bytes,
     },
-    /// The reply to the command before it, unless it could not be encoded.
+    /// The reply to the preceding command, or `None` if the reply could not be encoded.
     Reply(Option<Bytes>),
 }
 
 pub(crate) struct History {
-    /// The first entry from which on no change is missing.
+    /// The index from which on the history is complete.
     oldest: u64,
     older: Half,
     newer: Half,
 }
 
-/// The records of whole entries. Its memory is used again, so that an entry allocates nothing.
+/// One half of the history. It holds only whole entries. Its buffers are reused, so that recording
+/// an entry allocates nothing.
 #[derive(Default)]
 struct Half {
     records: Vec<Record>,
@@ -88,8 +94,8 @@ struct Record {
 enum Event {
     Wake,
     Raise(u32),
-    /// Where the entry begins in the bytes of its half, where its outcome begins, and where that
-    /// ends.
+    /// Offsets into the `bytes` of the half: the start of the entry, the start of its outcome, and
+    /// the end of the outcome.
     Request([u32; 3]),
 }
 
@@ -122,7 +128,7 @@ impl History {
         self.half_for(index).records.push(Record { index: index.0, time, event });
     }
 
-    /// Notes a request that was executed, and is no duplicate.
+    /// Records a request that was executed. Duplicates must not be passed here.
     #[inline]
     pub(crate) fn note_request(&mut self, index: Index, time: u64, entry: &[u8], outcome: &[u8]) {
         let Half { records, bytes } = self.half_for(index);
@@ -134,6 +140,7 @@ impl History {
         records.push(Record { index: index.0, time, event });
     }
 
+    /// Returns the half in which to record an event of this entry, after making room if necessary.
     #[inline]
     fn half_for(&mut self, index: Index) -> &mut Half {
         if self.newer.bytes.len() + size_of_val(&self.newer.records[..]) >= HALF_BYTES {
@@ -142,7 +149,9 @@ impl History {
         &mut self.newer
     }
 
-    /// Forgets the older half, unless this entry has begun in the newer.
+    /// Drops the older half, and reuses it as the newer one. Does nothing if the entry at `index`
+    /// already has records in the newer half, because an entry must not be split between the
+    /// halves.
     #[cold]
     fn forget_older_half(&mut self, index: Index) {
         if self.newer.records.last().is_some_and(|last| last.index == index.0) {
@@ -154,7 +163,7 @@ impl History {
         std::mem::swap(&mut self.older, &mut self.newer);
     }
 
-    /// Writes the outcome of a query for a page. No other query is understood.
+    /// Answers a query for a page, by appending to `outcome`. Any other query gets `NotUnderstood`.
     pub(crate) fn answer(&self, own_name: &str, query: &[u8], outcome: &mut Vec<u8>) {
         match query.strip_prefix(&PAGE).map(postcard::from_bytes) {
             Some(Ok(Request { machine, from })) if machine == own_name => {
@@ -220,14 +229,16 @@ impl Half {
     }
 }
 
-/// Returns the commands that have reached the machine, each followed by its reply. One that was
-/// struck or skipped counts as unreadable, and one that was left for the next entry has no result.
+/// Returns the commands that have reached the state machine, each followed by its reply. This omits
+/// commands that the leader blanked out or that were skipped, whose result is `Unreadable`, and
+/// commands that were deferred to the next entry, which have no result.
 fn executed<'a>(commands: Items<'a>, results: Items<'a>) -> impl Iterator<Item = Content> {
     let value = |item| match item {
         Item::Value(value) => Some(Bytes::copy_from_slice(value)),
         _ => None,
     };
-    let pairs = commands.zip(results).enumerate().filter(|(_, (_, it))| *it != Item::Unreadable);
+    let pairs = commands.zip(results).enumerate();
+    let pairs = pairs.filter(|(_, (_, reply))| *reply != Item::Unreadable);
     let pieces = pairs.filter_map(move |(place, (command, reply))| {
         Some([Content::Command { place, command: value(command)? }, Content::Reply(value(reply))])
     });

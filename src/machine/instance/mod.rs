@@ -1,6 +1,9 @@
 //! An [`Instance`] is one server's copy of a state machine, in memory or on disk. It decodes
 //! entries and queries, filters out repeated requests, calls the application's code, and encodes
 //! the results.
+//! The encoded result of an entry is its *outcome*. One entry can cause several *calls* into the
+//! application's code: one of `wake`, and then one for each command or migration.
+//!
 //!
 //! A leader blanks out the commands that it cannot read before it logs them. A server that cannot
 //! read a committed command stops, because refusing it would make its state diverge.
@@ -25,8 +28,9 @@ use crate::skips::Skip;
 use crate::value::decode;
 use crate::wire::{self, Item, Items, Message, Outcome};
 
-/// Once an outcome has this many bytes, the other commands of its request are left for the next
-/// one. With the largest reply on top, it still fits into a message.
+/// Once an outcome has this many bytes, the remaining commands of its request are not applied, and
+/// the client proposes them again. Even if its last reply has the maximum size, the outcome fits
+/// into a message.
 pub(crate) const FULL_OUTCOME_BYTES: usize = 1 << 20;
 
 /// A state with its sessions, its version and its time.
@@ -39,15 +43,16 @@ pub(crate) struct Instance<M: AnyMachine> {
     /// The outcome of the last entry.
     outcome: Vec<u8>,
     last_executed: Option<(u64, u64)>,
-    /// How often the last entry has called the program, and the place of the last call, as in a
-    /// `Skip`.
+    /// How many calls into the application's code the last entry has made.
     calls: u64,
+    /// The position of the latest call in its entry, as in a `Skip`: 0 for `wake`, and from 1 for
+    /// the commands or the migration.
     place: usize,
 }
 
 /// Why the server must stop. The instance is of no use afterwards.
 pub(crate) enum Stop {
-    /// The entry is for another program, for this reason.
+    /// This binary cannot apply the entry, which needs another version. The string is the reason.
     Foreign(String),
     /// A machine on disk has returned this error.
     Failed(Box<dyn Error + Send + Sync>),
@@ -71,10 +76,10 @@ impl<M: AnyMachine> Instance<M> {
         }
     }
 
-    /// Takes over what was stored with the state.
+    /// Restores the setting and the sessions that were stored with the state.
     ///
     /// # Errors
-    /// If that is of a version which this program does not know.
+    /// If the setting has a version or an edition that this binary does not support.
     pub(crate) fn resume(
         &mut self,
         setting: Setting,
@@ -102,10 +107,10 @@ impl<M: AnyMachine> Instance<M> {
         self.last_executed
     }
 
-    /// Applies an entry. Returns how often that has called the program.
+    /// Applies an entry. Returns the number of calls that it has made into the application's code.
     ///
     /// # Panics
-    /// If the program does, with the entry and the command in the message.
+    /// If the application's code panics. The message then names the entry and the command.
     pub(crate) fn apply(&mut self, index: Index, entry: &[u8]) -> Result<u64, Stop> {
         self.last_executed = None;
         self.calls = 0;
@@ -123,10 +128,11 @@ impl<M: AnyMachine> Instance<M> {
     /// Applies one entry, and writes its outcome to `self.outcome`.
     fn interpret(&mut self, index: Index, entry: &[u8]) -> Result<(), Stop> {
         // Handle what the leader has added to the message: a minimum index, and the time.
-        let message = wire::split_index(entry).map_or(entry, |(least, message)| {
+        let mut message = entry;
+        if let Some((least, rest)) = wire::split_index(entry) {
             self.renumber(least);
-            message
-        });
+            message = rest;
+        }
         if let Some(time) = wire::time_of(message) {
             self.advance(time, entry).map_err(Stop::Failed)?;
         }
@@ -149,7 +155,9 @@ impl<M: AnyMachine> Instance<M> {
             }
             Some(Message::Open { machine, bootstraps_at }) if machine == M::NAME.as_bytes() => {
                 // The cluster's first session sets the initial version and edition.
-                if let Some(version) = bootstraps_at.filter(|_| self.sessions.is_empty()) {
+                if let Some(version) = bootstraps_at
+                    && self.sessions.is_empty()
+                {
                     check_version::<M>(version).map_err(Stop::Foreign)?;
                     self.context.setting.version = self.context.version().max(version);
                 }
@@ -164,7 +172,9 @@ impl<M: AnyMachine> Instance<M> {
                 self.raise_edition(message)?;
                 Outcome::done(index)
             }
-            Some(Message::Raise(_)) if self.is_skipped(1, entry) => Outcome::NotUnderstood,
+            Some(Message::Raise(_)) if self.prepare_call_or_skip(1, entry) => {
+                Outcome::NotUnderstood
+            }
             Some(Message::Raise(version)) => return self.raise(version, entry),
             None if wire::AUDIT == message => Outcome::done(index),
             None if wire::is_newer(message) => {
@@ -194,34 +204,39 @@ impl<M: AnyMachine> Instance<M> {
         self.factory.controls.note_renumbered(*index);
     }
 
-    /// Notes which call is next, and returns whether it is to be left out.
+    /// Records `place` as the position of the next call. Returns `true` if that call must be
+    /// skipped.
     #[inline]
-    fn is_skipped(&mut self, place: usize, entry: &[u8]) -> bool {
+    fn prepare_call_or_skip(&mut self, place: usize, entry: &[u8]) -> bool {
         self.place = place;
         self.context.place = place.saturating_sub(1);
         self.factory.controls.skips.has(self.context.index, place, entry)
     }
 
-    fn has_called(&mut self) {
+    /// Counts a completed call, and shows the new state to the observer.
+    fn finish_call(&mut self) {
         self.calls += 1;
         self.factory.observe(&self.state);
     }
 
-    /// Takes the time of an entry, and wakes the machine if its alarm is due.
+    /// Advances the clock to the time of an entry, and wakes the state machine if its alarm is due.
     fn advance(&mut self, time: u64, entry: &[u8]) -> DiskResult {
         let Setting { time: now, alarm, .. } = &mut self.context.setting;
         *now = time.max(*now);
-        if alarm.take_if(|alarm| *alarm <= *now).is_some() && !self.is_skipped(0, entry) {
+        let is_alarm_due = alarm.take_if(|alarm| *alarm <= *now).is_some();
+        if is_alarm_due && !self.prepare_call_or_skip(0, entry) {
             M::call_wake(&mut self.state, &mut self.context)?;
             self.history.note_wake(self.context.index, self.context.setting.time);
-            self.has_called();
+            self.finish_call();
         }
         Ok(())
     }
 
+    /// Applies the commands of a new request, and appends their results to the outcome.
     fn execute(&mut self, commands: Items<'_>, entry: &[u8]) -> Result<(), Stop> {
         for (place, command) in (1..).zip(commands) {
-            let (false, Item::Value(command)) = (self.is_skipped(place, entry), command) else {
+            let is_skipped = self.prepare_call_or_skip(place, entry);
+            let (false, Item::Value(command)) = (is_skipped, command) else {
                 Item::Unreadable.put(&mut self.outcome);
                 continue;
             };
@@ -231,7 +246,7 @@ impl<M: AnyMachine> Instance<M> {
                 decode(command).map_err(|why| unreadable::<M>(self.context.index, &why))?;
             let reply = M::call_apply(&mut self.state, command, &mut self.context);
             wire::put_result(&reply.map_err(Stop::Failed)?, &mut self.outcome);
-            self.has_called();
+            self.finish_call();
             if self.outcome.len() >= FULL_OUTCOME_BYTES {
                 break;
             }
@@ -252,8 +267,8 @@ impl<M: AnyMachine> Instance<M> {
             migrated.map_err(Stop::Failed)?;
             if let Some(reason) = context.refusal.take() {
                 context.setting = before;
-                // A replay must skip the entry: an earlier binary lacks the migration, and a later
-                // one may have a migration that succeeds.
+                // If the entry has changed nothing, a replay must skip it: an earlier binary lacks
+                // the migration, and a later one may have a migration that succeeds.
                 if before.version == first {
                     factory.controls.skips.add(&[Skip::new(context.index, 1, entry)]);
                 }
@@ -264,14 +279,14 @@ impl<M: AnyMachine> Instance<M> {
                 return Ok(());
             }
             self.history.note_raise(context.index, context.setting.time, context.version());
-            self.has_called();
+            self.finish_call();
         }
         Outcome::done(self.context.index).put(&mut self.outcome);
         Ok(())
     }
 
-    /// Returns what follows the message of a panic or an error: which call of this entry has failed,
-    /// and what to do.
+    /// Returns the text to append to the message of a panic or an error. It says which call of this
+    /// entry has failed, and what to do.
     #[cold]
     pub(crate) fn explain(&self, entry: &[u8], is_panic: bool) -> String {
         let index = self.context.index;

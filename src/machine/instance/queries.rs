@@ -14,7 +14,7 @@ use crate::machine::disk::DiskResult;
 use crate::value::{decode, encode_checked};
 use crate::wire::{self, Item, Message, Outcome};
 
-/// The most characters of a panic's or an error's message that the caller gets.
+/// The message of a panic or an error is truncated to this many characters for the caller.
 const MAX_TEXT: usize = 1000;
 
 impl<M: AnyMachine> Instance<M> {
@@ -41,7 +41,7 @@ impl<M: AnyMachine> Instance<M> {
         outcome.into()
     }
 
-    /// Begins a long query. The result completes it, and returns its outcome.
+    /// Begins a long query. Returns a function that completes the query, and returns its outcome.
     pub(crate) fn detach_query(&self, bytes: &[u8]) -> DetachedQuery {
         let mut rest = None;
         let begun = match Message::parse(bytes) {
@@ -68,10 +68,13 @@ fn read<M: AnyMachine>(query: Item<'_>) -> Option<M::Query> {
     if let Item::Value(query) = query { decode(query).ok() } else { None }
 }
 
+/// Appends an answer to `outcome`. If `is_checked`, an answer that cannot be decoded again is
+/// replaced by the reason.
 fn put_answer<M: AnyMachine>(answer: &M::Answer, is_checked: bool, outcome: &mut Vec<u8>) {
-    match is_checked.then(|| encode_checked(answer)) {
-        Some(Err(reason)) => put_failure(&reason, Some(Item::TooLarge), outcome),
-        _ => wire::put_result(answer, outcome),
+    if is_checked && let Err(reason) = encode_checked(answer) {
+        put_failure(&reason, Some(Item::TooLarge), outcome);
+    } else {
+        wire::put_result(answer, outcome);
     }
 }
 
@@ -90,6 +93,9 @@ fn outcome_of(answer: impl FnOnce(&mut Vec<u8>) -> DiskResult) -> Bytes {
     outcome.into()
 }
 
+/// Appends a failure: `Unwritable`, the message, and an item that serves as a code. The client
+/// reads no code as `Error::Panicked`, `TooLarge` as `Error::ResultLost`, and any other as
+/// `Error::QueryFailed`.
 fn put_failure(text: &str, kind: Option<Item<'_>>, outcome: &mut Vec<u8>) {
     Item::Unwritable.put(outcome);
     Item::Value(format!("{text:.MAX_TEXT$}").as_bytes()).put(outcome);

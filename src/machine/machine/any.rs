@@ -49,15 +49,15 @@ pub trait AnyMachine: Sealed + Sized + 'static {
     #[doc(hidden)]
     fn build(factory: MachineFactory<Self>) -> Box<dyn StateMachine>;
 
-    /// Returns what opens the state machine on a thread of its own.
+    /// Returns the opener with which a node runs the state machine on a thread of its own.
     #[doc(hidden)]
     fn opener(factory: MachineFactory<Self>) -> Arc<dyn MachineOpener>;
 
-    /// Returns the shape of what snapshots consist of.
+    /// Returns the shape of the stored type: the state, or a record if the state is on disk.
     #[doc(hidden)]
     fn stored_shape(examples: &[Vec<u8>]) -> Shape;
 
-    /// Checks that the type of what snapshots consist of survives its encoding.
+    /// Checks that the stored type survives a round trip through its encoding.
     #[doc(hidden)]
     fn check_stored_type() -> Result<(), String>;
 
@@ -73,7 +73,7 @@ pub trait AnyMachine: Sealed + Sized + 'static {
         Vec::new()
     }
 
-    /// Returns how a simulation makes and reads a state outside any server.
+    /// Returns the functions with which a simulation creates and reads a state outside any server.
     #[doc(hidden)]
     fn handling() -> Handling<Self::State>;
 
@@ -107,16 +107,21 @@ pub(crate) type Rest<A> = Box<dyn FnOnce() -> DiskResult<A> + Send>;
 /// Keeps other crates from implementing [`AnyMachine`].
 pub trait Sealed {}
 
-/// A state, and the directory of one that is on disk. They are dropped in this order.
+/// A state and, if it is on disk, its temporary directory. The state is dropped first.
 pub(crate) type Housed<S> = (S, Option<TempDir>);
 
-/// The hashes and the encodings of what a snapshot would have: the state, or each of its records.
+/// The contents of a snapshot, as pairs of a hash and an encoding: one pair for a state in memory,
+/// or one for each record of a state on disk.
 pub type Stored = Vec<(StateHash, Vec<u8>)>;
 
-/// What differs between a state in memory and one on disk.
+/// The operations of a simulation that differ between a state in memory and one on disk. The `u32`
+/// is the active version.
 #[derive(Debug)]
 pub struct Handling<S> {
+    /// Creates an empty state.
     pub(crate) open: fn() -> DiskResult<Housed<S>>,
+    /// Returns what a snapshot of the state would contain.
     pub(crate) stored: fn(&mut S, u32) -> DiskResult<Stored>,
+    /// Returns the state as it would be after a restore from such a snapshot.
     pub(crate) restored: fn(&mut S, u32) -> DiskResult<Housed<S>>,
 }

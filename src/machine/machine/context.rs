@@ -50,8 +50,11 @@ pub fn active_edition<M>(context: &Context<M>) -> u32 {
 }
 
 /// Returns the number from which [`Context::index`] continues after a restore or a salvage at this
-/// time. It is above all numbers of an earlier cluster that has logged fewer than 1,024 entries per
-/// millisecond, even those that were lost, and below 2<sup>53</sup> until the year 2248.
+/// time: the time in milliseconds, multiplied by 1,024.
+///
+/// The result exceeds every index of the earlier cluster, even of its lost entries, provided that
+/// it logged fewer than 1,024 entries per millisecond. It is below 2<sup>53</sup> until the year
+/// 2248.
 pub(crate) fn index_at(since_epoch: Duration) -> u64 {
     milliseconds(since_epoch).min(1 << 50) << 10
 }
@@ -150,7 +153,7 @@ impl<M: AnyMachine> Context<M> {
     }
 }
 
-/// Rounds up, so that nothing is woken early.
+/// Converts to milliseconds. It rounds up, so that no alarm fires early.
 fn milliseconds(time: Duration) -> u64 {
     u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }

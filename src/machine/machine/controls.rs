@@ -27,34 +27,40 @@ use crate::wire::{Item, Message, backup};
 
 const NANOS_PER_MILLISECOND: i64 = 1_000_000;
 /// A commit to disk counts as a stall only after this long. After a snapshot, a database may have to
-/// write back all that has changed during the export.
+/// write back everything that changed during the export.
 const SLOW_COMMIT: Duration = Duration::from_secs(3);
 
 /// The controls of one server's state machine. They outlive each state that is restored into it.
 pub struct Controls {
-    /// The newest version that the program knows.
+    /// The newest version that this binary supports.
     newest: u32,
     newest_edition: u32,
     uses_time: bool,
+    /// Whether this binary can decode an encoded command.
     is_readable: fn(&[u8]) -> bool,
-    /// As of the last entry that was applied: the version in force, whether the log has times, the
-    /// alarm or else 0, and whether no session was ever opened.
+    /// The active version. This and the next four fields are as of the last applied entry.
     version: AtomicU32,
+    /// Whether the log's entries carry times.
     has_times: AtomicBool,
+    /// The time of the alarm in milliseconds since the Unix epoch, or 0 if none is set.
     alarm: AtomicU64,
+    /// Whether no session was ever opened.
     is_new: AtomicBool,
-    /// The active edition, and the newest one that all known voters support.
+    /// The active edition.
     edition: AtomicU32,
+    /// The newest edition that all known voters support.
     common_edition: AtomicU32,
-    /// An earlier version that the cluster was in, and the commands that its program could read.
+    /// The version of an earlier binary that has run in the cluster, and the shape of its commands.
     earlier: Mutex<Option<(u32, Shape)>>,
-    /// Whether a node still runs the earlier program, even if that has the same version.
+    /// Whether a node still runs the earlier binary, even if that has the same version.
     has_elder: AtomicBool,
+    /// Whether the state machine is inside `pause_for`.
     is_pausing: AtomicBool,
+    /// When the commit to disk that is in progress began.
     commit_began: Mutex<Option<Instant>>,
     /// The first entry after a salvage, until `Context::index` has jumped; otherwise 0.
     renumbers_from: AtomicU64,
-    /// Whether some answers do not survive their encoding, so that each must be checked.
+    /// Whether some answers fail a round trip through their encoding, so that each must be checked.
     pub(crate) checks_answers: bool,
     /// The commands that are not applied, because they fail.
     pub skips: Skips,
@@ -138,12 +144,15 @@ impl Controls {
         self.renumbers_from.load(Relaxed) > 0
     }
 
+    /// Records that the entry at `index` has made `Context::index` jump. A jump from before the
+    /// salvage does not count.
     pub(crate) fn note_renumbered(&self, index: Index) {
         if index.0 >= self.renumbers_from.load(Relaxed) {
             self.renumbers_from.store(0, Relaxed);
         }
     }
 
+    /// Publishes the state machine's setting to the server's thread.
     #[inline]
     pub(crate) fn publish(&self, setting: Setting, is_new: bool) {
         self.version.store(setting.version, Relaxed);
@@ -153,7 +162,8 @@ impl Controls {
         self.is_new.store(is_new, Relaxed);
     }
 
-    /// Does work on the whole state. However long it takes, the machine does not count as stalled.
+    /// Runs `work`, which processes the whole state. However long it takes, the state machine does
+    /// not count as stalled.
     pub(crate) fn pause_for<T>(&self, work: impl FnOnce() -> T) -> T {
         struct Reset<'a>(&'a AtomicBool, bool);
         impl Drop for Reset<'_> {
@@ -172,14 +182,15 @@ impl Controls {
 
     /// Blanks out the parts of an entry that some server may be unable to read, so that all servers
     /// refuse the same commands, whichever version they run. Returns `None` if the entry can stay
-    /// as it is.
+    /// as it is. An empty result blanks out the whole entry.
     fn strike_unreadable(&self, entry: &Bytes, message: Message<'_>) -> Option<Bytes> {
         // While a server may run the previous binary, commands must also fit that binary's shape.
-        let earlier = (self.version() < self.newest || self.has_elder.load(Relaxed))
-            .then(|| lock(&self.earlier));
+        let may_run_earlier = self.version() < self.newest || self.has_elder.load(Relaxed);
+        let earlier = may_run_earlier.then(|| lock(&self.earlier));
         let earlier = earlier.as_deref().and_then(Option::as_ref);
-        // A leader that has not replayed its log yet may know only a lower version than the active
-        // one.
+        // Ignore the earlier binary once the version was raised above its own. The comparison is
+        // `<=`, because a leader that has not replayed its log yet may see a lower version than the
+        // active one.
         let earlier = earlier.filter(|(version, _)| self.version() <= *version);
         let is_known = |command| earlier.is_none_or(|(_, shape)| !shape.lacks_variant_of(command));
         let is_readable =
@@ -190,10 +201,12 @@ impl Controls {
             _ if wire::time_of(entry).is_some() || wire::split_index(entry).is_some() => {
                 Some(Bytes::new())
             }
+            // A tick may raise the edition, up to the newest one that this binary supports.
             Message::Tick if wire::edition_of(entry) > Some(self.newest_edition) => {
                 Some(Bytes::new())
             }
             Message::Tick => None,
+            // No other message from a client may name an edition.
             _ if wire::edition_of(entry).is_some() => Some(Bytes::new()),
             Message::Request { session, serial, commands }
                 if !commands.into_iter().all(is_readable) =>
@@ -229,6 +242,7 @@ impl Controls {
 
 impl MachineControls for Controls {
     fn rewrite(&self, entry: Bytes, date: &mut dyn FnMut() -> Timestamp) -> Bytes {
+        // Apart from messages, only the steps of an import and the audit may enter the log.
         let Some(message) = Message::parse(&entry) else {
             return if backup::is_step(&entry) || entry == wire::AUDIT {
                 entry
@@ -250,11 +264,15 @@ impl MachineControls for Controls {
     }
 
     fn alarm(&self) -> Option<(Timestamp, Bytes)> {
-        // The jump must be logged before another server can become the leader.
+        // Ask for an entry at once, because the jump of `Context::index` must be logged before
+        // another server can become the leader.
         if self.is_renumbering() {
             return Some((Timestamp::from_nanos(0), wire::TICK));
         }
-        let alarm = Some(self.alarm.load(Relaxed)).filter(|alarm| *alarm > 0 && self.uses_time)?;
+        let alarm = self.alarm.load(Relaxed);
+        if alarm == 0 || !self.uses_time {
+            return None;
+        }
         let nanos = i64::try_from(alarm).unwrap_or(i64::MAX).saturating_mul(NANOS_PER_MILLISECOND);
         Some((Timestamp::from_nanos(nanos), wire::TICK))
     }

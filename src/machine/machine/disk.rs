@@ -154,8 +154,9 @@ pub trait DiskMachine: Sized + 'static {
         record
     }
 
-    /// Returns what nodes compare instead of the export, if that depends on a node's files. Like an
-    /// export, it is as of the last commit. Each record is compared exactly.
+    /// Returns the records that nodes compare instead of the export. A state machine implements
+    /// this if its export depends on a node's files. Like an export, the records are as of the last
+    /// commit. Each record is compared exactly.
     #[doc(hidden)]
     fn compared_records(&self) -> DiskResult<Option<Records<Self::Record>>> {
         Ok(None)

@@ -16,10 +16,10 @@ use crate::machine::disk::DiskResult;
 
 /// A function that is called with the state after each command and each restore.
 pub(crate) type Observer<S> = Arc<dyn Fn(&S) + Send + Sync>;
-/// Makes the state that a machine begins with. One on disk is given its directory.
+/// Creates the initial state. A state machine on disk is given its directory.
 type Make<S> = Arc<dyn Fn(&Path) -> DiskResult<S> + Send + Sync>;
 type Setup<S> = Arc<dyn Fn(&mut S) + Send + Sync>;
-/// Returns a clone of a state, which another thread may have.
+/// Returns a clone of a state that can be sent to another thread.
 type Cloner<S> = fn(&S) -> Box<dyn Borrow<S> + Send>;
 /// Creates a temporary file for the machine with this directory.
 pub(crate) type TemporaryFiles =
@@ -39,8 +39,8 @@ pub struct Arguments<S> {
 pub struct MachineFactory<M: AnyMachine> {
     /// What the state machine shares with the thread of its server.
     pub controls: Arc<Controls>,
-    /// Whether a state machine on disk begins from the snapshot, as one in memory does, so that its
-    /// replay can be compared with what was acknowledged.
+    /// Whether a state machine on disk is rebuilt from the snapshot and the log at its start, like
+    /// one in memory, so that the replay can be compared with the acknowledged results.
     pub rebuilds: bool,
     /// Starts the threads that encode and check snapshots. Without it, the state machine does that
     /// itself.
@@ -67,7 +67,8 @@ impl<M: AnyMachine> MachineFactory<M> {
         }
     }
 
-    /// Makes a state as the program says, or else by `default`.
+    /// Creates a state with the application's constructor, or with `default` if it has none, and
+    /// calls the setup function.
     pub(crate) fn make(
         &self,
         directory: &Path,

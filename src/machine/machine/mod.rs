@@ -122,9 +122,9 @@ pub trait Machine: Default + Serialize + DeserializeOwned + 'static {
     /// Encodes the whole state, so that the log before it can be compacted.
     ///
     /// # Errors
-    /// If the state cannot be encoded. A `Node` then logs the error, and keeps its log and keeps
-    /// serving. It does the same unless [`restore`](Self::restore) returns a state with the same
-    /// [hash](Self::state_hash). A sandbox or a `Replica` stops instead.
+    /// If the state cannot be encoded. A `Node` then logs the error, does not compact its log, and
+    /// keeps serving. It does the same if [`restore`](Self::restore) does not return a state with
+    /// the same [hash](Self::state_hash). A sandbox or a `Replica` stops instead.
     fn snapshot(&self) -> Result<Vec<u8>, Box<dyn std::error::Error>> {
         Ok(value::encode(self)?)
     }

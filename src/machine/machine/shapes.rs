@@ -1,4 +1,8 @@
 //! Traces and checks the types of a state machine, with the tools of [`shape`](crate::shape).
+//!
+//! A *shape* describes the fields and variants of a type, and to *trace* a type is to discover its
+//! shape through serde. A node stores the shapes of its state machine, so that it can refuse a
+//! later binary whose types would misread the stored data.
 
 use std::any::TypeId;
 use std::collections::BTreeMap;
@@ -13,8 +17,8 @@ use crate::machine::any::AnyMachine;
 use crate::shape::round_trip::check_type;
 use crate::shape::{Collector, Examples, Shape};
 
-/// The shapes of all types of a state machine. Their JSON is stored, so they can only gain
-/// variants.
+/// The shapes of all types of a state machine. Nodes store this as JSON, so its format must stay
+/// backward compatible: the enums in it can only gain variants.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Shapes {
     /// The shape of the state or of a record. It is unknown if the machine encodes its snapshots
@@ -24,7 +28,7 @@ pub struct Shapes {
     pub(crate) reply: Shape,
     query: Shape,
     answer: Shape,
-    /// The encoded values with which they were traced.
+    /// The encoded example values with which the shapes were traced.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub examples: Vec<Vec<u8>>,
     /// The hashes of the migrations that have run, if the state machine has any.
@@ -56,7 +60,7 @@ impl Shapes {
     /// active.
     ///
     /// # Errors
-    /// The first difference, and what to do about it.
+    /// Describes the first difference, and what to do about it.
     pub fn check_read_by<M: AnyMachine>(&self, version: u32) -> Result<(), String> {
         self.check_state_read_by::<M>(version)?;
         let messages = [
@@ -86,7 +90,8 @@ impl Shapes {
     }
 }
 
-/// Checks the types of `M` whose values cannot be refused one by one: the state and the reply.
+/// Checks that the state and the reply of `M` survive a round trip through their encoding. Unlike a
+/// command or a query, a value of these types cannot be refused when it turns up.
 ///
 /// # Errors
 /// Which type does not survive its encoding, and what to do.
@@ -100,7 +105,8 @@ pub fn check_encoding<M: AnyMachine>() -> Result<(), String> {
     check_type::<M::Reply>().map_err(named("reply"))
 }
 
-/// Whether some values of a type of `M` do not survive their encoding.
+/// Whether some values of `T`, a type of `M`, fail a round trip through their encoding. The result
+/// is cached.
 pub(crate) fn is_suspect<M: AnyMachine, T: Serialize + DeserializeOwned + 'static>() -> bool {
     static KNOWN: Mutex<BTreeMap<TypeId, bool>> = Mutex::new(BTreeMap::new());
     M::CHECKS_TYPES

@@ -15,11 +15,11 @@ use crate::machine::factory::Arguments;
 use crate::memory::{Replicated, cannot_be_stored, read_back};
 use crate::snapshot::Snapshot;
 
-/// A larger state is read back on another thread.
+/// The size in bytes up to which a state is read back on the calling thread.
 const READ_BACK_AT_ONCE: usize = 1 << 20;
 
-/// Returns the chunks of a snapshot. They end only when the check has passed, so the log is kept
-/// until then.
+/// Returns the chunks of a snapshot. The iterator ends successfully only after the state has been
+/// read back and checked, so the log is not compacted before then.
 pub(crate) fn export<M: Machine>(machine: &Replicated<M>) -> Result<ExportedChunks, String> {
     let factory = &machine.instance.factory;
     let version = machine.instance.setting().version;
@@ -27,10 +27,12 @@ pub(crate) fn export<M: Machine>(machine: &Replicated<M>) -> Result<ExportedChun
     let arguments = factory.arguments.clone();
     let collect_examples =
         move |state: &[u8]| controls.examples.in_states::<M>(version).look_at(state);
+
+    // If the state can be cloned, all the work happens on another thread.
     if let Some(cloner) = factory.arguments.cloner {
         let clone = factory.controls.pause_for(|| cloner(&machine.instance.state));
         let encode = machine.encoder();
-        return meanwhile(factory.spawner, move || {
+        return in_background(factory.spawner, move || {
             let (snapshot, state) = encode((*clone).borrow())?;
             let hash = hash_of::<M>((*clone).borrow(), version);
             drop(clone);
@@ -38,14 +40,18 @@ pub(crate) fn export<M: Machine>(machine: &Replicated<M>) -> Result<ExportedChun
             check(&state, version, hash, &arguments).map(|()| Some(snapshot))
         });
     }
+
+    // Otherwise the state is encoded here, and only the check of a large state moves to another
+    // thread.
     let (mut snapshot, state) = machine.encode()?;
     factory.controls.pause_for(|| collect_examples(&state));
-    let spawner = factory.spawner.filter(|_| state.len() > READ_BACK_AT_ONCE);
+    let is_large = state.len() > READ_BACK_AT_ONCE;
+    let spawner = if is_large { factory.spawner } else { None };
     let hash = machine.whole_hash();
     let check = move || check(&state, version, hash, &arguments).map(|()| None);
     let chunks = iter::from_fn(move || snapshot.next_bytes().map(Ok));
     Ok(match spawner {
-        Some(_) => Box::new(chunks.chain(meanwhile(spawner, check)?)),
+        Some(_) => Box::new(chunks.chain(in_background(spawner, check)?)),
         None => check().map(|_| Box::new(chunks))?,
     })
 }
@@ -63,7 +69,10 @@ fn check<M: Machine>(
     arguments: &Arguments<M>,
 ) -> Result<(), String> {
     let mut copy = read_back::<M>(state, version)?;
-    let has_hash = |copy: &M| catch_panics(true, || hash_of(copy, version)).0 == Some(expected);
+    let has_hash = |copy: &M| {
+        let (hash, _) = catch_panics(true, || hash_of(copy, version));
+        hash == Some(expected)
+    };
     if has_hash(&copy) {
         return Ok(());
     }
@@ -79,9 +88,10 @@ fn check<M: Machine>(
     })
 }
 
-/// Does work on another thread. Returns empty chunks until that has ended, and then the chunks that
-/// it has made, if any. Without threads, it does the work when the first chunk is asked for.
-fn meanwhile(
+/// Runs `work` on another thread. The returned iterator yields empty chunks until the work has
+/// ended, and then the chunks of the resulting snapshot, if there is one. Without a `spawner`, the
+/// work runs when the first chunk is requested.
+fn in_background(
     spawner: Option<Spawner>,
     work: impl FnOnce() -> Result<Option<Snapshot>, String> + Send + 'static,
 ) -> Result<ExportedChunks, String> {
@@ -105,6 +115,7 @@ fn meanwhile(
             Ok(Ok(Ok(snapshot))) => made = snapshot,
             Ok(Ok(Err(reason))) => return Some(Err(reason)),
             Ok(Err(panic)) => return Some(Err(panic_text(&*panic))),
+            // The outcome was received in an earlier call.
             Err(TryRecvError::Disconnected) => {}
         }
         made.as_mut()?.next_bytes().map(Ok)

@@ -32,6 +32,7 @@ pub fn state_machine<M: Machine>() -> impl StateMachine {
     Replicated::<M>::new(MachineFactory::default())
 }
 
+/// One server's copy of a state machine in memory, with its latest hash.
 pub(crate) struct Replicated<M: Machine> {
     pub(crate) instance: Instance<M>,
     hash: LastHash,
@@ -54,7 +55,7 @@ impl<M: Machine> Replicated<M> {
     /// Applies an entry, and returns its outcome.
     ///
     /// # Errors
-    /// Why the server must stop.
+    /// Returns the reason why the server must stop.
     pub(crate) fn execute(&mut self, index: Index, entry: &[u8]) -> Result<&[u8], String> {
         let version = self.instance.setting().version;
         let calls = self.instance.apply(index, entry).map_err(|stop| match stop {
@@ -62,7 +63,9 @@ impl<M: Machine> Replicated<M> {
             Stop::Failed(error) => format!("{error}{}", self.instance.explain(entry, false)),
         })?;
         if self.instance.setting().version != version {
-            self.begin_version(version == 1 && calls == 0);
+            // Only a bootstrap changes the version without calling a migration.
+            let is_bootstrap = version == 1 && calls == 0;
+            self.begin_version(is_bootstrap);
         }
         if calls > 0 {
             self.is_hash_current = self.hash.advance(calls, || hash_of(&self.instance));
@@ -74,8 +77,8 @@ impl<M: Machine> Replicated<M> {
     /// above 1.
     #[cold]
     fn begin_version(&mut self, is_bootstrap: bool) {
-        // The hash is due at once, so that a migration which is not deterministic shows before a
-        // snapshot.
+        // Make the hash due at once, so that a nondeterministic migration is detected before the
+        // next snapshot.
         (self.hash, self.is_hash_current) = Default::default();
         if is_bootstrap {
             // The state may be from a snapshot of version 1, which lacks the `Since` fields.
@@ -88,18 +91,22 @@ impl<M: Machine> Replicated<M> {
         if self.is_hash_current { self.hash.value() } else { hash_of(&self.instance).value() }
     }
 
+    /// Returns the cheap hash that servers compare. It combines the last computed hash of the state
+    /// with the sessions and the setting.
     pub(crate) fn running_hash(&self) -> u64 {
         let hash = checksum::mix(self.hash.value(), self.instance.sessions.checksum());
         self.instance.setting().mix_into(hash)
     }
 
     /// Returns a snapshot, and the encoded state in it. The caller must [read that state
-    /// back](read_back) before the log is dropped, or an unreadable snapshot would show too late.
+    /// back](read_back) before the log is compacted, or an unreadable snapshot would be noticed too
+    /// late.
     pub(crate) fn encode(&self) -> Result<(Snapshot, Bytes), String> {
         self.instance.factory.controls.pause_for(|| self.encoder()(&self.instance.state))
     }
 
-    /// Returns what [encodes](Self::encode) the present state, or later a clone of it.
+    /// Returns a function that [encodes](Self::encode) the current state, or a clone of it. The
+    /// sessions are captured now, so the function can run later, on another thread.
     pub(crate) fn encoder(
         &self,
     ) -> impl FnOnce(&M) -> Result<(Snapshot, Bytes), String> + Send + use<M> {
@@ -321,6 +328,7 @@ impl<M: Machine> AnyMachine for M {
     ) -> DiskResult {
         *state = factory.set_up(memory::as_stored(state, context.version() - 1)?);
         state.migrate(context);
+        // A refused migration leaves the previous version active.
         let version = context.version() - u32::from(context.refusal.is_some());
         *state = factory.set_up(memory::as_stored(state, version)?);
         Ok(())

@@ -20,8 +20,10 @@ use crate::memory::{Replicated, Restorer};
 
 pub(crate) struct Opener<M: Machine>(pub(crate) MachineFactory<M>);
 
+/// A state machine in memory, behind the interface of one on disk.
 struct Open<M: Machine> {
     machine: Replicated<M>,
+    /// The chunks of the snapshot that is being restored.
     import: Option<Restorer<M>>,
 }
 

@@ -2,19 +2,20 @@
 //! misread what the old one has written.
 //!
 //! Two shapes are compatible if they differ only in the names of types, in aliases, and in variants
-//! at the end of an enum. A value with a variant that its reader lacks is not misread: it cannot be
-//! decoded.
+//! at the end of an enum. An added variant is safe because a reader that lacks it cannot misread
+//! it: decoding simply fails.
 
 use std::collections::BTreeSet;
 
 use super::{Member, Part, Shape};
 
-/// The first thing in which two shapes differ.
+/// The first incompatibility that was found between two shapes.
 pub(crate) struct Difference {
     pub(crate) text: String,
     kind: Kind,
 }
 
+/// What has happened to a field or, for `VariantsMoved` and `Renamed`, to a variant.
 #[derive(Clone, Copy)]
 enum Kind {
     Moved,
@@ -26,8 +27,7 @@ enum Kind {
 }
 
 impl Difference {
-    /// Says how to make this change to the state safely. `next` is the version after the one in
-    /// force.
+    /// Says how to make this change to the state safely. `next` is the active version plus one.
     pub(crate) fn advice_for_state(&self, next: u32) -> String {
         let change = match self.kind {
             Kind::Added => format!("give the field the type `Since<{next}, _>`"),
@@ -43,6 +43,7 @@ impl Difference {
         format!("this change needs `VERSION` {next} of the state machine: {change}")
     }
 
+    /// Says how to make this change to a command, a reply, a query or an answer safely.
     pub(crate) fn advice_for_message(&self) -> &'static str {
         match self.kind {
             Kind::Moved => {
@@ -66,7 +67,7 @@ impl Difference {
 struct Comparison<'a> {
     new: &'a Shape,
     old: &'a Shape,
-    /// The pairs of definitions that are compared already, or being compared.
+    /// The pairs of definitions, as indexes into `types`, whose comparison has begun.
     seen: BTreeSet<(usize, usize)>,
 }
 
@@ -129,7 +130,8 @@ impl Comparison<'_> {
                 check_variants(new, old, &owner)?;
                 self.members(new, old, "variant", &owner)
             }
-            // A newtype becomes a tuple when it gains a `Since`.
+            // A newtype becomes a tuple when it gains a `Since` field. So a tuple with one stored
+            // element is compared as that element.
             (Part::Tuple(new), _) if stored(new).count() == 1 => {
                 stored(new).try_for_each(|(_, new)| self.parts(new, old, place))
             }
@@ -160,8 +162,8 @@ impl Comparison<'_> {
     }
 }
 
-/// The elements of a tuple with their numbers, without `Since` and `Before` in versions that lack
-/// them.
+/// Returns the stored elements of a tuple, with their positions. A `Since` or `Before` element that
+/// this version lacks appears as an empty tuple, and is left out.
 fn stored(parts: &[Part]) -> impl Iterator<Item = (usize, &Part)> {
     parts.iter().enumerate().filter(|(_, part)| !matches!(part, Part::Tuple(it) if it.is_empty()))
 }
@@ -170,6 +172,7 @@ fn has(members: &[Member], member: &Member) -> bool {
     members.iter().any(|it| it.is_named_like(member))
 }
 
+/// Checks that two structs have the same field names, in the same order.
 fn check_fields(new: &[Member], old: &[Member], owner: &str) -> Result<(), Difference> {
     let added = new.iter().find(|field| !has(old, field));
     let dropped = old.iter().find(|field| !has(new, field));
@@ -190,6 +193,8 @@ fn check_fields(new: &[Member], old: &[Member], owner: &str) -> Result<(), Diffe
     Err(Difference { text, kind })
 }
 
+/// Checks that two enums have the same variant names in the same order, up to the end of the
+/// shorter.
 fn check_variants(new: &[Member], old: &[Member], owner: &str) -> Result<(), Difference> {
     let Some((is, was)) = new.iter().zip(old).find(|(new, old)| !new.is_named_like(old)) else {
         return Ok(());

@@ -1,9 +1,9 @@
-//! Tracing a shape needs a valid value of some types, and a type may refuse every made-up sample.
-//! This module collects real values for those types.
+//! Collects real values for the types that reject every made-up sample.
 //!
-//! In `Set(AccountId, Role)`, tracing reaches `Role` only with a valid ID. So the first ID that a
-//! command or a snapshot has in that place is kept beside the shapes, and the next binary is traced
-//! with it.
+//! To *trace* a type is to discover its shape (its fields and variants) through its `Deserialize`.
+//! Sometimes that needs a valid value: in `Set(AccountId, Role)`, tracing reaches `Role` only after
+//! it has supplied a valid ID. So the first ID that occurs at that position in a command or a
+//! snapshot is stored with the shapes, as an *example*. The next binary is traced with it.
 
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -15,42 +15,51 @@ use super::{Part, Shape};
 use crate::fields::as_of;
 use crate::wire::{Item, Message};
 
-/// The most examples of a machine, and the most bytes of each.
+/// The maximum number of examples for one state machine.
 const MAX_EXAMPLES: usize = 64;
+/// The maximum size of an example.
 const MAX_BYTES: usize = 2 << 10;
 
 /// The example values that a state machine has encountered. Clones share them.
 #[derive(Clone, Default)]
-pub struct Examples(Arc<(Mutex<Vec<Vec<u8>>>, AtomicUsize)>);
+pub struct Examples(Arc<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    all: Mutex<Vec<Vec<u8>>>,
+    /// The length of `all`, which can be read without the lock.
+    count: AtomicUsize,
+}
 
 /// Looks for examples in the values of one type.
 pub struct Collector {
     examples: Examples,
+    /// Traces the type with the given examples.
     trace: fn(&[Vec<u8>]) -> Shape,
     version: u32,
-    /// The shape, as long as a part of it is unknown.
+    /// The shape while a part of it is still unknown. `None` once there is nothing left to collect.
     incomplete: Option<Shape>,
 }
 
 impl Examples {
     /// Returns the encoded examples, in the order in which they were added.
     pub fn all(&self) -> Vec<Vec<u8>> {
-        lock(&self.0.0).clone()
+        lock(&self.0.all).clone()
     }
 
     /// Returns the number of examples, without taking the lock.
     pub fn count(&self) -> usize {
-        self.0.1.load(Relaxed)
+        self.0.count.load(Relaxed)
     }
 
     /// Adds an example unless a limit forbids it. Returns whether it is in the collection now.
     pub fn add(&self, example: &[u8]) -> bool {
-        let all = &mut *lock(&self.0.0);
+        let all = &mut *lock(&self.0.all);
         let is_known = all.iter().any(|it| it == example);
         let is_added = !is_known && all.len() < MAX_EXAMPLES && example.len() <= MAX_BYTES;
         if is_added {
             all.push(example.to_vec());
-            self.0.1.store(all.len(), Relaxed);
+            self.0.count.store(all.len(), Relaxed);
         }
         is_known || is_added
     }
@@ -71,7 +80,7 @@ impl Collector {
         self.incomplete.is_none()
     }
 
-    /// Takes the examples that the commands of an entry have.
+    /// Collects examples from the commands of an entry.
     pub fn look_at_entry(&mut self, entry: &[u8]) {
         if !self.is_done()
             && let Some(Message::Request { commands, .. }) = Message::parse(entry)
@@ -84,7 +93,8 @@ impl Collector {
         }
     }
 
-    /// Takes the examples that an encoded value has.
+    /// Collects examples from an encoded value. After each one, it traces the type again, which may
+    /// reveal the next unknown part.
     pub fn look_at(&mut self, value: &[u8]) {
         while let Some(shape) = &self.incomplete
             && shape.element_before_unknown(value).is_some_and(|it| self.examples.add(&it))

@@ -14,12 +14,15 @@
 //! | `compare.rs` | says why one shape cannot read what another wrote |
 //! | `variants/` | finds the variants in an encoded value |
 //!
-//! The comparison has limits. Two elements of a tuple that have the same type have no names to tell
-//! them apart. Tracing makes a `Deserialize` fail, and one that unwraps its errors then panics. So
-//! a binary with `panic = "abort"` is traced only if it sets `CHECKS_TYPES`, and then only derived
-//! and standard types are given values: a tuple element that follows any other type is not
-//! compared. The backup of a `DiskMachine` has only the real values that were known when the backup
-//! began; a snapshot before the first backup collects them.
+//! The comparison has limits:
+//!
+//! - Two elements of a tuple that have the same type have no names to tell them apart.
+//! - Tracing makes a `Deserialize` fail, and one that unwraps its errors then panics. So a binary
+//!   with `panic = "abort"` is traced only if it sets `CHECKS_TYPES`. Even then, only derived and
+//!   standard types are given values, so a tuple element that follows any other type is not
+//!   compared.
+//! - The backup of a `DiskMachine` has only the real values that were known when the backup began.
+//!   A snapshot before the first backup collects them.
 
 mod compare;
 mod examples;
@@ -43,6 +46,7 @@ pub struct Shape {
     types: Vec<Definition>,
 }
 
+/// A node in the tree that describes a type.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Part {
@@ -58,10 +62,11 @@ enum Part {
     /// The fields of a struct or of a variant.
     Fields(Vec<Member>),
     Variants(Vec<Member>),
-    /// The definition at this place.
+    /// A reference to the definition at this index of `Shape::types`.
     Type(usize),
 }
 
+/// A named struct or enum.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 struct Definition {
     name: String,
@@ -77,10 +82,12 @@ struct Member {
 }
 
 impl Shape {
-    /// Returns what a part stands for, and the name of its type if it has one.
+    /// Follows references to definitions. Returns the resulting part, and the name of its type if
+    /// it has one.
     fn resolve<'a>(&'a self, mut part: &'a Part) -> (&'a Part, Option<&'a str>) {
         let mut name = None;
-        // A newtype may wrap another. Only a corrupted shape has a circle of them.
+        // A newtype may wrap another. The loop is bounded, because a corrupted shape may have a
+        // cycle.
         for _ in 0..=self.types.len() {
             let Part::Type(place) = part else { return (part, name) };
             let Some(definition) = self.types.get(*place) else { break };

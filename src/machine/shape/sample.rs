@@ -1,9 +1,15 @@
-//! This module makes up values for tracing the shape of a type. To see an element of a tuple, a
-//! probe has to supply the elements before it. Types may validate those, so there are several
-//! samples to try. With [`Dice`], a sample varies in every part, for checking the encoding.
+//! This module makes up values of any type, through a deserializer called [`Sample`]. It has two
+//! uses:
 //!
-//! A type may also panic at a sample. Where that would abort the process, a cautious sample is
-//! used: it gives values only to serde's own and to derived code, which return errors.
+//! - **Tracing the shape of a type.** To reach an element of a tuple, the tracer has to supply the
+//!   elements before it. A type may validate its input, so there are several numbered samples to
+//!   try.
+//! - **Checking that a type survives a round trip.** With [`Dice`], every part of a sample is
+//!   chosen pseudo-randomly.
+//!
+//! A type may also panic on a sample. Where that would abort the process, the sample is *cautious*:
+//! it gives values only to serde's own code and to derived code, both of which return errors
+//! instead.
 
 use std::any::type_name;
 use std::cell::{Cell, RefCell};
@@ -12,6 +18,7 @@ use jangada_files::internal::checksum::mix;
 use serde::de::value::{Error, U32Deserializer};
 use serde::de::{self, DeserializeSeed, Deserializer, Error as _, Visitor};
 
+/// Strings that common validating types accept, such as dates, URLs and UUIDs.
 const TEXTS: [&str; 9] = [
     "1",
     "a",
@@ -23,7 +30,7 @@ const TEXTS: [&str; 9] = [
     "1.0.0",
     "a@a.example",
 ];
-/// The lengths of ids, keys and hashes.
+/// The lengths of byte strings to try: those of common IDs, keys and hashes.
 const BYTES: [usize; 4] = [16, 32, 20, 12];
 /// How many samples there are.
 pub(super) const SAMPLES: usize = TEXTS.len();
@@ -31,53 +38,64 @@ pub(super) const SAMPLES: usize = TEXTS.len();
 /// end.
 const MAX_DEPTH: usize = 16;
 
-/// Below this depth, options and collections are empty.
+/// From this nesting depth on, options and collections are empty.
 const MAX_FILLED_DEPTH: usize = 12;
 
 /// The pseudo-random choices of a sample. They are recorded, so that a sample which a type refuses
 /// can be tried again with only its last choice changed.
 #[derive(Default)]
 pub(super) struct Dice {
+    /// The random numbers of the current sample.
     rolls: RefCell<Vec<u64>>,
+    /// How many of the `rolls` the current attempt has used.
     used: Cell<usize>,
+    /// How many random numbers were ever generated. It seeds the next one.
     count: Cell<u64>,
     /// Whether some fields of structs are left out, so that they get their `#[serde(default)]`.
     pub(super) omits_fields: Cell<bool>,
-    /// A number that half of all numbers have. The others are 0 or 1.
+    /// If set, half of all generated numbers have this value. The others are 0 or 1.
     pub(super) favorite: Cell<Option<i64>>,
-    /// A type that has asked for a self-describing format, after the struct or enum that has it.
+    /// Set when a type asks for a self-describing format: the name of the struct or enum that
+    /// contains the type, and the name of the type.
     pub(super) self_describing: Cell<Option<(&'static str, &'static str)>>,
 }
 
 impl Dice {
+    /// Returns a number below `sides`. It replays the next recorded roll, or else records a new
+    /// one.
     fn roll(&self, sides: usize) -> usize {
         let rolls = &mut *self.rolls.borrow_mut();
         let at = self.used.replace(self.used.get() + 1);
         if at == rolls.len() {
-            rolls.push(mix(mix(self.count.replace(self.count.get() + 1), 1), 2) >> 32);
+            let count = self.count.replace(self.count.get() + 1);
+            rolls.push(mix(mix(count, 1), 2) >> 32);
         }
         (rolls[at] as usize).checked_rem(sides).unwrap_or(0)
     }
 
+    /// Prepares an attempt that repeats the previous one, except for its last roll.
     pub(super) fn retry_last(&self) {
         self.rolls.borrow_mut().truncate(self.used.take().saturating_sub(1));
     }
 
+    /// Forgets all rolls, so that the next attempt makes a new sample.
     pub(super) fn begin_anew(&self) {
         self.used.set(0);
         self.retry_last();
     }
 }
 
-/// A deserializer that has a small value of any type.
+/// A deserializer that produces a small value of any type.
 #[derive(Clone, Copy)]
 pub(super) struct Sample<'a> {
+    /// Selects one of the `SAMPLES` fixed samples. It applies where there are no dice.
     number: usize,
     dice: Option<&'a Dice>,
     depth: usize,
     is_cautious: bool,
-    /// The name of the type that is being deserialized, and of the struct or enum that has it.
+    /// The name of the type that is being deserialized.
     receiver: &'static str,
+    /// The name of the struct or enum that contains that type.
     owner: &'static str,
 }
 
@@ -97,35 +115,41 @@ impl<'a> Sample<'a> {
 
     fn integer(self, usual: usize) -> i64 {
         let favorite = self.dice.and_then(|dice| dice.favorite.get());
-        favorite.filter(|_| self.choose(2, 0) == 1).unwrap_or_else(|| self.choose(2, usual) as i64)
+        match favorite {
+            Some(favorite) if self.choose(2, 0) == 1 => favorite,
+            _ => self.choose(2, usual) as i64,
+        }
     }
 
-    /// Returns how many elements an option or a collection has.
+    /// Returns how many elements an option or a collection gets: 0 or 1.
     fn length(self) -> usize {
         if self.depth < MAX_FILLED_DEPTH { self.choose(4, 0).min(1) } else { 0 }
     }
 
+    /// Deserializes a value for `seed` from this sample.
     pub(super) fn give_to<'de, T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value, Error> {
         seed.deserialize(Self { receiver: type_name::<T::Value>(), ..self })
     }
 
-    /// Returns the visitor, unless the sample is cautious and hand-written code would see its
-    /// value. Such code is the visitor itself, or converts the visitor's value to another type.
+    /// Returns the visitor, or an error if the sample is cautious and hand-written code would see
+    /// the value. That is so if the visitor is hand-written, or if its value is converted to
+    /// another type afterwards.
     fn admit<'de, V: Visitor<'de>>(self, visitor: V) -> Result<V, Error> {
         let name = type_name::<V>();
         let is_serdes = name.trim_start_matches('<').starts_with("serde_core::de::impls::");
         let is_direct = type_name::<V::Value>() == self.receiver;
         let is_safe = is_direct && (is_serdes || name.contains("::__Visitor"));
-        (is_safe || !self.is_cautious)
-            .then_some(visitor)
-            .ok_or_else(|| Error::custom("it may panic"))
+        if self.is_cautious && !is_safe {
+            return Err(Error::custom("it may panic"));
+        }
+        Ok(visitor)
     }
 
     fn deeper(self) -> Result<Self, Error> {
-        let deeper = (self.depth < MAX_DEPTH).then_some(Self { depth: self.depth + 1, ..self });
-        deeper.ok_or_else(|| {
-            Error::custom("the type is nested too deeply to generate a sample value")
-        })
+        if self.depth >= MAX_DEPTH {
+            return Err(Error::custom("the type is nested too deeply to generate a sample value"));
+        }
+        Ok(Self { depth: self.depth + 1, ..self })
     }
 
     fn repeated<'de, V: Visitor<'de>>(self, left: usize, visitor: V) -> Result<V::Value, Error> {
@@ -221,7 +245,8 @@ impl<'de> Deserializer<'de> for Sample<'_> {
         visitor: V,
     ) -> Result<V::Value, Error> {
         if self.is_cautious {
-            // Derived code takes a newtype as a sequence, too, and then names the type inside.
+            // Derived code also accepts a newtype as a sequence. That route reveals the name of the
+            // inner type, which `admit` needs.
             self.repeated(1, visitor)
         } else {
             visitor.visit_newtype_struct(self.deeper()?)
@@ -275,9 +300,12 @@ impl<'de> Deserializer<'de> for Sample<'_> {
     }
 }
 
+/// Supplies the elements of a sequence or a map, or the fields of a struct.
 struct Repeated<'a> {
     sample: Sample<'a>,
+    /// The number of remaining elements.
     left: usize,
+    /// Whether to leave out a quarter of the elements, at random.
     omits: bool,
 }
 
@@ -309,6 +337,7 @@ impl<'de> de::MapAccess<'de> for Repeated<'_> {
     }
 }
 
+/// Supplies the variant with this index, and then a sample as its content.
 struct Variant<'a>(u32, Sample<'a>);
 
 impl<'a, 'de> de::EnumAccess<'de> for Variant<'a> {

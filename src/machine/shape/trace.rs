@@ -1,9 +1,13 @@
 //! The tracer finds the shape of a type by watching what its `Deserialize` asks for.
 //!
-//! Each probe follows one path into the type, notes what is asked for at its end, and gives up with
-//! an error. So no value has to be completed, and a field that validates its input, such as a date,
-//! does not hide the fields after it. Only in a tuple must a probe supply the elements before the
-//! one that it is after.
+//! A *path* leads from the root of the type to one of its parts; each step is the index of a field,
+//! a variant or an element. A *probe* is a deserializer that follows one path, records what the
+//! type asks for at its end, and gives up with an error. The tracer sends one probe along each
+//! path.
+//!
+//! So no value has to be completed, and a field that validates its input, such as a date, does not
+//! hide the fields after it. Only in a tuple must a probe supply the elements before its target. It
+//! tries made-up *samples* for them, and then *examples*, which are real encoded values.
 
 use std::any::type_name;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -15,7 +19,7 @@ use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, Error as 
 use super::sample::{SAMPLES, Sample};
 use super::{Definition, Member, Part, Shape};
 
-/// What is nested more deeply than this is unknown.
+/// Parts that are nested more deeply than this are recorded as unknown.
 const MAX_DEPTH: usize = 64;
 /// A tuple longer than this is an array, and only its first element is traced.
 const MAX_TUPLE: usize = 16;
@@ -36,23 +40,28 @@ enum Found {
     Wrapper,
 }
 
+/// What a probe records on its way.
 #[derive(Default)]
 struct Notes {
     found: Option<Found>,
-    /// The name of the struct or enum that was found, and the name of its visitor, which tells it
-    /// from all others.
+    /// The name of the struct or enum that was found, and the type name of its visitor, which is
+    /// unique to that struct or enum.
     named: Option<(&'static str, &'static str)>,
-    /// Tells the last field or variant on the path from its siblings, but not from its aliases.
+    /// Identifies the last field or variant on the path. All aliases of a member get the same
+    /// value.
     member: Option<u64>,
-    /// How many elements were supplied and accepted, and whether the next one was refused.
+    /// How many supplied elements the type has accepted.
     accepted: usize,
+    /// Whether the type has rejected the next supplied element.
     is_refused: bool,
 }
 
 struct Tracer<'a> {
+    /// Runs the traced type's `Deserialize` on a probe.
     deserialize: fn(Probe<'_>),
     examples: &'a [Vec<u8>],
     is_cautious: bool,
+    /// The type name of the visitor of each definition in `types`, at the same index.
     visitors: Vec<&'static str>,
     types: Vec<Definition>,
 }
@@ -63,19 +72,21 @@ impl Shape {
         Self::traced::<T>(examples, cfg!(panic = "abort"))
     }
 
-    /// Traces a type. If that `is_cautious`, no hand-written code gets a value that it may panic
-    /// at. Nor does it get an example, which may be of another type.
+    /// Traces a type. If `is_cautious`, hand-written code gets no sample, because it might panic.
+    /// Examples are not used then either, because an example may be of another type.
     pub(super) fn traced<T: DeserializeOwned>(examples: &[Vec<u8>], is_cautious: bool) -> Self {
         let examples = if is_cautious { &[] } else { examples };
         let deserialize = |probe: Probe<'_>| drop(T::deserialize(probe));
         let mut tracer =
             Tracer { deserialize, examples, is_cautious, visitors: Vec::new(), types: Vec::new() };
-        Self { root: tracer.trace(&[]).0, types: tracer.types }
+        let (root, _) = tracer.trace(&[]);
+        Self { root, types: tracer.types }
     }
 }
 
 impl Tracer<'_> {
-    /// Follows a path. Each element that is refused on the way is tried with the next value.
+    /// Follows a path. If the type rejects a supplied element, this retries with the next sample or
+    /// example for that element, until none is left.
     fn probe(&self, path: &[usize]) -> Notes {
         let examples = self.examples;
         let is_cautious = self.is_cautious;
@@ -83,7 +94,7 @@ impl Tracer<'_> {
         loop {
             let mut notes = Notes::default();
             let probe = Probe { path, choices: &choices, examples, is_cautious, notes: &mut notes };
-            // A type that unwraps what it reads may not like a sample.
+            // A type that unwraps its errors may panic on a sample.
             catch_panics(true, || (self.deserialize)(probe));
             choices.resize(notes.accepted + 1, 0);
             choices[notes.accepted] += 1;
@@ -93,13 +104,19 @@ impl Tracer<'_> {
         }
     }
 
-    /// Returns the part at the end of a path, and the note on the member that leads to it.
+    /// Returns the part at the end of a path, and the `Notes::member` of the path's last field or
+    /// variant.
     fn trace(&mut self, path: &[usize]) -> (Part, Option<u64>) {
-        let notes = (path.len() <= MAX_DEPTH).then(|| self.probe(path));
-        let Some(Notes { found: Some(found), named, member, .. }) = notes else {
+        if path.len() > MAX_DEPTH {
+            return (Part::Unknown, None);
+        }
+        let Notes { found: Some(found), named, member, .. } = self.probe(path) else {
             return (Part::Unknown, None);
         };
         let Some((name, visitor)) = named else { return (self.enter(found, path), member) };
+
+        // A struct or enum is traced only once. It is registered before its parts are traced, which
+        // ends the recursion of a recursive type.
         let place = self.visitors.iter().position(|known| *known == visitor).unwrap_or_else(|| {
             let place = self.types.len();
             self.visitors.push(visitor);
@@ -110,6 +127,7 @@ impl Tracer<'_> {
         (Part::Type(place), member)
     }
 
+    /// Traces the children of what was found at `path`, and returns the complete part.
     fn enter(&mut self, found: Found, path: &[usize]) -> Part {
         let mut child = |step| self.trace(&[path, &[step]].concat()).0;
         match found {
@@ -149,10 +167,11 @@ impl Tracer<'_> {
     }
 }
 
-/// A deserializer that follows a path. Each step is the place of a field, a variant or an element.
+/// A deserializer that follows a path. Each step is the index of a field, a variant or an element.
 struct Probe<'a> {
     path: &'a [usize],
-    /// What to supply for each element before the path: a sample, or beyond those an example.
+    /// What to supply for each element that precedes a step. A value below `SAMPLES` is the number
+    /// of a sample, and a higher one selects an example.
     choices: &'a [usize],
     examples: &'a [Vec<u8>],
     is_cautious: bool,
@@ -178,7 +197,7 @@ impl<'de> Probe<'de> {
         Ok((*step, Self { path, ..self }))
     }
 
-    /// Supplies an element that comes before the path.
+    /// Supplies a value for an element that precedes the next step of the path.
     fn supply<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, Error> {
         let choice = self.choices.get(self.notes.accepted).copied().unwrap_or(0);
         self.notes.is_refused = true;
@@ -194,6 +213,7 @@ impl<'de> Probe<'de> {
         Ok(value)
     }
 
+    /// Records the name of a struct or enum, if the path ends here. `V` is the type's visitor.
     fn named<V>(self, name: &'static str) -> Self {
         if self.path.is_empty() {
             self.notes.named = Some((name, type_name::<V>()));
@@ -237,7 +257,8 @@ impl<'de> Deserializer<'de> for Probe<'de> {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_some(self.step(Found::Option)?.1)
+        let (_, probe) = self.step(Found::Option)?;
+        visitor.visit_some(probe)
     }
 
     fn deserialize_unit_struct<V: Visitor<'de>>(self, _: &str, it: V) -> Result<V::Value, Error> {
@@ -249,7 +270,8 @@ impl<'de> Deserializer<'de> for Probe<'de> {
         name: &'static str,
         visitor: V,
     ) -> Result<V::Value, Error> {
-        visitor.visit_newtype_struct(self.named::<V>(name).step(Found::Wrapper)?.1)
+        let (_, probe) = self.named::<V>(name).step(Found::Wrapper)?;
+        visitor.visit_newtype_struct(probe)
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -306,7 +328,8 @@ impl<'de> de::VariantAccess<'de> for Probe<'de> {
     }
 
     fn newtype_variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<T::Value, Error> {
-        seed.deserialize(self.step(Found::Wrapper)?.1)
+        let (_, probe) = self.step(Found::Wrapper)?;
+        seed.deserialize(probe)
     }
 
     fn tuple_variant<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, Error> {
@@ -318,7 +341,8 @@ impl<'de> de::VariantAccess<'de> for Probe<'de> {
     }
 }
 
-/// Gives samples for some elements, or for a key, and then the probe.
+/// Supplies values for the first `before` elements, or for a map's key, and then passes the probe
+/// on.
 struct Elements<'a> {
     before: usize,
     probe: Option<Probe<'a>>,
@@ -359,7 +383,8 @@ impl<'de> de::MapAccess<'de> for Elements<'de> {
         self.next(seed)
     }
 
-    /// The usual maps ask for both at once, so that their values can be traced without a key.
+    /// The usual maps ask for a key and a value at once. This skips the key, so that the value can
+    /// be traced without a valid key.
     fn next_entry_seed<K: DeserializeSeed<'de>, T: DeserializeSeed<'de>>(
         &mut self,
         key: K,
@@ -372,7 +397,7 @@ impl<'de> de::MapAccess<'de> for Elements<'de> {
     }
 }
 
-/// Gives the name of a field or a variant, and then the probe.
+/// Supplies the name of a field or a variant, and then passes the probe on to its content.
 struct Named<'a> {
     name: &'static str,
     probe: Option<Probe<'a>>,
@@ -381,7 +406,8 @@ struct Named<'a> {
 impl Named<'_> {
     fn identify<'de, K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<K::Value, Error> {
         let identifier = seed.deserialize(StrDeserializer::<Error>::new(self.name))?;
-        // Derived code reads a name as a variant of this enum, the same for all aliases.
+        // Derived code parses a name into a variant of the enum `__Field`. All aliases of a member
+        // give the same variant, so its discriminant identifies the member.
         if let Some(probe) = self.probe.as_mut().filter(|probe| probe.path.is_empty())
             && type_name::<K::Value>().ends_with("__Field")
         {

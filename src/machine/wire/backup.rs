@@ -22,7 +22,7 @@ use crate::wire::{self, Item, Outcome};
 const ENTRY: [u8; 3] = [0x7f, 2, 8];
 const QUERY: [u8; 3] = [0x7f, 1, 8];
 
-/// An entry of an import. Each can be repeated.
+/// A log entry of an import. Each step is idempotent, so it can be retried.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Step {
     /// Begins the import, and abandons any earlier one.
@@ -30,7 +30,8 @@ pub(crate) enum Step {
         description: Bytes,
         replace: bool,
     },
-    /// Adds bytes of the snapshot. Without any, it only shows that the import is not abandoned.
+    /// Adds bytes of the snapshot. An empty part is a keepalive, which shows that the sender is
+    /// still there.
     Part {
         offset: u64,
         bytes: Bytes,
@@ -53,15 +54,17 @@ pub(crate) enum Question {
     /// Asks whether the server has built the state of this import. The answer is an error if it
     /// never will.
     IsReady(u64),
-    /// Asks for the id and the latest entry of the import that is under way, if there is one.
+    /// Asks for the ID of the import in progress and the index of its latest entry, if there is an
+    /// import.
     Progress,
-    /// Begins an export in place of any other. Its result is a description.
+    /// Begins an export, which replaces any export in progress. The answer is the backup's
+    /// description.
     BeginExport,
     /// Asks for the next chunk of the export. After the last chunk, the answer is `None`.
     NextChunk,
     EndExport,
-    /// Asks for this description with the types that the state has shown since the export began. The
-    /// answer is `None` until the first chunk is ready.
+    /// Asks the server to update this description with the parts of types that it has discovered in
+    /// the state since the export began. The answer is `None` until the first chunk is ready.
     Describe(Bytes),
     /// Asks whether the server makes `Context::index` jump at an import. Release 0.1.1 does not
     /// understand the question.
@@ -95,7 +98,7 @@ fn encode(head: [u8; 3], message: &impl Serialize) -> Bytes {
     bytes.into()
 }
 
-/// Whether an entry begins like a step.
+/// Whether an entry has the prefix of an import's step.
 #[inline]
 pub(crate) fn is_of_import(entry: &[u8]) -> bool {
     entry.starts_with(&ENTRY)
@@ -108,7 +111,8 @@ pub(crate) fn is_step(entry: &[u8]) -> bool {
 
 /// Says what an entry does, if it is a step.
 pub(crate) fn describe_step(entry: &[u8]) -> Option<&'static str> {
-    Some(match Step::parse(entry)?.1 {
+    let (_, step) = Step::parse(entry)?;
+    Some(match step {
         Step::Begin { .. } => "begin an import",
         Step::Part { .. } | Step::Seal => "a part of an import",
         Step::Finish => "finish an import",
@@ -116,6 +120,7 @@ pub(crate) fn describe_step(entry: &[u8]) -> Option<&'static str> {
     })
 }
 
+/// Encodes the answer to a question.
 pub(crate) fn answer<T: Serialize>(result: &Result<T, String>) -> Bytes {
     let mut outcome = Vec::new();
     Outcome::done(Index(0)).put(&mut outcome);
@@ -123,7 +128,7 @@ pub(crate) fn answer<T: Serialize>(result: &Result<T, String>) -> Bytes {
     outcome.into()
 }
 
-/// Returns `None` if the server has not understood the message.
+/// Decodes the answer to a question. Returns `None` if the server has not understood the question.
 pub(crate) fn parse_answer<T: DeserializeOwned>(answer: &[u8]) -> Option<Result<T, String>> {
     let Outcome::Done { mut results, .. } = Outcome::parse(answer)? else { return None };
     let Item::Value(result) = results.next()? else { return None };

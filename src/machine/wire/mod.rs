@@ -1,9 +1,9 @@
 //! This module defines the bytes that the clients of a state machine send, and that its servers
 //! return. Entries are kept in logs, and outcomes in snapshots.
 //!
-//! Format 2 adds entries for times and versions, and all else keeps format 1. So binaries of
-//! release 0.1.0 (2026-12-26) understand a state machine that uses neither, and stop at the first
-//! entry of one that does.
+//! Format 2 adds entries for times and versions; all other messages keep format 1. So binaries of
+//! release 0.1.0 (2026-12-26) understand a state machine that uses neither times nor versions. They
+//! stop at the first entry of format 2.
 //!
 //! ```text
 //! message = 0x7f, 1,      ( 0, name                     an entry that opens a session
@@ -59,7 +59,7 @@ pub const AUDIT: Bytes = Bytes::from_static(&[MAGIC, FORMAT, 7]);
 pub const FOR_THE_NODE: [u8; 3] = [MAGIC, FORMAT, 3];
 /// The most bytes before the first item of an entry or an outcome.
 pub(crate) const MAX_HEAD_BYTES: usize = 23;
-/// The most bytes that an item has beside its value.
+/// The maximum size of the length prefix of an item.
 pub(crate) const MAX_ITEM_HEAD_BYTES: usize = 4;
 
 /// An entry or a query.
@@ -76,7 +76,7 @@ pub enum Message<'a> {
     Request {
         /// The ID of the client's session.
         session: u64,
-        /// The number of the request in its session. A retry has the same.
+        /// The number of the request in its session. A retry has the same number.
         serial: u64,
         /// The commands, in the order in which they are applied.
         commands: Items<'a>,
@@ -116,7 +116,7 @@ pub enum Outcome<'a> {
 /// One command, reply, query or answer in a message, or the reason why it is missing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Item<'a> {
-    /// The command or query could not be decoded, or was struck out or skipped.
+    /// The command or query could not be decoded, was blanked out by the leader, or was skipped.
     Unreadable,
     /// The result exceeds the size limit.
     TooLarge,
@@ -126,12 +126,13 @@ pub enum Item<'a> {
     Value(&'a [u8]),
 }
 
-/// Encoded items. One that is malformed is the last, and unreadable.
+/// An iterator over encoded items. A malformed item is returned as `Unreadable`, and ends the
+/// iteration.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Items<'a>(&'a [u8]);
 
 impl<'a> Message<'a> {
-    /// Returns the message, without its time, its new index and its new edition.
+    /// Parses a message, skipping the prefixes that carry an index, a time or an edition.
     pub fn parse(bytes: &'a [u8]) -> Option<Self> {
         let bytes = split_index(bytes).map_or(bytes, |(_, message)| message);
         let bytes = split_time(bytes).map_or(bytes, |(_, message)| message);
@@ -230,7 +231,8 @@ pub fn raise(version: u32) -> Bytes {
     second(2, version.into(), &[])
 }
 
-/// Returns the entry that opens a session, and puts a cluster that has had none at this version.
+/// Returns an entry that opens a session. If that is the cluster's first session, the cluster
+/// begins at `version`.
 pub(crate) fn found(machine: &[u8], version: u32) -> Bytes {
     let mut name = Vec::new();
     put_number(machine.len() as u64, &mut name);
@@ -238,6 +240,7 @@ pub(crate) fn found(machine: &[u8], version: u32) -> Bytes {
     second(3, version.into(), &name)
 }
 
+/// Encodes a message of format 2, which consists of a kind, a number and further bytes.
 fn second(kind: u8, number: u64, rest: &[u8]) -> Bytes {
     // Allocate the exact size, so that `Bytes` can take the vector over without allocating again.
     let digits = (u64::BITS - (number | 1).leading_zeros()).div_ceil(7) as usize;
@@ -276,7 +279,7 @@ pub fn request<'a>(
     bytes.into()
 }
 
-/// Returns a query; without a value, one that only shows that reading is possible.
+/// Encodes a query. Without a value, the query only checks that the cluster can be read.
 pub fn query(machine: &str, query: Option<&[u8]>) -> Bytes {
     let mut bytes = named(2, machine);
     if let Some(query) = query {
@@ -292,10 +295,12 @@ pub(crate) fn long_query(machine: &str, value: &[u8]) -> Bytes {
 
 /// Whether a query is [long](long_query).
 pub(crate) fn is_long(query: &[u8]) -> bool {
+    // A long query has an extra item, a zero byte, after its value.
     query.ends_with(&[0])
         && matches!(Message::parse(query), Some(Message::Query { query, .. }) if query.count() > 1)
 }
 
+/// Begins a message of format 1 with its kind and the name of the state machine.
 fn named(kind: u8, machine: &str) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(64);
     bytes.extend([MAGIC, FORMAT, kind]);
@@ -318,7 +323,7 @@ impl<'a> Outcome<'a> {
         }
     }
 
-    /// Returns the outcome of something that is done, to which results can be appended.
+    /// Returns a `Done` outcome without results. Results can be appended to its encoding.
     pub(crate) fn done(index: Index) -> Self {
         Self::Done { index, results: Items::default() }
     }
@@ -356,10 +361,12 @@ impl Item<'_> {
 /// Appends a reply or an answer as an item.
 pub(crate) fn put_result(result: &impl Serialize, bytes: &mut Vec<u8>) {
     let start = bytes.len();
-    // Most lengths take one byte, so that the value can be written in its place.
+    // Reserve one byte for the length, which is enough for most values, and encode the value in
+    // place.
     bytes.push(0);
     let written = value::append(result, bytes).map(|()| bytes.len() - start - 1);
     let failure = match written {
+        // The prefix is 3 + length, and a varint below 128 takes one byte.
         Ok(length @ ..125) => {
             bytes[start] = 3 + length as u8;
             return;

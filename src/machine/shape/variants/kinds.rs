@@ -16,7 +16,8 @@ const MAX_DEPTH: usize = 4;
 impl Shape {
     /// Returns all kinds that a value can have.
     pub fn kinds(&self) -> Vec<String> {
-        self.kinds_of(self.part_with_kind().1, 0)
+        let (_, part) = self.part_with_kind();
+        self.kinds_of(part, 0)
     }
 
     /// Returns the kind of an encoded value.
@@ -28,8 +29,8 @@ impl Shape {
         }
     }
 
-    /// Returns the variants of all enums in this shape whose names the other one lacks, as
-    /// `Status::Dead`.
+    /// Returns the variants, of all enums in this shape, whose names do not occur in `other`. Each
+    /// is written like `Status::Dead`.
     pub fn variants_beyond(&self, other: &Self) -> Vec<String> {
         let known: BTreeSet<_> = other.variants().flat_map(|(_, it)| &it.names).collect();
         let is_new = |variant: &Member| !variant.names.iter().any(|name| known.contains(name));
@@ -44,7 +45,8 @@ impl Shape {
         })
     }
 
-    /// Returns the part that decides the kind, after those that are encoded before it.
+    /// Returns the parts that are encoded before the part that decides the kind, and that part
+    /// itself.
     fn part_with_kind(&self) -> (Vec<&Part>, &Part) {
         let mut parts: Vec<_> = match self.resolve(&self.root).0 {
             Part::Fields(fields) => fields.iter().map(|field| &field.part).collect(),
@@ -57,7 +59,8 @@ impl Shape {
         (parts, part)
     }
 
-    /// Returns the names and the contents of what a part can be, in the order of their tags.
+    /// Returns the name and the content of each alternative of an enum, an option or a `bool`, in
+    /// the order of their tags. Returns `None` for any other part.
     fn choices<'a>(&'a self, part: &'a Part, depth: usize) -> Option<Vec<(String, &'a Part)>> {
         let empty = |name: &str| (name.to_owned(), &Part::Unknown);
         match self.resolve(part).0 {
@@ -81,10 +84,9 @@ impl Shape {
 
     fn kind_in(&self, part: &Part, mut value: &[u8], depth: usize) -> String {
         let choices = self.choices(part, depth).unwrap_or_default();
-        let chosen = number(&mut value).ok().and_then(|tag| choices.get(tag));
-        let kind =
-            chosen.map(|(name, content)| nest(name, &self.kind_in(content, value, depth + 1)));
-        kind.unwrap_or_default()
+        let Ok(tag) = number(&mut value) else { return String::new() };
+        let Some((name, content)) = choices.get(tag) else { return String::new() };
+        nest(name, &self.kind_in(content, value, depth + 1))
     }
 }
 

@@ -5,11 +5,12 @@ mod kinds;
 
 use super::{Part, Shape};
 
-/// What is nested more deeply than this is not looked at.
+/// A walk ends at parts that are nested more deeply than this.
 const MAX_DEPTH: usize = 256;
 
 /// Why a walk ends early.
 enum End {
+    /// The value has a variant that the shape lacks.
     UnknownVariant,
     /// The shape does not say how long the next part is.
     Lost,
@@ -18,12 +19,12 @@ enum End {
 }
 
 impl Shape {
-    /// Whether a value, which a later shape has encoded, has a variant that this one lacks.
+    /// Whether a value, which a newer binary may have encoded, has a variant that this shape lacks.
     pub fn lacks_variant_of(&self, mut value: &[u8]) -> bool {
         matches!(self.walk(&self.root, &mut value, 0), Err(End::UnknownVariant))
     }
 
-    /// Returns the first element of a value that is followed by an unknown part.
+    /// Returns the encoding of the first element in a value that is followed by an unknown part.
     pub(super) fn element_before_unknown(&self, mut value: &[u8]) -> Option<Vec<u8>> {
         match self.walk(&self.root, &mut value, 0) {
             Err(End::LostBehind(element)) => Some(element),
@@ -31,6 +32,8 @@ impl Shape {
         }
     }
 
+    /// Walks the elements of a tuple or of a map entry. At an unknown element, it returns the
+    /// encoding of the preceding one in `End::LostBehind`.
     fn walk_elements<'a>(
         &self,
         parts: impl IntoIterator<Item = &'a Part>,
@@ -47,6 +50,7 @@ impl Shape {
         })
     }
 
+    /// Advances `bytes` past one encoded value of `part`.
     fn walk(&self, part: &Part, bytes: &mut &[u8], depth: usize) -> Result<(), End> {
         let inner = |part, bytes: &mut &[u8]| self.walk(part, bytes, depth + 1);
         match self.resolve(part).0 {
@@ -59,10 +63,13 @@ impl Shape {
                     "f32" => 4,
                     "f64" => 8,
                     "string" | "bytes" | "char" => number(bytes)?,
+                    // All other integers are varints, in which each byte but the last has its high
+                    // bit set.
                     _ => 1 + bytes.iter().take_while(|byte| **byte >= 0x80).count(),
                 };
                 bytes.split_off(..length).map(drop).ok_or(End::Lost)
             }
+            // An option is encoded like a list of at most one element.
             Part::Option(part) | Part::List(part) => {
                 (0..count(bytes)?).try_for_each(|_| inner(part, bytes))
             }
@@ -71,12 +78,14 @@ impl Shape {
             Part::Tuple(parts) => self.walk_elements(parts, bytes, depth),
             Part::Fields(fields) => fields.iter().try_for_each(|field| inner(&field.part, bytes)),
             Part::Variants(all) => {
-                inner(&all.get(number(bytes)?).ok_or(End::UnknownVariant)?.part, bytes)
+                let variant = all.get(number(bytes)?).ok_or(End::UnknownVariant)?;
+                inner(&variant.part, bytes)
             }
         }
     }
 }
 
+/// Reads a varint.
 fn number(bytes: &mut &[u8]) -> Result<usize, End> {
     let (number, rest) = postcard::take_from_bytes(bytes).map_err(|_| End::Lost)?;
     *bytes = rest;
