@@ -2,13 +2,13 @@
 //! make. Each can be switched on in jangada's own code, to teach what a rule is for, and to prove
 //! that the simulation would catch its violation.
 //!
-//! Wherever a bug would change the behaviour, the code asks whether it is on, which reads a
-//! thread-local variable. Without one of two Cargo features, the answer is a constant `false`, and
-//! the check is compiled out.
+//! Wherever a bug would change the behavior, the code asks whether that bug is on, which reads a
+//! thread-local variable. Unless one of the following Cargo features is enabled, the answer is a
+//! constant `false`, and the check is compiled out.
 //!
 //! - With the feature `lessons`, which `jangada-lab` turns on, the command `bug` enables one bug
-//!   for one run. Only the supervisor of a sandbox in virtual time sets the variable, so no server
-//!   that has a real clock can have one.
+//!   for one run. Only the supervisor of a sandbox in virtual time sets the variable, so a server
+//!   with a real clock never has a bug enabled.
 //! - With the feature `museum`, each thread can have one bug enabled, too. The environment variable
 //!   `JANGADA_BUG` sets the initial one, and `switch_on` changes it.
 //!
@@ -39,9 +39,9 @@ pub struct BugInfo {
     pub module: &'static str,
     /// Where the bug was seen, or the rule that it violates.
     pub source: &'static str,
-    /// The property that is expected to be violated first, by its name in reports;
-    /// [`FOUND_BY_TEST`] if the simulation would need too many seeds, and a test of the module
-    /// finds it, or if the bug is in code that only `jangada sim --whole` runs.
+    /// The property that is expected to be violated first, as it is named in reports. It is
+    /// [`FOUND_BY_TEST`] in two cases: the simulation would need too many seeds, so a test of the
+    /// module finds the bug; or the bug is in code that only `jangada sim --whole` runs.
     pub breaks: &'static str,
 }
 
@@ -97,7 +97,7 @@ mod switch {
     }
 
     /// Reads the bug that `JANGADA_BUG` names. Panics on an unknown name, because a run without the
-    /// bug would otherwise pass for one with it.
+    /// bug could otherwise be mistaken for a run with it.
     fn from_environment() -> Option<Bug> {
         let name = std::env::var("JANGADA_BUG").ok()?;
         match name.parse() {

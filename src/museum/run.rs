@@ -1,15 +1,16 @@
-//! Each sandbox run can enable one bug, which is stored in a thread-local variable during the run.
+//! Each sandbox run can enable one of the museum's deliberate bugs, which is stored in a
+//! thread-local variable during the run.
 
 use std::cell::Cell;
 
 use crate::{Bug, enabled};
 
-/// What a user is told wherever a bug that [needs the whole server](Bug::needs_whole_server) is
-/// offered.
+/// The note that accompanies every mention of a bug that
+/// [needs the whole server](Bug::needs_whole_server).
 pub const ONLY_IN_WHOLE_SERVER: &str =
     "Only `jangada sim --whole` shows this bug, in a build with the feature `museum`.";
 
-/// Whether a sandbox of this build can have a bug.
+/// Whether a sandbox of this build can enable a bug.
 pub const fn is_available(in_virtual_time: bool) -> bool {
     cfg!(feature = "museum") || cfg!(feature = "lessons") && in_virtual_time
 }
@@ -18,8 +19,9 @@ thread_local! {
     pub(crate) static OF_RUN: Cell<Option<Bug>> = const { Cell::new(None) };
 }
 
-/// Sets the bug of the run that this thread is executing, which takes the place of the thread's
-/// own. Returns the one before. Whoever switches between runs keeps it for each of them.
+/// Sets the bug of the run that this thread is executing, and returns the previous one. It
+/// overrides the bug that is enabled for the whole thread. A caller that switches between runs must
+/// save and restore the bug of each run.
 pub fn replace_bug_of_run(bug: Option<Bug>) -> Option<Bug> {
     OF_RUN.replace(bug)
 }
