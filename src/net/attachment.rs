@@ -29,7 +29,7 @@ pub enum Audit {
         index: Index,
         /// The hash of the state.
         hash: u64,
-        /// An answer is wanted even if the receiver has the same state.
+        /// Whether the receiver must answer even if it has the same state.
         vote: bool,
     },
     /// The sender has the same state after this entry.
@@ -41,20 +41,20 @@ pub enum Audit {
     Outvoted(Index),
     /// The sender's disk is full, except for the space that it keeps in reserve.
     DiskFull,
-    /// A majority of the disks is full: the log may use the reserve up to this entry.
+    /// A majority of the disks is full, so the log may use the reserved space up to this entry.
     SpendReserve(Index),
-    /// The sender's disk has lost this chunk of its snapshot.
+    /// Asks for a chunk of the sender's snapshot, which the sender's disk has lost.
     ChunkWanted(ChunkId),
     /// The bytes of a chunk that the receiver's disk has lost.
     Chunk(Bytes),
     /// The sender does not have the chunk that the receiver's disk has lost.
     NoChunk(ChunkId),
-    /// The sender replaces its snapshot, because nobody else has a chunk that its disk has lost. It
-    /// wants to know which chunks the receiver's latest snapshot consists of.
+    /// Asks for the list of chunks in the receiver's latest snapshot. The sender must replace its
+    /// own snapshot, because its disk has lost a chunk that no other server has.
     SnapshotWanted {
         /// The snapshot has to cover this entry.
         covers: Index,
-        /// The page of the list of chunks.
+        /// The number of the requested page of the list.
         page: u32,
     },
     /// A page of the list of the chunks of the sender's latest snapshot.
@@ -63,7 +63,7 @@ pub enum Audit {
         last_included: Position,
         /// The number of the page.
         page: u32,
-        /// The page.
+        /// The contents of the page.
         list: Bytes,
     },
 }

@@ -22,8 +22,8 @@ pub enum Request {
 // The names are for the query parameters of HTTP. Frames have the number of the variant.
 #[serde(rename_all = "snake_case")]
 pub enum Consistency {
-    /// The read sees every write that was acknowledged before it began, whatever clocks do (thesis
-    /// 6.4).
+    /// The read sees every write that was acknowledged before it began, regardless of any clock
+    /// (Raft thesis, section 6.4).
     #[default]
     Linearizable,
     /// The read is linearizable without contacting a majority for each read, provided that no two
@@ -37,8 +37,8 @@ pub enum Consistency {
 /// The answer to a call that was carried out.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Response {
-    /// The command's index in the log. For a read, an index up to which the state had been applied,
-    /// at least.
+    /// The command's index in the log. For a read, the state had been applied at least up to this
+    /// index.
     pub index: Index,
     /// The answer of the state machine.
     pub answer: Bytes,

@@ -1,7 +1,7 @@
-//! A cluster that is bootstrapped a second time has the same uuid, certificates and settings as
-//! before. Its [`Charter`] distinguishes the two bootstraps: it lists a random number for the disk
-//! of each initial member. This module has the data types, and `peers/bootstrap/` says how servers
-//! agree on a charter.
+//! A cluster that is bootstrapped a second time has the same UUID, certificates and settings as
+//! before. Its [`Charter`] distinguishes the two bootstraps. Each initial member (or *founder*)
+//! draws a random number for its disk, and the charter lists these disk numbers. This module has
+//! the data types, and `peers/bootstrap/` says how servers agree on a charter.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,13 +13,13 @@ use jangada_raft::ServerId;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-/// The number of a disk that an older release has formatted or uses. Such a release knows nothing
-/// of charters.
+/// The disk number that stands for a disk which an older release has formatted or uses. Such a
+/// release knows nothing of charters.
 pub(crate) const OLD_DISK: Uuid = Uuid::nil();
 
-/// The founders that may take part in the first election, each with the random number that its disk
-/// has drawn. A charter of a later round replaces one that was not used. The empty charter is that
-/// of a cluster that an older release has bootstrapped.
+/// The initial members that may take part in the first election, each with its disk number. A
+/// charter of a later round replaces one that was not used. A cluster that an older release has
+/// bootstrapped has the empty charter.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Charter {
     pub(crate) round: u32,
@@ -29,19 +29,20 @@ pub(crate) struct Charter {
 /// What one end of a connection tells the other about its bootstrap.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct BootstrapStatus {
-    /// The number of its disk, if it began as a founder with an empty log.
+    /// The sender's disk number, if it began as an initial member with an empty log.
     pub(crate) disk: Option<Uuid>,
     pub(crate) charter: Option<Charter>,
     pub(crate) stage: Stage,
 }
 
-/// Whether an end may still change its charter.
+/// Whether one end of a connection may still change its charter.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) enum Stage {
     /// The end may change its charter, because it has no data of any cluster yet.
     #[default]
     Open,
-    /// The end keeps its charter, because it has entries, an election or an answer under it.
+    /// The end must keep its charter, because it has already used it: for log entries, in an
+    /// election, or in an answer.
     Final,
     /// The end has announced no status, like the servers of older releases. Its log may be empty or
     /// not.
@@ -57,15 +58,16 @@ pub(crate) struct Record {
 }
 
 impl Charter {
-    /// The bootstrap ID: a random uuid, which changes if any of the disks is replaced. A cluster
-    /// has none if an older release took part in bootstrapping it, because that release could not
-    /// keep it.
+    /// The bootstrap ID: a random UUID, which changes if any of the disks is replaced. A cluster
+    /// has no ID if an older release took part in bootstrapping it, because that release could not
+    /// store one.
     pub(crate) fn id(&self) -> Option<Uuid> {
         let has_id = !self.disks.is_empty() && !self.names(OLD_DISK);
         let bits = self.disks.values().fold(0, |bits, disk| bits ^ disk.as_u128());
         has_id.then(|| uuid::Builder::from_random_bytes(bits.to_be_bytes()).into_uuid())
     }
 
+    /// Whether the charter lists this disk number.
     pub(crate) fn names(&self, disk: Uuid) -> bool {
         self.disks.values().any(|named| *named == disk)
     }
@@ -85,7 +87,8 @@ impl BootstrapStatus {
         self.stage == Stage::Open
     }
 
-    /// Whether the two ends are of different bootstraps for good.
+    /// Whether the two ends belong to different bootstraps, and neither can still change its
+    /// charter.
     pub(crate) fn conflicts_with(&self, other: &Self) -> bool {
         if is_on(Bug::FoundingsMerge) {
             return false;
@@ -93,7 +96,9 @@ impl BootstrapStatus {
         !self.is_open() && !other.is_open() && self.id() != other.id()
     }
 
-    /// Whether one of the two may vote for the other in the first election.
+    /// Whether the two ends may vote for each other in the first election. They must have the same
+    /// charter, which lists both of their disks, or else both have a charter without a bootstrap
+    /// ID.
     pub(crate) fn bootstraps_with(&self, other: &Self) -> bool {
         let (Some(own), Some(others)) = (&self.charter, &other.charter) else { return false };
         let is_named = |end: &Self| end.disk.is_some_and(|disk| own.names(disk));
@@ -127,7 +132,10 @@ impl FromStr for Record {
             "-" => BTreeMap::new(),
             list => list.split(',').map(named).collect::<Option<_>>().ok_or(())?,
         };
-        let disk = (disk != "-").then(|| disk.parse()).transpose().map_err(drop)?;
+        let disk = match disk {
+            "-" => None,
+            number => Some(number.parse().map_err(drop)?),
+        };
         Ok(Self { disk, charter: Charter { round: round.parse().map_err(drop)?, disks } })
     }
 }

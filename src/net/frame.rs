@@ -28,7 +28,8 @@ pub fn write_frame(out: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>)) {
 }
 
 /// Appends the beginning of a frame to `out`. `front` writes the first part of the contents, and
-/// returns the remaining bytes, which this returns in turn for the caller to send without a copy.
+/// returns the remaining bytes. This function returns those bytes, so that the caller can send them
+/// without a copy.
 pub(super) fn write_frame_front<'a>(
     out: &mut Vec<u8>,
     front: impl FnOnce(&mut Vec<u8>) -> &'a [u8],
@@ -42,8 +43,8 @@ pub(super) fn write_frame_front<'a>(
     rest
 }
 
-/// Whether this is the error for a frame that is larger than allowed. Errors of TLS have the same
-/// kind.
+/// Whether this is the error for a frame that is larger than allowed. The `ErrorKind` does not
+/// tell, because TLS errors have the same kind.
 pub(super) fn is_too_large(error: &io::Error) -> bool {
     matches!(error.get_ref(), Some(source) if source.is::<LengthDelimitedCodecError>())
 }
@@ -80,12 +81,15 @@ impl FrameReader {
     /// If the frame is larger than allowed.
     pub fn next_frame(&mut self) -> io::Result<Option<Bytes>> {
         let frame = self.codec.decode(&mut self.buffer)?.map(BytesMut::freeze);
-        Ok(frame.inspect(|frame| self.was_large = frame.len() > READ_BYTES))
+        if let Some(frame) = &frame {
+            self.was_large = frame.len() > READ_BYTES;
+        }
+        Ok(frame)
     }
 
-    /// How many bytes of a frame have been received when [`next_frame`](Self::next_frame) returns
-    /// `None`. The buffer may have room for all of it, but the rest has not been written to, and
-    /// takes no memory yet.
+    /// The number of bytes received of an incomplete frame, after [`next_frame`](Self::next_frame)
+    /// has returned `None`. The buffer may have capacity for the whole frame, but the unwritten
+    /// rest takes no physical memory yet.
     pub(super) fn pending_bytes(&self) -> usize {
         self.buffer.len()
     }
@@ -97,9 +101,10 @@ impl FrameReader {
 
     /// Reads some more bytes. Returns how many; 0 at the end of the stream.
     pub(super) async fn fill(&mut self, stream: &mut (impl AsyncRead + Unpin)) -> io::Result<u64> {
-        // Growing the buffer copies it. The codec makes room for a whole frame as soon as it has
-        // its length, so little is read before that if the frame is likely to be large, and
-        // nothing grows near its end.
+        // Growing the buffer copies its contents. The codec reserves space for a whole frame as
+        // soon as it knows the length. So if the next frame is likely to be large, read only a
+        // little before that happens. And near the end of a large frame, use up the spare capacity
+        // instead of growing the buffer.
         let pending = self.buffer.len();
         let spare = self.buffer.capacity() - self.buffer.len();
         if spare == 0 || spare.max(pending) < MIN_SPARE_CAPACITY {

@@ -1,11 +1,11 @@
 //! Every connection begins with a handshake, in which the two ends identify themselves and agree on
 //! a wire version. This module has its messages and their encoding.
 //!
-//! The end that connected sends a greeting; the other accepts the connection or refuses it with a
-//! reason. Both frames begin with eight bytes of magic. A greeting continues with the oldest and
-//! the latest wire version that its sender speaks, two bytes each, little-endian. Up to here it is
-//! the same in every version. The rest is a [`Hello`], and a reply is a [`Reply`], in postcard's
-//! wire format.
+//! The end that connected sends a *greeting*. The other end replies with a *welcome*, or refuses
+//! the connection with a reason. Both frames begin with eight bytes of magic. A greeting continues
+//! with the oldest and the latest wire version that its sender speaks, two bytes each,
+//! little-endian. Up to here, a greeting is the same in every version. The rest of a greeting is a
+//! [`Hello`], and the rest of a reply is a [`Reply`], both in postcard's wire format.
 //!
 //! Optional fields follow, in this order. Later versions may append more, which this one ignores.
 //!
@@ -35,10 +35,11 @@ use crate::version::WIRE_VERSION;
 const MAGIC: [u8; 8] = *b"jangada\0";
 /// The oldest wire version that is still supported.
 pub(super) const OLDEST_VERSION: u16 = 1;
-/// The feature level that a server understands if it names none, like those of release 0.1.0
+/// The feature level that is assumed for a server that announces none, like those of release 0.1.0
 /// (2026-12-25).
 pub(super) const FIRST_LEVEL: u32 = 1;
-/// Takes the place of the name of a state machine if there is none, but something follows.
+/// The placeholder for a missing state machine name, if further fields follow. It is not valid
+/// UTF-8.
 const NO_NAME: &[u8] = &[0xff];
 
 /// The greeting, sent by the end that connects.
@@ -54,9 +55,9 @@ pub struct Hello {
     pub lane: Lane,
     /// Where the connecting end can be reached itself.
     pub advertise: AdvertisedAddresses,
-    /// A client's token, for when certificates do not admit it.
+    /// A client's token, for a client that is not authenticated by a certificate.
     pub token: Option<String>,
-    /// The founders of its cluster, as recorded on its disk; empty if unknown.
+    /// The initial members of the sender's cluster, as recorded on its disk; empty if unknown.
     #[serde(skip)]
     pub founders: Vec<ServerId>,
 }
@@ -70,8 +71,8 @@ pub enum Role {
     Client(String),
 }
 
-/// What a connection between servers carries. No heartbeat waits for bulk data, which has its own
-/// connection.
+/// What a connection between servers carries. Bulk data has its own connection, so that it never
+/// delays a heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub enum Lane {
     /// Raft messages.
@@ -94,12 +95,13 @@ pub struct AdvertisedAddresses {
 pub(super) enum Claim {
     /// The end names no machine, as in release 0.1.0 (2026-12-25).
     Nothing,
-    /// A client that compares the server's name with what each of its calls is for.
+    /// The end is a client that accepts any state machine. It checks the server's name for each
+    /// call instead.
     Any,
     Machine(MachineName),
 }
 
-/// What follows a greeting or a reply.
+/// The optional fields that follow a greeting or a reply.
 #[derive(Clone, Debug)]
 pub(super) struct Appendix {
     /// The newest feature level that the sender understands.
@@ -144,7 +146,7 @@ pub enum ConnectionRefused {
          connect to itself"
     )]
     SameServer,
-    /// The certificate does not have this name, which the greeting implies.
+    /// The certificate is not valid for this name, which is the identity that the greeting claims.
     #[error("the certificate is not for `{0}`: create one with `jangada cert`")]
     Certificate(String),
     /// The client has neither a certificate of the cluster nor a valid token.
@@ -159,8 +161,8 @@ pub enum ConnectionRefused {
     /// The connection limit is reached.
     #[error("its connection limit is reached: try again later")]
     Full,
-    /// The two clusters have the same uuid but different founders: each could have a majority of
-    /// its own.
+    /// The two clusters have the same UUID but different initial members: each could have a
+    /// majority of its own.
     #[error(
         "one was bootstrapped by {}, the other by {}: these are two clusters, and one would lose its \
          files to the other. Keep the server that has the files that you need; move the data \
@@ -197,9 +199,8 @@ pub enum HandshakeError {
 }
 
 impl AdvertisedAddresses {
-    /// Replaces unspecified addresses (such as `0.0.0.0`) by the one that the connection comes
-    /// from: a process that listens on every address does not know at which of them others reach
-    /// it.
+    /// Replaces unspecified addresses (such as `0.0.0.0`) by the source address of the connection.
+    /// A process that listens on all its addresses does not know which of them others can reach.
     pub(super) fn resolve_unspecified(self, from: SocketAddr) -> Self {
         let reached = |address: String| match address.parse::<SocketAddr>() {
             Ok(any) if any.ip().is_unspecified() => {
@@ -223,18 +224,19 @@ impl Claim {
 impl Appendix {
     pub(super) fn encode(self, out: &mut Vec<u8>) {
         out.extend(to_postcard(&self.level));
-        let tells = self.status.stage != Stage::Unannounced;
+        let has_status = self.status.stage != Stage::Unannounced;
         match self.claim {
-            Claim::Nothing if tells => out.extend(to_postcard(&NO_NAME)),
+            Claim::Nothing if has_status => out.extend(to_postcard(&NO_NAME)),
             Claim::Nothing => {}
             Claim::Any => out.extend(to_postcard(&"")),
             Claim::Machine(name) => out.extend(to_postcard(&name.as_str())),
         }
-        if tells {
+        if has_status {
             out.extend(to_postcard(&self.status));
         }
     }
 
+    /// Decodes the fields. Those that an older sender has left out get their defaults.
     fn decode(bytes: &[u8]) -> Result<Self, HandshakeError> {
         let (level, rest) = postcard::take_from_bytes(bytes).unwrap_or((FIRST_LEVEL, &[]));
         let (name, rest) = postcard::take_from_bytes(rest).unwrap_or((NO_NAME, &[]));
@@ -262,8 +264,8 @@ impl Hello {
         if !self.founders.is_empty() || appendix.is_some() {
             out.extend(to_postcard(&self.founders));
         }
-        if let Some(frame) = appendix {
-            frame.encode(out);
+        if let Some(appendix) = appendix {
+            appendix.encode(out);
         }
     }
 

@@ -60,7 +60,8 @@ pub impl LinkRule {
         self.latency.saturating_add(self.jitter).saturating_add(delayed)
     }
 
-    /// Draws what happens to one message. Takes random numbers only for what the rule makes random.
+    /// Decides at random what happens to one message. It draws no random numbers for the faults
+    /// that the rule has switched off.
     fn sample(&self, rng: &mut dyn RandomSource) -> LinkOutcome {
         if self.cut {
             return LinkOutcome::Dropped("the link is cut");

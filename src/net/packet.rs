@@ -183,8 +183,9 @@ impl Frame {
         &[]
     }
 
-    /// Returns whether these bytes can be a frame of a client: a keepalive or a call. Other headers
-    /// can be as long as the frame, and take up to a fifth of a second to decode.
+    /// Returns whether these bytes can be a client's frame: a ping, a pong, a write or a read. This
+    /// check comes before decoding, because other headers can be as long as the frame, and take up
+    /// to 0.2 s to decode.
     pub(super) fn may_be_from_client(bytes: &[u8]) -> bool {
         matches!(bytes, [0 | 1 | 6 | 7, ..])
     }
@@ -239,6 +240,8 @@ impl Packet {
             Packet::Message { message, attachment: Attachment::Entries(entries) } => {
                 let count = u32::try_from(entries.len()).expect("invariant: a batch is bounded");
                 write_postcard(out, &Header::Entries(*message, count));
+                // Each command is copied only when a further entry follows it. The last one is
+                // returned.
                 for entry in entries.iter() {
                     out.extend_from_slice(rest);
                     rest = write_entry_header(out, entry);
@@ -288,7 +291,8 @@ fn decode_entries(frame: &Bytes, mut rest: &[u8], count: u32) -> Result<Entries,
     if count > MAX_ENTRIES {
         return Err(PacketError::TooManyEntries(count));
     }
-    // An entry takes at least two bytes, so a false count cannot reserve more memory than that.
+    // An entry takes at least two bytes. The capacity is capped accordingly, so that a false count
+    // cannot cause a large allocation.
     let mut entries = Vec::with_capacity((count as usize).min(rest.len() / 2));
     for number in 0..count {
         let cut_off = PacketError::MalformedEntry(number);

@@ -46,7 +46,8 @@ const MAX_PENDING_PER_HOST: usize = 48;
 /// How long a pending connection is safe from eviction. A handshake takes a round trip, and in a
 /// burst of connections the later ones must not evict the earlier ones.
 const MIN_HANDSHAKE_TIME: Duration = Duration::from_millis(250);
-/// The delay after the system failed to accept a connection, as for lack of file descriptors.
+/// The pause after the system has failed to accept a connection, for example for lack of file
+/// descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Why a connection was not accepted.
@@ -87,14 +88,14 @@ struct Applicant<'a> {
 /// An accepted connection: who made it, and what for.
 struct Admission {
     hello: Hello,
-    /// What this end has said about its state machine.
+    /// The state machine that this end has claimed in the handshake.
     claim: Claim,
-    /// The server that connected.
+    /// The server that connected; `None` for a client.
     peer: Option<Arc<Peer>>,
     level: Option<LinkLevel>,
     /// The bootstrap at the other end; `None` for a client of an older release.
     bootstrap: Option<LinkBootstrap>,
-    /// Counts the client that connected towards the limit.
+    /// For a client, its slot among the limited number of clients.
     permit: Option<OwnedSemaphorePermit>,
 }
 
@@ -118,8 +119,9 @@ impl PendingConnections {
         Self { permits: Arc::new(Semaphore::new(MAX_PENDING)), queue: VecDeque::new() }
     }
 
-    /// Waits for a slot. If none becomes free in time, evicts the oldest connection before its
-    /// timeout: otherwise a few silent connections would lock out the servers of the cluster.
+    /// Waits for a slot. If none is free by the time that the oldest pending connection has had
+    /// `MIN_HANDSHAKE_TIME`, that connection is evicted. Otherwise a few silent connections could
+    /// lock out the servers of the cluster.
     async fn acquire(&mut self) -> OwnedSemaphorePermit {
         self.remove_identified();
         let first = self.queue.front().map_or_else(Instant::now, |connection| connection.since);
@@ -135,9 +137,12 @@ impl PendingConnections {
         permit.expect("invariant: the semaphore is never closed")
     }
 
-    /// Registers a new connection. The receiver resolves when the connection is evicted; dropping
-    /// it says that the handshake is over. If the host has too many pending connections, its oldest
-    /// one is evicted, or, if that one is too new for it, `None` is returned.
+    /// Registers a new connection. The returned receiver resolves when the connection is evicted.
+    /// Dropping the receiver signals that the handshake is over.
+    ///
+    /// If the host has too many pending connections, its oldest one is evicted. If even that one is
+    /// younger than `MIN_HANDSHAKE_TIME`, the new connection is rejected instead, and this returns
+    /// `None`.
     fn register(&mut self, host: IpAddr) -> Option<oneshot::Receiver<()>> {
         self.remove_identified();
         let mut same_host = self.queue.iter().enumerate().filter(|(_, other)| other.host == host);
@@ -187,6 +192,7 @@ pub(super) async fn accept_loop(shared: Arc<Shared>, mut listener: Box<dyn Liste
     }
 }
 
+/// Performs the handshake of an accepted stream, and then serves the connection until it ends.
 async fn serve(
     shared: Arc<Shared>,
     stream: Box<dyn ByteStream>,
@@ -258,41 +264,55 @@ async fn handshake(
     let certificate = certificate.as_ref();
     let applicant = Applicant { hello, appendix: &other, address, certificate, own_claim: own };
     let admission = admit(shared, applicant);
+    send_verdict(shared, &mut stream, &admission, version, own, &other).await?;
 
-    // Reply with only those optional fields that the other end is known to understand.
+    Ok((admission?, stream, frames))
+}
+
+/// Sends the welcome or the refusal. `own` is this end's claim, and `other` has the optional fields
+/// of the greeting. The reply has only those optional fields that the other end is known to
+/// understand.
+async fn send_verdict(
+    shared: &Shared,
+    stream: &mut Box<dyn ByteStream>,
+    admission: &Result<Admission, AcceptError>,
+    version: u16,
+    own: Claim,
+    other: &Appendix,
+) -> io::Result<()> {
     let claim = if other.claim == Claim::Nothing { Claim::Nothing } else { own };
     let appendix = |claim, status| Appendix { level: NEWEST_LEVEL, claim, status };
-    match &admission {
+    match admission {
         Ok(Admission { peer, bootstrap, .. }) => {
-            let bootstrap = bootstrap.as_ref().filter(|_| other.status.stage != Stage::Unannounced);
+            let knows_bootstraps = other.status.stage != Stage::Unannounced;
+            let bootstrap = if knows_bootstraps { bootstrap.as_ref() } else { None };
             let knows_levels = peer.is_some() && other.level > FIRST_LEVEL;
             let knows_any = knows_levels || claim != Claim::Nothing || bootstrap.is_some();
             let status = bootstrap.map_or_else(BootstrapStatus::unannounced, LinkBootstrap::told);
             let appendix = knows_any.then(|| appendix(claim, status));
-            reply(&mut stream, &Ok(Welcome { version }), appendix).await?;
+            reply(stream, &Ok(Welcome { version }), appendix).await?;
         }
         Err(AcceptError::Machine { why, .. }) => {
             let named =
                 (claim != Claim::Nothing).then(|| appendix(claim, BootstrapStatus::unannounced()));
-            reply(&mut stream, &Err(why.refusal()), named).await?;
+            reply(stream, &Err(why.refusal()), named).await?;
         }
         Err(AcceptError::Bootstrap { why, .. }) => {
             let appendix =
                 appendix(Claim::Nothing, BootstrapStatus::clone(&shared.bootstrap.status()));
-            reply(&mut stream, &Err(why.refusal(shared.config.cluster)), Some(appendix)).await?;
+            reply(stream, &Err(why.refusal(shared.config.cluster)), Some(appendix)).await?;
         }
-        // Of the refusals that release 0.1.0 (2026-12-25) can decode, this is the one that tells
-        // its operator what to do.
+        // The levels are reported as wire versions. Of the refusals that release 0.1.0 (2026-12-25)
+        // can decode, that is the one that tells its operator to upgrade.
         Err(AcceptError::LevelTooLow { why, .. }) => {
             let oldest = why.current as u16;
             let latest = NEWEST_LEVEL as u16;
-            refuse(&mut stream, ConnectionRefused::Version { oldest, latest }).await?;
+            refuse(stream, ConnectionRefused::Version { oldest, latest }).await?;
         }
-        Err(AcceptError::Refused { why, .. }) => refuse(&mut stream, why.clone()).await?,
+        Err(AcceptError::Refused { why, .. }) => refuse(stream, why.clone()).await?,
         Err(_) => {}
     }
-
-    Ok((admission?, stream, frames))
+    Ok(())
 }
 
 async fn refuse(stream: &mut Box<dyn ByteStream>, why: ConnectionRefused) -> io::Result<()> {
@@ -307,8 +327,8 @@ async fn reply(
     let mut bytes = Vec::new();
     write_frame(&mut bytes, |out| {
         encode_reply(reply, out);
-        if let Some(frame) = appendix {
-            frame.encode(out);
+        if let Some(appendix) = appendix {
+            appendix.encode(out);
         }
     });
     stream.write_all(&bytes).await?;
@@ -419,7 +439,7 @@ impl Applicant<'_> {
             return Err(self.refusal(ConnectionRefused::Token));
         }
 
-        // A client is compared only on what it has claimed or announced.
+        // Check a client's state machine and bootstrap only if its greeting has specified them.
         if self.appendix.claim != Claim::Any {
             self.compare_machines(shared, None)?;
         }
@@ -506,7 +526,8 @@ async fn run_connection(
     };
 
     // Record how the other end has proven its identity, which is passed on with each call.
-    let proof = match (token.filter(|_| peer.is_none()), &shared.config.security) {
+    let client_token = if peer.is_none() { token } else { None };
+    let proof = match (client_token, &shared.config.security) {
         (Some(token), _) => Proof::Token(token),
         (None, Security::Tls(_)) => Proof::Certificate,
         (None, Security::Insecure) => Proof::Nothing,

@@ -6,8 +6,9 @@ use std::time::Duration;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-/// The delay before an attempt that something has triggered. It is never 0: two servers that refuse
-/// each other would otherwise trigger each other's attempts in a busy loop.
+/// The delay before an attempt that an event has triggered, such as an incoming connection from
+/// that server. It is never 0: two servers that refuse each other would otherwise trigger each
+/// other's attempts in a busy loop.
 pub(super) const TRIGGERED_DELAY: Duration = Duration::from_millis(5);
 /// The first delay, which doubles with each failure.
 const MIN_BACKOFF: Duration = Duration::from_millis(20);
@@ -29,7 +30,8 @@ impl Backoff {
         self.next = MIN_BACKOFF;
     }
 
-    /// The delay before the next attempt: at random from half of the current delay to all of it.
+    /// Returns the delay before the next attempt, which is random between 50 % and 100 % of the
+    /// current backoff. Then it doubles the backoff.
     pub(super) fn next_delay(&mut self) -> Duration {
         let wait = self.next.min(self.max);
         self.next = wait * 2;

@@ -13,7 +13,7 @@ use super::outbox::Outbox;
 use crate::handshake::Role;
 use crate::{CallError, Response};
 
-/// The sender of a received call, waiting for the answer. Dropping this without an answer answers
+/// The handle for answering a received call. If it is dropped without an answer, the sender is told
 /// that the outcome is unknown.
 pub struct Caller {
     from: Arc<Origin>,
@@ -22,17 +22,18 @@ pub struct Caller {
     is_revoked: Option<RevocationCheck>,
 }
 
-/// Returns whether the sender of a call has lost its access since.
+/// Returns whether the sender's access has been revoked since the call arrived.
 type RevocationCheck = Box<dyn Fn() -> bool + Send + Sync + UnwindSafe + RefUnwindSafe>;
 
 /// What is known of the other end of an accepted connection.
 pub struct Origin {
-    /// Who it says that it is.
+    /// The identity that it claims.
     pub role: Role,
     /// The address from which it has connected.
     pub address: IpAddr,
     /// How it has proved that it may connect.
     pub proof: Proof,
+    /// Whether its access was revoked. Its next call then closes the connection.
     pub(super) is_expelled: AtomicBool,
 }
 
@@ -42,7 +43,7 @@ pub enum Proof {
     Certificate,
     /// The other end has shown this token.
     Token(String),
-    /// This server demands nothing.
+    /// This server requires no authentication.
     Nothing,
 }
 
@@ -54,12 +55,12 @@ pub impl Caller {
         &self.from
     }
 
-    /// Withholds the response to a read if the sender's access is revoked by then.
+    /// Withholds the response to a read if `is_revoked` returns `true` when the response is ready.
     fn withhold_if(&mut self, is_revoked: RevocationCheck) {
         self.is_revoked = Some(is_revoked);
     }
 
-    /// Refuses the call. The connection ends at the next one.
+    /// Refuses the call, and marks the connection so that it is closed when the next call arrives.
     fn expel(self) {
         self.from.is_expelled.store(true, Ordering::Relaxed);
         self.answer(Err(CallError::Unreachable));

@@ -1,5 +1,5 @@
 //! After its handshake, a [`Connection`] runs three loops until one of them fails. One reads
-//! frames, one writes what is queued, and one sends pings and notices when the other end falls
+//! frames, one writes what is queued, and one sends pings and detects when the other end falls
 //! silent.
 
 use std::io;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use bytes::Buf;
+use bytes::{Buf, Bytes};
 use tokio::io::{AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, MissedTickBehavior, timeout_at};
@@ -28,8 +28,7 @@ use crate::stream::ByteStream;
 const PING_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a connection may be silent before it is closed.
 pub(super) const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
-/// On a link with long queues, a connection may be silent for four round trips, but no longer than
-/// this.
+/// The keepalive timeout grows to four round trips on a link with long queues, but not beyond this.
 const MAX_KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why a connection ended.
@@ -117,7 +116,7 @@ struct Activity {
     sent: AtomicU64,
     /// Reading is suspended.
     paused: AtomicBool,
-    /// The latest round trip, in nanoseconds, with the time in all queues.
+    /// The latest round-trip time in nanoseconds, including the time spent in queues.
     round_trip: AtomicU64,
     load: Arc<LinkLoad>,
     reports: Arc<ReceivedReports>,
@@ -149,11 +148,17 @@ impl Activity {
     /// the same bootstrap. The level of another bootstrap must not spread through a server that is
     /// connected to both.
     fn take_level(&self, told: &mut Option<u32>) -> Result<(), ConnectionError> {
-        let is_joined = || self.bootstrap.as_ref().is_none_or(LinkBootstrap::is_joined);
-        match (told.take_if(|_| is_joined()), &self.level) {
-            (Some(told), Some(level)) => level.take(told),
-            _ => Ok(()),
+        if told.is_none() {
+            return Ok(());
         }
+        let is_joined = self.bootstrap.as_ref().is_none_or(LinkBootstrap::is_joined);
+        if is_joined
+            && let Some(announced) = told.take()
+            && let Some(level) = &self.level
+        {
+            level.take(announced)?;
+        }
+        Ok(())
     }
 
     /// Handles a ping, which is not always a keepalive. `told_level` holds a feature level that the
@@ -251,7 +256,7 @@ async fn read_loop(
     // The permit for a large frame, and the deadline by which that frame must be complete.
     let mut slot = None;
     let mut watch = FrameWatch::default();
-    let bootstrap = activity.bootstrap.as_ref();
+    let is_client = large_frames.is_some();
     let mut told_level = None;
 
     loop {
@@ -259,43 +264,19 @@ async fn read_loop(
         while let Some(bytes) = frames.next_frame()? {
             slot = None;
             watch.frame_ended();
-            if bootstrap.map_or(Ok(false), |it| it.take_notice(&bytes))? {
-                continue;
-            }
-            if large_frames.is_some() && !Frame::may_be_from_client(&bytes) {
-                return Err(ConnectionError::Forbidden("a client may only send calls"));
-            }
+            let is_call = handle_frame(
+                &bytes,
+                is_client,
+                outbox,
+                counters,
+                activity,
+                &mut told_level,
+                &mut take,
+            )?;
 
-            if Report::is_in(&bytes) {
-                if let Some(report) = Report::decode(&bytes)? {
-                    activity.reports.record(report);
-                }
-                continue;
-            }
-
-            match Frame::decode(&bytes)? {
-                Frame::Ping(number) => activity.take_ping(number, outbox, &mut told_level)?,
-                // An older server sends back the pings that it does not understand.
-                Frame::Pong(number) if Ping::decode(number) != Ping::Keepalive => {}
-                Frame::Pong(sent) => {
-                    let round_trip = activity.nanos().saturating_sub(sent);
-                    counters.record_round_trip(round_trip);
-                    activity.round_trip.store(round_trip, Ordering::Relaxed);
-                }
-                Frame::Packet(packet) => {
-                    let is_call = matches!(packet, Packet::Call { .. });
-                    if bootstrap.map_or(Ok(true), |it| it.may_deliver(&packet))? {
-                        activity.take_level(&mut told_level)?;
-                        take(packet)?;
-                    } else if let Packet::Call { number, .. } = packet {
-                        outbox.push_answer(number, Err(CallError::Unreachable));
-                    }
-
-                    // Stop reading calls while too many responses are outstanding.
-                    if is_call && !outbox.begin_call() {
-                        activity.pause(outbox.wait_for_room()).await;
-                    }
-                }
+            // Stop reading calls while too many responses are outstanding.
+            if is_call && !outbox.begin_call() {
+                activity.pause(outbox.wait_for_room()).await;
             }
         }
 
@@ -331,6 +312,58 @@ async fn read_loop(
             }
         }
     }
+}
+
+/// Handles one received frame, and passes its packet to `take` if it has one. Returns whether the
+/// frame was a call. `told_level` holds a feature level that the other end has announced, until it
+/// can be recorded.
+fn handle_frame(
+    bytes: &Bytes,
+    is_client: bool,
+    outbox: &Outbox,
+    counters: &Counters,
+    activity: &Activity,
+    told_level: &mut Option<u32>,
+    take: &mut impl FnMut(Packet) -> Result<(), ConnectionError>,
+) -> Result<bool, ConnectionError> {
+    // A bootstrap status and a report are frames that `Frame::decode` does not know.
+    let bootstrap = activity.bootstrap.as_ref();
+    if let Some(bootstrap) = bootstrap
+        && bootstrap.take_notice(bytes)?
+    {
+        return Ok(false);
+    }
+    if is_client && !Frame::may_be_from_client(bytes) {
+        return Err(ConnectionError::Forbidden("a client may only send calls"));
+    }
+    if Report::is_in(bytes) {
+        if let Some(report) = Report::decode(bytes)? {
+            activity.reports.record(report);
+        }
+        return Ok(false);
+    }
+
+    match Frame::decode(bytes)? {
+        Frame::Ping(number) => activity.take_ping(number, outbox, told_level)?,
+        // An older server sends back the pings that it does not understand.
+        Frame::Pong(number) if Ping::decode(number) != Ping::Keepalive => {}
+        Frame::Pong(sent) => {
+            let round_trip = activity.nanos().saturating_sub(sent);
+            counters.record_round_trip(round_trip);
+            activity.round_trip.store(round_trip, Ordering::Relaxed);
+        }
+        Frame::Packet(packet) => {
+            let is_call = matches!(packet, Packet::Call { .. });
+            if bootstrap.map_or(Ok(true), |it| it.may_deliver(&packet))? {
+                activity.take_level(told_level)?;
+                take(packet)?;
+            } else if let Packet::Call { number, .. } = packet {
+                outbox.push_answer(number, Err(CallError::Unreachable));
+            }
+            return Ok(is_call);
+        }
+    }
+    Ok(false)
 }
 
 /// Writes what is queued, in batches: one write for many frames.
@@ -405,28 +438,32 @@ async fn write_all(
     Ok(())
 }
 
-/// A payload of this size is written from where it is: a write of its own costs less than a copy.
+/// A payload of at least this size is not copied into the write buffer, because a separate write is
+/// cheaper.
 const MIN_UNCOPIED: usize = 64 << 10;
 /// A larger write buffer is shrunk to this after use.
 const MAX_RETAINED_BUFFER: usize = 1 << 20;
 
-/// Sends pings, and notices when the other end is silent. It counts its own ticks instead of
-/// measuring time, so that a process that was suspended itself does not close its connections.
+/// Sends pings, and fails when the other end has been silent for too long. It counts its own ticks
+/// instead of measuring time, so that a process that was itself suspended does not close its
+/// connections.
 async fn keepalive_loop(outbox: &Outbox, activity: &Activity, timeout: Duration) -> LoopResult {
-    let mut turns = tokio::time::interval(PING_INTERVAL);
-    turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut received = (false, 0);
+    let mut ticks = tokio::time::interval(PING_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    // Whether reading was paused, and the byte count that was observed. Any change is a sign of
+    // life.
+    let mut last_progress = (false, 0);
     let mut silent = Duration::ZERO;
     loop {
-        turns.tick().await;
+        ticks.tick().await;
         outbox.ping(activity.nanos());
         let paused = activity.paused.load(Ordering::Relaxed);
         // While reading is suspended, bytes that the other end accepts show that it is alive.
-        let now = if paused { &activity.sent } else { &activity.received };
-        let now = (paused, now.load(Ordering::Relaxed));
+        let counter = if paused { &activity.sent } else { &activity.received };
+        let progress = (paused, counter.load(Ordering::Relaxed));
         let timeout = timeout.max((4 * activity.round_trip()).min(MAX_KEEPALIVE_TIMEOUT));
-        if now != received {
-            received = now;
+        if progress != last_progress {
+            last_progress = progress;
             silent = Duration::ZERO;
         } else if silent >= timeout {
             return Err(ConnectionError::Timeout(timeout));

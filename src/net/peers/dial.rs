@@ -73,14 +73,15 @@ impl DialError {
     }
 }
 
-/// Keeps one lane to a server connected until it is aborted.
+/// Keeps one lane (the connection for Raft messages, or that for bulk data) to a server connected,
+/// until the task is aborted.
 pub(super) async fn keep_connected(shared: Arc<Shared>, peer: Arc<Peer>, lane: Lane) {
     let seed = shared.config.seed ^ (peer.id.0 << 8) ^ ((lane as u64) << 1);
     let mut backoff = Backoff::new(shared.config.max_backoff, seed);
     let mut limiter = LogLimiter::default();
     let mut last_error = String::new();
-    // Whether the last connection was closed by the other end or failed, and there has been none
-    // since.
+    // Whether the last connection was closed by the other end or failed with an I/O error. The next
+    // failure to connect resets it.
     let mut closed_by_peer = false;
 
     loop {
@@ -213,7 +214,7 @@ async fn handshake(
     // The peer has accepted. Check its feature level and its bootstrap status on this end too.
     shared.levels.remember(peer.id, understands);
     let is_server = matches!(shared.config.role, Role::Server(_));
-    let level = is_server.then(|| shared.levels.admit(understands)).transpose()?;
+    let level = if is_server { Some(shared.levels.admit(understands)?) } else { None };
     let bootstrap = Some(shared.bootstrap.admit(Some(peer.id), told, status)?);
 
     let outgoing = peer.lane(lane);

@@ -1,4 +1,8 @@
-//! Detects that two processes run as one server: they supersede each other's connections for ever.
+//! Detects that two processes run with the same server ID.
+//!
+//! A new connection from a server supersedes (closes) that server's previous connection. Two
+//! processes with one ID therefore keep superseding each other's connections, and each keeps
+//! reconnecting.
 
 use std::time::Duration;
 
@@ -6,8 +10,9 @@ use tokio::time::Instant;
 
 use super::connection::KEEPALIVE_TIMEOUT;
 
-/// How long connections must keep superseding each other. After a pause of this process, the
-/// connections that a server has opened and abandoned meanwhile do so too, but all at once.
+/// How long connections must keep superseding each other before there is a warning. A short burst
+/// is harmless: after this process was paused, it accepts all the connections that a server has
+/// opened and abandoned meanwhile.
 const MIN_DURATION: Duration = Duration::from_secs(1);
 /// The shortest time between two warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -23,6 +28,7 @@ pub(super) struct DuplicateDetector {
 impl DuplicateDetector {
     /// Records that a connection was superseded before it could time out. Returns whether to warn.
     pub(super) fn note_superseded(&mut self, now: Instant) -> bool {
+        // A series continues if its last event was less than a keepalive timeout ago.
         let series = self.series.filter(|(_, last)| now - *last < KEEPALIVE_TIMEOUT);
         let first = series.map_or(now, |(first, _)| first);
         self.series = Some((first, now));

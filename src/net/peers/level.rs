@@ -2,12 +2,12 @@
 //! rolling upgrade, this module keeps the data of a level away from servers that do not understand
 //! it.
 //!
-//! Servers say in the handshake which level they understand. Each also has a *current* level, and
-//! stores no data of a higher level. Before it sends another server anything, it tells it that
-//! level, or ends the connection if the other does not understand it. The receiver records the
-//! level on its disk before it reads further. So the level spreads ahead of the entries and
-//! snapshots that need it, and a server that has such data refuses older servers, even after a
-//! crash.
+//! Servers say in the handshake which level they understand. Each server also has a *current*
+//! level, and stores no data of a higher level. Before a server sends anything to another, it
+//! announces its current level, or closes the connection if the other server does not understand
+//! that level. The receiver records the level on its disk before it reads further. So the level
+//! spreads ahead of the entries and snapshots that need it, and a server that has such data refuses
+//! older servers, even after a crash.
 //!
 //! The level is announced by a [ping](super::pings).
 
@@ -43,7 +43,7 @@ pub(super) struct LevelTooLow {
     pub(super) current: u32,
 }
 
-/// What one connection between servers knows of levels.
+/// The feature levels on one connection between servers.
 pub(super) struct LinkLevel {
     levels: Arc<Levels>,
     /// The level that the other end understands.
@@ -115,7 +115,8 @@ impl Levels {
 }
 
 impl LinkLevel {
-    /// Returns the level that has to be announced before whatever has been queued so far, if any.
+    /// Returns the current level if it has not been announced on this connection yet, and marks it
+    /// as announced. The caller must send it before anything that is queued.
     pub(super) fn notice(&self) -> Result<Option<u32>, LevelTooLow> {
         let current = self.levels.check(self.understands)?;
         let is_news = self.told.swap(current, Ordering::Relaxed) < current;

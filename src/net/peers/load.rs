@@ -36,7 +36,7 @@ pub(super) struct FrameWatch {
 }
 
 impl LinkLoad {
-    /// Forgets the load, because a connection has ended: what was on its way will not arrive.
+    /// Resets the load, because a connection has ended, and the frames in flight will not arrive.
     pub(super) fn clear(&self) {
         *lock(&self.incoming.0) = None;
         *lock(&self.outgoing.0) = None;
@@ -49,7 +49,7 @@ impl LinkLoad {
 }
 
 impl BusyUntil {
-    /// Whether this direction is busy, or was at most this long ago.
+    /// Whether this direction is busy, or was busy at most `within` ago.
     pub(super) fn is_within(&self, within: Duration) -> bool {
         lock(&self.0).is_some_and(|until| until.elapsed() <= within)
     }
@@ -65,17 +65,18 @@ impl FrameWatch {
         self.began = None;
     }
 
-    /// Records that bytes have arrived which complete no frame. If a notice is due, returns how
-    /// long the link counts as busy.
+    /// Records that more bytes of an incomplete frame have arrived. If it is time to send a notice,
+    /// this returns how long the link counts as busy.
     pub(super) fn frame_continues(
         &mut self,
         load: &LinkLoad,
         round_trip: Duration,
     ) -> Option<Duration> {
         let now = Instant::now();
-        // TCP delivers nothing while it repairs a loss, which takes some round trips, and this
-        // frame may have made them as long as it has taken itself. On a fast link this is no time
-        // at all, and delays no failover.
+        // Estimate the longest pause until the next bytes. TCP delivers nothing while it
+        // retransmits a lost segment, which takes a few round trips. And this frame may have filled
+        // the link's queues, so that a round trip takes as long as the frame has taken so far. On a
+        // fast link, the estimate is close to zero, and delays no failover.
         let taken = now - *self.began.get_or_insert(now);
         let pause = (2 * taken + 4 * round_trip).min(KEEPALIVE_TIMEOUT);
         load.incoming.extend(now, pause);

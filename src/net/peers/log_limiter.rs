@@ -14,10 +14,14 @@ const REPEAT_TIME: Duration = Duration::from_secs(60);
 /// Allows 10 lines in 10 s, and counts the others.
 #[derive(Debug, Default)]
 pub struct LogLimiter {
+    /// The start of the current period of `TIME`.
     since: Option<Instant>,
+    /// The number of lines allowed in that period.
     lines: u32,
+    /// The number of lines suppressed since the last allowed one.
     left_out: u64,
-    /// The latest lines of [`allow_new`](Self::allow_new). `LINES` limits their number, too.
+    /// The lines that [`allow_new`](Self::allow_new) has allowed within `REPEAT_TIME`. The rate
+    /// limit also bounds their number.
     latest: Vec<(Instant, String)>,
 }
 

@@ -9,8 +9,8 @@
 //! | `files`, `unnamed` | accepted | refused | accepted, with a warning for a server |
 //!
 //! Release 0.1.0 (2026-12-25) gives no name, and may run either `files` or `unnamed`. The server
-//! judges such a peer by its commands, and reports it to [`Machines`] if they are those of another
-//! state machine.
+//! inspects the commands of such a peer. If they belong to another state machine, it reports the
+//! peer to [`Machines`] as a *suspect*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -34,11 +34,11 @@ pub struct Machines {
 struct Servers {
     /// The names that servers gave in their latest handshakes, accepted or not.
     names: BTreeMap<ServerId, Option<MachineName>>,
-    /// The servers without a name whose commands are not for this machine.
+    /// The servers that gave no name, and whose commands belong to another state machine.
     suspects: BTreeSet<ServerId>,
 }
 
-/// The other end is not for the machine of this one.
+/// The other end uses a different state machine.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error(
     "it {}, but this {} {}: {}",
@@ -54,9 +54,9 @@ pub(super) struct OtherMachine {
 }
 
 impl OtherMachine {
-    /// Returns the refusal to send. For an end that understands names, the name follows it. Any
-    /// other end can show only the refusals of release 0.1.0 (2026-12-25), of which only
-    /// `Certificate` carries free text.
+    /// Returns the refusal to send. If the other end understands names, this end's name follows the
+    /// refusal. An older end can show only the refusals of release 0.1.0 (2026-12-25). Of those,
+    /// only `Certificate` carries free text, so that variant is used.
     pub(super) fn refusal(&self) -> ConnectionRefused {
         ConnectionRefused::Certificate(format!(
             "{}, which the other end runs: this program is not for it, and no certificate helps",
@@ -76,7 +76,8 @@ impl Machines {
         *self.own.borrow()
     }
 
-    /// Sets the machine of this process. Connections that were made without a name are made again.
+    /// Sets the state machine of this process. Connections that were made without a name are
+    /// reconnected.
     pub fn set_own(&self, machine: MachineName) {
         self.own.send_replace(Some(machine));
     }
@@ -104,7 +105,7 @@ impl Machines {
         }
     }
 
-    /// Why a server counts as one of another machine, if it does.
+    /// If a server counts as running another state machine, returns the reason.
     pub fn mismatch(&self, id: ServerId) -> Option<String> {
         if lock(&self.servers).suspects.contains(&id) {
             return Some(self.suspicion());
@@ -132,8 +133,8 @@ impl Machines {
         self.own().map_or(unnamed, Claim::Machine)
     }
 
-    /// Decides whether an end that has said `own` may talk to one that gave this name. If that is a
-    /// server, the name is remembered.
+    /// Decides whether this end, which has claimed `own`, may talk to an end that gave the name
+    /// `other`. If the other end is a server, its name is remembered.
     pub(super) fn admit(
         &self,
         own: Claim,
@@ -141,6 +142,7 @@ impl Machines {
         other: Option<MachineName>,
     ) -> Result<(), OtherMachine> {
         let admitted = self.compare(own.name(), other);
+        // Warn once about a server that is accepted without a name.
         if let Some(id) = server
             && self.remember(id, other)
             && let (Ok(()), Some(own), None) = (admitted, own.name(), other)
@@ -186,8 +188,8 @@ impl Machines {
         suspects.remove(&id);
     }
 
-    /// Completes when this server, which `claimed` no machine in a handshake, has named one. Never
-    /// completes after any other claim.
+    /// If this server `claimed` no state machine in a handshake, this completes when it has named
+    /// one. After any other claim, it never completes.
     pub(super) async fn named_since(&self, claimed: Claim) {
         if claimed != Claim::Nothing {
             return std::future::pending().await;

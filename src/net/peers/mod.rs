@@ -4,15 +4,16 @@
 //! **Each connection carries the messages and calls of the end that opened it**, and the responses
 //! to these calls. So there are four between two servers: each connects to the other twice, once
 //! for Raft messages and once for bulk data ([`Lane`]). Attempts to reach a server that is down
-//! back off exponentially; the next one follows promptly when that server connects itself.
+//! back off exponentially. When that server connects to this process, the next attempt follows
+//! promptly.
 //!
 //! **The address of a server** comes from an operator, from the server itself when it connects, or
 //! from another server that knows it. So servers that joined one after the other find each other,
 //! too.
 //!
 //! **Sending never blocks.** Packets wait in a bounded queue. When it is full, the oldest messages
-//! are dropped; without a connection, all are. Raft allows that. Calls are never dropped silently:
-//! they are refused, or their outcome is reported as unknown.
+//! are dropped; without a connection, all messages are dropped. Raft allows that. Calls are never
+//! dropped silently: they are refused, or their outcome is reported as unknown.
 //!
 //! Every `select!` is biased: a random polling order would make runs over a simulated network
 //! irreproducible.
@@ -80,7 +81,7 @@ use crate::free_space::FreeSpace;
 const MAX_PEERS: usize = 128;
 /// The most clients connected at a time.
 const MAX_CLIENTS: usize = 1024;
-/// How long connecting may take, and then again the handshake.
+/// The timeout for connecting, and separately for the handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The longest address that is learned from others: a host name has at most 253 bytes.
 const MAX_ADDRESS_BYTES: usize = 260;
@@ -116,7 +117,7 @@ pub struct PeersConfig {
     pub max_backoff: Duration,
     /// The seed of the delays between attempts, and of the uuids of files. Random by default.
     pub seed: u64,
-    /// What makes the connections.
+    /// The transport that opens and accepts the connections.
     pub transport: Arc<dyn Transport>,
 }
 
@@ -188,8 +189,8 @@ pub enum PeersError {
     },
 }
 
-/// A handle to the connections of one process. They end with the last handle, or when they are
-/// [closed](Self::close).
+/// A handle to the connections of one process. They are closed when the last handle is dropped, or
+/// by [`close`](Self::close).
 #[derive(Clone)]
 pub struct Peers {
     shared: Arc<Shared>,
@@ -197,6 +198,7 @@ pub struct Peers {
     guard: Arc<CloseGuard>,
 }
 
+/// The state that the handles share with the tasks of all connections.
 struct Shared {
     config: PeersConfig,
     levels: Arc<Levels>,
@@ -205,10 +207,10 @@ struct Shared {
     runtime: Handle,
     local: Option<SocketAddr>,
     peers: Mutex<BTreeMap<ServerId, Arc<Peer>>>,
-    /// The addresses that an operator has set, also of servers that were removed since. They
-    /// override what servers say, as long as they work.
+    /// The addresses that an operator has set, including those of servers that were removed since.
+    /// They override the advertised addresses, as long as they work.
     operator_addresses: Mutex<BTreeMap<ServerId, String>>,
-    /// The servers that seem to have run as two processes, until the host has asked for them.
+    /// The servers that seem to have run as two processes since the last call of `take_duplicates`.
     duplicates: Mutex<BTreeSet<ServerId>>,
     inbound: Box<dyn Fn(Delivery) + Send + Sync>,
     /// Limits what refused connections write to the log.
@@ -217,11 +219,11 @@ struct Shared {
     clients: Arc<Semaphore>,
     /// The slots for large frames of clients.
     large_frames: Arc<Semaphore>,
-    /// The memory for answers that clients have not taken, in bytes.
+    /// The memory budget, in bytes, for the answers that are queued for clients.
     answer_memory: Arc<Semaphore>,
-    /// What this server last told the others about its disk.
+    /// The free space that this server has last reported.
     free_space: Mutex<Option<FreeSpace>>,
-    /// What this server has last told of its clock.
+    /// The date that this server has last reported.
     date: Mutex<Option<ReportedDate>>,
 }
 
@@ -232,7 +234,9 @@ struct Peer {
     address: Mutex<Option<String>>,
     /// Where the server says that it can be reached.
     advertise: Mutex<AdvertisedAddresses>,
+    /// The connections to the server, indexed by `Lane`.
     lanes: [Outgoing; 2],
+    /// The connections from the server, indexed by `Lane`.
     incoming: [Incoming; 2],
     load: Arc<LinkLoad>,
     reports: Arc<ReceivedReports>,
@@ -257,7 +261,8 @@ struct Outgoing {
 #[derive(Default)]
 struct Incoming {
     counters: Arc<Counters>,
-    /// Ends its connection. The value is the address of the connection that supersedes it, if any.
+    /// Closes the lane's connection. The value sent is the address of the connection that
+    /// supersedes it, if any.
     close: Mutex<Option<oneshot::Sender<Option<SocketAddr>>>>,
 }
 
@@ -288,9 +293,11 @@ impl PeersConfig {
 
 impl Peers {
     /// Listens, and begins to connect to the peers. `inbound` is called with everything that
-    /// arrives, on the current runtime. It may send, but must not block. If it holds a handle to
-    /// these `Peers`, as that of a server does, the connections end only when they are
-    /// [closed](Self::close), or with the runtime.
+    /// arrives, on the current runtime. It may send, but must not block.
+    ///
+    /// If `inbound` holds a handle to these `Peers`, as a server's callback does, the last handle
+    /// is never dropped. The connections then end only when they are [closed](Self::close), or with
+    /// the runtime.
     ///
     /// # Errors
     /// If the configured address cannot be listened on.
@@ -302,7 +309,7 @@ impl Peers {
     }
 
     /// Starts the connections like [`start`](Self::start), and refuses the servers and clients of
-    /// other state machines. `Replica::connect` sees to that for a server.
+    /// other state machines. For a server, `Replica::connect` does this.
     ///
     /// # Errors
     /// If the configured address cannot be listened on.
@@ -420,13 +427,13 @@ impl Peers {
         self.stats(id).is_some_and(|stats| stats.connected.is_some())
     }
 
-    /// Whether a message or an answer from a server is arriving bit by bit, or was at most `within`
-    /// ago. Whatever the server has sent since waits behind it.
+    /// Whether a large message or answer from a server is still arriving, or was at most `within`
+    /// ago. Everything that the server has sent since is queued behind it.
     pub fn is_receiving(&self, from: ServerId, within: Duration) -> bool {
         self.shared.peer(from).is_some_and(|peer| peer.load.incoming.is_within(within))
     }
 
-    /// Whether a message or an answer to a server is arriving there bit by bit, or was at most
+    /// Whether a large message or answer to a server is still arriving there, or was at most
     /// `within` ago. This relies on that server's reports, which release 0.1.0 (2026-12-25) does
     /// not send.
     pub fn is_sending(&self, to: ServerId, within: Duration) -> bool {
@@ -543,14 +550,15 @@ pub impl Peers {
         }
     }
 
-    /// Tells all servers what this one's clock shows, counted from the Unix epoch.
+    /// Reports this server's date, as the time since the Unix epoch, to all other servers.
     fn tell_date(&self, date: Duration) {
         let seconds = date.as_secs();
         *lock(&self.shared.date) = Some(ReportedDate::new(seconds));
         self.shared.report(&Report::WallClock { seconds });
     }
 
-    /// Returns the date that this server or another one has last told, and how long ago it did.
+    /// Returns the date that a server (this one or another) has last reported, and the age of that
+    /// report.
     fn date_of(&self, id: ServerId) -> Option<(Duration, Duration)> {
         let told = if self.shared.config.role == Role::Server(id) {
             *lock(&self.shared.date)
@@ -565,12 +573,13 @@ pub impl Peers {
         self.shared.report(&Report::Retention { fingerprint });
     }
 
-    /// Whether another server has reported this fingerprint within the last seconds.
+    /// Whether another server has reported this fingerprint within the last 10 seconds.
     fn has_retention(&self, id: ServerId, fingerprint: u64) -> bool {
         self.shared.peer(id).is_some_and(|peer| peer.reports.confirm_retention(fingerprint))
     }
 
-    /// Sends all servers a roster, which may be lost. Returns the latest one of each.
+    /// Sends this server's roster to all others; it may be lost. Returns the latest roster received
+    /// from each.
     fn exchange_rosters(&self, own: &Roster) -> Vec<(ServerId, Roster)> {
         let mut others = Vec::new();
         for (id, peer) in self.shared.peers().iter() {
@@ -656,25 +665,26 @@ impl Shared {
         }
     }
 
-    /// Stores the addresses that a server advertises. If it is reached at another one from now on,
-    /// all others are told.
+    /// Stores the addresses that a server advertises. If that changes the address at which this
+    /// process connects to the server, the new address is sent to all other servers.
     fn update_advertised(&self, peer: &Peer, advertise: AdvertisedAddresses) {
         let is_fixed = lock(&self.operator_addresses).contains_key(&peer.id);
-        let news =
+        let has_moved =
             !is_fixed && advertise.peers.is_some() && *lock(&peer.address) != advertise.peers;
-        if news {
+        if has_moved {
             *lock(&peer.address) = advertise.peers.clone();
         }
         *lock(&peer.advertise) = advertise;
         peer.retry_now();
-        if news {
+        if has_moved {
             self.broadcast_address(peer);
         }
     }
 
-    /// Changes to another address of a server that was not reached at `tried` although it is
-    /// connected to this process: it has moved since an operator set its address. If the one that
-    /// it advertises is wrong, too, the two are tried in turn.
+    /// Switches to another address of a server after a failed attempt at `tried`, provided that the
+    /// server has a connection to this process. The server is then up, so it has probably moved
+    /// since an operator set its address. If its advertised address fails, too, the two addresses
+    /// are tried in turn.
     fn try_other_address(&self, peer: &Peer, tried: &str) {
         let is_connected =
             |lane: &Incoming| lock(&lane.close).as_ref().is_some_and(|close| !close.is_closed());
@@ -691,19 +701,19 @@ impl Shared {
     }
 
     /// Sends the address of a server to all others.
-    fn broadcast_address(&self, news: &Peer) {
-        let Some(address) = lock(&news.address).clone() else { return };
-        for peer in self.peers().values().filter(|peer| peer.id != news.id) {
+    fn broadcast_address(&self, moved: &Peer) {
+        let Some(address) = lock(&moved.address).clone() else { return };
+        for peer in self.peers().values().filter(|peer| peer.id != moved.id) {
             let lane = peer.lane(Lane::Consensus);
             if lock(&lane.connected_since).is_some() {
-                lane.outbox.push_message(Packet::PeerAddresses(vec![(news.id, address.clone())]));
+                lane.outbox.push_message(Packet::PeerAddresses(vec![(moved.id, address.clone())]));
             }
         }
     }
 
-    /// Takes over the addresses that another server knows, of servers whose address is unknown
-    /// here. An operator, or the server itself, can correct them later. Impossible servers and
-    /// addresses are left out: they would take the places of others, and be logged with every
+    /// Adopts addresses that another server has sent, but only for servers whose address is unknown
+    /// here. An operator, or the server itself, can correct them later. Invalid IDs and overlong
+    /// addresses are ignored: they would use up the slots for peers, and be logged with every
     /// attempt to connect.
     fn learn_addresses(self: &Arc<Self>, all: Vec<(ServerId, String)>) {
         for (id, address) in all {

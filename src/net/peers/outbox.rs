@@ -13,11 +13,11 @@ use crate::mutex::lock;
 use crate::packet::{Frame, Packet, PacketExt};
 use crate::{Attachment, CallError, Request, Response};
 
-/// The most queued messages, and their approximate bytes: more than a leader has in flight to one
-/// peer. Beyond that the oldest are dropped.
+/// The limits on the number and the approximate size of queued messages. Both exceed what a leader
+/// has in flight to one peer. Beyond them, the oldest messages are dropped.
 const MAX_MESSAGES: usize = 4096;
 const MAX_MESSAGE_BYTES: usize = 24 << 20;
-/// How many bytes of snapshot parts may be queued besides. A peer asks for up to 64 parts without
+/// The additional bytes allowed for queued snapshot parts. A peer asks for up to 64 parts without
 /// knowing their sizes, and would wait seconds for those that are dropped.
 const EXTRA_SNAPSHOT_BYTES: usize = 48 << 20;
 /// The most unanswered calls to one server, and the approximate bytes of those not yet written.
@@ -26,8 +26,9 @@ const MAX_CALLS: usize = 1 << 16;
 const MAX_CALL_BYTES: usize = 64 << 20;
 /// While this many bytes of answers are queued, no more calls are read.
 const ANSWERS_HIGH_WATER: usize = 1 << 20;
-/// The most bytes of queued answers beyond [`ANSWERS_HIGH_WATER`], for all clients together.
-/// Otherwise, each could have [`MAX_CALL_BYTES`] by reading much at once and taking no answer.
+/// The limit on the bytes of queued answers beyond [`ANSWERS_HIGH_WATER`], for all clients
+/// together. Without it, each client could tie up [`MAX_CALL_BYTES`], by sending many reads and
+/// never receiving the answers.
 pub(super) const MAX_CLIENT_ANSWER_BYTES: usize = 256 << 20;
 /// The approximate number of bytes written at once.
 const BATCH_BYTES: usize = 256 << 10;
@@ -58,7 +59,8 @@ struct Queue {
     free_space: Option<Report>,
     retention: Option<Report>,
     roster: Option<Report>,
-    /// The date outlasts a connection, so that a new leader has it before any vote.
+    /// The date is kept across reconnections and sent first, so that a new leader has it before any
+    /// vote.
     date: Option<Report>,
     /// Whether this connection has carried that date.
     has_sent_date: bool,
@@ -78,17 +80,18 @@ struct Queue {
 /// What a connection writes at once.
 #[derive(Debug, Default)]
 pub(super) struct Batch {
-    /// The reports go first. An older server may take them for keepalives, and answers only the
-    /// last of several pings.
+    /// The reports are written first. An older server may mistake them for keepalives, and it
+    /// answers only the last of several pings, which must be the real keepalive.
     pub(super) reports: Vec<Report>,
     pub(super) frames: Vec<Frame>,
 }
 
 #[derive(Debug, Default)]
 struct PacketQueue {
+    /// The packets with their approximate sizes.
     packets: VecDeque<(Packet, usize)>,
     bytes: usize,
-    /// How many of those are parts of snapshots.
+    /// How many of the `bytes` belong to snapshot parts.
     snapshot_bytes: usize,
 }
 
@@ -115,7 +118,8 @@ fn snapshot_bytes(packet: &Packet) -> usize {
 }
 
 impl Outbox {
-    /// Creates the queue of a client, which shares this memory with all others.
+    /// Creates the queue for a connection from a client. All clients share the budget
+    /// `answer_memory`.
     pub(super) fn of_client(answer_memory: Arc<Semaphore>) -> Self {
         Self { answer_memory: Some(answer_memory), ..Self::default() }
     }
@@ -139,8 +143,8 @@ impl Outbox {
         unanswered.into_iter().map(|number| (number, CallError::Unknown)).chain(unsent).collect()
     }
 
-    /// Queues a message. It is dropped if there is no connection or it is larger than a frame;
-    /// returns whether the latter was the reason.
+    /// Queues a message. It is dropped if there is no connection, or if it is larger than a frame.
+    /// Returns `true` only if it was dropped for being too large.
     pub(super) fn push_message(&self, packet: Packet) -> bool {
         let size = packet.size();
         let mut queue = lock(&self.queue);
@@ -265,7 +269,8 @@ impl Outbox {
         let queue = &mut *lock(&self.queue);
         let Batch { reports, frames } = batch;
 
-        if !std::mem::replace(&mut queue.has_sent_date, true) {
+        if !queue.has_sent_date {
+            queue.has_sent_date = true;
             reports.extend(queue.date.clone());
         }
         for report in [&mut queue.free_space, &mut queue.retention, &mut queue.roster] {
@@ -287,7 +292,7 @@ impl Outbox {
             frames.push(Frame::Packet(packet));
         }
 
-        let full = !queue.has_room();
+        let was_full = !queue.has_room();
         while bytes < BATCH_BYTES
             && let Some((packet, size)) = queue.calls.pop()
         {
@@ -301,7 +306,7 @@ impl Outbox {
 
         // Wake the reader if it was waiting for space in the queue.
         queue.release_permits();
-        if full && queue.has_room() {
+        if was_full && queue.has_room() {
             self.room.notify_one();
         }
         !reports.is_empty() || !frames.is_empty()
@@ -315,6 +320,7 @@ impl Outbox {
 }
 
 impl Queue {
+    /// Whether there is space for further answers, so that more calls may be read.
     fn has_room(&self) -> bool {
         self.unsent_answers < MAX_CALLS && self.calls.bytes < ANSWERS_HIGH_WATER
     }

@@ -10,7 +10,8 @@
 //! | `0x11` | a part of a roster | older servers |
 //! | `0x10` | a fingerprint of retention settings | older servers |
 //!
-//! All of these encodings are released. A new message is a [`Report`], and has no encoding here.
+//! All of these encodings are in released versions, and must not change. Any new message must be a
+//! [`Report`], and gets no encoding here.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -38,8 +39,9 @@ pub(super) const MAX_SECONDS: u64 = mask(DATE.bits);
 const SPACE_BITS: u32 = 30;
 const SPACE_UNIT: u64 = 64 << 10;
 
-/// A roster has two parts for the members and two for the removed servers, with one bit for each
-/// server. Then two parts follow for each ticket, with its index and its secret.
+/// The numbers of a roster's parts. There are two parts for the members and two for the removed
+/// servers, with one bit for each server. Then two parts follow for each ticket, with its index and
+/// its secret.
 const MEMBERS: u64 = 0;
 const REMOVED: u64 = 2;
 const TICKET_SINCE: u64 = 4;

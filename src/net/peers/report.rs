@@ -27,7 +27,7 @@ const FRAME: u8 = 12;
 const MAX_REPORT_BYTES: usize = 4 << 10;
 /// The number of variants of [`Report`].
 const KNOWN_KINDS: u32 = 4;
-/// A report of the retention counts for this long, because its server may restart without an
+/// A retention report expires after this time, because its sender may have restarted without an
 /// archive.
 const RETENTION_LIFETIME: Duration = Duration::from_secs(10);
 
@@ -102,7 +102,8 @@ pub(super) struct ReportedDate {
 }
 
 impl ReportedDate {
-    /// The date is limited, so that adding its age cannot overflow.
+    /// Records a date that was reported just now. It is capped, so that adding its age cannot
+    /// overflow.
     pub(super) fn new(seconds: u64) -> Self {
         Self { seconds: seconds.min(pings::MAX_SECONDS), at: Instant::now() }
     }

@@ -1,4 +1,9 @@
-//! Each server reports to all others which servers are members, and which have ever been removed.
+//! Each server reports its [`Roster`] to all others: which servers are members, and which have ever
+//! been removed.
+//!
+//! A roster also carries *tickets*. After each removal, every server issues a new random ticket,
+//! which only members receive. So a server that shows another its current ticket proves that it has
+//! been a member since that removal. `src/host/members/tickets.rs` issues and checks them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +13,7 @@ use serde::{Deserialize, Serialize};
 /// A secret that a server has issued for the members of later configurations.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Ticket {
-    /// The log index from which on members may have it.
+    /// Only the members of configurations from this log index on may have the ticket.
     pub since: Index,
     /// The random part.
     pub secret: u64,
@@ -21,12 +26,13 @@ pub struct Roster {
     pub members: BTreeSet<ServerId>,
     /// The servers that were removed at some time. They may have been added again.
     pub removed: BTreeSet<ServerId>,
-    /// The tickets that it has, by issuer. Only its members receive them.
+    /// The tickets that the server knows, by issuer. They are sent only to the `members`.
     pub tickets: BTreeMap<ServerId, Ticket>,
 }
 
 impl Roster {
-    /// Returns the roster as another server may see it: with tickets only if that is a member.
+    /// Returns the roster to send to `receiver`. It has the tickets only if the receiver is a
+    /// member.
     pub(super) fn for_receiver(&self, receiver: ServerId) -> Self {
         let mut roster = self.clone();
         if !self.members.contains(&receiver) {

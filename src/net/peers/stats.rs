@@ -8,7 +8,7 @@ use std::time::Duration;
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct PeerStats {
     /// How long the connection to the server has existed; `None` if there is none. Between servers,
-    /// the one for Raft messages counts, if it exists.
+    /// this is the connection for Raft messages if that is up, and otherwise the one for bulk data.
     pub connected: Option<Duration>,
     /// The latest round-trip time over that connection.
     pub round_trip: Option<Duration>,

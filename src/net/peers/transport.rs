@@ -66,7 +66,7 @@ impl Transport for Tcp {
     }
 }
 
-/// Listens at an address. `[::]` takes IPv4 too, whatever the system's default is.
+/// Listens at an address. `[::]` accepts IPv4 connections too, regardless of the system's default.
 async fn bind(address: &str) -> io::Result<TcpListener> {
     match address.parse::<SocketAddrV6>() {
         Ok(any) if any.ip().is_unspecified() => {
@@ -98,8 +98,9 @@ fn byte_stream(stream: TcpStream) -> io::Result<Box<dyn ByteStream>> {
     Ok(Box::new(stream))
 }
 
-/// Connects to the first of these addresses that accepts a connection. They share the time: a
-/// machine that is off, or behind a firewall, does not refuse.
+/// Connects to the first of these addresses that accepts a connection. Each address gets an equal
+/// share of the timeout, because a host that is off, or behind a firewall, does not refuse but
+/// stays silent.
 async fn connect_to_any<S, F: Future<Output = io::Result<S>>>(
     addresses: &[SocketAddr],
     connect_timeout: Duration,

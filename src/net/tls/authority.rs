@@ -87,7 +87,7 @@ impl From<rcgen::Error> for CertError {
 
 /// The common name of an authority is this, followed by the cluster's uuid.
 pub(super) const COMMON_NAME_PREFIX: &str = "jangada cluster ";
-/// Certificates are valid from a day before they are made, because clocks differ.
+/// Certificates are backdated by a day, to allow for clock skew.
 const CLOCK_SKEW: Duration = Duration::from_secs(24 * 60 * 60);
 
 impl Default for Validity {
@@ -142,7 +142,10 @@ impl Authority {
         let own = own.ok_or_else(foreign)?;
         let info = files::info(&own).ok_or_else(foreign)?;
         let cluster = info.subject.strip_prefix(COMMON_NAME_PREFIX).and_then(|it| it.parse().ok());
-        let cluster = cluster.filter(|_| info.is_authority).ok_or_else(foreign)?;
+        let cluster = cluster.ok_or_else(foreign)?;
+        if !info.is_authority {
+            return Err(foreign());
+        }
         let issuer = Issuer::from_ca_cert_der(&own, key)?;
         Ok(Self { directory: directory.to_owned(), cluster, issuer, certificate: own })
     }
@@ -156,8 +159,8 @@ impl Authority {
     /// clients reach a server.
     ///
     /// # Errors
-    /// If there is one already, the name or a host cannot be in a certificate, or the directory
-    /// cannot be written.
+    /// If the certificate exists already, the name or a host is not valid in a certificate, or the
+    /// directory cannot be written.
     pub fn issue(
         &self,
         role: &Role,
@@ -204,7 +207,7 @@ impl Authority {
 /// The methods of [`Authority`] that are for the other crates, and not for programs.
 #[ext(AuthorityExt)]
 pub impl Authority {
-    /// Returns the digits by which servers name this authority in their checkups.
+    /// Returns the short fingerprint by which servers identify this authority in their checkups.
     fn mark(&self) -> String {
         super::files::mark(&self.certificate)
     }
@@ -224,20 +227,23 @@ pub impl Authority {
         Ok((self.sign(role, hosts, validity, &key)?, key.serialize_pem()))
     }
 
-    /// Returns the hosts in the certificate of this role; `None` if the file is of another role or
-    /// cluster.
+    /// Returns the host names in a certificate file, without the name of the role. Returns `None`
+    /// if the certificate is for another role or cluster.
     fn hosts_in(&self, role: &Role, certificate: &Path) -> Result<Option<Vec<String>>, TlsError> {
         let mut names = files::CertificateInfo::of_file(certificate)?.swap_remove(0).names;
         let own = names.iter().position(|name| *name == certificate_name(role, self.cluster));
-        Ok(own.map(|own| names.remove(own)).map(|_| names))
+        let Some(own) = own else { return Ok(None) };
+        names.remove(own);
+        Ok(Some(names))
     }
 
-    /// Returns whether it has signed the first certificate in a file.
+    /// Returns whether this authority has signed the first certificate in a file.
     fn has_signed(&self, certificate: &Path) -> Result<bool, TlsError> {
         let found = files::certificates(certificate)?;
-        Ok(parse(&self.certificate)
-            .zip(parse(&found[0]))
-            .is_some_and(|(own, other)| has_signed(&own, &other)))
+        let (Some(own), Some(other)) = (parse(&self.certificate), parse(&found[0])) else {
+            return Ok(false);
+        };
+        Ok(has_signed(&own, &other))
     }
 }
 
@@ -287,6 +293,8 @@ fn is_label(name: &str) -> bool {
         && !name.ends_with('-')
 }
 
+/// Creates a directory and its missing parents, accessible only to the owner, and fsyncs their
+/// entries.
 fn make_directory(path: &Path) -> Result<(), CertError> {
     let missing = path.ancestors().take_while(|it| !it.exists()).count();
     let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
@@ -294,8 +302,8 @@ fn make_directory(path: &Path) -> Result<(), CertError> {
         .map_err(|error| CertError::Write { path: path.display().to_string(), error })
 }
 
-/// Durably writes both files, neither of which may exist. If that fails, neither is left: it would
-/// stand in the way of the next attempt.
+/// Durably writes the certificate and its key. Neither file may exist yet. On failure, the files
+/// that were created are removed again, because they would block the next attempt.
 fn write_files(files: &IdentityFiles, certificate: &str, key: &KeyPair) -> Result<(), CertError> {
     let shown = |path: &Path| path.display().to_string();
     if let Some(there) = [&files.certificate, &files.key].into_iter().find(|it| it.exists()) {

@@ -11,19 +11,21 @@ use super::TlsError;
 use super::files::{self, Identity, SECONDS_OF_A_DAY, common_name, parse, seconds};
 use super::verifier::MAX_INTERMEDIATES;
 
-/// A certificate and its issuers, as far as the files have them. Other certificates in the files,
-/// such as the second authority while a cluster changes it, are not part of it.
+/// A certificate and those of its issuers that are in the files. Other certificates in the files
+/// are not part of it, such as the second CA during a rotation.
 #[derive(Debug)]
 pub(super) struct Chain {
     own: Link,
     issuers: Vec<Link>,
+    /// The file with the private key.
     key: PathBuf,
     /// The public key of the last issuer.
     pub(super) root_key: Vec<u8>,
-    /// What some clients refuse, and others accept.
+    /// Descriptions of defects for which some clients refuse the chain, while others accept it.
     pub(super) flaws: Vec<String>,
 }
 
+/// One certificate of a chain.
 #[derive(Debug)]
 struct Link {
     /// The file that contains the certificate.
@@ -36,8 +38,8 @@ struct Link {
 const EXPIRY_WARNING_DAYS: i64 = 30;
 
 impl Chain {
-    /// Builds the chain of `identity`. It looks for the issuers among the certificates that are
-    /// sent along, and among the `trusted` ones from the file `trusted_path`.
+    /// Builds the chain of `identity`. It looks for the issuers among the identity's further
+    /// certificates, and among the `trusted` ones from the file `trusted_path`.
     pub(super) fn new(
         identity: &Identity,
         (trusted_path, trusted): (&str, &[CertificateDer<'_>]),
@@ -49,20 +51,7 @@ impl Chain {
         let mut last = parse(first).ok_or_else(invalid)?;
         let own = Link::new(path, &last);
         let mut issuers = Vec::new();
-        let mut flaws = Vec::new();
-
-        // Check the process's own certificate.
-        if last.is_ca() {
-            flaws.push(format!(
-                "{path} is a CA certificate, which `jangada` and other clients refuse from a \
-                 server: use one with CA:FALSE"
-            ));
-        }
-        if last.key_usage().is_ok_and(|it| it.is_some_and(|it| !it.value.digital_signature())) {
-            flaws.push(format!(
-                "{path} lacks the key usage digitalSignature, so some clients refuse it"
-            ));
-        }
+        let mut flaws = flaws_of_leaf(path, &last);
 
         // Follow the issuers up to a trusted or self-signed certificate.
         let sent = sent.iter().filter_map(|it| Some((false, parse(it)?)));
@@ -70,7 +59,8 @@ impl Chain {
         let candidates: Vec<_> = sent.chain(trusted).collect();
         while issuers.len() <= MAX_INTERMEDIATES && !has_signed(&last, &last) {
             // Choose the best of the possible issuers, because a verifier succeeds if any path
-            // does.
+            // does. Prefer one that is valid now, then one that is trusted, then the one that
+            // expires last.
             let merit = |(is_trusted, it): &&(bool, X509Certificate<'_>)| {
                 (Link::new(path, it).is_valid_at(now), *is_trusted, it.validity().not_after)
             };
@@ -114,8 +104,8 @@ impl Chain {
         self.issuers.iter().map(Link::until).fold(self.own.until(), i64::min)
     }
 
-    /// The first certificate that is not valid now, as an error. `make` is the command that renews
-    /// the process's own, if jangada has one.
+    /// Returns an error for the first certificate of the chain that is not valid now. `make` is the
+    /// command that renews the process's own certificate, if jangada has such a command.
     pub(super) fn outdated(&self, now: UnixTime, make: Option<String>) -> Option<TlsError> {
         let is_own = !self.own.is_valid_at(now);
         let link =
@@ -124,9 +114,9 @@ impl Chain {
         let validity = &link.validity;
         let from = validity.not_before.to_string();
         let to = validity.not_after.to_string();
-        Some(match make.filter(|_| is_own) {
-            Some(make) => TlsError::Outdated { path, from, to, make },
-            None => TlsError::Refused {
+        Some(match make {
+            Some(make) if is_own => TlsError::Outdated { path, from, to, make },
+            _ => TlsError::Refused {
                 path,
                 reason: format!(
                     "{} is valid from {from} to {to}, so it has expired or is not valid yet: \
@@ -137,7 +127,8 @@ impl Chain {
         })
     }
 
-    /// What makes some clients refuse the chain, now or soon, and whether its key is exposed.
+    /// Returns warnings about certificates that are not valid or expire soon, about the chain's
+    /// flaws, and about an exposed private key.
     pub(super) fn warnings(&self, now: UnixTime) -> Vec<String> {
         let links = std::iter::once((true, &self.own));
         let links = links.chain(self.issuers.iter().map(|link| (false, link)));
@@ -180,6 +171,25 @@ impl Link {
             format!("the certificate of the CA {:?}", self.subject)
         }
     }
+}
+
+/// Returns the defects of the process's own certificate, which is in the file `path`.
+fn flaws_of_leaf(path: &str, leaf: &X509Certificate<'_>) -> Vec<String> {
+    let mut flaws = Vec::new();
+    if leaf.is_ca() {
+        flaws.push(format!(
+            "{path} is a CA certificate, which `jangada` and other clients refuse from a \
+             server: use one with CA:FALSE"
+        ));
+    }
+    if let Ok(Some(usage)) = leaf.key_usage()
+        && !usage.value.digital_signature()
+    {
+        flaws.push(format!(
+            "{path} lacks the key usage digitalSignature, so some clients refuse it"
+        ));
+    }
+    flaws
 }
 
 /// Whether `issuer` has signed the certificate. Comparing names is not enough: the old and the new

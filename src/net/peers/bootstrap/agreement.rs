@@ -2,10 +2,15 @@
 //! [`Agreement`] is one server's part in that protocol. It does no I/O: it is given the bootstrap
 //! status of each other server, and asked whether each of their messages may be delivered.
 //!
-//! An initial member that has not voted signs the latest charter that it sees, and begins a new
-//! round if it sees a disk that the charter lacks. Raft's first election then makes one charter
-//! final, because votes pass only between servers that have signed the same charter, and that this
-//! charter names.
+//! A *founder* is an initial member. Each founder draws a random number for its disk, and a
+//! *charter* lists these numbers; the bootstrap ID is derived from them. To *sign* a charter is to
+//! store it durably and announce it. A server's status is *open* while it may still sign another
+//! charter, and *final* afterwards.
+//!
+//! A founder that has not voted signs the latest charter that it sees. If it sees a disk that this
+//! charter lacks, it signs a charter of a new round instead. Raft's first election then makes one
+//! charter final, because votes pass only between servers that have signed the same charter and are
+//! listed in it.
 //!
 //! **A bootstrap never has two IDs.** The first leader has the votes of a majority under its
 //! charter. A voter keeps that charter unless it sees that no majority can vote under it. That
@@ -23,33 +28,42 @@ use jangada_raft::{Message, Position, ServerId, Term};
 
 use crate::charter::{BootstrapStatus, Charter, Record, Stage};
 
-/// Durably keeps a record, or says why it cannot.
+/// Durably stores a record, or returns the reason why it cannot.
 pub(super) type Persist = Box<dyn FnMut(&Record) -> Result<(), String> + Send>;
 
 /// What one end knows about the bootstrap of its cluster.
 pub(super) struct Agreement {
     own: Arc<BootstrapStatus>,
     persist: Persist,
-    /// This server and all founders, if it is a founder with an empty log.
+    /// This server's ID and the IDs of all founders, if this server is a founder with an empty log.
     founders: Option<(ServerId, Vec<ServerId>)>,
     /// The latest status of each other founder that is connected.
     others: BTreeMap<ServerId, Arc<BootstrapStatus>>,
     /// Whether this server may have voted in a first election.
     has_voted: bool,
-    /// The latest term in which this server has received votes, and from whom. They are void if it
-    /// has signed another charter since.
-    votes: (Term, Option<BTreeSet<ServerId>>),
+    /// The latest term in which this server has received votes.
+    vote_term: Term,
+    /// The servers that have voted for this one in `vote_term`. It is `None` if their votes are
+    /// void, because this server has signed another charter since.
+    voters: Option<BTreeSet<ServerId>>,
 }
 
 impl Agreement {
     /// Creates the state of an end that is not a founder.
     pub(super) fn new(own: BootstrapStatus, persist: Persist) -> Self {
-        let others = BTreeMap::new();
-        let votes = (Term(0), None);
-        Self { own: Arc::new(own), persist, founders: None, others, has_voted: false, votes }
+        Self {
+            own: Arc::new(own),
+            persist,
+            founders: None,
+            others: BTreeMap::new(),
+            has_voted: false,
+            vote_term: Term(0),
+            voters: None,
+        }
     }
 
-    /// Makes `server` one of these founders. A sole founder has nobody to agree with.
+    /// Makes this server, `server`, one of the `founders`. A sole founder has nobody to agree with,
+    /// so its charter is final at once.
     pub(super) fn become_founder(
         &mut self,
         server: ServerId,
@@ -77,10 +91,11 @@ impl Agreement {
         status: Option<Arc<BootstrapStatus>>,
     ) -> Result<(), String> {
         let is_founder = self.founders.as_ref().is_some_and(|(_, all)| all.contains(&id));
-        match status.filter(|_| is_founder) {
-            Some(status) => self.others.insert(id, status),
-            None => self.others.remove(&id),
-        };
+        if is_founder && let Some(status) = status {
+            self.others.insert(id, status);
+        } else {
+            self.others.remove(&id);
+        }
         self.sign_next_charter()
     }
 
@@ -94,6 +109,7 @@ impl Agreement {
     ) -> Result<bool, String> {
         let is_open = self.own.is_open();
         Ok(match message {
+            // A server that keeps no record behaves like an older release, and filters nothing.
             _ if self.own.stage == Stage::Unannounced => true,
             // Pre-votes and refusals are not binding, and Raft needs them to find out whether the
             // cluster exists.
@@ -122,13 +138,14 @@ impl Agreement {
             Message::RequestVote(_) | Message::AppendEntries(_) | Message::InstallSnapshot(_) => {
                 self.adopt_final_charter(sender)?
             }
+            // All other messages require both charters to be final.
             _ => !is_open && !sender.is_open(),
         })
     }
 
-    /// Returns the absent founders that this one waits for. It waits if it has voted under a
-    /// charter for which too few founders are present: it cannot leave that charter while an absent
-    /// one may have won.
+    /// Returns the disconnected founders that this one must wait for. It must wait if it has voted
+    /// under a charter of which too few founders are connected. It cannot abandon that charter,
+    /// because a disconnected founder may have won the election.
     pub(super) fn awaited(&self) -> Vec<ServerId> {
         let (Some((server, _)), Some(charter)) = (&self.founders, &self.own.charter) else {
             return Vec::new();
@@ -143,10 +160,13 @@ impl Agreement {
         if waits && is_needed { absent } else { Vec::new() }
     }
 
-    /// Takes over the final charter of another end, unless this one has its own. Returns whether
-    /// the other has one.
+    /// Adopts the final charter of another end, unless this end's charter is final already. Returns
+    /// whether the other end has a final charter.
     pub(super) fn adopt_final_charter(&mut self, other: &BootstrapStatus) -> Result<bool, String> {
-        let Some(charter) = other.charter.as_ref().filter(|_| !other.is_open()) else {
+        if other.is_open() {
+            return Ok(false);
+        }
+        let Some(charter) = &other.charter else {
             return Ok(false);
         };
         if self.own.is_open() {
@@ -156,25 +176,28 @@ impl Agreement {
         Ok(true)
     }
 
-    /// Gives an end that keeps no record the id of the first server that has one.
+    /// If this end keeps no record of its bootstrap, it adopts the bootstrap ID of the first server
+    /// that announces a final one.
     pub(super) fn adopt_id_of(&mut self, other: &BootstrapStatus) {
         if self.own.stage == Stage::Unannounced && !other.is_open() && other.id().is_some() {
             self.own = Arc::new(BootstrapStatus { disk: None, ..other.clone() });
         }
     }
 
-    /// Counts a vote for this server, and returns whether it is valid. The one that wins the
-    /// election makes the charter final, before the first entry is written.
+    /// Counts a vote for this server, and returns whether the vote is valid. The vote that
+    /// completes a majority makes the charter final, before the first entry is written.
     fn count_vote(&mut self, voter: ServerId, term: Term) -> bool {
-        if term > self.votes.0 {
-            self.votes = (term, Some(BTreeSet::new()));
+        if term > self.vote_term {
+            self.vote_term = term;
+            self.voters = Some(BTreeSet::new());
         }
         let needed = self.majority();
-        let (latest, Some(voters)) = &mut self.votes else { return false };
-        if term < *latest {
+        let Some(voters) = &mut self.voters else { return false };
+        if term < self.vote_term {
             return false;
         }
         voters.insert(voter);
+        // The server's own vote counts, too.
         if voters.len() + 1 >= needed {
             self.finalize();
         }
@@ -189,22 +212,29 @@ impl Agreement {
     fn next_charter(&self) -> Option<Charter> {
         let (server, _) = self.founders.as_ref()?;
         let own = self.own.charter.as_ref();
+
+        // A founder that has voted must keep its charter for as long as a majority is possible
+        // under it.
         if !self.own.is_open() || self.has_voted && own.is_some_and(|it| self.is_viable(it)) {
             return None;
         }
-        // An older server is included, because it may be needed for the majority.
-        let empty = || self.others.iter().filter(|(_, other)| other.stage != Stage::Final);
-        let signed = empty().filter_map(|(_, other)| other.charter.as_ref());
+        // Find the latest charter among the founders that are not final. That includes servers of
+        // an older release, because they may be needed for the majority.
+        let undecided = || self.others.iter().filter(|(_, other)| other.stage != Stage::Final);
+        let signed = undecided().filter_map(|(_, other)| other.charter.as_ref());
         let latest = signed.chain(own).max().cloned().unwrap_or_default();
+
+        // Add the disks that are known now. If that changes anything, a new round begins.
         let mut disks = latest.disks.clone();
-        disks.extend(empty().filter_map(|(id, other)| Some((*id, other.disk?))));
+        disks.extend(undecided().filter_map(|(id, other)| Some((*id, other.disk?))));
         disks.insert(*server, self.own.disk?);
         let next = if disks == latest.disks {
             latest
         } else {
             Charter { round: latest.round.checked_add(1)?, disks }
         };
-        (next.disks.len() >= self.majority() && Some(&next) != own).then_some(next)
+        let lists_majority = next.disks.len() >= self.majority();
+        (lists_majority && Some(&next) != own).then_some(next)
     }
 
     /// Whether a majority may have voted under a charter, or may still.
@@ -212,8 +242,9 @@ impl Agreement {
         self.possible_voters(charter).count() >= self.majority()
     }
 
-    /// The founders that may have voted under a charter, or may still. That excludes those that
-    /// have lost the disk that it names, or have gone on to another charter.
+    /// The founders that may have voted under a charter, or still may. A founder is ruled out if it
+    /// has lost the disk that the charter lists, or has moved on to another charter. A disconnected
+    /// founder is never ruled out.
     fn possible_voters(&self, charter: &Charter) -> impl Iterator<Item = ServerId> {
         let stays = move |(id, disk): &(&ServerId, &uuid::Uuid)| {
             self.others.get(id).is_none_or(|other| match (other.stage, &other.charter) {
@@ -229,12 +260,13 @@ impl Agreement {
         self.founders.as_ref().map_or(usize::MAX, |(_, all)| majority(all.len()))
     }
 
+    /// Stores a charter durably and makes it this server's own, unless it is that already.
     fn sign(&mut self, charter: Charter) -> Result<(), String> {
         if self.own.charter.as_ref() != Some(&charter) {
             let record = Record { disk: self.own.disk, charter };
             (self.persist)(&record)?;
             Arc::make_mut(&mut self.own).charter = Some(record.charter);
-            self.votes.1 = None;
+            self.voters = None;
         }
         Ok(())
     }

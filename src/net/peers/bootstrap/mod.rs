@@ -11,8 +11,8 @@
 //! Both ends of a connection announce their [`BootstrapStatus`] in the handshake. A status is
 //! *open* while its charter may still change, and each change is announced in a frame of its own,
 //! ahead of whatever is sent after it. Ends with different final IDs refuse each other. An end with
-//! an open status is connected to everybody, but only pre-votes pass, by which Raft finds out
-//! whether the cluster exists.
+//! an open status may connect to any other. But only pre-votes pass on such a connection, which
+//! Raft needs to find out whether the cluster exists.
 //!
 //! A server of an older release announces no status, and counts as a member of a cluster without an
 //! ID.
@@ -44,14 +44,15 @@ use crate::packet::Packet;
 
 /// The first byte of a frame that announces a bootstrap status.
 const NOTICE: u8 = 11;
-/// For how long a refused server is remembered. One that runs tries again every second.
+/// How long a refused server is remembered. If it is still running, it retries every second.
 const REFUSAL_RETENTION: Duration = Duration::from_secs(10);
 
 /// The bootstrap that a process belongs to, and the servers that it has refused for belonging to
 /// another.
 pub struct Bootstrap {
     is_client: bool,
-    /// The id, once it has been found to be final. Every answer over HTTP asks for it.
+    /// A cache of the final bootstrap ID. It avoids the lock, because every HTTP response needs the
+    /// ID.
     id: OnceLock<Option<Uuid>>,
     state: Mutex<State>,
 }
@@ -60,8 +61,10 @@ struct State {
     agreement: Agreement,
     /// How many connections there are with each server.
     links: BTreeMap<ServerId, usize>,
+    /// The servers that were refused for belonging to another bootstrap, with the time and the
+    /// reason.
     refused: BTreeMap<ServerId, (Instant, OtherBootstrap)>,
-    /// The absent founders about which a warning has been logged already.
+    /// The disconnected initial members about which a warning has been logged already.
     awaited: BTreeSet<ServerId>,
 }
 
@@ -74,7 +77,7 @@ pub enum CharterError {
     Unrecorded(String),
 }
 
-/// The other end is of another bootstrap.
+/// The other end belongs to another bootstrap.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 pub(super) struct OtherBootstrap {
     own: Option<Uuid>,
@@ -89,8 +92,8 @@ pub(super) struct LinkBootstrap {
     bootstrap: Arc<Bootstrap>,
     /// The server at the other end; `None` for a client.
     peer: Option<ServerId>,
-    /// Whether both ends have the same final id, and know it. Only requests for votes are checked
-    /// then.
+    /// Whether both ends have the same final ID, and know it. From then on, only `RequestVote`
+    /// messages are checked.
     is_settled: AtomicBool,
     ends: Mutex<Ends>,
 }
@@ -98,6 +101,7 @@ pub(super) struct LinkBootstrap {
 struct Ends {
     /// The status that was last announced to the other end.
     told: Arc<BootstrapStatus>,
+    /// The status that the other end has last announced.
     other: Arc<BootstrapStatus>,
 }
 
@@ -125,22 +129,22 @@ impl Bootstrap {
             (_, Some(state)) => state.snapshot.configuration.voters(),
             (_, None) => Vec::new(),
         };
-        let founds = founders.contains(&server);
+        let is_founder = founders.contains(&server);
 
         let (disk, charter) = match record {
             // The disk's ID is generated only now, because a data directory that has never run may
             // have been copied.
-            Some("new" | "salvaged") => (founds.then(new_uuid), None),
+            Some("new" | "salvaged") => (is_founder.then(new_uuid), None),
             Some(text) => {
                 let Record { disk, charter } = text.parse().or(Err(CharterError::Unreadable))?;
                 (disk, Some(charter))
             }
-            None => (founds.then_some(OLD_DISK), None),
+            None => (is_founder.then_some(OLD_DISK), None),
         };
 
         // An initial member starts with an open status, and keeps a stored charter only if that
         // names its disk. For any other server, the status is final if its log has entries.
-        let own = if founds {
+        let own = if is_founder {
             let charter = charter.filter(|it| disk.is_some_and(|disk| it.names(disk)));
             BootstrapStatus { disk, charter, stage: Stage::Open }
         } else if empty.is_some() {
@@ -154,7 +158,7 @@ impl Bootstrap {
         };
 
         let mut agreement = Agreement::new(own, Box::new(move |it| persist(&it.to_string())));
-        if founds {
+        if is_founder {
             let has_voted = empty.is_some_and(|state| !state.recovering);
             agreement
                 .become_founder(server, founders, has_voted)
@@ -163,9 +167,9 @@ impl Bootstrap {
         Ok(Self::new(agreement, false))
     }
 
-    /// Creates the bootstrap of a client, or of a server that keeps no record. Such a server acts
-    /// like one of an older release, until it meets a server that has an id: then it takes that for
-    /// its own.
+    /// Creates the bootstrap state of a client, or of a server that keeps no record. Such a server
+    /// acts like one of an older release, until it meets a server with a bootstrap ID, and adopts
+    /// that ID.
     pub(super) fn in_memory(role: &Role) -> Arc<Self> {
         let is_client = matches!(role, Role::Client(_));
         let own =
@@ -185,18 +189,22 @@ impl Bootstrap {
         if let Some(id) = self.id.get() {
             return *id;
         }
-        let own = Some(self.status()).filter(|own| own.stage == Stage::Final)?;
+        let own = self.status();
+        if own.stage != Stage::Final {
+            return None;
+        }
         *self.id.get_or_init(|| own.id())
     }
 
-    /// The servers that were refused lately for being of another bootstrap, each with the reason.
+    /// The servers that were recently refused for belonging to another bootstrap, each with the
+    /// reason.
     pub fn refused_servers(&self) -> Vec<(ServerId, String)> {
         let refused = &lock(&self.state).refused;
         let recent = refused.iter().filter(|(_, (at, _))| at.elapsed() < REFUSAL_RETENTION);
         recent.map(|(id, (_, why))| (*id, why.to_string())).collect()
     }
 
-    /// Whether this server was refused lately for being of another bootstrap.
+    /// Whether the server `id` was recently refused for belonging to another bootstrap.
     pub fn has_refused(&self, id: ServerId) -> bool {
         lock(&self.state).refused.get(&id).is_some_and(|(at, _)| at.elapsed() < REFUSAL_RETENTION)
     }
@@ -225,7 +233,9 @@ impl Bootstrap {
         let why = OtherBootstrap { own: own.id(), other: other.id(), is_unannounced, is_client };
         refused.retain(|_, (at, _)| at.elapsed() < REFUSAL_RETENTION);
         // Servers that are refused never become peers, and so need a limit of their own.
-        if let Some(id) = peer.filter(|id| refused.len() < MAX_PEERS || refused.contains_key(id)) {
+        if let Some(id) = peer
+            && (refused.len() < MAX_PEERS || refused.contains_key(&id))
+        {
             refused.insert(id, (Instant::now(), why));
         }
         Err(why)
@@ -254,6 +264,8 @@ impl Bootstrap {
 }
 
 impl State {
+    /// Passes a server's new status to the agreement, and warns if this server now has to wait for
+    /// others.
     fn observe(&mut self, id: ServerId, status: Option<Arc<BootstrapStatus>>) {
         if let Err(why) = self.agreement.observe(id, status) {
             // Finding: no_leader
@@ -279,13 +291,15 @@ impl LinkBootstrap {
         BootstrapStatus::clone(&lock(&self.ends).told)
     }
 
-    /// Whether both ends have a final status, which is the same as long as the connection lasts.
+    /// Whether both ends have a final status. They then belong to the same bootstrap, because a
+    /// conflict ends the connection.
     pub(super) fn is_joined(&self) -> bool {
         self.is_settled.load(Relaxed)
             || !lock(&self.ends).other.is_open() && !self.bootstrap.status().is_open()
     }
 
-    /// Returns the frame that has to precede whatever has been queued so far, if any.
+    /// Returns a frame that announces this end's status, if the status has changed since it was
+    /// last announced. The frame must be sent before anything that is queued.
     pub(super) fn notice(&self) -> Result<Option<Vec<u8>>, ConnectionError> {
         if self.is_settled.load(Relaxed) {
             return Ok(None);
@@ -297,6 +311,8 @@ impl LinkBootstrap {
         if before == own {
             return Ok(None);
         }
+
+        // After a handshake without a status, the other end accepts no announcement, so reconnect.
         if before.stage == Stage::Unannounced {
             return Err(ConnectionError::Bootstrapped);
         }
@@ -308,8 +324,8 @@ impl LinkBootstrap {
     pub(super) fn take_notice(&self, frame: &[u8]) -> Result<bool, ConnectionError> {
         let [NOTICE, status @ ..] = frame else { return Ok(false) };
         let other = &mut lock(&self.ends).other;
-        let is_due = other.is_open() && frame.len() <= crate::frame::MAX_HANDSHAKE_FRAME;
-        let Some(Ok(status)) = is_due.then(|| postcard::from_bytes(status)) else {
+        let is_allowed = other.is_open() && frame.len() <= crate::frame::MAX_HANDSHAKE_FRAME;
+        let Some(Ok(status)) = is_allowed.then(|| postcard::from_bytes(status)) else {
             return Err(ConnectionError::Forbidden(
                 "it sent a bootstrap message that is malformed, or sent one after it had finished \
                  bootstrapping",
@@ -317,7 +333,9 @@ impl LinkBootstrap {
         };
         *other = Arc::new(status);
         self.bootstrap.compare(self.peer, other)?;
-        self.peer.inspect(|id| lock(&self.bootstrap.state).observe(*id, Some(other.clone())));
+        if let Some(id) = self.peer {
+            lock(&self.bootstrap.state).observe(id, Some(other.clone()));
+        }
         Ok(true)
     }
 
@@ -331,7 +349,8 @@ impl LinkBootstrap {
         let other = lock(&self.ends).other.clone();
         let own = self.bootstrap.compare(self.peer, &other)?;
         let agreement = &mut lock(&self.bootstrap.state).agreement;
-        // On a runtime with several threads, another connection may have been quicker.
+        // Check again: on a multi-threaded runtime, another connection may have changed the status
+        // since.
         if agreement.own().conflicts_with(&other) {
             return Err(ConnectionError::Bootstrapped);
         }
@@ -340,9 +359,11 @@ impl LinkBootstrap {
                 agreement.may_deliver(id, &other, message)
             }
             (Packet::Audit(_), _) => Ok(!own.is_open() && !other.is_open()),
-            // By the time that the call is carried out, this server may be of another bootstrap.
+            // An open server refuses calls from a final end, because it may join another bootstrap
+            // before it executes the call.
             (Packet::Call { .. }, _) => Ok(!own.is_open() || other.stage != Stage::Final),
-            // An answer may open a session, which means something in this bootstrap only.
+            // An answer may open a session, which is valid only in the sender's bootstrap. So the
+            // receiver commits to that bootstrap.
             (Packet::Answer { answer: Ok(_), .. }, _) => {
                 agreement.adopt_final_charter(&other).map(|_| true)
             }
