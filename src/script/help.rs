@@ -15,7 +15,8 @@ use crate::grammar::machine::JSON_HELP;
 /// The width of the column of usages. After a longer usage, the explanation is on the next line.
 const COLUMN: usize = 34;
 
-/// Returns the names of all keywords by section: few enough lines for a terminal.
+/// Returns the text of a plain `help`: the names of all keywords by section, short enough to fit a
+/// terminal.
 pub fn help() -> String {
     let mut text = String::new();
     for (title, words) in SECTIONS {
@@ -64,9 +65,15 @@ fn help_for_all() -> String {
     text
 }
 
-/// Returns the help for the command that a topic begins with, such as `crash`, `print_log` or
-/// `log all`, for an expectation, such as `expect no leader`, or for `all` commands. The error
-/// suggests the nearest.
+/// Returns the text of `help TOPIC`. The topic is one of these:
+///
+/// - a command, perhaps with arguments, such as `crash`, `print_log` or `log all`;
+/// - an expectation, such as `expect no leader`;
+/// - a term of the glossary;
+/// - `all`, `bugs` or `words`, which list all commands, bugs or terms.
+///
+/// # Errors
+/// If the topic is unknown. The message suggests the nearest known one.
 pub fn help_for(topic: &str) -> Result<String, String> {
     // Three topics are lists.
     if topic.eq_ignore_ascii_case("all") {
@@ -95,8 +102,11 @@ pub fn help_for(topic: &str) -> Result<String, String> {
     };
     let asked = if command.eq_ignore_ascii_case("expect") { expectation(rest) } else { None };
     let definition = glossary::find(topic).or_else(|| glossary::find(command)).map(define);
-    let word = asked.or_else(|| keywords::find(keywords::all(), command));
-    let Some(word) = word.or_else(|| expectation(topic).filter(|_| definition.is_none())) else {
+    let mut word = asked.or_else(|| keywords::find(keywords::all(), command));
+    if word.is_none() && definition.is_none() {
+        word = expectation(topic);
+    }
+    let Some(word) = word else {
         return definition.ok_or_else(|| {
             let known = keywords::names(keywords::all()).chain(glossary::names());
             let advice = match keywords::suggestion(command, known) {
@@ -108,6 +118,11 @@ pub fn help_for(topic: &str) -> Result<String, String> {
     };
 
     // Describe the keyword, followed by its glossary entry if it has one.
+    Ok(describe_keyword(word) + &definition.unwrap_or_default())
+}
+
+/// Returns the full help for one keyword: its usage, an example, its aliases and any notes.
+fn describe_keyword(word: &Keyword) -> String {
     let mut text = format!("{}\n  {}.\n  For example: {}\n", word.usage, word.help, word.example);
     if let [_, aliases @ ..] = word.names
         && !aliases.is_empty()
@@ -133,9 +148,10 @@ pub fn help_for(topic: &str) -> Result<String, String> {
              stay true.\n",
         );
     }
-    Ok(text + &definition.unwrap_or_default())
+    text
 }
 
+/// Formats a glossary entry, with its section of the Raft paper or thesis if it has one.
 fn define(Definition { names, text, section }: &Definition) -> String {
     let source = match *section {
         "" => String::new(),
@@ -150,6 +166,7 @@ pub fn usage(word: &str) -> Option<&'static str> {
     keywords::find(keywords::all(), word).map(|word| word.usage)
 }
 
+/// Formats a keyword's usage and summary as a row of a two-column list.
 fn entry(word: &Keyword) -> String {
     let Keyword { usage, help, .. } = word;
     if usage.len() <= COLUMN {

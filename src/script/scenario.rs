@@ -105,7 +105,7 @@ impl Scenario {
         options
     }
 
-    /// Applies a setting. Returns whether it was set before.
+    /// Applies a setting. Returns whether that setting had been given already.
     fn set(&mut self, setting: Setting) -> bool {
         match setting {
             Setting::Servers(count) => self.servers.replace(count).is_some(),
@@ -131,7 +131,7 @@ impl Scenario {
             reader.error.push(1, String::new(), ParseError::new(0..0, message));
             return Err(reader.error);
         }
-        // The parser has the limit of a line, and a better message.
+        // Set no limit on a line here: the parser enforces one, with a better message.
         for line in Lines::new(file, Limits { bytes: u64::MAX, line: usize::MAX }) {
             match line {
                 Ok(line) => reader.line(&line),
@@ -172,18 +172,19 @@ pub impl Scenario {
         let mut statements = Vec::new();
         for step in &self.steps {
             if let Ok(statement) = step.statement(&variables) {
-                stand_in(&mut variables, &statement, step.number);
+                bind_placeholder(&mut variables, &statement, step.number);
                 statements.push((step, statement));
             }
         }
         statements
     }
 
-    /// Checks that every line can run on a user's own state machine or, without one, on the file
-    /// store.
+    /// Checks that every line can run on the given custom state machine or, without one, on the
+    /// file store.
     ///
     /// # Errors
-    /// The lines that cannot. If the scenario names another machine, only that line.
+    /// The lines that cannot run. If the scenario names another machine, only its `machine` line is
+    /// reported.
     fn check_statements(
         statements: &[(&Step, Statement)],
         machine: Option<&dyn Schema>,
@@ -246,7 +247,7 @@ pub impl Step {
 }
 
 /// Binds the variable of a `let` to a placeholder. `number` is the number of the line.
-fn stand_in(variables: &mut Variables, statement: &Statement, number: usize) {
+fn bind_placeholder(variables: &mut Variables, statement: &Statement, number: usize) {
     if let Statement::Let { name, binding } = statement {
         let value = match binding {
             Binding::Load(_) => Value::File(Uuid::nil()),
@@ -260,6 +261,7 @@ fn stand_in(variables: &mut Variables, statement: &Statement, number: usize) {
     }
 }
 
+/// Builds a [`Scenario`] line by line, and collects the mistakes.
 #[derive(Default)]
 struct Reader {
     scenario: Scenario,
@@ -273,6 +275,7 @@ struct Reader {
 }
 
 impl Reader {
+    /// Parses a line, and records it as a comment, a setting, a step or a mistake.
     fn line(&mut self, line: &Line) {
         let number = line.number;
         let text = line.text.as_str();
@@ -281,7 +284,7 @@ impl Reader {
             Ok(None) if trim(text).is_empty() => {}
             Ok(None) => self.comment.push_str(&format!("{}\n", trim(text))),
             Ok(Some(statement)) => {
-                if let Err(message) = self.take(number, &statement) {
+                if let Err(message) = self.accept(number, &statement) {
                     let error = ParseError::new(0..text.trim_end().len(), message);
                     self.error.push(number, text.to_owned(), error);
                 } else if !matches!(statement, Statement::Setting(_)) {
@@ -293,7 +296,9 @@ impl Reader {
         }
     }
 
-    fn take(&mut self, number: usize, statement: &Statement) -> Result<(), &'static str> {
+    /// Checks that a statement is allowed at this place in a scenario. Applies it if it is a
+    /// setting, and binds its variable if it is a `let`.
+    fn accept(&mut self, number: usize, statement: &Statement) -> Result<(), &'static str> {
         // The `machine` line is stored as a step, but counts as a setting.
         let has_begun = self.scenario.steps.len() > usize::from(self.names_machine);
         match statement {
@@ -327,7 +332,7 @@ impl Reader {
                      scenario with `jangada replay`")
             }
             statement => {
-                stand_in(&mut self.variables, statement, number);
+                bind_placeholder(&mut self.variables, statement, number);
                 Ok(())
             }
         }

@@ -1,5 +1,5 @@
 //! The grammar of the language: its statements, how they are parsed, and their canonical text.
-//! Statements contain each other, so these modules do, too.
+//! A statement can contain another one, as in `try crash 2`, so these modules use each other.
 //!
 //! Start at `parse.rs`, which looks the first word of a line up in `keywords/`.
 

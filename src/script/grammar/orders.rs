@@ -1,5 +1,10 @@
 //! These functions parse the orders to a cluster's supervisor, such as `start`, `partition` and
-//! `members`. The table of keywords says which function follows which word.
+//! `members`. The table in `keywords/` maps each keyword to its function, which parses the rest of
+//! the line.
+//!
+//! Some orders also accept the syntax that is common in classroom Raft projects. Where a line has
+//! several readings, a function tries one on `ahead`, a copy of the cursor, and assigns the copy
+//! back only if that reading fits.
 
 use std::time::Duration;
 
@@ -14,7 +19,7 @@ use crate::ParseError;
 use crate::grammar::cursor::{Cursor, Result};
 use crate::grammar::error::quoted;
 
-/// Parses an order that is only about servers.
+/// Parses the arguments of an order that takes nothing but servers, such as `crash 1,2`.
 pub(super) fn about(c: &mut Cursor<'_>, order: fn(Servers) -> Order) -> Result<Statement> {
     value::servers(c).map(order).map(Statement::Order)
 }
@@ -41,14 +46,20 @@ pub(super) fn speed(c: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Order(Order::Speed { servers, latency }))
 }
 
-/// Parses the arguments of `throttle`, which are those of `speed` with a default.
+/// Parses the arguments of `throttle`. They are those of `speed`, except that the latency may be
+/// left out, which means `slow`, or be `off`, which means zero.
 pub(super) fn throttle(c: &mut Cursor<'_>) -> Result<Statement> {
-    // A single digit at the end is a server, and a larger number is in milliseconds.
-    let is_list = |it: &Servers| matches!(it, Servers::Only(ids) if ids.iter().all(|id| id.0 < 10));
-    for (mut ahead, is_plain) in [(c.clone(), true), (c.with_blanks_between_servers(), false)] {
+    // Try the form without a latency, first with commas between the servers and then with spaces.
+    // With spaces, only single digits are servers: `throttle 1 2` names two servers, whereas
+    // `throttle 1 200` names one server and a latency in milliseconds.
+    let are_single_digits =
+        |it: &Servers| matches!(it, Servers::Only(ids) if ids.iter().all(|id| id.0 < 10));
+    let with_commas = c.clone();
+    let with_spaces = c.with_blanks_between_servers();
+    for (mut ahead, allows_spaces) in [(with_commas, false), (with_spaces, true)] {
         let Ok(servers) = value::servers(&mut ahead) else { continue };
         let latency = if ahead.eat_keyword("off") { Duration::ZERO } else { value::SLOW };
-        if ahead.at_end() && (is_plain || is_list(&servers)) {
+        if ahead.at_end() && (!allows_spaces || are_single_digits(&servers)) {
             *c = ahead;
             return Ok(Statement::Order(Order::Speed { servers, latency }));
         }
@@ -131,7 +142,8 @@ pub(super) fn links_or_all(c: &mut Cursor<'_>) -> Result<LinkSet> {
     if c.at_end() { Ok(LinkSet::ALL) } else { links(c) }
 }
 
-/// Returns the order for each direction of these links.
+/// Returns the statement that gives `order` for these links: once for `->`, or once in each
+/// direction for `<->`.
 fn on(links: LinkSet, order: impl Fn(Servers, Servers) -> Order) -> Statement {
     if links.both_ways {
         let there = order(links.from.clone(), links.to.clone());
@@ -175,6 +187,7 @@ pub(super) fn add(c: &mut Cursor<'_>) -> Result<Statement> {
 /// Parses the arguments of `create`, which are those of `add` with any number of servers.
 pub(super) fn create(c: &mut Cursor<'_>) -> Result<Statement> {
     let mut ahead = c.clone();
+    // Skip an optional noun, as in `create server`.
     let _ = ["server", "node"].iter().any(|noun| ahead.eat_keyword(noun));
     let learner = ahead.eat_keyword("learner");
     if ahead.at_end() {
@@ -188,8 +201,8 @@ pub(super) fn create(c: &mut Cursor<'_>) -> Result<Statement> {
     })
 }
 
-/// Parses the arguments of `remove`. A list with commas remains the order that the Supervisor
-/// refuses, because scenarios may rely on that.
+/// Parses the arguments of `remove`. `remove 1 2` removes both servers. `remove 1,2` is instead a
+/// single order, which the supervisor refuses; scenarios may rely on that refusal.
 pub(super) fn remove(c: &mut Cursor<'_>) -> Result<Statement> {
     Ok(match value::servers(c)? {
         Servers::Only(list) if list.len() > 1 && c.blanks_separate_servers() => {
@@ -199,8 +212,8 @@ pub(super) fn remove(c: &mut Cursor<'_>) -> Result<Statement> {
     })
 }
 
-/// Parses the arguments of `members`, which without any shows the members. `list`, `set`, `add` and
-/// `remove` may come first, as on the command line.
+/// Parses the arguments of `members`. Without arguments, the statement shows the members. `list`,
+/// `set`, `add` and `remove` may come first, as on the command line.
 pub(super) fn members(c: &mut Cursor<'_>) -> Result<Statement> {
     if c.eat_keyword("add") {
         return add(c);

@@ -22,6 +22,7 @@ pub fn parse(line: &str, variables: &Variables) -> Result<Option<Statement>> {
     Cursor::new(line, variables)?.read(self::line).map(|(statement, _)| statement)
 }
 
+/// Parses the line under the cursor; `None` if it has no statement.
 pub(super) fn line(c: &mut Cursor<'_>) -> Result<Option<Statement>> {
     if c.at_end() { Ok(None) } else { statement(c).map(Some) }
 }
@@ -29,7 +30,9 @@ pub(super) fn line(c: &mut Cursor<'_>) -> Result<Option<Statement>> {
 /// The prefixes of a file command: `&` and `at SERVER`.
 #[derive(Default)]
 struct Prefix {
+    /// Whether the line has `&`, which runs the command in the background.
     background: bool,
+    /// The server after `at`, which is the only one that the command is sent to.
     at: Option<OneServer>,
     /// The last prefix, for error messages.
     last: Option<Token>,
@@ -68,6 +71,7 @@ impl Prefix {
     }
 }
 
+/// Parses the server after `at`, and adds the usage of `at` to an error.
 fn asked_server(c: &mut Cursor<'_>) -> Result<OneServer> {
     value::one_server(c).map_err(|error| match keywords::find(keywords::all(), "at") {
         Some(at) => error.with_usage(at),
@@ -75,10 +79,14 @@ fn asked_server(c: &mut Cursor<'_>) -> Result<OneServer> {
     })
 }
 
+/// Parses a whole statement: its prefixes, its keyword and the keyword's arguments.
 fn statement(c: &mut Cursor<'_>) -> Result<Statement> {
     let prefix = Prefix::parse(c)?;
     let token = c.next_word("a word such as `status`; `help` lists them")?;
     let word = keyword(&token, keywords::all(), "help")?;
+
+    // Prefixes are for file commands, with two exceptions: `&` may also precede `expect unknown`,
+    // and `try` with a `propose` or a `query`.
     let may_run_in_background = prefix.background && matches!(word.name(), "expect" | "try");
     let parsed = match word.grammar {
         Grammar::File(parse) => parse(c).map(|command| Statement::File {
@@ -92,7 +100,8 @@ fn statement(c: &mut Cursor<'_>) -> Result<Statement> {
             Ok(Statement::TryCall { call, .. }) if prefix.at.is_none() => {
                 Ok(Statement::TryCall { call, background: true })
             }
-            other => other.and_then(|other| prefix.reject_prefix(word.name()).map(|()| other)),
+            Ok(other) => prefix.reject_prefix(word.name()).map(|()| other),
+            Err(error) => Err(error),
         },
         Grammar::Order(parse) | Grammar::Statement(parse) => {
             prefix.reject_prefix(word.name()).and_then(|()| parse(c))
@@ -156,6 +165,7 @@ pub(super) fn order(c: &mut Cursor<'_>) -> Result<Option<Statement>> {
 
 pub(super) fn expect(c: &mut Cursor<'_>) -> Result<Statement> {
     let mut token = c.next_word("what to expect; `help expect` lists it")?;
+    // Some expectations have a keyword of two words, such as `no leader`.
     if token.text.eq_ignore_ascii_case("no") {
         let second = c.next_word("`leader`, `file`, `learners` or `holder` after `no`")?;
         token.text = format!("{} {}", token.text, second.text);
@@ -169,6 +179,7 @@ pub(super) fn expect(c: &mut Cursor<'_>) -> Result<Statement> {
     finish(c, word, parsed)
 }
 
+/// Parses what follows `let`: a variable's name, `=`, and the source of its value.
 pub(super) fn binding(c: &mut Cursor<'_>) -> Result<Statement> {
     let name = c.variable_name()?;
     if !c.eat_symbol("=") {
@@ -207,11 +218,15 @@ pub(super) fn attempt(c: &mut Cursor<'_>) -> Result<Statement> {
     if c.eat_keyword("for") {
         return attempt_for(c);
     }
+
+    // `try propose ...` or `try query ...`, perhaps with `at SERVER` before the call.
     let mut ahead = c.clone();
     ahead.optional("at", asked_server)?;
     if ahead.eat_keyword("propose") || ahead.eat_keyword("query") {
         return file_call(c).map(|call| Statement::TryCall { call, background: false });
     }
+
+    // Anything else must be a single order.
     let start = c.position();
     let token = c.next_word("a command, such as `crash leader`")?;
     let word = keyword(&token, keywords::all(), "help")?;
@@ -248,6 +263,7 @@ fn attempt_for(c: &mut Cursor<'_>) -> Result<Statement> {
     };
 
     match line {
+        // `None` stands for the nested `try`.
         None
         | Some(
             Statement::Let { .. }
@@ -269,6 +285,8 @@ fn attempt_for(c: &mut Cursor<'_>) -> Result<Statement> {
 /// The average think time of a client, by default.
 const DEFAULT_THINK_TIME: Duration = Duration::from_millis(50);
 
+/// Parses what follows `clients`: `COUNT for DURATION`, and then the optional clauses, in a fixed
+/// order.
 pub(super) fn clients(c: &mut Cursor<'_>) -> Result<Statement> {
     let count = value::number(c, "a number of clients", 1, value::MAX_CLIENTS)?;
     if !c.eat_keyword("for") {

@@ -13,7 +13,7 @@ use crate::grammar::error::quoted;
 use crate::grammar::parse;
 use crate::grammar::parse::parse;
 
-/// What word processors and chat programs make of quotes.
+/// The characters that word processors and chat programs substitute for plain quotes.
 pub(crate) const TYPOGRAPHIC_QUOTES: [char; 9] = ['“', '”', '„', '‘', '’', '‚', '«', '»', '`'];
 
 /// How a part of a line was read.
@@ -28,8 +28,9 @@ pub struct Remark {
 enum Kind {
     /// The line was read as most people mean it.
     Usual,
+    /// The writer may well have meant something else.
     Doubtful,
-    /// A time that no timer can keep.
+    /// A duration is not a whole number of milliseconds, so a timer may round it up.
     Rounded,
 }
 
@@ -42,38 +43,47 @@ impl Remark {
         Self { kind: Kind::Doubtful, ..Self::usual(typed, meant) }
     }
 
-    /// Whether it is worth showing even where the outcomes of lines are not.
+    /// Whether the remark should be shown even in a run that does not print the result of each
+    /// line.
     pub fn is_warning(&self) -> bool {
         self.kind != Kind::Usual
     }
 }
 
-/// Says how a line is read, as far as that may surprise. A line that does not parse has no remarks.
+/// Returns the remarks on the parts of a line whose reading may surprise its writer. A line that
+/// does not parse has no remarks.
 pub fn remarks(line: &str, variables: &Variables) -> Vec<Remark> {
     with_remarks(line, variables).map(|(_, remarks)| remarks).unwrap_or_default()
 }
 
-/// Returns the statement on a line and its [`remarks`], if it has a valid one.
+/// Returns the statement on a line and its [`remarks`], or `None` if the line has no valid
+/// statement.
 pub fn with_remarks(line: &str, variables: &Variables) -> Option<(Statement, Vec<Remark>)> {
     let read = Cursor::new(line, variables).and_then(|c| c.read(parse::line));
     let Ok((Some(statement), mut remarks)) = read else { return None };
-    // A question sets no timer, and the next `wait` makes up for one that took too long.
+    // Rounding does not matter here: `why` sets no timer, and if a `wait` takes too long, the next
+    // `wait` makes up for it.
     if matches!(statement, Statement::Why(_) | Statement::Wait(Wait::Time(_))) {
         remarks.retain(|remark| remark.kind != Kind::Rounded);
     }
     Some((statement, remarks))
 }
 
+/// Returns a remark if a timer may round this duration up to whole milliseconds.
 pub(crate) fn on_time(time: Duration) -> Option<Remark> {
     let whole = Duration::from_millis(time.as_nanos().div_ceil(1_000_000) as u64);
+    if whole == time {
+        return None;
+    }
     let typed = Time(time);
-    let kind = Kind::Rounded;
-    (whole != time).then(|| Remark {
+    Some(Remark {
         text: format!("timers count whole milliseconds, so {typed} can become {}", Time(whole)),
-        kind,
+        kind: Kind::Rounded,
     })
 }
 
+/// Returns a remark if an unquoted word contains a special space, such as a no-break space, or
+/// begins with a typographic quote.
 pub(crate) fn on_bare_word(word: &str) -> Option<Remark> {
     if let Some(blank) = word.chars().find(|&c| is_blank(c)) {
         let code = u32::from(blank);
@@ -86,10 +96,13 @@ pub(crate) fn on_bare_word(word: &str) -> Option<Remark> {
     word.starts_with(TYPOGRAPHIC_QUOTES).then(|| Remark::doubtful(word, why))
 }
 
-/// Names what an unquoted text has that would mean something anywhere else in a line.
+/// Returns a remark if an unquoted text contains something that looks like syntax.
+///
+/// Such a text is the rest of the line, byte for byte. In `append a.txt hi # note`, for example,
+/// `# note` is appended too, although it would be a comment anywhere else.
 pub(crate) fn on_verbatim(text: &str, variables: &Variables) -> Option<Remark> {
     let is_quote = |c: char| c == '\'' || TYPOGRAPHIC_QUOTES.contains(&c);
-    let is_bound = |rest: &str| {
+    let starts_with_variable = |rest: &str| {
         let rest = rest.strip_prefix('{').unwrap_or(rest);
         variables.contains_key(&rest[..name_length(rest)])
     };
@@ -101,7 +114,7 @@ pub(crate) fn on_verbatim(text: &str, variables: &Variables) -> Option<Remark> {
             ["if rev", "if-rev", "if lock", "if-lock"].iter().any(|it| lower.contains(it)),
             "the condition",
         ),
-        (text.split('$').skip(1).any(is_bound), "the `$`"),
+        (text.split('$').skip(1).any(starts_with_variable), "the `$`"),
         (["\\n", "\\r", "\\t", "\\x"].iter().any(|it| text.contains(it)), "the backslash"),
         (words(text).last() == Some("&"), "the `&`"),
         (text.ends_with(is_blank), "the spaces at its end"),
@@ -114,8 +127,8 @@ pub(crate) fn on_verbatim(text: &str, variables: &Variables) -> Option<Remark> {
     (!found.is_empty()).then(|| Remark::doubtful(text, meant))
 }
 
-/// Refuses an unquoted text that ends with a condition: as text, it would make the change
-/// unconditional.
+/// Refuses an unquoted text that ends with `if revision N`. The writer probably meant a condition,
+/// and reading those words as text would make the change unconditional.
 pub(crate) fn refuse_condition(text: &Token) -> Result<()> {
     let words: Vec<_> = words(&text.text).collect();
     let is_condition = |at: usize| match &words[at..] {
@@ -137,43 +150,47 @@ pub(crate) fn refuse_condition(text: &Token) -> Result<()> {
     }
 }
 
-/// Adds the likely cause to an error in a line with a character that only looks like one of the
-/// language.
+/// Adds the likely cause to an error if the line has a typographic quote, dash or arrow, which
+/// looks like the ASCII syntax of the language but is not.
 pub(crate) fn blame_lookalike(line: &str, mut error: ParseError) -> ParseError {
-    let until = line.get(..error.span.end).unwrap_or(line);
-    let here = line.get(error.span.clone()).unwrap_or_default();
-    let quote = words(until).find_map(|word| word.matches(TYPOGRAPHIC_QUOTES).next());
+    let up_to_mistake = line.get(..error.span.end).unwrap_or(line);
+    let mistake = line.get(error.span.clone()).unwrap_or_default();
+    let quote = words(up_to_mistake).find_map(|word| word.matches(TYPOGRAPHIC_QUOTES).next());
     if let Some(quote) = quote {
         error.message.push_str(&format!("; {quote} is not a quote here, only \" and ' are"));
-    } else if let Some(sign) = here.matches(['–', '—', '−', '→', '↔']).next() {
+    } else if let Some(sign) = mistake.matches(['–', '—', '−', '→', '↔']).next() {
         error.message.push_str(&format!("; write {sign} with the plain characters -, < and >"));
     }
     error
 }
 
-/// Checks a line that is not UTF-8, and whose characters were guessed: the guess must not change
-/// what the line does.
+/// Checks a line that is not UTF-8, and whose non-ASCII characters were therefore guessed. The
+/// guess must not affect what the line does, so the line must parse to the same statement when
+/// those characters are replaced with ASCII ones.
 ///
 /// # Errors
-/// If it would, as in a name or a text.
+/// If a guessed character matters, as it does in a name or a text.
 pub fn check_guess(line: &str) -> Result<()> {
-    let plain = |c: char| match c {
+    let to_ascii = |c: char| match c {
         _ if c.is_ascii() => c,
         _ if is_blank(c) => ' ',
         'µ' => 'u',
         _ => '?',
     };
-    // Any values will do, as long as they differ.
+
+    // Bind every variable that the line mentions. Any values will do, as long as they differ.
     let names = line.split('$').skip(1).map(|rest| rest.trim_start_matches('{'));
     let names = names.map(|rest| rest[..name_length(rest)].to_owned());
     let values = (1..).map(|number| Value::Server(jangada_raft::ServerId(u64::MAX - number)));
     let variables = names.zip(values).collect();
+
     let read = |line: &str| parse(line, &variables).ok();
-    if read(line) == read(&line.chars().map(plain).collect::<String>()) {
+    if read(line) == read(&line.chars().map(to_ascii).collect::<String>()) {
         return Ok(());
     }
-    let doubt = line.char_indices().find(|(_, c)| !c.is_ascii());
-    let span = doubt.map_or(0..0, |(at, c)| at..at + c.len_utf8());
+
+    let first_guessed = line.char_indices().find(|(_, c)| !c.is_ascii());
+    let span = first_guessed.map_or(0..0, |(at, c)| at..at + c.len_utf8());
     let message = "this line is not UTF-8, so its characters may be misread: save the file as \
         UTF-8, or write bytes as \\xNN inside double quotes";
     Err(ParseError::new(span, message))

@@ -1,5 +1,7 @@
 //! A parsed line is a [`Statement`]. This module defines it and its parts, which the laboratory and
 //! the console execute.
+//!
+//! A *lock holder* is a client that a script names when it takes a lock, as in `lock a as ada`.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -32,7 +34,8 @@ pub enum Statement {
         /// The order for the links from right to left.
         back: Order,
     },
-    /// `create` without exactly one number. The order that it stands for depends on the cluster.
+    /// `create` with no server number, or with several. Which orders it gives depends on the
+    /// cluster.
     Create {
         /// The new servers. Without any, one server gets the next free number.
         servers: Vec<ServerId>,
@@ -56,7 +59,8 @@ pub enum Statement {
         /// The statement to try.
         line: Box<Statement>,
     },
-    /// From here on, lines end as at the prompt in virtual time.
+    /// From here on, each line finishes as it would if it were typed at the prompt in virtual time.
+    /// The scenario then does not wait for its background jobs at the end.
     AsTyped,
     /// Starts simulated clients in the background.
     Clients(Clients),
@@ -69,28 +73,28 @@ pub enum Statement {
     },
     /// `& expect unknown`: a background command whose client must not learn whether it took effect.
     ExpectUnknownInBackground(FileCall),
-    /// A `propose` or a `query` after `try`: any outcome will do.
+    /// A `propose` or a `query` after `try`, which succeeds whatever the outcome of the call.
     TryCall {
         /// The command, and the server to ask.
         call: FileCall,
         /// Whether the script continues while the call runs.
         background: bool,
     },
-    /// Names the state machine that a scenario is for. It is its first step, and not a setting,
-    /// because a scenario cannot get another field.
+    /// Names the state machine that a scenario is for. This is stored as the scenario's first step,
+    /// and not as a setting, because a new field in the public `Scenario` would break programs.
     Machine(String),
-    /// Gives servers one of the two programs of an upgrade.
+    /// Restarts servers with the old or the new program of an upgrade.
     Install {
         /// The program that the servers run from now on.
         program: Program,
-        /// The servers that get it.
+        /// The servers to restart.
         servers: Servers,
     },
-    /// Raises the version of a user's own state machine to that of its program.
+    /// Activates the new version of a custom state machine, once all servers run it.
     Raise,
-    /// Pauses the holder of locks that has this name.
+    /// Pauses the lock holder with this name.
     Stall(String),
-    /// Resumes the stalled holder that has this name.
+    /// Resumes the stalled lock holder with this name.
     Wake(String),
     /// Raises the feature level. A scenario with this as its first step begins at that level.
     Level(FeatureLevel),
@@ -156,8 +160,8 @@ pub struct Clients {
     pub time: Duration,
     /// The average time that each waits before its next command.
     pub every: Duration,
-    /// The only server that they contact, whether it leads or not; every other client then only
-    /// reads. Without it, they ask any server that answers.
+    /// The only server that the clients contact, whether it leads or not. If this is set, every
+    /// second client only reads. Without it, the clients ask any server that answers.
     pub at: Option<OneServer>,
     /// The consistency of their reads. Stale reads are not part of the history; instead, what they
     /// return is compared with the files at the index that they report, and `expect linearizable`
@@ -172,7 +176,7 @@ pub struct Clients {
 pub enum Workload {
     /// They write, read, rename and delete a few files.
     Files,
-    /// They take locks with this time to live, and use only the files that these guard.
+    /// They take locks with this TTL, and use only the files that the locks guard.
     Locks(Duration),
     /// They use every command and query on files of their own, and a model predicts each answer.
     All,
@@ -345,8 +349,8 @@ pub enum Expectation {
         /// The longest time to wait for it.
         within: Duration,
     },
-    /// The cluster stays in this state for `time`, from a moment `within` this long. A leader must
-    /// stay the same.
+    /// The cluster reaches this state within `within`, and then stays in it for `time`. If the
+    /// state is about a leader, the leader must not change.
     Lasting {
         /// The state to stay in.
         state: ClusterState,
@@ -372,7 +376,7 @@ pub enum Expectation {
         /// The time limit for both together.
         within: Duration,
     },
-    /// No alarm of a user's own state machine is overdue, or none will be soon.
+    /// Within 5 s, no alarm of a custom state machine is overdue by the leader's clock.
     Woken,
     /// The command is refused, for a reason that contains this text.
     Refused {
@@ -456,9 +460,9 @@ pub enum ClusterState {
         /// The index and the term of the entry.
         entry: Position,
     },
-    /// A server has taken this entry for committed.
+    /// A server has considered this entry committed.
     Committed(Position),
-    /// A server has had this entry, and has given it up for its leader's log.
+    /// A server had this entry, and replaced it with its leader's entries.
     Overwritten(Position),
     /// A term with several candidates has ended without a leader.
     SplitVote,
@@ -474,7 +478,7 @@ pub enum ClusterState {
     Not(Box<ClusterState>),
     /// Each of these servers has applied all that the leader has committed.
     CaughtUp(Servers),
-    /// The cluster has this holder of a lock, or none.
+    /// The lock has this holder, or is free.
     Holder {
         /// The name of the lock.
         lock: String,
@@ -514,15 +518,15 @@ impl Bound {
 }
 
 impl Statement {
-    /// Whether it asks for a violation, which is then no failure of its run.
+    /// Whether the statement expects a safety property to be violated. A violation then does not
+    /// fail the run.
     pub fn expects_violation(&self) -> bool {
         use Expectation::{Lasting, State};
         let Self::Expect(State { state, .. } | Lasting { state, .. }) = self else { return false };
         matches!(state, ClusterState::Violated(_))
     }
 
-    /// Whether a cluster of processes cannot carry it out, because only a sandbox has what it
-    /// needs.
+    /// Whether the statement works only in a sandbox, and not on a cluster of real processes.
     pub fn needs_sandbox(&self) -> bool {
         use Expectation::{Lasting, RefusedOrder, State};
         match self {
@@ -536,7 +540,8 @@ impl Statement {
 }
 
 impl ClusterState {
-    /// Returns the servers of which each must be in this state, if it is about servers.
+    /// Returns the servers that must each be in this state, or `None` if the state names no set of
+    /// servers.
     pub fn servers_mut(&mut self) -> Option<&mut Servers> {
         match self {
             Self::Snapshot { servers, .. }
@@ -549,6 +554,7 @@ impl ClusterState {
         }
     }
 
+    /// Whether the state is about past events that only the invariant monitor of a sandbox records.
     fn needs_monitor(&self) -> bool {
         match self {
             Self::Committed(_)
@@ -575,7 +581,7 @@ pub enum Role {
     Follower,
     /// It asks for pre-votes.
     PreCandidate,
-    /// A pre-candidate meets an expectation of it, too.
+    /// It asks for votes. A pre-candidate also satisfies an expectation of this role.
     Candidate,
     /// It leads, and no other server leads a later term.
     Leader,
@@ -588,7 +594,7 @@ pub enum Role {
 /// A setting of the cluster, allowed only at the top of a scenario.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Setting {
-    /// The number of servers that found the cluster.
+    /// The number of initial members of the cluster.
     Servers(u64),
     /// The seed of all random draws.
     Seed(u64),
@@ -618,5 +624,5 @@ pub enum Value {
     Server(ServerId),
 }
 
-/// The variables by name. At most one per line of a scenario.
+/// The variables by name. Each line of a scenario binds at most one, which bounds their number.
 pub type Variables = BTreeMap<String, Value>;

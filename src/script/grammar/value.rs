@@ -24,15 +24,20 @@ pub const MAX_DURATION: Duration = Duration::from_secs(24 * 60 * 60);
 /// The most servers a scenario may ask for.
 pub(crate) const MAX_SERVERS: u64 = MAX_MEMBERS as u64;
 
-/// Parses a duration. A plain number is in `unit`; if there is none, it is an error.
+/// Parses a duration. A number without a unit is read in `unit`, or is an error if `unit` is
+/// `None`.
 pub(crate) fn duration(c: &mut Cursor<'_>, unit: Option<&str>) -> Result<Duration> {
     let is_plain = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
     let (time, token) = c.value("a duration, such as 200ms or 2s", |text| match unit {
         Some(unit) if is_plain(text) => parse_duration(&format!("{text}{unit}")),
         _ => parse_duration(text),
     })?;
-    if let Some(unit) = unit.filter(|_| is_plain(&token.text) && !time.is_zero()) {
-        // Most plain numbers are seconds.
+    if let Some(unit) = unit
+        && is_plain(&token.text)
+        && !time.is_zero()
+    {
+        // Tell the writer which unit was assumed. People mostly mean seconds, so any other unit
+        // gets a warning.
         let remark = if unit == "s" { Remark::usual } else { Remark::doubtful };
         c.remark(Some(remark(&token.text, format!("{} {unit}", token.text))));
     }
@@ -103,7 +108,8 @@ fn parse_probability(text: &str) -> Option<f64> {
     if !number.bytes().all(|b| b.is_ascii_digit() || b == b'.') {
         return None;
     }
-    // The exponent lets the parser round once: 7% is exactly the number that 0.07 is.
+    // Apply the exponent in the text, instead of dividing by 100, so that the number is rounded
+    // only once: `7%` then equals `0.07` exactly.
     let exponent = if text.ends_with('%') { "e-2" } else { "e0" };
     let probability: f64 = format!("{number}{exponent}").parse().ok()?;
     (0.0..=1.0).contains(&probability).then_some(probability)
@@ -116,8 +122,8 @@ pub fn pluralize(number: usize, what: &str) -> String {
 
 /// Parses a number without a sign or an exponent.
 pub(crate) fn plain_number<T: FromStr>(text: &str) -> Option<T> {
-    let plain = text.bytes().all(|b| b.is_ascii_digit() || b == b'.');
-    text.parse().ok().filter(|_| plain)
+    let is_plain = text.bytes().all(|b| b.is_ascii_digit() || b == b'.');
+    if is_plain { text.parse().ok() } else { None }
 }
 
 /// Parses the rate of a clock: `1.2`.
@@ -177,9 +183,10 @@ pub(crate) fn server_list(c: &mut Cursor<'_>) -> Result<Vec<ServerId>> {
     list(c, first)
 }
 
+/// Parses the rest of a list of servers that begins with `first`, and drops duplicates.
 fn list(c: &mut Cursor<'_>, first: ServerId) -> Result<Vec<ServerId>> {
     let mut list = vec![first];
-    while c.eat_symbol(",") || c.blanks_separate_servers() && is_server_next(c) {
+    while c.eat_symbol(",") || (c.blanks_separate_servers() && is_server_next(c)) {
         let next = server_number(c, "another server number after the comma")?;
         if !list.contains(&next) {
             list.push(next);
@@ -210,13 +217,15 @@ pub(crate) fn one_server(c: &mut Cursor<'_>) -> Result<OneServer> {
     server_number(c, "one server: a number or `leader`").map(OneServer::Number)
 }
 
+/// Reads one element of a list of servers. `what` names the expected value in an error.
 fn element(c: &mut Cursor<'_>, what: &str) -> Result<Token> {
-    // People write `kill server 2`.
+    // Skip an optional noun, as in `kill server 2`.
     let _ = ["server", "servers", "node"].iter().any(|noun| c.eat_keyword(noun));
     let token = c.next_element()?;
     if token.text.is_empty() { Err(c.expected(what)) } else { Ok(token) }
 }
 
+/// Converts a token such as `3` or `S3` to a server's ID.
 fn server(token: &Token, what: &str) -> Result<ServerId> {
     let digits = token.text.strip_prefix(['s', 'S']).unwrap_or(&token.text);
     if digits.is_empty() || !digits.bytes().all(|b| b.is_ascii_digit()) {

@@ -24,7 +24,8 @@ pub struct AnyInquiry {
     pub at: Option<Duration>,
 }
 
-/// Any question of the language. [`Question`] is exhaustive, and cannot get another variant.
+/// Any question of the language. This type exists because [`Question`] is public and exhaustive, so
+/// a new variant there would break programs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AnyQuestion {
     /// Why there is no leader that a majority follows.
@@ -35,7 +36,8 @@ pub enum AnyQuestion {
     NotCommitted(Index),
     /// Why this server last refused a candidate its vote or pre-vote.
     RefusedVote(ServerId),
-    /// Why an entry at this index was overwritten: that of this term, or else the latest.
+    /// Why an entry at this index was overwritten: the entry of this term or, without a term, the
+    /// entry that was overwritten last.
     Overwritten(Index, Option<Term>),
 }
 
@@ -144,7 +146,10 @@ fn question(c: &mut Cursor<'_>) -> Result<AnyQuestion> {
     let token = c.next_word("`no-leader`, a server or an index")?;
     let number = |digits: &str| digits.parse::<u64>().ok().filter(|number| *number > 0);
     let numbers = match token.text.split_once('@') {
-        Some((index, term)) => number(index).zip(number(term).map(|term| Some(Term(term)))),
+        Some((index, term)) => match (number(index), number(term)) {
+            (Some(index), Some(term)) => Some((index, Some(Term(term)))),
+            _ => None,
+        },
         None => number(token.text.trim_start_matches(['s', 'S'])).map(|number| (number, None)),
     };
     let Some((number, term)) = numbers else {
@@ -186,7 +191,8 @@ fn eat_verb(c: &mut Cursor<'_>) -> bool {
     ["is", "was", "got"].iter().any(|verb| c.eat_keyword(verb))
 }
 
-/// Returns what completion offers after these words of a question.
+/// Returns the words that tab completion offers after these words of a question, separated by `/`.
+/// `NUMBERS` stands for the numbers of the servers.
 pub(crate) fn arguments_after(words: &[&str]) -> &'static str {
     match words {
         [] => "no-leader/entry/NUMBERS",

@@ -1,6 +1,9 @@
 //! A scenario may run on a custom state machine instead of the file store. This module parses the
 //! statements for such a state machine, and checks that a statement fits the state machine that it
 //! is to run on.
+//!
+//! An *exercise* is a third case: the servers run a student's implementation of Raft, and support
+//! only some of the statements.
 
 #[cfg(test)]
 mod tests;
@@ -20,15 +23,16 @@ use crate::grammar::keywords::{Grammar, Keyword};
 /// The name of the file store.
 const FILES: &str = "files";
 
+/// How error messages describe the program that can run a custom state machine.
 const OWN_CONSOLE: &str =
     "a program whose `main` calls `jangada::console::prompt::<YourMachine>()`";
 
-/// What the language needs to know of a user's own state machine.
+/// What the parser needs to know about a custom state machine.
 pub trait Schema {
-    /// Returns the name by which a scenario asks for the machine.
+    /// Returns the machine's name, as a scenario writes it in `machine NAME`.
     fn name(&self) -> &str;
 
-    /// Checks that this JSON is a value of one of its types.
+    /// Checks that `json` is a valid value of the machine's type for `part`.
     ///
     /// # Errors
     /// The text of the error of `serde_json`.
@@ -127,11 +131,15 @@ pub(super) fn reply(c: &mut Cursor<'_>) -> Result<Statement> {
     Ok(Statement::Expect(Expectation::Reply { reply, call }))
 }
 
-/// What a statement needs of the state machine.
+/// Which state machine a statement requires.
 enum Need<'a> {
+    /// The statement runs on any state machine.
     Nothing,
+    /// The state machine must have this name.
     Named(&'a str),
+    /// The state machine must be the file store.
     Files,
+    /// The state machine must be a custom one.
     OwnMachine,
     /// The machine must accept this call, and have this value among its possible replies.
     Call(&'a FileCommand, Option<&'a Json>),
@@ -141,19 +149,25 @@ enum Need<'a> {
 pub const EXERCISE: &str = "exercise";
 
 impl Statement {
-    /// Checks this statement, if it or the servers are those of an exercise.
+    /// Checks that the statement fits the kind of servers: a student's servers support only some
+    /// statements, and `machine exercise` requires a student's servers.
+    ///
+    /// Returns `None` if no exercise is involved, so that the ordinary check applies.
     fn check_for_exercise(&self) -> Option<std::result::Result<(), String>> {
-        let is_mark = matches!(self, Self::Machine(name) if name == EXERCISE);
+        let is_exercise_line = matches!(self, Self::Machine(name) if name == EXERCISE);
         if !has_student_servers() {
+            if !is_exercise_line {
+                return None;
+            }
             let advice = "this is a run of a student's program: open it with \
                           `jangada exercise show DIR FILE`";
-            return is_mark.then(|| Err(advice.to_owned()));
+            return Some(Err(advice.to_owned()));
         }
         let fits = match self {
             Self::Order(order) => check_kind_of_servers(order).is_ok(),
             Self::Intervene(Intervention::Bug(_) | Intervention::EntriesPerMessage(_))
             | Self::Expect(Expectation::Linearizable) => false,
-            _ => is_mark || matches!(self.need(), Need::Nothing),
+            _ => is_exercise_line || matches!(self.need(), Need::Nothing),
         };
         Some(if fits { Ok(()) } else { Err(OrderError::NotInExercise.to_string()) })
     }
