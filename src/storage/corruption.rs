@@ -1,19 +1,23 @@
 //! These functions corrupt the data on a simulated disk, as a flipped bit, a lost write or a
 //! misdirected write would. They choose only places where the server can notice the corruption.
+//!
+//! In the log, those places are the *protected* records: a later record states that they were
+//! fsynced. Recovery would mistake corruption in any other record for a write torn by a crash.
+//! `disk.below(n)` draws a random number below `n` from the disk's seeded generator.
 
 use super::segments::{LogFiles, Record, single_copy_chunks};
 use super::simulated::SimulatedDisk;
 use super::{DiskFault, FileId, StorageError};
 use crate::identity::Identity;
 
-/// Returns whether there is anything on a disk whose corruption by this fault will be noticed.
+/// Returns whether the disk has any data that this fault can corrupt noticeably.
 pub(super) fn can_corrupt(disk: &SimulatedDisk, identity: &Identity, fault: DiskFault) -> bool {
     if fault == DiskFault::Rot {
         return single_copy_chunks(disk, identity).is_ok_and(|chunks| !chunks.is_empty());
     }
-    let is_place =
+    let is_target =
         |(_, record): &(FileId, Record)| fault == DiskFault::Flip || record.kind.is_data();
-    protected(disk, identity).is_ok_and(|records| records.iter().any(is_place))
+    protected(disk, identity).is_ok_and(|records| records.iter().any(is_target))
 }
 
 /// Corrupts a log where recovery will notice, if there is such a place. Faults that do not corrupt
@@ -47,11 +51,11 @@ pub(super) fn corrupt(disk: &SimulatedDisk, identity: &Identity, fault: DiskFaul
             let last = records.iter().rfind(|(_, record)| record.kind.is_data());
             let Some((file, record)) = last else { return };
             let mut bytes = Vec::new();
-            disk.corrupt(*file, |file| {
-                let own = &mut file[record.at..record.end];
-                bytes = own.to_vec();
+            disk.corrupt(*file, |contents| {
+                let record_bytes = &mut contents[record.at..record.end];
+                bytes = record_bytes.to_vec();
                 // Most often, these bytes were zeros before the write.
-                own.fill(0);
+                record_bytes.fill(0);
             });
             if fault == DiskFault::Misdirect {
                 misdirect(disk, &records, (*file, record.at), &bytes);
@@ -61,8 +65,8 @@ pub(super) fn corrupt(disk: &SimulatedDisk, identity: &Identity, fault: DiskFaul
     }
 }
 
-/// Returns the records that a later record shows to have been synced, so that recovery cannot take
-/// their loss for a torn write.
+/// Returns the protected records: those that a later record shows to have been fsynced, so that
+/// recovery cannot mistake their loss for a torn write.
 fn protected(
     disk: &SimulatedDisk,
     identity: &Identity,
@@ -76,16 +80,17 @@ fn protected(
     Ok(records)
 }
 
-/// Writes the bytes that belong at `own` over other records, but never over one that reveals their
-/// loss.
+/// Writes `bytes`, which belong at the file and offset `intended`, over a random earlier record.
+/// The later records stay intact, because they reveal the loss.
 fn misdirect(
     disk: &SimulatedDisk,
     records: &[(FileId, Record)],
-    own: (FileId, usize),
+    intended: (FileId, usize),
     bytes: &[u8],
 ) {
-    let fits = |(file, record): &&(FileId, Record)| (*file, record.at + bytes.len()) <= own;
-    let places: Vec<_> = records.iter().filter(fits).collect();
+    let ends_before_intended =
+        |(file, record): &&(FileId, Record)| (*file, record.at + bytes.len()) <= intended;
+    let places: Vec<_> = records.iter().filter(ends_before_intended).collect();
     if places.is_empty() {
         return;
     }

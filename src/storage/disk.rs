@@ -3,9 +3,12 @@
 //! changes at a time.
 //!
 //! Batches implement group commit: whatever is written while a batch is in flight makes up the next
-//! one. Submitting a batch does not block: a disk of files hands it to a thread of its own, and
-//! [`poll`](Disk::poll) returns the outcome when the thread has reported it; the simulated disk
-//! knows the time in advance. Until a batch is done, a crash may leave any part of it.
+//! one. Submitting a batch does not block. A real disk hands the batch to a thread of its own, and
+//! [`poll`](Disk::poll) returns the outcome when the thread has reported it. A simulated disk knows
+//! in advance when the batch will end. Until a batch is done, a crash may leave any part of it.
+//!
+//! A disk may keep a *reserve*: space that is set aside so that the log can still free space once
+//! the disk is full (`segments/disk_full.rs`).
 
 use std::ops::Deref;
 use std::path::Path;
@@ -24,13 +27,18 @@ pub enum FileId {
     Pack(u64),
 }
 
+/// One step of a batch.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Change {
-    /// Creates a file of this many bytes, with its space allocated. It holds zeros or, if it is a
-    /// segment, the contents of one that was removed since the disk was opened: no number is reused
-    /// in that time, so that none of the old records is valid in the new file. The file is durable
-    /// before a later change of the batch begins, and a crash leaves either all of it or nothing:
-    /// it is never shorter. If it is `urgent`, it may take its space from the disk's reserve.
+    /// Creates a file of this many bytes, with its space allocated. If the file is `urgent`, it may
+    /// take its space from the disk's reserve.
+    ///
+    /// The file holds zeros. A segment may instead hold the contents of a segment that was removed
+    /// since the disk was opened. No file number is reused in that time, so none of the old records
+    /// is valid in the new file.
+    ///
+    /// The file is durable before a later change of the batch begins. A crash leaves either the
+    /// whole file or none, never a shorter one.
     Create { file: FileId, bytes: u64, urgent: bool },
     /// Overwrites the bytes at offset `at`.
     Write { file: FileId, at: u64, bytes: Buffer },
@@ -44,7 +52,7 @@ pub(crate) enum Change {
 pub(crate) enum Buffer {
     /// Bytes that were encoded for the disk. More can be added while the write waits for its batch.
     Owned(Vec<u8>),
-    /// The large payload of an entry, which is written from where it is.
+    /// The large payload of an entry, which is written without being copied.
     Shared(Bytes),
 }
 
@@ -73,6 +81,7 @@ impl Change {
     }
 }
 
+/// Returns how many bytes a batch writes.
 pub(super) fn bytes_written(changes: &[Change]) -> usize {
     let written = |change: &Change| match change {
         Change::Write { bytes, .. } => bytes.len(),
@@ -81,6 +90,7 @@ pub(super) fn bytes_written(changes: &[Change]) -> usize {
     changes.iter().map(written).sum()
 }
 
+/// How a batch has ended.
 #[derive(Debug)]
 pub(crate) enum Outcome {
     /// The whole batch is durable, including directory entries, and so is everything written
@@ -135,6 +145,7 @@ impl DiskError {
     }
 }
 
+/// The read-only half of a [`Disk`].
 pub(crate) trait DiskFiles {
     /// Lists the files: those of the log, then the packs, each ordered by number.
     fn files(&self) -> Result<Vec<FileId>, DiskError>;
@@ -164,6 +175,7 @@ pub(super) fn is_zeroed(bytes: &[u8]) -> bool {
     bytes.chunks(ZEROS.len()).all(|block| *block == ZEROS[..block.len()])
 }
 
+/// A disk that applies batches of changes asynchronously, one at a time.
 pub(crate) trait Disk: DiskFiles {
     /// Begins to apply a batch in order, and to sync it. No other batch may be in flight.
     fn submit(&mut self, changes: Vec<Change>, now: Time);

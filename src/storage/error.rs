@@ -1,7 +1,8 @@
 //! A [`StorageError`] says why a server cannot start or continue with its disk. The messages are
 //! written for the operator who has to act on them.
 //!
-//! Scenarios match these messages with `expect refused because`, so only append to a released one.
+//! Scenarios match these messages with `expect refused because`, so a message that has been
+//! released may only be extended at its end.
 
 use std::fmt;
 
@@ -93,8 +94,8 @@ pub enum StorageError {
     ChunkLost {
         /// The chunk.
         chunk: ChunkId,
-        /// The chunk's file and offset in bytes. If they are unknown, the first place in a pack
-        /// that holds something other than a chunk, if there is one.
+        /// The chunk's file and offset in bytes. If those are unknown, this is the first place in a
+        /// pack that does not hold a valid chunk, if there is such a place.
         unreadable: Option<(FileId, u64)>,
     },
     /// The chunks of the snapshot are intact, but do not make up a valid state.

@@ -18,17 +18,20 @@ pub enum DiskKind {
 ///
 /// [`Flip`](Self::Flip), [`Rot`](Self::Rot), [`Lose`](Self::Lose) and
 /// [`Misdirect`](Self::Misdirect) corrupt data that is already on the disk and synced. This is
-/// equivalent to a write that went wrong in the first place. Either is noticed when the data is
-/// read, by a server that starts or by a running one that needs something no longer in memory,
-/// unless the data has been compacted by then. Only chunks of the snapshot are corrupted, and
-/// records protected by a later write or sync mark: recovery cannot tell other corruption from a
-/// write torn by a crash.
+/// equivalent to a write that went wrong in the first place. A server notices the corruption when
+/// it reads the data: when it starts, or when it needs data that is no longer in memory. Data that
+/// is compacted first is never read.
+///
+/// These faults corrupt only chunks of the snapshot and *protected* records. A record is protected
+/// once a later write or sync mark states that it was fsynced. In any other record, recovery could
+/// not distinguish corruption from a write torn by a crash.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum DiskFault {
     /// The disk is full: writes wait.
     Full,
-    /// The disk has no space but its reserve, as when something else has filled it. Space that the
-    /// log has allocated can still be written, and what frees space may use the reserve.
+    /// The disk has no free space except its reserve, as when another program has filled it. The
+    /// log can still write to the space that it has allocated, and may use the reserve to free
+    /// space.
     Low,
     /// The disk has space again.
     Free,

@@ -87,8 +87,8 @@ fn command(index: u64) -> Entry {
     Entry { term: Term(1), payload: Payload::Command(Bytes::from(vec![index as u8; 40])) }
 }
 
-/// Recovers from an intact log after some edits. Each consists of the file, the offset (two bytes),
-/// and the new byte.
+/// Recovers a log that was intact before some edits. Each edit is four bytes: the file, the offset
+/// (two bytes), and the new value of the byte at that offset.
 fn recover_edited_log(edits: &[u8]) {
     let disk = sample_log();
     let files = disk.files().expect("invariant: nothing is wrong with the disk");
@@ -104,14 +104,15 @@ fn recover_edited_log(edits: &[u8]) {
     let Ok(log) = SegmentLog::open(disk, identity(), SMALL) else { return };
     let base = log.load().persistent.base.index;
     let entries = log.read(base, Index(u64::MAX), u64::MAX);
-    // The end that is not protected yet may be missing.
+    // The last entries may be missing, because corruption there looks like a torn write.
     for (entry, index) in entries.iter().zip(base.0 + 1..) {
         assert_eq!(*entry, command(index), "nothing is made up");
     }
 }
 
-/// Recovers from records with valid checksums. Each consists of the kind, the lag, the length and
-/// the payload.
+/// Recovers from records with valid checksums. In `data`, each record is a byte for its kind, a
+/// byte for its lag, a byte for its length, and its payload. The lag says how many records back the
+/// last fsynced record is.
 fn recover_arbitrary_records(mut data: &[u8]) {
     let mut disk = formatted();
     let file = FileId::Log(1);

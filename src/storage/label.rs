@@ -46,7 +46,8 @@ pub enum MachineMismatch {
         /// The machine that was to start.
         runs: MachineName,
     },
-    /// The directory has data, and nothing says that it is of the named machine.
+    /// The directory has data, but no evidence that the data belongs to the named machine that was
+    /// to start.
     #[error(
         "{path} has data of a state machine without a name, but this binary runs {}: give the \
          binary another data directory. If this is the same state machine, with commands and \
@@ -60,7 +61,8 @@ pub enum MachineMismatch {
         /// The machine that was to start.
         runs: MachineName,
     },
-    /// The name could not be written, so that nothing would keep other machines out.
+    /// The name could not be written, so nothing would stop another machine from using the
+    /// directory.
     #[error("the name of the state machine cannot be recorded: {0}")]
     Unrecorded(String),
 }
@@ -73,7 +75,7 @@ pub trait Label {
     /// The name of the state machine, if the disk has one.
     fn machine(&self) -> Option<MachineName>;
 
-    /// Sets the name until the disk is closed.
+    /// Sets the name in memory only, until the disk is closed.
     fn assume(&self, machine: MachineName);
 
     /// Sets the name durably.
@@ -82,8 +84,9 @@ pub trait Label {
     /// If the name cannot be written.
     fn record(&self, machine: MachineName) -> Result<(), String>;
 
-    /// Whether snapshots may refer to payloads in the log. A custom state machine encodes its
-    /// snapshots anew.
+    /// Whether snapshots may refer to payloads in the log instead of copying them. That is of no
+    /// use to a named custom state machine, whose snapshots are encoded separately from its
+    /// commands.
     fn shares_payloads(&self) -> bool {
         self.machine().is_none_or(|it| it.is_reserved())
     }
@@ -105,8 +108,8 @@ pub impl MachineMismatch {
         }
     }
 
-    /// Returns the error for a directory without a name, whose data is that of `found`, if that is
-    /// known.
+    /// Returns the error for a directory that names no state machine. `found` is the machine that
+    /// its data belongs to, if that is known.
     fn of_contents(path: &Path, found: Option<MachineName>, runs: MachineName) -> Self {
         let path = path.to_owned();
         match found {

@@ -22,6 +22,9 @@
 //! resumes where it stopped. Chunks of deleted files that are still being read are
 //! [pinned](Storage::pin_chunks).
 //!
+//! **Reserve.** A disk may set some space aside, so that a server can still save a snapshot and
+//! compact its log when the disk is full ([`Reserve`]).
+//!
 //! | storage | used for |
 //! |---|---|
 //! | [`MemoryDisk`] | the sandbox: the crash semantics of a disk, and nothing else |
@@ -109,7 +112,7 @@ pub trait ChunkReader {
         None
     }
 
-    /// Returns whether a chunk is stored, durable or not.
+    /// Returns whether a chunk is stored, whether durable or not.
     fn has_chunk(&self, id: &ChunkId) -> bool;
 }
 
@@ -224,9 +227,9 @@ pub trait Storage: ChunkReader {
     }
 
     /// Returns the next stored chunk or list after `cursor`, which may have any value, and advances
-    /// the cursor. Each chunk comes once in a round, however often it is referenced, and then the
-    /// next round begins. Returns `None` if there is none to read this time, or the storage does
-    /// not support lists.
+    /// the cursor. Repeated calls cycle through all chunks, and return each once per cycle, however
+    /// often it is referenced. Returns `None` if this call found no chunk to read, or if the
+    /// storage does not support lists.
     #[doc(hidden)]
     fn next_chunk(&self, _cursor: &mut u64) -> Option<ChunkId> {
         None
@@ -273,15 +276,16 @@ pub trait Storage: ChunkReader {
     }
 
     /// Asks the disk how many bytes of large entries still fit, if it can tell. Some space is held
-    /// back for small entries. While space is short, the storage works harder to free some.
+    /// back for small entries. As a side effect, low space makes the storage collect garbage more
+    /// eagerly.
     #[doc(hidden)]
     fn measure_free_space(&mut self) -> Option<u64> {
         None
     }
 
-    /// Returns whether a snapshot should be saved now and the whole log compacted: because a disk
-    /// with little free space gains much, or because a replaced chunk was a part of the log. `unsaved` is
-    /// the size of the entries after the latest snapshot.
+    /// Returns whether a snapshot should be saved now and the whole log compacted. That is the case
+    /// if it would free much space on a nearly full disk, or if a chunk that had to be replaced was
+    /// stored in the log. `unsaved` is the size of the entries after the latest snapshot.
     #[doc(hidden)]
     fn prepare_to_shrink_log(&mut self, _unsaved: u64) -> bool {
         false
@@ -293,7 +297,8 @@ pub trait Storage: ChunkReader {
         false
     }
 
-    /// Returns when [`durable`](Storage::durable) will have news, if the storage knows in advance.
+    /// Returns when the result of [`durable`](Storage::durable) will next change, if the storage
+    /// knows in advance.
     fn deadline(&self) -> Option<Time>;
 
     /// Returns a reader of the chunks for use outside the server. Without one, state machines keep
@@ -342,8 +347,9 @@ pub struct ChunkWrite(pub u64);
 pub struct Durable {
     /// Every write up to this one is durable.
     pub write: WriteId,
-    /// `current_term` when the last entries among those writes were written, or the snapshot that
-    /// replaced them. A vote written after them does not vouch for any entry of its term.
+    /// The `current_term` at the time when the last of the durable entries were written, or the
+    /// snapshot that replaced them. A later vote does not raise this term, because a vote does not
+    /// show that any entry of its term is durable.
     pub term: Term,
     /// The last entry of the log as of that write, which may be one that the snapshot covers.
     pub last: Index,

@@ -1,12 +1,12 @@
 //! A chunk may list other chunks, which makes a snapshot a tree.
 //!
 //! Wherever a snapshot names a chunk, it may name a *list* instead, which stands for the chunks and
-//! lists in it, in order. Two snapshots share every list in which nothing has changed, so the next
-//! one is written, sent and collected in proportion to the change.
+//! lists in it, in order. Two snapshots share every list in which nothing has changed, so the cost
+//! of writing, sending and garbage-collecting a snapshot is proportional to what has changed.
 //!
 //! The bytes of a list are the IDs in it. Its own ID is the beginning of their blake3 hash,
-//! followed by [`TAG`]. So the ID alone tells a list from content, which clients choose: they would
-//! have to try 2^96 contents to get one with such a hash.
+//! followed by [`TAG`]. So the ID alone distinguishes a list from a chunk of content. Clients
+//! choose content, but would have to try 2^96 contents to find one whose hash ends with the tag.
 
 use std::sync::Arc;
 
@@ -46,7 +46,7 @@ pub fn listed(list: &[u8]) -> impl DoubleEndedIterator<Item = ChunkId> + ExactSi
 /// Visits the chunks and the lists of a snapshot in order, each list before what is in it.
 #[derive(Debug, Default)]
 pub struct ChunkWalk {
-    /// The lists that were entered, each with the place of its next ID.
+    /// The stack of lists that the walk is inside, each with the position of its next ID.
     path: Vec<(Arc<[ChunkId]>, usize)>,
 }
 
@@ -76,7 +76,9 @@ impl ChunkWalk {
     /// Returns the next ID, and enters it if it is a list that can be read.
     pub fn next_in(&mut self, stored: &(impl ChunkReader + ?Sized)) -> Option<ChunkId> {
         let id = self.advance()?;
-        if let Some(list) = is_list(&id).then(|| stored.chunk(&id)).flatten() {
+        if is_list(&id)
+            && let Some(list) = stored.chunk(&id)
+        {
             self.enter(&list, 0);
         }
         Some(id)
@@ -86,16 +88,19 @@ impl ChunkWalk {
     pub fn next_leaf(&mut self, stored: &(impl ChunkReader + ?Sized)) -> Option<ChunkId> {
         loop {
             let id = self.advance()?;
-            match is_list(&id).then(|| stored.chunk(&id)).flatten() {
-                Some(list) => self.enter(&list, 0),
-                None => return Some(id),
+            if is_list(&id)
+                && let Some(list) = stored.chunk(&id)
+            {
+                self.enter(&list, 0);
+            } else {
+                return Some(id);
             }
         }
     }
 }
 
-/// Whether these stored bytes only stand for a chunk that is lost. A placeholder is empty, so it
-/// does not match the ID.
+/// Whether these stored bytes are a placeholder for a lost chunk. A placeholder is empty, and
+/// unlike a chunk that really is empty, it does not match its ID.
 pub(crate) fn is_placeholder(id: &ChunkId, bytes: &[u8]) -> bool {
     bytes.is_empty() && !matches_id(id, bytes)
 }

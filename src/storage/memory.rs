@@ -30,14 +30,17 @@ use crate::lists::is_placeholder;
 #[derive(Clone)]
 pub struct MemoryDisk(Rc<RefCell<Disk>>);
 
+/// The state of a disk, including the writes that are not durable yet.
 struct Disk {
     vote: Vote,
     snapshots: Snapshots,
     log: MemoryLog,
     chunks: BTreeMap<ChunkId, Chunk>,
-    /// `current_term` when the log was changed last.
+    /// `current_term` when the log last changed.
     last_append_term: Term,
+    /// The last write of a vote, of entries or of a snapshot.
     written: WriteId,
+    /// The last write of a chunk.
     put: ChunkWrite,
     durable: Durable,
     /// How to undo each write that is not durable, oldest first.
@@ -50,17 +53,18 @@ struct Disk {
 
 struct Chunk {
     bytes: Bytes,
+    /// The write that stored the chunk.
     write: ChunkWrite,
     /// How many snapshots had been saved when the chunk was last put.
     generation: u64,
 }
 
+/// What a crash needs in order to undo one write.
 enum Undo {
+    /// The vote before the write.
     Vote(Vote),
-    Append {
-        first: Index,
-        removed: Entries,
-    },
+    /// The entries from `first` on that the write replaced.
+    Append { first: Index, removed: Entries },
     /// The log before it was compacted, or replaced by a snapshot; `None` if a snapshot left it as
     /// it was.
     Log(Option<MemoryLog>),
@@ -97,7 +101,7 @@ impl MemoryDisk {
         self.0.borrow().speed
     }
 
-    /// The term, the vote and the last entry, as written.
+    /// Returns the term, the vote and the last entry as they were written, whether durable or not.
     pub fn summary(&self) -> (Term, Option<ServerId>, Position) {
         let disk = self.0.borrow();
         (disk.vote.term, disk.vote.voted_for, disk.log.last)
@@ -131,6 +135,7 @@ impl MemoryDisk {
                 Undo::Log(None) => {}
             }
         }
+
         let Durable { write, term, chunks, .. } = disk.durable;
         disk.snapshots.crash(write);
         disk.chunks.retain(|_, chunk| chunk.write <= chunks);
@@ -237,11 +242,13 @@ impl Storage for MemoryDisk {
             "invariant: every chunk was put before"
         );
         let last_included = snapshot.meta.last_included;
-        let replaced = (!disk.log.survives_snapshot(last_included, keep_log)).then(|| {
+        let replaced = if disk.log.survives_snapshot(last_included, keep_log) {
+            None
+        } else {
             disk.last_append_term = disk.vote.term;
             disk.snapshots.set_incoming(BTreeSet::new());
-            std::mem::replace(&mut disk.log, MemoryLog::starting_after(last_included))
-        });
+            Some(std::mem::replace(&mut disk.log, MemoryLog::starting_after(last_included)))
+        };
         let write = disk.record_write(Undo::Log(replaced));
         let snapshot = disk.snapshots.prepare(snapshot);
         disk.snapshots.save(write, snapshot);
@@ -308,6 +315,7 @@ impl Storage for MemoryDisk {
 }
 
 impl Disk {
+    /// Returns what would be durable if a sync covered every write so far.
     fn all_written(&self) -> Durable {
         let write = self.written;
         let chunks = self.put;
@@ -351,10 +359,13 @@ impl Disk {
 
     /// Records what a sync has made durable, and drops chunks that are no longer referenced.
     fn finish(&mut self, covered: Durable) {
+        // Durable writes will never be undone.
         for _ in self.durable.write.0..covered.write.0 {
             self.undo.pop_front();
         }
         self.durable = covered;
+
+        // Once a snapshot is durable, unreferenced chunks that were put before it are garbage.
         if let Some((generation, _)) = self.snapshots.mark_durable(covered.write) {
             let referenced: BTreeSet<_> = self.snapshots.referenced().collect();
             self.chunks

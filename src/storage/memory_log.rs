@@ -20,11 +20,13 @@ const UNPACKED_RUNS: usize = 64;
 /// Older runs are packed if they have fewer entries than this on average: an entry in a run of its
 /// own takes twice the memory.
 const SHORT_RUN_ENTRIES: u64 = 8;
-/// When everything is packed, a run is complete at this many entries or bytes of payload.
-const PACKED_RUN_LIMITS: (usize, u64) = (256, 64 << 10);
+/// [`MemoryLog::pack`] ends a packed run once it has this many entries.
+const PACKED_RUN_ENTRIES: usize = 256;
+/// [`MemoryLog::pack`] ends a packed run once it has this many bytes of payload.
+const PACKED_RUN_BYTES: u64 = 64 << 10;
 
-/// The entries after a base: the latest in the runs in which they were appended, older ones
-/// [packed](packed), and the first ones possibly [evicted](MemoryLog::evict_entries).
+/// The entries after the position `base`. The latest are in the runs in which they were appended,
+/// older ones are [packed](packed), and the oldest may be [evicted](MemoryLog::evict_entries).
 #[derive(Clone, Default)]
 pub(super) struct MemoryLog {
     /// Each run with the index of its first entry, ascending and without gaps.
@@ -35,6 +37,7 @@ pub(super) struct MemoryLog {
     unpacked: usize,
     /// The position before the first entry.
     pub(super) base: Position,
+    /// The position of the last entry, or `base` if there is none.
     pub(super) last: Position,
     /// The payload bytes of the entries in memory.
     bytes: u64,
@@ -65,12 +68,13 @@ impl MemoryLog {
         }
     }
 
-    /// Packs the first half of the runs that have not been considered yet, if they are short.
+    /// Packs the older half of the runs that have not been considered yet, if they are short.
     fn pack_older_runs(&mut self) {
         self.unpacked = UNPACKED_RUNS;
         let start = self.runs.len() - 2 * UNPACKED_RUNS;
         let end = self.runs.len() - UNPACKED_RUNS;
-        if self.runs[end].0 - self.runs[start].0 < UNPACKED_RUNS as u64 * SHORT_RUN_ENTRIES {
+        let entries = self.runs[end].0 - self.runs[start].0;
+        if entries < UNPACKED_RUNS as u64 * SHORT_RUN_ENTRIES {
             let old: Vec<_> = self.runs.drain(start..end).collect();
             self.runs.insert(start, packed(&old));
         }
@@ -83,12 +87,12 @@ impl MemoryLog {
         let mut bytes = 0;
         let count = self.runs.len();
         for place in 0..count {
-            let run = self.runs.pop_front().expect("invariant: they were counted");
-            entries += run.1.len();
-            bytes += run.1.bytes();
-            group.push(run);
-            if entries >= PACKED_RUN_LIMITS.0 || bytes >= PACKED_RUN_LIMITS.1 || place + 1 == count
-            {
+            let (first, run) = self.runs.pop_front().expect("invariant: they were counted");
+            entries += run.len();
+            bytes += run.bytes();
+            group.push((first, run));
+            let is_last = place + 1 == count;
+            if entries >= PACKED_RUN_ENTRIES || bytes >= PACKED_RUN_BYTES || is_last {
                 self.runs.push_back(packed(&group));
                 group.clear();
                 entries = 0;
@@ -106,10 +110,16 @@ impl MemoryLog {
     /// Evicts the oldest entries while those in memory take more than `bytes`. Only entries up to
     /// `to` are evicted, which the caller can read from elsewhere.
     pub(super) fn evict_entries(&mut self, to: Index, bytes: u64) {
-        while let Some((first, run)) = self.runs.front()
-            && first.0 + run.len() as u64 <= to.0 + 1
-            && self.bytes + (self.last.index.next() - *first) * size_of::<Entry>() as u64 > bytes
-        {
+        while let Some((first, run)) = self.runs.front() {
+            let ends_after_to = first.0 + run.len() as u64 > to.0 + 1;
+            if ends_after_to {
+                break;
+            }
+            let entries_in_memory = self.last.index.next() - *first;
+            let memory_bytes = self.bytes + entries_in_memory * size_of::<Entry>() as u64;
+            if memory_bytes <= bytes {
+                break;
+            }
             self.bytes -= run.bytes();
             self.runs.pop_front();
         }
@@ -119,6 +129,8 @@ impl MemoryLog {
     /// Removes every entry up to `to`, which must be in the log or be its base.
     pub(super) fn compact(&mut self, to: Index) {
         self.base = Position::new(self.term_at(to), to);
+
+        // Drop the runs that end at or before `to`, and then cut the run that straddles it.
         let whole =
             self.runs.partition_point(|(first, run)| first.0 + run.len() as u64 <= to.0 + 1);
         self.bytes -= self.runs.drain(..whole).map(|(_, run)| run.bytes()).sum::<u64>();
@@ -191,6 +203,7 @@ impl MemoryLog {
         }
         let mut next = after.next();
         let mut bytes = 0;
+        // Take the entries `start..fitting` of each run, where `fitting` is at most `end`.
         for (first, run) in self.runs.range(self.run_index(next)..) {
             let start = (next - *first) as usize;
             let end = run.len().min((last.next() - *first) as usize);
@@ -198,7 +211,9 @@ impl MemoryLog {
             let mut fitting = if max_bytes == u64::MAX { end } else { start };
             for entry in run.iter().skip(start).take(end - fitting) {
                 bytes += entry.bytes();
-                if bytes > max_bytes && (fitting > start || !result.is_empty()) {
+                // The very first entry is returned even if it exceeds the limit.
+                let has_entry = fitting > start || !result.is_empty();
+                if bytes > max_bytes && has_entry {
                     break;
                 }
                 fitting += 1;
@@ -219,7 +234,8 @@ impl MemoryLog {
     /// Returns the position of the run that contains `index`, or 0 if that entry was evicted.
     fn run_index(&self, index: Index) -> usize {
         let begun = |(first, _): &(Index, Entries)| *first <= index;
-        // Most reads are of the latest runs, and a search of all would miss the cache at each step.
+        // Most reads are of the latest runs, so scan those first. A binary search of all runs would
+        // miss the CPU cache at each step.
         match self.runs.iter().rev().take(UNPACKED_RUNS).position(begun) {
             Some(later) => self.runs.len() - 1 - later,
             None => self.runs.partition_point(begun).saturating_sub(1),
@@ -227,7 +243,8 @@ impl MemoryLog {
     }
 }
 
-/// Merges runs into one that shares no memory with others, except for large payloads.
+/// Merges runs into one. Small payloads are copied into one new buffer, so that their old buffers
+/// can be freed. Large payloads stay shared.
 fn packed(runs: &[(Index, Entries)]) -> (Index, Entries) {
     fn small(entry: &Entry) -> Option<&Bytes> {
         match &entry.payload {

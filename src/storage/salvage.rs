@@ -123,7 +123,7 @@ impl fmt::Display for Salvage {
     }
 }
 
-/// Returns the state for formatting a log that is to take over everything a server has.
+/// Returns the state with which to format the log that will receive a copy of `old`.
 pub(super) fn salvaged_state(old: &dyn Storage) -> PersistentState {
     let PersistentState { current_term, voted_for, snapshot, .. } = old.load().persistent;
     PersistentState { current_term, voted_for, snapshot, ..PersistentState::default() }
@@ -153,13 +153,13 @@ pub(super) fn copy_to_new_cluster<D: Disk>(
 
     // Copy the entries after the snapshot, in batches that fit into the log's backlog.
     loop {
-        let behind = old.read(last, Index(u64::MAX), COPY_BATCH_BYTES);
-        if behind.is_empty() {
+        let entries = old.read(last, Index(u64::MAX), COPY_BATCH_BYTES);
+        if entries.is_empty() {
             break;
         }
         let first = last.next();
-        last = Index(last.0 + behind.len() as u64);
-        fresh.append(first, behind);
+        last = Index(last.0 + entries.len() as u64);
+        fresh.append(first, entries);
         flush_log(fresh)?;
     }
 
@@ -179,7 +179,7 @@ fn copy_chunks<D: Disk>(
     let mut unflushed = 0;
     let mut put = ChunkWrite(0);
     while let Some(id) = walk.advance() {
-        // Copies of a file name the same chunks and lists again.
+        // A chunk or a list may occur several times, for example in copies of a file.
         if fresh.has_chunk(&id) {
             continue;
         }
@@ -187,6 +187,7 @@ fn copy_chunks<D: Disk>(
         let bytes = match old.chunk(&id).ok_or_else(|| old.chunk_error(id)) {
             Ok(bytes) => bytes,
             Err(error @ StorageError::ChunkLost { .. }) => {
+                // A lost list hides which chunks it named, so it needs the higher tolerance.
                 if is_list(&id) && tolerance == Tolerance::Chunks {
                     return Err(SalvageError::NeedsChunk(error));
                 }
@@ -225,7 +226,8 @@ pub(super) fn flush_log<D: Disk>(log: &mut SegmentLog<D>) -> Result<ChunkWrite, 
     if log.is_full() { Err(SalvageError::NoRoom) } else { Ok(durable.chunks) }
 }
 
-/// Makes a server the only member of its cluster, in the next term, and reports what it has.
+/// Makes a server the only member of its cluster, by appending a configuration entry in the next
+/// term. Returns the report of the salvage.
 pub(super) fn force_new_cluster(
     storage: &mut impl Storage,
     old: &Identity,
@@ -240,6 +242,7 @@ pub(super) fn force_new_cluster(
     if last.index == Index(0) && kept.snapshot.configuration == Configuration::default() {
         return Err(SalvageError::Joining);
     }
+
     let term = Term(kept.current_term.0 + 1);
     storage.save_vote(term, None);
     let alone = Configuration::new([old.server]);

@@ -39,6 +39,7 @@ pub struct Simulated {
     log: Opened,
 }
 
+/// An open log, or the reason why a server cannot start from it.
 type Opened = Result<Rc<RefCell<SegmentLog<SimulatedDisk>>>, StorageError>;
 
 /// Why an operation on a disk is refused.
@@ -74,7 +75,7 @@ impl ServerDisk {
         }
     }
 
-    /// Returns whether the server could go on in `cluster` from what is on the disk.
+    /// Returns whether the server could start from this disk as a member of `cluster`.
     pub fn is_usable_in(&self, cluster: Uuid) -> bool {
         match self {
             Self::Memory(_, identity) => identity.cluster == cluster,
@@ -85,8 +86,8 @@ impl ServerDisk {
         }
     }
 
-    /// Formats the disk of a server that is to rejoin `cluster`, or to join another one. It neither
-    /// votes nor acknowledges anything until it has recovered from a quorum.
+    /// Formats the disk of a server that is to rejoin `cluster`, or to join it as a new cluster.
+    /// The server neither votes nor acknowledges anything until it has recovered from a quorum.
     ///
     /// # Errors
     /// If the server is running, or the disk is [usable](Self::is_usable_in) in that cluster.
@@ -161,7 +162,7 @@ impl ServerDisk {
             Self::Memory(disk, _) if orderly => disk.flush(),
             Self::Memory(disk, _) => disk.crash(),
             Self::Simulated(simulated) => {
-                if let (Ok(log), true) = (&simulated.log, orderly) {
+                if orderly && let Ok(log) = &simulated.log {
                     log.borrow_mut().flush(now);
                 }
                 simulated.disk.crash();
@@ -170,7 +171,7 @@ impl ServerDisk {
         }
     }
 
-    /// The term, the vote and the last entry, as written.
+    /// Returns the term, the vote and the last entry as they were written, whether durable or not.
     pub fn summary(&self) -> (Term, Option<ServerId>, Position) {
         match self {
             Self::Memory(disk, _) => disk.summary(),
@@ -292,6 +293,7 @@ impl Simulated {
         open(&self.disk, self.identity)
     }
 
+    /// Recovers the log from the disk, as a starting server would.
     fn reopen(&mut self) {
         if is_on(Bug::FormatsALostDisk) && self.disk.files().is_ok_and(|files| files.is_empty()) {
             self.log = self.format();
@@ -300,8 +302,8 @@ impl Simulated {
         self.log = open(&self.disk, self.identity);
     }
 
-    /// Copies everything to an empty disk, as that of the new cluster, and takes over its files
-    /// when the copy is complete.
+    /// Copies everything to an empty disk that is formatted for the new cluster. Once the copy is
+    /// complete, its files replace those of this disk.
     fn salvage(&mut self, new_cluster: Uuid) -> Result<Salvage, SalvageError> {
         let old = self.log.clone()?;
         let identity = Identity { cluster: new_cluster, ..self.identity };

@@ -15,9 +15,11 @@ use super::DiskSpeed;
 use super::disk::{Change, Disk, DiskError, DiskFiles, FileId, Outcome};
 use super::segments::Options;
 
+/// A disk in memory. Clones are handles to the same disk.
 #[derive(Clone)]
 pub(super) struct SimulatedDisk(Rc<RefCell<Medium>>);
 
+/// The state that the handles of a disk share.
 struct Medium {
     files: BTreeMap<FileId, File>,
     /// A segment that was removed since the server started. The next segment of the same size
@@ -27,8 +29,8 @@ struct Medium {
     batch: Option<(Vec<Change>, Time)>,
     speed: DiskSpeed,
     faults: Faults,
-    /// How many bytes of files fit, with the reserve. `None` until the disk runs low for the first
-    /// time: it has no reserve before.
+    /// How many bytes of files fit, including the reserve, which is the space set aside for urgent
+    /// files. `None` until the disk runs low for the first time; until then it has no reserve.
     capacity: Option<u64>,
     rng: ChaCha8Rng,
 }
@@ -42,6 +44,7 @@ struct File {
 /// What goes wrong with a disk.
 #[derive(Default)]
 pub(super) struct Faults {
+    /// Every batch that does more than remove files finds the disk full.
     pub(super) full: bool,
     /// The next sync fails.
     pub(super) sync_fails: bool,
@@ -89,6 +92,7 @@ impl SimulatedDisk {
     pub(super) fn free(&self) {
         let medium = &mut *self.0.borrow_mut();
         medium.faults.full = false;
+        // A disk that has run low keeps its reserve, so the capacity does not return to `None`.
         medium.capacity = medium.capacity.map(|_| u64::MAX);
     }
 
@@ -131,7 +135,7 @@ impl SimulatedDisk {
         self.0.borrow_mut().files = std::mem::take(&mut other.0.borrow_mut().files);
     }
 
-    /// Changes a file behind the server's back.
+    /// Changes the bytes of a file directly, without the server's knowledge.
     pub(super) fn corrupt(&self, file: FileId, corrupt: impl FnOnce(&mut [u8])) {
         if let Some(File { written, size }) = self.0.borrow_mut().files.get_mut(&file) {
             written.resize(*size, 0);
@@ -189,10 +193,12 @@ impl File {
         if self.written.len() < at {
             self.written.resize(at, 0);
         }
-        let known = self.written.len().min(end);
-        let (over, behind) = bytes[..end - at].split_at(known - at);
-        self.written[at..known].copy_from_slice(over);
-        self.written.extend_from_slice(behind);
+
+        // Overwrite the stored bytes, and append the remainder.
+        let stored_end = self.written.len().min(end);
+        let (overwritten, appended) = bytes[..end - at].split_at(stored_end - at);
+        self.written[at..stored_end].copy_from_slice(overwritten);
+        self.written.extend_from_slice(appended);
     }
 }
 
@@ -274,6 +280,7 @@ impl Medium {
         created == 0 || (self.used() + created + reserve).saturating_sub(removed) <= capacity
     }
 
+    /// Applies the batch in flight, if there is one, and returns its outcome.
     fn end_batch(&mut self) -> Option<Outcome> {
         let (changes, _) = self.batch.take()?;
         let takes_space = |change: &Change| !matches!(change, Change::Remove { .. });
@@ -281,6 +288,8 @@ impl Medium {
         if is_full || !self.has_space_for(&changes) {
             return Some(Outcome::Full(changes));
         }
+
+        // A failed sync keeps a random subset of the changes.
         let fails = std::mem::take(&mut self.faults.sync_fails);
         for change in changes {
             if !fails || self.below(2) == 0 {
@@ -300,9 +309,11 @@ impl Medium {
             }
             Change::Write { file, at, bytes } => self.put(file, at as usize, &bytes),
             Change::Remove { file } => {
-                let removed = self.files.remove(&file);
-                self.recycled =
-                    removed.filter(|_| matches!(file, FileId::Log(_))).or(self.recycled.take());
+                if let Some(removed) = self.files.remove(&file)
+                    && matches!(file, FileId::Log(_))
+                {
+                    self.recycled = Some(removed);
+                }
             }
         }
     }
@@ -315,30 +326,35 @@ impl Medium {
     }
 
     /// Applies none of a change, all of it, a prefix, or some of its sectors, as a crash may.
-    /// Returns whether later changes may have begun, which they do not before a new file is
-    /// durable.
+    /// Returns whether the later changes of the batch may have begun. They cannot have if this
+    /// change creates a file that is not durable yet.
     fn tear(&mut self, change: Change) -> bool {
         match (self.below(4), change) {
+            // The change is lost.
             (0, change) => return !matches!(change, Change::Create { .. }),
+            // The change is complete. A removal cannot be partial.
             (1, change) | (_, change @ Change::Remove { .. }) => self.apply(change),
+            // The file exists, but the crash came before the next change.
             (_, change @ Change::Create { .. }) => {
                 self.apply(change);
                 return false;
             }
+            // A prefix of the write is kept.
             (2, Change::Write { file, at, bytes }) => {
                 let kept = self.below(bytes.len());
                 self.put(file, at as usize, &bytes[..kept]);
             }
+            // Each sector of the write is kept or lost at random.
             (_, Change::Write { file, at, bytes }) => {
                 let mut at = at as usize;
                 let mut rest = &bytes[..];
                 while !rest.is_empty() {
-                    let (sector, behind) = rest.split_at(rest.len().min(SECTOR - at % SECTOR));
+                    let (sector, later) = rest.split_at(rest.len().min(SECTOR - at % SECTOR));
                     if self.below(2) == 0 {
                         self.put(file, at, sector);
                     }
                     at += sector.len();
-                    rest = behind;
+                    rest = later;
                 }
             }
         }

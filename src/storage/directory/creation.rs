@@ -1,7 +1,9 @@
-//! This module creates data directories, and new logs in those whose log is corrupted.
+//! This module creates data directories. It also replaces the corrupted log of an existing
+//! directory with an empty one.
 //!
 //! The log is created under the name `log.new`, then the identity is written, and then the log is
-//! renamed. So a directory with an identity has a log, or shows by `log.new` that it is unfinished.
+//! renamed. So a directory with an identity either has a log, or has `log.new`, which shows that
+//! its creation was interrupted.
 
 use std::io;
 use std::path::PathBuf;
@@ -19,7 +21,7 @@ use crate::StorageError;
 use crate::identity::Identity;
 use crate::segments::{Options, SegmentLog};
 
-/// The prefix of logs that were moved aside.
+/// The prefix of the names under which corrupted logs are moved aside.
 const CORRUPTED: &str = "damaged-";
 
 impl DataPath {
@@ -37,8 +39,8 @@ impl DataPath {
     }
 
     /// Creates the data directory of an initial member, like [`create`](Self::create), for a
-    /// cluster that begins at feature level `level`. With `unanimous`, the bootstrap takes all
-    /// founders, and not only a majority.
+    /// cluster that begins at feature level `level`. With `unanimous`, bootstrapping needs all
+    /// initial members, and not only a majority.
     pub fn create_founder(
         &self,
         identity: &Identity,
@@ -63,20 +65,25 @@ impl DataPath {
     pub fn reformat_joining(&self) -> Result<Option<PathBuf>, DataDirError> {
         let (_lock, identity) = lock_existing(self, ExpectedIdentity::default())?;
         let folder = self.join(LOG);
+
+        // Refuse to replace a log unless it is missing or corrupted.
         if folder.is_dir() {
             let opened = InlineDisk::open(&folder).map_err(StorageError::from);
             let opened = opened.and_then(|disk| SegmentLog::open(disk, identity, self.options));
             match opened.and_then(|log| log.verify_chunks()) {
                 Ok(()) => return Err(DataDirError::Sound { path: self.path.clone() }),
                 Err(error) if error.must_join_again() => {}
-                // The log may be sound, and only its permissions wrong, for example.
+                // The log may be intact: the error may be about its permissions, for example.
                 Err(error) => return Err(DataDirError::storage(&folder, identity, error)),
             }
         }
-        // The new log has a reserve of its own. If the old one cannot be removed, that does no
-        // harm.
+
+        // Free the old log's temporary files and its reserved space, because the new log reserves
+        // space of its own. A failure to remove them does no harm.
         let _ = Reader::new(&folder).clean_up();
         let _ = folder.join(RESERVE).remove_file();
+
+        // Create the new log, move the old one aside, and put the new one in its place.
         create_log(self, &identity, &PersistentState::joining())?;
         let aside = folder.is_dir().then(|| next_corrupted_name(self));
         if let Some(aside) = &aside {
@@ -87,7 +94,7 @@ impl DataPath {
     }
 }
 
-/// Creates a data directory. `log` creates its log under a temporary name.
+/// Creates a data directory. The callback `log` must create the log, under the name `log.new`.
 pub(super) fn create_directory<T>(
     data: &DataPath,
     identity: &Identity,
@@ -107,8 +114,8 @@ pub(super) fn create_directory<T>(
         return Err(DataDirError::NotEmpty { path: path.clone(), entry: link.to_owned() });
     }
 
-    // Locking creates a file, so refuse a directory with foreign contents before that. Check again
-    // under the lock.
+    // Locking creates a file, so refuse a directory with foreign contents before that. If a process
+    // holds the directory, let the lock report that instead. Check again under the lock.
     if let Err(error) = ensure_unused(data)
         && volume.holder(path).is_none()
     {
@@ -149,7 +156,7 @@ pub(super) fn create_dir_durably(
     missing.iter().try_for_each(|made| sync(&made.parent()))
 }
 
-/// Durably creates a log beside the existing one.
+/// Durably creates a log under the name `log.new`, beside the existing log if there is one.
 pub(super) fn create_log(
     data: &DataPath,
     identity: &Identity,
@@ -195,19 +202,19 @@ fn rename(data: &DataPath, from: &str, to: &str) -> Result<(), DataDirError> {
     synced.map_err(|error| DataDirError::io("rename", &data.path.join(from), &error))
 }
 
-/// Fails unless the directory is empty or its creation was interrupted. In that case, there is a
-/// `log.new`, and nothing that has been in use.
+/// Fails unless the directory is empty or its creation was interrupted. An interrupted creation
+/// leaves a `log.new`, and no file that only a running server would have written.
 fn ensure_unused(data: &DataPath) -> Result<(), DataDirError> {
-    let cut_short = data.join(NEW_LOG).is_dir();
+    let was_interrupted = data.join(NEW_LOG).is_dir();
     for name in data.read_dir().map_err(|error| DataDirError::io("read", &data.path, &error))? {
         let harmless = match name.to_str() {
-            Some(LOCK) => cut_short || is_own_lock(&data.join(LOCK)),
+            Some(LOCK) => was_interrupted || is_own_lock(&data.join(LOCK)),
             Some(NEW_LOG | NEW_IDENTITY_FILE)
             // An operator puts back the secret of a standalone server before a restore.
             | Some("s3-secret")
             // A new volume of ext4, NetApp or ZFS has these.
             | Some("lost+found" | ".snapshot" | ".zfs") => true,
-            Some(IDENTITY_FILE | node_files::SKIP | node_files::APPLIED) => cut_short,
+            Some(IDENTITY_FILE | node_files::SKIP | node_files::APPLIED) => was_interrupted,
             _ => false,
         };
         if !harmless {
@@ -218,12 +225,13 @@ fn ensure_unused(data: &DataPath) -> Result<(), DataDirError> {
     Ok(())
 }
 
-/// Whether a file has no more than the ID of a process, or the zeros that a crash may leave of it.
+/// Whether a file looks like a lock file that jangada wrote: it contains only a process ID, or the
+/// zeros that a crash may leave in its place.
 fn is_own_lock(file: &DataPath) -> bool {
-    let is_of_id = |byte: &u8| matches!(byte, b'0'..=b'9' | b'\n' | 0);
-    // If it cannot be read, locking it will say why.
+    let is_pid_byte = |byte: &u8| matches!(byte, b'0'..=b'9' | b'\n' | 0);
+    // An unreadable file passes, because the attempt to lock it will report the cause.
     file.metadata().is_ok_and(|it| it.is_file && it.bytes <= 16)
-        && file.read().unwrap_or_default().iter().all(is_of_id)
+        && file.read().unwrap_or_default().iter().all(is_pid_byte)
 }
 
 /// Returns the first name for a corrupted log that is not taken.

@@ -28,9 +28,11 @@ pub(crate) struct FileDisk {
     reader: Reader,
     /// This is `None` only while the disk is being dropped.
     runner: Option<Runner>,
+    /// The outcomes of the batches, from the worker.
     outcomes: Receiver<Outcome>,
     sizes: Arc<Sizes>,
     folder: DataPath,
+    /// Whether large payloads are likely to be read soon, and should stay in the page cache.
     expects_reads: bool,
 }
 
@@ -42,11 +44,13 @@ struct Job {
 
 /// What runs the [`Worker`] of a disk.
 enum Runner {
+    /// A real thread, which receives the batches through a channel.
     Thread(SyncSender<Job>, JoinHandle<()>),
+    /// A simulation, which runs each batch at a virtual time of its choice.
     Simulator(Arc<dyn Simulator>, Arc<Mutex<Worker>>),
 }
 
-/// The side of a [`FileDisk`] that blocks.
+/// The half of a [`FileDisk`] that makes the blocking writes and fsyncs.
 struct Worker {
     writer: Writer<LogFolder>,
     done: SyncSender<Outcome>,
@@ -57,16 +61,18 @@ struct Worker {
     _lock: DirectoryLock,
 }
 
+/// The sizes that the worker publishes after each batch, for the [`FileDisk`] to read.
 #[derive(Default)]
 struct Sizes {
-    /// How many bytes are left of the reserve.
+    /// How many bytes are left of the reserve, the space that is set aside for a full disk.
     reserve: AtomicU64,
     /// The size of the files that are ready to become segments.
     spare: AtomicU64,
 }
 
 impl Worker {
-    /// Applies a batch, and reports its outcome. A simulator says how long that takes.
+    /// Applies a batch, and reports its outcome. In a simulation, `simulated` is the virtual time
+    /// that the batch took.
     fn apply(&mut self, Job { changes, expects_reads }: Job, simulated: Option<Duration>) {
         let bytes = bytes_written(&changes);
         let outcome = self.metrics.time(bytes, simulated, || self.writer.apply(changes));
@@ -78,6 +84,8 @@ impl Worker {
         if let Some(wake) = self.wake.get() {
             wake();
         }
+
+        // Do the housekeeping last, so that it does not delay the outcome.
         if !expects_reads {
             self.writer.drop_streamed_pages();
         }
@@ -105,7 +113,8 @@ impl Worker {
 }
 
 impl FileDisk {
-    /// Opens a directory. The thread calls `wake`, if it is set, whenever a batch has ended.
+    /// Opens a log's directory, and starts the worker. The worker calls `wake`, if it is set,
+    /// whenever a batch has ended.
     pub(super) fn open(
         folder: &DataPath,
         lock: DirectoryLock,

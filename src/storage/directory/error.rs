@@ -121,7 +121,8 @@ pub enum DataDirError {
     /// The directory belongs to another state machine.
     #[error(transparent)]
     Machine(#[from] MachineMismatch),
-    /// The directory names a state machine already, so it is not [adopted](super::DataDir::adopt).
+    /// The directory already names a state machine, so it cannot be
+    /// [adopted](super::DataDir::adopt).
     #[error(
         "{path} already belongs to {}. If that name is wrong, or the state machine was renamed, \
          add `--replace {found}`",
@@ -178,7 +179,8 @@ impl DataDirError {
         Self::Io { action, path: path.to_owned(), error: error.to_string() }
     }
 
-    /// Creates an error about a file in an existing data directory.
+    /// Creates an error about a file in an existing data directory. If the file or the directory
+    /// belongs to another user, the message says so.
     pub(super) fn within(
         data: &DataPath,
         action: &'static str,
@@ -200,6 +202,7 @@ impl DataDirError {
         Self::Io { action, path, error }
     }
 
+    /// Creates an error about the log in `folder`.
     pub(super) fn storage(folder: &DataPath, identity: Identity, error: StorageError) -> Self {
         match error {
             // This error names a path already.
@@ -211,9 +214,9 @@ impl DataDirError {
     }
 }
 
-/// Explains why this user has no access to a file in a data directory, and what to do, if the
-/// directory or the file belongs to somebody else. The text is the end of a message. Root always
-/// has access.
+/// Returns advice to append to an error message if the data directory or a file in it belongs to
+/// another user. `of_data` and `of_file` are the user IDs of their owners, and `user` is the user
+/// ID of this process. Root gets no advice, because root always has access.
 pub(super) fn ownership_hint(
     data: &Path,
     (of_data, of_file): (Option<u32>, Option<u32>),

@@ -1,5 +1,5 @@
-//! The file `identity` identifies the owner of a data directory. It is text, with one fact in each
-//! line:
+//! The file `identity` identifies the owner of a data directory. It is text, with a name and a
+//! value on each line:
 //!
 //! | line | meaning |
 //! |---|---|
@@ -13,13 +13,19 @@
 //!
 //! A server rewrites the format before it stores anything of a higher level.
 //!
-//! `jangada init` writes `charter new`. A salvage writes `charter salvaged TERM`, which counts only
-//! while the directory is in that term. Before a server votes or accepts an entry, it writes
-//! `charter DISK ROUND N=DISK,...`: the uuid of its own disk (`-` if it has joined), the round in
-//! which the initial members agreed, and the disk of each initial member that took part. The
-//! bootstrap ID is the XOR of these disk uuids, marked as a uuid of version 4. A cluster has no
-//! such ID if the list is `-`, if it has the nil uuid (an initial member of an older release), or
-//! if a directory with entries has no list. Older releases keep the line, and ignore it.
+//! The *charter* records how the cluster was bootstrapped. The line has three forms:
+//!
+//! - `charter new` is written by `jangada init`.
+//! - `charter salvaged TERM` is written by a salvage, and is valid only while the directory is in
+//!   that term.
+//! - `charter DISK ROUND N=DISK,...` is written by a server before it votes or accepts an entry. It
+//!   has the uuid of the server's own disk (`-` if the server has joined), the round in which the
+//!   initial members agreed, and a list with the disk of each initial member that took part.
+//!
+//! The bootstrap ID is the XOR of the disk uuids in the list, marked as a uuid of version 4. A
+//! cluster has no such ID if the list is `-`, if the list contains the nil uuid (an initial member
+//! of an older release), or if a directory with entries has no list. Older releases keep the line,
+//! and ignore it.
 
 use std::io;
 use std::num::ParseIntError;
@@ -34,19 +40,20 @@ pub(super) const IDENTITY_FILE: &str = "identity";
 /// The name of the file while it is being written.
 pub(super) const NEW_IDENTITY_FILE: &str = "identity.new";
 /// The newest format of a data directory; the files of the log have a format of their own. The
-/// format is the feature level that a program must understand, so that older ones refuse it.
+/// format is the feature level that a binary must support, so that older binaries refuse the
+/// directory.
 pub const NEWEST_FORMAT: u32 = jangada_raft::internal::NEWEST_LEVEL;
-/// Added to the format if the state machine has a name of its own. Programs that do not look at the
-/// name then refuse the directory.
+/// Added to the format if the directory belongs to a named custom state machine. Older binaries,
+/// which do not check the name, then refuse the directory.
 const NAMED: u32 = 1000;
 
 /// What the file says about feature levels.
 #[derive(Clone, Copy)]
 pub(super) struct Levels {
-    /// Nothing in the directory is of a higher level.
+    /// The highest feature level of any data in the directory.
     pub(super) format: u32,
-    /// The level at which the cluster begins if this server takes part in bootstrapping it. That is
-    /// not known in advance: the directory may replace a lost one.
+    /// The level at which the cluster begins if this server takes part in bootstrapping it. Whether
+    /// it will is not known in advance, because the directory may replace a lost one.
     pub(super) founding: Option<u32>,
 }
 
@@ -54,13 +61,15 @@ impl Levels {
     pub(super) const FIRST: Self = Self { format: 1, founding: None };
 }
 
-/// How a cluster is bootstrapped. A server that joins does not know.
+/// What the file says about the cluster's bootstrap. A server that joins does not know the initial
+/// members.
 #[derive(Default)]
 pub(super) struct Founders {
+    /// The initial members.
     pub(super) servers: Vec<ServerId>,
-    /// Whether the bootstrap takes all founders, and not only a majority.
+    /// Whether bootstrapping needs all initial members, and not only a majority.
     pub(super) unanimous: bool,
-    /// The record that tells this bootstrap from others. The server's network layer keeps it up to
+    /// The value of the line `charter`. The server's network layer keeps it up to
     /// date.
     pub(super) charter: Option<String>,
 }
@@ -76,8 +85,12 @@ fn text(identity: &Identity, founders: &Founders, levels: Levels) -> String {
     if founders.unanimous {
         text += "founding unanimous\n";
     }
-    text.extend(founders.charter.iter().map(|charter| format!("charter {charter}\n")));
-    text.extend(levels.founding.map(|level| format!("founding-level {level}\n")));
+    if let Some(charter) = &founders.charter {
+        text += &format!("charter {charter}\n");
+    }
+    if let Some(level) = levels.founding {
+        text += &format!("founding-level {level}\n");
+    }
     text
 }
 
@@ -110,14 +123,15 @@ pub(super) fn set_charter(directory: &DataPath, charter: &str) -> Result<(), Dat
     replace(directory, levels(directory)?.format, machine(directory)?, &text)
 }
 
-/// Writes this format and this machine, with the other lines of `text`.
+/// Durably rewrites the file with this format and this machine, and with the other lines of `text`.
 fn replace(
     directory: &DataPath,
     format: u32,
     machine: Option<MachineName>,
     text: &str,
 ) -> Result<(), DataDirError> {
-    let format = format + machine.filter(|it| !it.is_reserved()).map_or(0, |_| NAMED);
+    let is_named = machine.is_some_and(|name| !name.is_reserved());
+    let format = if is_named { format + NAMED } else { format };
     let is_other = |line: &&str| !line.starts_with("format ") && !line.starts_with("machine ");
     let others = text.lines().filter(is_other).map(str::to_owned);
     let machine = machine.map(|name| format!("machine {name}"));
@@ -136,12 +150,13 @@ fn load(directory: &DataPath) -> Result<String, DataDirError> {
     })
 }
 
+/// Returns the value of the first line with this name.
 fn value<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     line.map(str::trim)
 }
 
-/// Reads the founders of the cluster; none if the server joined it.
+/// Reads what the file says about the bootstrap. It lists no initial members if the server joined.
 pub(super) fn founders(directory: &DataPath) -> Result<Founders, DataDirError> {
     let text = load(directory)?;
     let charter = value(&text, "charter").map(str::to_owned);
@@ -155,18 +170,22 @@ pub(super) fn founders(directory: &DataPath) -> Result<Founders, DataDirError> {
     Ok(Founders { servers, unanimous: value(&text, "founding") == Some("unanimous"), charter })
 }
 
+/// Reads the feature levels, and fails if this binary does not support the directory's format.
 pub(super) fn levels(directory: &DataPath) -> Result<Levels, DataDirError> {
     let text = load(directory)?;
     let unreadable =
         |what| DataDirError::Unreadable { path: directory.path.join(IDENTITY_FILE), what };
     let number = |name| value(&text, name).map(|it| it.parse().map_err(|_| unreadable(name)));
     let found: u32 = number("format").ok_or_else(|| unreadable("format"))??;
-    let format = found.checked_sub(NAMED).unwrap_or(found);
+
+    // Remove the offset that marks a named state machine.
+    let offset = if found >= NAMED { NAMED } else { 0 };
+    let format = found - offset;
     if !(1..=NEWEST_FORMAT).contains(&format) {
-        let reads = NEWEST_FORMAT + (found - format);
+        let reads = NEWEST_FORMAT + offset;
         return Err(DataDirError::Format { path: directory.path.clone(), found, reads });
     }
-    if format != found && value(&text, "machine").is_none() {
+    if offset == NAMED && value(&text, "machine").is_none() {
         return Err(unreadable("machine"));
     }
     Ok(Levels { format, founding: number("founding-level").transpose()? })
@@ -174,6 +193,7 @@ pub(super) fn levels(directory: &DataPath) -> Result<Levels, DataDirError> {
 
 /// Reads the name of the state machine, if there is one.
 pub(super) fn machine(directory: &DataPath) -> Result<Option<MachineName>, DataDirError> {
+    // Check the format first, because the other lines may differ in another format.
     levels(directory)?;
     let name = value(&load(directory)?, "machine").map(str::parse).transpose();
     let path = directory.path.join(IDENTITY_FILE);

@@ -24,8 +24,8 @@ pub struct Inspection {
     pub summary: LogSummary,
     /// What is corrupted, if anything is. A server may be unable to start then.
     pub damage: Option<StorageError>,
-    /// Whether a server is using it, and the ID of its process, if that can be read. What the
-    /// server is writing may look torn, and files may disappear.
+    /// `Some` if a server is using the directory, with the server's process ID if that can be read.
+    /// Data that the server is writing may then look torn, and files may disappear.
     pub in_use: Option<Option<u32>>,
 }
 
@@ -63,15 +63,16 @@ impl DataPath {
         Ok(Inspection { identity, summary, damage, in_use })
     }
 
-    /// Whether a file server starts from this directory, although the log may be corrupted.
+    /// Whether a server of the file store can start from this directory, even if its log is
+    /// corrupted.
     pub fn starts_despite_corruption(&self, identity: Identity) -> bool {
         let is_file_store = self.machine().is_ok_and(|name| MachineName::FILES.admits(name));
         let mut disk = CorrectedDisk::new(Reader::read_only(&self.join(LOG)));
         is_file_store && disk.has_usable_log(&identity, &self.options)
     }
 
-    /// Opens the directory of this server as a salvage does, only to read it. Returns its storage,
-    /// and what that has lost.
+    /// Opens the directory read-only, with the same tolerance for corruption as a salvage. Returns
+    /// the storage, and the chunks and entries that it has lost.
     ///
     /// # Errors
     /// If the log itself is so corrupted that it cannot be salvaged.
@@ -88,21 +89,23 @@ impl DataPath {
     }
 }
 
-/// Repeats an inspection that found corruption. What a server creates and removes during an
-/// inspection may look like corruption, but real corruption is the same the next time.
+/// Repeats an inspection until it finds no corruption, or the same corruption twice in a row. Files
+/// that a running server creates and removes during an inspection may look like corruption, but
+/// only real corruption is the same the next time.
 fn confirm_corruption<T>(
-    mut found: (T, Option<StorageError>),
-    mut look: impl FnMut() -> (T, Option<StorageError>),
+    (mut summary, mut corruption): (T, Option<StorageError>),
+    mut inspect_again: impl FnMut() -> (T, Option<StorageError>),
 ) -> (T, Option<StorageError>) {
-    while found.1.is_some() {
-        let again = look();
-        let is_same = again.1 == found.1;
-        found = again;
-        if is_same {
+    while corruption.is_some() {
+        let (new_summary, new_corruption) = inspect_again();
+        let is_confirmed = new_corruption == corruption;
+        summary = new_summary;
+        corruption = new_corruption;
+        if is_confirmed {
             break;
         }
     }
-    found
+    (summary, corruption)
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use super::{DataDir, DataDirError, DataPath, ExpectedIdentity, identity_file, lo
 use crate::MachineMismatch;
 use crate::label::{Label, MachineMismatchExt};
 
-/// The line `machine` of the identity of an open directory.
+/// The [`Label`] of an open data directory: the line `machine` in its file `identity`.
 pub(super) struct DirectoryLabel {
     data: DataPath,
     machine: Cell<Option<MachineName>>,
@@ -48,10 +48,12 @@ impl DataPath {
         identity_file::machine(self)
     }
 
-    /// Fails if the data directory has the name of another machine. Nothing is written.
+    /// Fails if the data directory names a state machine other than `runs`. Nothing is written.
     pub fn expect_machine(&self, runs: MachineName) -> Result<(), DataDirError> {
-        let compare = |found| MachineMismatch::compare(&self.path, found, runs);
-        Ok(self.machine()?.map_or(Ok(()), compare)?)
+        if let Some(found) = self.machine()? {
+            MachineMismatch::compare(&self.path, found, runs)?;
+        }
+        Ok(())
     }
 }
 
@@ -66,9 +68,10 @@ impl DataDir {
         DataPath::real(path).machine()
     }
 
-    /// States which machine a data directory belongs to, as `jangada adopt` does. This is for one
-    /// that has data but no name. To correct a name, give it as `replaced`. The data is neither
-    /// checked nor converted: the machine must understand its commands and its snapshot.
+    /// Records which machine a data directory belongs to, as `jangada adopt` does. This is for a
+    /// directory that has data but no name. To correct a wrong name, pass that name as `replaced`.
+    /// The data is neither checked nor converted: the machine must understand its commands and its
+    /// snapshot.
     ///
     /// # Errors
     /// If there is no data directory, if a process uses it, or if it has a name that is neither
@@ -81,7 +84,9 @@ impl DataDir {
         let data = DataPath::real(path);
         let (_lock, _) = lock_existing(&data, ExpectedIdentity::default())?;
         if let Some(found) = data.machine()?
-            && ![Some(machine), replaced, Some(MachineName::UNNAMED)].contains(&Some(found))
+            && found != machine
+            && Some(found) != replaced
+            && found != MachineName::UNNAMED
         {
             return Err(DataDirError::HasMachine { path: path.to_owned(), found });
         }

@@ -24,7 +24,8 @@ impl Default for DiskMetrics {
 }
 
 impl DiskMetrics {
-    /// Runs `work`, and records how long it takes, or else the `simulated` time.
+    /// Runs `work`, which writes a batch of `bytes`, and records the size and the duration. The
+    /// duration is `simulated` if that is given, and is measured otherwise.
     #[expect(
         clippy::disallowed_types,
         clippy::disallowed_methods,

@@ -1,7 +1,8 @@
 //! A [`DataDir`] is the directory in which a server process keeps its data: the segment log on real
 //! files, and the identity of the server. This module creates, opens and salvages such directories,
 //! and makes its system calls through a [`Volume`], which a simulation can replace. In the table, a
-//! *node* is a server that runs a custom state machine.
+//! *node* is a server that runs a custom state machine. The *charter* records how the cluster was
+//! bootstrapped, and the *reserve* is space that is set aside for a full disk.
 //!
 //! | in the directory | what |
 //! |---|---|
@@ -84,8 +85,8 @@ pub(crate) const FILE_OPTIONS: Options = Options {
 
 /// A server's data directory. While it is open, no other process can open it.
 ///
-/// Dropping it, and every storage of it, has the effect of a crash: what was not durable may be
-/// lost. [`close`](Self::close) shuts it down in an orderly way.
+/// Dropping it, along with every storage that it returned, has the effect of a crash: data that was
+/// not durable may be lost. [`close`](Self::close) shuts it down in an orderly way.
 pub struct DataDir {
     data: DataPath,
     identity: Identity,
@@ -130,21 +131,23 @@ impl DataDir {
         DataPath::real(path).create(identity, founding)
     }
 
-    /// Creates a data directory with everything that is in the one at `old`: for the same server,
-    /// but as the only member of `cluster`. This is for a server whose cluster has permanently lost
-    /// its majority. It can still start from the old directory. Of a node's own files, the new one
-    /// has `skip` and `applied/program-1.json`.
+    /// Creates a data directory at `path` with all the data of the directory at `old`. The new
+    /// directory is for the same server, but as the only member of `cluster`. Use this when a
+    /// cluster has permanently lost its majority. The server can still start from the old
+    /// directory. Of a node's own files, `skip`, `applied/program-1.json` and `applied/hashes-1`
+    /// are copied too.
     ///
     /// The old log may be corrupted, as long as its latest vote, its latest snapshot and the
     /// entries after that are intact.
     ///
-    /// If some chunks cannot be read, `repair` is called with the new storage and these chunks. It
-    /// replaces the snapshot if the server needs one of them, or returns an error if the server
-    /// could not start.
+    /// If some chunks cannot be read, `repair` is called with the new storage and these chunks.
+    /// `repair` must replace the snapshot if the server needs one of the chunks, or return an error
+    /// if the server could not start.
     ///
     /// # Errors
     /// Fails for the same reasons as [`open`](Self::open) and [`create`](Self::create), if the log
-    /// may have lost any of these three, or if `repair` fails. No data directory is created then.
+    /// may have lost its latest vote, its latest snapshot or a later entry, or if `repair` fails.
+    /// No data directory is created then.
     pub fn salvage(
         old: &Path,
         path: &Path,
@@ -165,9 +168,9 @@ impl DataDir {
         DataPath::real(path).open(expected)
     }
 
-    /// Has the thread of the disk call `wake` whenever a batch has ended: [`Storage::durable`] has
-    /// news then. Call this once, when the server has started, with its
-    /// `ReplicaHandle::wake`.
+    /// Makes the disk's thread call `wake` whenever a batch of writes has ended, which is when the
+    /// result of [`Storage::durable`] may change. Call this once, when the server has started, with
+    /// its `ReplicaHandle::wake`.
     pub fn on_progress(&self, wake: impl Fn() + Send + Sync + 'static) {
         // If a callback is set already, it stays.
         let _ = self.wake.set(Box::new(wake));
@@ -181,9 +184,9 @@ impl DataDir {
         DataPath::real(path).identify(expected)
     }
 
-    /// Recreates the log of a server that cannot start from the one it has. The server is to join:
-    /// it neither votes nor acknowledges anything until it has recovered from a quorum. The old log
-    /// is not deleted but moved aside, to a directory whose path is returned, if there was one.
+    /// Replaces a corrupted log with an empty one. The server then joins the cluster again: it
+    /// neither votes nor acknowledges anything until it has recovered from a quorum. The old log,
+    /// if there was one, is not deleted but moved aside, and its new path is returned.
     ///
     /// # Errors
     /// If there is no data directory, if another process uses it, or if its log is not corrupted.
@@ -201,14 +204,14 @@ impl DataDir {
         &self.data.path
     }
 
-    /// Returns the storage for its server. To restart the server, close the directory and open it
-    /// again: the same storage would claim to have saved what is still on its way to the disk.
+    /// Returns the storage for the directory's server. To restart the server, close the directory
+    /// and open it again: a reused storage would report writes as saved that are not yet durable.
     pub fn storage(&self) -> Box<dyn Storage> {
         Box::new(self.log.clone())
     }
 
-    /// Returns the founders of the cluster, whatever its members are now; none if the server joined
-    /// it.
+    /// Returns the initial members of the cluster, whatever its members are now. The list is empty
+    /// if the server joined the cluster.
     pub fn founders(&self) -> Vec<ServerId> {
         self.founders.servers.clone()
     }
@@ -223,8 +226,8 @@ impl DataDir {
         self.log.borrow().torn()
     }
 
-    /// Returns whether a write is waiting for space, as [`Storage::is_full`], or only the reserve
-    /// is left.
+    /// Returns whether the disk is full: a write is waiting for space ([`Storage::is_full`]), or
+    /// the log has had to use its reserve.
     pub fn is_full(&self) -> bool {
         let log = self.log.borrow();
         log.is_full() || log.reserve() == Reserve::Spent
@@ -235,8 +238,9 @@ impl DataDir {
         self.metrics.clone()
     }
 
-    /// Makes everything durable that was written, and protects it, as a server does on an orderly
-    /// shutdown. Blocks until the disk is done.
+    /// Makes all writes durable, as a server does on an orderly shutdown. The log also records that
+    /// they were fsynced, so that recovery cannot mistake later corruption for a torn write. Blocks
+    /// until the disk is done.
     ///
     /// # Errors
     /// If the storage had failed, or fails now. A full disk is not an error: what was waiting for
@@ -266,7 +270,8 @@ pub impl DataDir {
         self.presence.borrow_mut().check(&self.log.borrow().segment_numbers())
     }
 
-    /// Returns whether it takes all founders to found the cluster.
+    /// Returns whether bootstrapping the cluster needs all initial members, and not only a
+    /// majority.
     fn is_unanimous(&self) -> bool {
         self.founders.unanimous
     }
@@ -284,7 +289,7 @@ pub impl DataDir {
         Box::new(move |charter| identity_file::set_charter(&data, charter))
     }
 
-    /// Returns the feature level that a program had to understand to open the directory.
+    /// Returns the feature level that the directory required of a binary when it was opened.
     fn level(&self) -> u32 {
         self.levels.format
     }
@@ -294,13 +299,14 @@ pub impl DataDir {
         self.levels.founding
     }
 
-    /// Returns the places of the corrupted bytes that were corrected when the directory was opened.
+    /// Returns the file and offset of each corrupted byte that was corrected when the directory was
+    /// opened.
     fn corrected_bytes(&self) -> Vec<(FileId, u64)> {
         self.log.borrow().corrected.clone()
     }
 
-    /// Returns a function that durably closes the directory to programs that do not understand a
-    /// feature level. Any thread may call it.
+    /// Returns a function that durably records a feature level, so that binaries without support
+    /// for that level refuse the directory. Any thread may call it.
     fn level_writer(&self) -> Box<dyn Fn(u32) -> Result<(), DataDirError> + Send> {
         let data = self.data.clone();
         Box::new(move |level| identity_file::set_format(&data, level))
@@ -352,6 +358,7 @@ impl DataPath {
     }
 }
 
+/// Locks an existing data directory, and checks its identity.
 fn lock_existing(
     data: &DataPath,
     expected: ExpectedIdentity,

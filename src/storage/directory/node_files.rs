@@ -1,5 +1,6 @@
 //! A node, which runs a custom state machine, keeps a few files of its own beside the log. A
-//! salvage copies those that the node needs to replay its log into the new data directory.
+//! salvage copies some of them into the new data directory, because the node needs them to replay
+//! its log.
 
 use std::io;
 
@@ -11,9 +12,9 @@ use super::{Access, DataDirError, DataPath};
 pub(super) const SKIP: &str = "skip";
 /// The folder that contains [`PROGRAM`], [`HASHES`] and [`SALVAGED`].
 pub(super) const APPLIED: &str = "applied";
-/// The files with the types of the node's data, and with the hashes by which it verifies its
-/// replay.
+/// The file that describes the types of the node's data.
 const PROGRAM: &str = "applied/program-1.json";
+/// The file with the state hashes that the node uses to verify its replay.
 const HASHES: &str = "applied/hashes-1";
 /// The file with the index of the last entry that was salvaged, as text. The node drops the hashes
 /// of later entries, which were lost, and then removes this file.
@@ -30,6 +31,8 @@ pub(super) fn copy(old: &DataPath, new: &DataPath, last: Index) -> Result<(), Da
         let copied = read(&from).and_then(|bytes| create(&new.join(name), &bytes));
         copied.map_err(|error| DataDirError::io("copy", &from.path, &error))?;
     }
+
+    // Tell the node which hashes to drop, unless a marker from an earlier salvage was just copied.
     if is_there(&HASHES) && !is_there(&SALVAGED) {
         let file = new.join(SALVAGED);
         let text = format!("{last}\n");
@@ -41,7 +44,8 @@ pub(super) fn copy(old: &DataPath, new: &DataPath, last: Index) -> Result<(), Da
 
 /// Removes the copies from a data directory whose creation has not been completed.
 pub(super) fn remove(new: &DataPath) {
-    let _ = (new.join(SKIP).remove_file(), new.join(APPLIED).remove_dir_all());
+    let _ = new.join(SKIP).remove_file();
+    let _ = new.join(APPLIED).remove_dir_all();
 }
 
 fn read(file: &DataPath) -> io::Result<Vec<u8>> {

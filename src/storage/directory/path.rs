@@ -1,6 +1,6 @@
-//! A [`DataPath`] says where a data directory is, or something in it: on which [`Volume`], and
-//! under which path. Everything that [`DataDir`](super::DataDir) does with a path of the operating
-//! system is a method of this type, so that a simulation runs the same code on a volume of its own.
+//! A [`DataPath`] locates a data directory, or a file in one: it is a path on a [`Volume`]. The
+//! functions of [`DataDir`](super::DataDir) that take an operating system path delegate to methods
+//! of this type, so that a simulation can run the same code on a volume of its own.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -21,19 +21,20 @@ pub struct DataPath {
     pub(super) simulator: Option<Arc<dyn Simulator>>,
 }
 
-/// Stands in for the thread and the random numbers of a data directory, which no seed would govern.
+/// Replaces the disk thread and the random numbers of a data directory in a simulation, where the
+/// seed must determine both.
 pub trait Simulator: Send + Sync {
-    /// Draws the salt of a new log.
+    /// Draws the salt of a new log, which is an input to the checksums of its records.
     fn salt(&self) -> u32;
 
-    /// Runs a job sooner or later, as the thread of the disk would. There is one at a time.
+    /// Schedules a job to run later, as the disk thread would. At most one job is pending.
     fn start(&self, job: DiskJob);
 
-    /// Runs the job now, unless it has run.
+    /// Runs the pending job now, if there is one.
     fn finish(&self);
 }
 
-/// Writes and syncs one batch of the log. It is told how long that has taken in virtual time.
+/// Writes and syncs one batch of the log. The argument is how long the batch took in virtual time.
 pub type DiskJob = Box<dyn FnOnce(Duration) + Send>;
 
 impl DataPath {
@@ -47,8 +48,8 @@ impl DataPath {
         Self { volume, path: path.to_owned(), options: FILE_OPTIONS, simulator: None }
     }
 
-    /// Has a directory at this path do without a thread, and scales its log down to segments and
-    /// packs of this size.
+    /// Makes a directory at this path use `simulator` instead of a disk thread, and scales its log
+    /// down to segments and packs of this size.
     pub fn simulated(self, simulator: Arc<dyn Simulator>, segment_bytes: u64) -> Self {
         let options = Options { segment_bytes, pack_bytes: segment_bytes, ..Options::default() };
         Self { options, simulator: Some(simulator), ..self }
@@ -64,7 +65,8 @@ impl DataPath {
         io::read_to_string(&self.read()?[..])
     }
 
-    /// Replaces the file atomically and durably, by way of one with the extension `new`.
+    /// Replaces the file atomically and durably, by renaming a temporary file with the extension
+    /// `new`.
     pub fn replace(&self, text: &str) -> io::Result<()> {
         self.replace_with_bytes(text.as_bytes())
     }
@@ -107,7 +109,8 @@ impl DataPath {
 
     pub(super) fn read(&self) -> io::Result<Vec<u8>> {
         const BLOCK: usize = 64 << 10;
-        // The size is not looked up by the path, because another file may have that by now.
+        // Read until the end instead of asking for the size. The size would be looked up by path,
+        // and the path may refer to another file by now.
         let file = self.open_file(Access::Read)?;
         let mut bytes = Vec::new();
         let mut block = Vec::new();
@@ -164,6 +167,7 @@ impl DataPath {
     }
 }
 
+/// Treats a missing file as success, and returns any other error.
 fn unless_missing(error: io::Error) -> io::Result<()> {
     if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) }
 }

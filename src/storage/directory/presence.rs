@@ -1,5 +1,5 @@
-//! A process can continue writing to files that were deleted or replaced, and loses all that at its
-//! next start. So a server checks regularly that its files are still where it has opened them.
+//! A process can continue writing to files that were deleted or replaced, but those writes are lost
+//! at its next start. So a server checks regularly that its files are still where it opened them.
 
 use std::io::ErrorKind;
 
@@ -7,14 +7,14 @@ use super::volume::LOCK;
 use super::{DataDirError, DataPath, LOG};
 use crate::disk::FileId;
 
-/// The files of a data directory whose loss shows that the directory is no longer the same.
+/// Remembers a few key files of a data directory, to detect that they were deleted or replaced.
 pub(super) struct Presence {
     /// The lock and the folder of the log, each with its inode. Both are open, so no other file can
     /// get their inodes.
     pinned: [(DataPath, Option<u64>); 2],
-    /// The oldest and the newest segment, as far as they existed at the last check.
+    /// The numbers of the oldest and the newest segment, if their files existed at the last check.
     segments: Vec<u64>,
-    /// The newest of those, which takes the writes, and its inode.
+    /// The number and the inode of the newest segment, which takes the writes, at the last check.
     newest: Option<(u64, u64)>,
 }
 
@@ -51,14 +51,19 @@ impl Presence {
         }
 
         // The segment that takes the writes must not have been replaced.
-        let newest = segments.last().and_then(|it| Some((*it, inode(&path_of(it)).ok()?)));
-        if let (Some((number, before)), Some(now)) = (self.newest, newest)
-            && now.0 == number
-            && now.1 != before
+        let newest = segments.last().and_then(|number| {
+            let newest_inode = inode(&path_of(number)).ok()?;
+            Some((*number, newest_inode))
+        });
+        if let Some((number, inode_before)) = self.newest
+            && let Some((number_now, inode_now)) = newest
+            && number_now == number
+            && inode_now != inode_before
         {
             return gone(&path_of(&number));
         }
 
+        // Remember the segments for the next check.
         self.newest = newest;
         let ends = segments.first().into_iter().chain(segments.last());
         self.segments = ends.filter(|number| path_of(number).exists()).copied().collect();

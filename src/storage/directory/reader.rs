@@ -59,8 +59,8 @@ impl<D: HasReader> DiskFiles for D {
         for (number, part) in bytes.chunks_mut(BLOCK).enumerate() {
             let at = (number * BLOCK) as u64;
             if let Err(error) = read_exactly(&*file, at, part.len(), &mut block) {
-                // Chunks are verified later, and repaired. In the log, zeros could pass for its
-                // end.
+                // An unreadable block of a pack may stay zeros, because chunks are verified and
+                // repaired later. In a segment, zeros could be mistaken for the end of the log.
                 if matches!(id, FileId::Log(_)) {
                     let error = error.to_string();
                     return Err(DiskError::Unreadable { file: id, at, error });
@@ -116,13 +116,13 @@ impl Reader {
         Ok(file)
     }
 
-    /// Removes unfinished files, except for the reserve, which the writer takes over, and makes the
-    /// names of the other files durable.
+    /// Removes leftover temporary files, and makes the names of the other files durable. The file
+    /// that reserves space for a full disk stays, because the writer takes it over.
     pub(super) fn clean_up(&self) -> Result<(), DiskError> {
         let failed = |error| DiskError::io("clean up", &self.folder.path, &error);
-        let is_left = |name: &str| name.ends_with(TEMPORARY_SUFFIX) && name != RESERVE;
+        let is_leftover = |name: &str| name.ends_with(TEMPORARY_SUFFIX) && name != RESERVE;
         for name in self.folder.read_dir().map_err(failed)? {
-            if name.to_str().is_some_and(is_left) {
+            if name.to_str().is_some_and(is_leftover) {
                 self.folder.join(name).remove_file().map_err(failed)?;
             }
         }

@@ -19,11 +19,11 @@ use crate::salvage::{
 use crate::segments::{CorrectedDisk, LostEntries, Options, SegmentLog, Tolerance};
 use crate::{Storage, StorageError};
 
-/// What a salvaged directory has known of its cluster.
+/// What the old directory of a salvage recorded about its cluster.
 pub struct FormerCluster {
     /// The members in its last configuration.
     pub members: Vec<ServerId>,
-    /// Its record of how the cluster was bootstrapped.
+    /// The directory's record of how the cluster was bootstrapped.
     pub charter: Option<String>,
 }
 
@@ -58,14 +58,16 @@ impl DataPath {
 
         // The new directory has the same server as its only initial member.
         let identity = Identity { cluster, ..old_identity };
-        // The new cluster begins in the next term. A later term shows that a server has run.
-        let charter = format!("salvaged {}", old.log.load().persistent.current_term.0 + 1);
+        // Record the term in which the new cluster begins. If the directory is later found in a
+        // higher term, a server has run on it.
+        let first_term = old.log.load().persistent.current_term.0 + 1;
+        let charter = Some(format!("salvaged {first_term}"));
         let servers = vec![old_identity.server];
-        let charter = Some(charter);
         let founders = Founders { servers, unanimous: false, charter };
         let levels = Levels { founding: None, ..identity_file::levels(self)? };
-        let charter = identity_file::founders(self)?.charter;
-        let former = FormerCluster { members: last_members(&old.log), charter };
+
+        let old_charter = identity_file::founders(self)?.charter;
+        let former = FormerCluster { members: last_members(&old.log), charter: old_charter };
 
         // Copy the log and the node's own files, as part of creating the directory.
         let salvage = create_directory(new, &identity, &founders, levels, self.machine()?, || {
@@ -89,6 +91,7 @@ impl DataPath {
     }
 }
 
+/// Returns the members of the latest configuration in the log, or else in the snapshot.
 fn last_members(log: &dyn Storage) -> Vec<ServerId> {
     let PersistentState { log, snapshot, .. } = log.load().persistent;
     let in_log = log.iter().rev().find_map(|entry| entry.configuration.as_deref());
@@ -103,6 +106,7 @@ pub(super) struct OldLog {
 }
 
 impl OldLog {
+    /// Opens the log, after correcting in memory whatever corruption can be corrected.
     pub(super) fn open(
         reader: Reader,
         identity: Identity,
@@ -138,8 +142,8 @@ fn open_to_salvage(
     })
 }
 
-/// Copies everything that a server has to a new log, which belongs to another cluster. If anything
-/// is lost, `repair` makes the server able to start without it.
+/// Copies a server's whole state to the new log in `folder`, which belongs to another cluster. If
+/// data was lost, `repair` is called to make the server able to start without that data.
 fn copy_log(
     folder: &DataPath,
     OldLog { log: old, lost_entries, tolerance }: &OldLog,
@@ -150,7 +154,7 @@ fn copy_log(
     let disk = InlineDisk::open(folder).map_err(StorageError::from)?;
     let mut log = SegmentLog::open(disk, Identity { cluster, ..*old_identity }, folder.options)?;
     let salvage = copy_to_new_cluster(old, &mut log, old_identity, cluster, *tolerance)?;
-    // An entry that could not be read looked like the end of the log.
+    // The copy treats an unreadable entry as the end of the log, so check that no read has failed.
     old.check_reads()?;
 
     let losses = DiskLosses { chunks: salvage.lost_chunks.clone(), entries: *lost_entries };

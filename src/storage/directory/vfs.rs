@@ -1,6 +1,6 @@
-//! The log's writer sees one directory of a volume, through the trait [`Vfs`]. Its tests replace
-//! that with a model that fails, loses what was not fsynced, and checks that nothing is written
-//! twice.
+//! The log's writer accesses its directory through the trait [`Vfs`] (virtual file system). A
+//! server uses [`LogFolder`]. The writer's tests use a model instead, which injects failures, loses
+//! data that was not fsynced, and checks that nothing is written twice.
 
 use std::io;
 
@@ -20,8 +20,8 @@ pub(super) trait Vfs {
     /// file system cannot do that without writing the zeros.
     fn allocate(&mut self, file: &Self::File, bytes: u64) -> io::Result<bool>;
 
-    /// Returns the size of a file for which space is allocated; less if it is sparse, and 0 if it
-    /// does not exist.
+    /// Returns how many bytes of a file have space allocated. That is less than its size if the
+    /// file is sparse, and 0 if the file does not exist.
     fn allocated_bytes(&self, name: &str) -> u64;
 
     /// Truncates a file to this size, which frees space.
@@ -107,7 +107,8 @@ impl Vfs for LogFolder {
 
     fn recycle(&mut self, from: &str, to: &str) -> io::Result<Self::File> {
         self.rename(from, to)?;
-        // Writing less than a page requires the rest of it, and would otherwise wait for the disk.
+        // Prefetch the file: a write of less than a page needs the rest of that page in the cache,
+        // and would otherwise wait for the disk to read it.
         self.open(to).inspect(|file| file.prefetch())
     }
 

@@ -2,20 +2,24 @@
 //! order that is safe against a crash at any point.
 //!
 //! **New files** are created under a temporary name, get their full size, are fsynced, and only
-//! then renamed: whatever a crash leaves, no file with a number is shorter than it should be. The
-//! zeros of a segment are written in advance to a spare file, a piece after each small batch. An
-//! fsync of data written over zeros changes only the contents of the file, whereas one of data
-//! written to merely allocated space also updates the journal of the file system. No zeros are
-//! written while large batches come. After a segment was removed, the next one overwrites its
-//! contents and needs no zeros, so that a log under constant load is written only once.
+//! then renamed. So after a crash, no segment or pack is shorter than it should be.
+//!
+//! **Segments are filled with zeros in advance.** An fsync of data written over zeros changes only
+//! the contents of the file, whereas an fsync of data written to merely allocated space also
+//! updates the journal of the file system. So the writer keeps a *spare* file, which will be the
+//! next segment, and writes some zeros to it after each small batch. No zeros are written while
+//! large batches arrive.
+//!
+//! **Removed segments are recycled.** The next segment overwrites the contents of a removed one and
+//! needs no zeros, so that a log under constant load is written only once.
 //!
 //! **Removals come first**: they free space, and no other change depends on them.
 //!
-//! **A reserve** is kept for urgent files, which are the ones that free space
-//! (`segments/disk_full.rs`). They take space from it when there is no other. No other file is
-//! created unless the reserve is complete.
+//! **A reserve** is a file that holds space for *urgent* files, which are needed to free space on a
+//! full disk (`segments/disk_full.rs`). An urgent file takes space from the reserve when there is
+//! no other. No other file is created unless the reserve has its full size.
 //!
-//! **A full disk** is distinguished from a failing one only where nothing can have been lost. The
+//! **A full disk** is reported as full, and not as failed, only if no data can have been lost. The
 //! batch is then retried from its first byte, including its new files. A failed fsync is always a
 //! failure, whatever its error says.
 
@@ -31,53 +35,61 @@ use crate::disk::{Buffer, Change, DiskError, FileId, Outcome, bytes_written};
 const UNFINISHED: &str = "unfinished.new";
 /// The name of the file that will be the next segment.
 const SPARE: &str = "spare.new";
-/// The name of the file that reserves space for files that free some. It has the size of a segment:
-/// what waits for space is what a leader sends before it has an answer, which is less.
+/// The name of the reserve. It has the size of a segment. That is enough, because the writes that
+/// wait for space are the entries that a leader sends ahead of an acknowledgement, which are less.
 pub(super) const RESERVE: &str = "reserve.new";
 /// The suffix of files that do not belong to the log.
 pub(super) const TEMPORARY_SUFFIX: &str = ".new";
 /// How many zeros are written at a time: after a small batch, and when a new file needs them.
 const ZERO_FILL_BYTES: usize = 256 << 10;
-/// Batches that write more than this do not wait for zeros.
+/// A batch that writes more than this is *large*, and suspends the writing of zeros.
 pub(super) const LARGE_BATCH_BYTES: usize = 256 << 10;
-/// Zeros are written again after this many small batches. Snapshots and small writes make a few of
-/// those in the midst of an upload.
+/// After a large batch, the writing of zeros resumes after this many small batches in a row. One is
+/// not enough, because snapshots and small writes cause a few small batches during an upload.
 const BATCHES_WITHOUT_ZEROS: u32 = 32;
-/// Only a large file that is streamed has payloads of this size.
+/// A payload of at least this size counts as *streamed*: only the upload of a large file has such
+/// payloads.
 const STREAMED_BYTES: usize = 512 << 10;
-/// The end of what was streamed stays in the page cache, because the next write continues its page.
+/// How much of the end of streamed data stays in the page cache, because the next write continues
+/// its last page.
 const CACHED_END_BYTES: u64 = 128 << 10;
 /// How many removed segments are kept for reuse at most: usually what a snapshot frees.
 const MAX_RECYCLED: usize = 2;
 
+/// Writes the files of one log directory.
 pub(super) struct Writer<F: Vfs> {
     vfs: F,
     /// The path of the directory, for error messages.
     path: PathBuf,
     segment_bytes: u64,
+    /// The files that are open for writing.
     open: BTreeMap<FileId, F::File>,
     spare: Spare<F::File>,
     /// The removed segments that are kept for reuse, under other names.
     recycled: Vec<FileId>,
     /// The size of the reserve: that of a segment, or less if some of it was needed.
     reserve: u64,
-    /// How many more small batches it takes until zeros are written again.
+    /// How many more small batches must pass before zeros are written again.
     zeros_wait: u32,
-    /// The files to which the last batch has streamed a content, and where that ends in each.
+    /// The files to which the last batch wrote a streamed payload, each with the payload's end
+    /// offset.
     streamed: BTreeMap<FileId, u64>,
 }
 
+/// The state of the spare file, which will be the next segment.
 enum Spare<T> {
-    /// There was no space, or an error, which will occur again when the file is needed.
+    /// Preparing the file failed, or the disk was full. No further attempt is made until a segment
+    /// is needed, and any error is reported then.
     GivenUp,
+    /// There is no spare file yet.
     Wanted,
-    /// A file of full size, and how many of its bytes have been written.
+    /// The file has its full size, and this many of its bytes have been written.
     Begun(T, u64),
 }
 
 struct BatchError {
     error: DiskError,
-    /// Whether there was no space, and nothing is lost.
+    /// Whether the cause is a full disk. No data is lost then, and the batch may be retried.
     full: bool,
 }
 
@@ -119,8 +131,8 @@ impl<F: Vfs> Writer<F> {
             Ok(()) => Outcome::Done,
             Err(fault) if fault.full => {
                 self.release_space(&changes);
-                // Take back what the batch's files got of the reserve, before others fill the same
-                // disk.
+                // Restore the reserve to its size before the batch, before other programs take the
+                // space that was just released.
                 let _ = self.grow_reserve(reserve);
                 Outcome::Full(changes)
             }
@@ -144,7 +156,7 @@ impl<F: Vfs> Writer<F> {
             return;
         }
         if matches!(self.spare, Spare::Wanted) || self.unwritten() > 0 {
-            let prepared = self.spare().and_then(|(file, written)| {
+            let prepared = self.take_spare().and_then(|(file, written)| {
                 let next = self.segment_bytes.min(written + ZERO_FILL_BYTES as u64);
                 let written = self.write_zeros(&file, written, next)?;
                 self.spare = Spare::Begun(file, written);
@@ -156,8 +168,9 @@ impl<F: Vfs> Writer<F> {
         }
     }
 
-    /// Drops what the last batch has streamed from the page cache. The next one gets the same pages
-    /// again, which costs less than fresh ones, and displaces nothing that is being read.
+    /// Drops the streamed payloads of the last batch from the page cache. The next batch then
+    /// reuses those pages, which is cheaper than getting fresh ones, and evicts no data that is
+    /// being read.
     pub(super) fn drop_streamed_pages(&mut self) {
         for (file, end) in std::mem::take(&mut self.streamed) {
             self.vfs.drop_cached_pages(&file.to_string(), end - CACHED_END_BYTES);
@@ -257,35 +270,7 @@ impl<F: Vfs> Writer<F> {
         let is_segment = matches!(id, FileId::Log(_)) && bytes == self.segment_bytes && !urgent;
         let name = if is_segment { SPARE } else { UNFINISHED };
 
-        // Prepare the file under a temporary name. Only an urgent file may be created while the
-        // reserve is incomplete.
-        let made = (|| {
-            if !urgent {
-                self.replenish_reserve()?;
-            }
-            if is_segment {
-                let (file, written) = self.spare()?;
-                if self.zeros_wait == 0 {
-                    self.write_zeros(&file, written, bytes)?;
-                }
-                return Ok(file);
-            }
-
-            // On a full disk, an urgent file takes space from the reserve, and any other file from
-            // the spare segments.
-            loop {
-                match self.create_allocated(name, bytes) {
-                    Err(error) if urgent && is_full(&error) && self.reserve > 0 => {
-                        self.shrink_reserve(bytes)?;
-                    }
-                    Err(error) if !urgent && is_full(&error) && self.spare_bytes() > 0 => {
-                        self.drop_recycled();
-                        self.drop_spare();
-                    }
-                    made => return made.map(|(file, _)| file),
-                }
-            }
-        })();
+        let made = self.prepare_file(name, bytes, is_segment, urgent);
 
         // The file gets its real name only now that it has its full size.
         let made = made.and_then(|file| self.vfs.rename(name, &id.to_string()).map(|()| file));
@@ -297,8 +282,46 @@ impl<F: Vfs> Writer<F> {
         Ok(())
     }
 
-    /// Replenishes the reserve. If there is not enough space for all of it, it grows by a part each
-    /// time: what may be taken from it depends on its size, not on the free space.
+    /// Prepares a file of this size under the temporary name `name`. A segment is made from the
+    /// spare file.
+    fn prepare_file(
+        &mut self,
+        name: &str,
+        bytes: u64,
+        is_segment: bool,
+        urgent: bool,
+    ) -> io::Result<F::File> {
+        // Only an urgent file may be created while the reserve is incomplete.
+        if !urgent {
+            self.replenish_reserve()?;
+        }
+        if is_segment {
+            let (file, written) = self.take_spare()?;
+            if self.zeros_wait == 0 {
+                self.write_zeros(&file, written, bytes)?;
+            }
+            return Ok(file);
+        }
+
+        // On a full disk, an urgent file takes space from the reserve, and any other file from the
+        // spare segments.
+        loop {
+            match self.create_allocated(name, bytes) {
+                Err(error) if urgent && is_full(&error) && self.reserve > 0 => {
+                    self.shrink_reserve(bytes)?;
+                }
+                Err(error) if !urgent && is_full(&error) && self.spare_bytes() > 0 => {
+                    self.drop_recycled();
+                    self.drop_spare();
+                }
+                made => return made.map(|(file, _)| file),
+            }
+        }
+    }
+
+    /// Grows the reserve to its full size. If that fails, the reserve grows by a sixteenth on each
+    /// call, because what urgent files may take depends on the reserve's size, not on the free
+    /// space.
     fn replenish_reserve(&mut self) -> io::Result<()> {
         let whole = self.grow_reserve(self.segment_bytes);
         if whole.is_err() {
@@ -336,8 +359,10 @@ impl<F: Vfs> Writer<F> {
         })
     }
 
-    /// Returns the spare file, and how many of its bytes have been written.
-    fn spare(&mut self) -> io::Result<(F::File, u64)> {
+    /// Takes the spare file, and returns it with the number of its bytes that have been written. A
+    /// recycled segment is preferred to a spare file that still needs zeros. If there is neither, a
+    /// new file is created.
+    fn take_spare(&mut self) -> io::Result<(F::File, u64)> {
         let whole = self.segment_bytes;
         match std::mem::replace(&mut self.spare, Spare::Wanted) {
             Spare::Begun(file, written) if written == whole || self.recycled.is_empty() => {
@@ -350,16 +375,17 @@ impl<F: Vfs> Writer<F> {
         }
     }
 
-    /// Creates a file of this size, and syncs it. Returns how much of it is written zeros: all or
-    /// nothing.
+    /// Creates a file of this size, and syncs it. Also returns how many zeros were written: none if
+    /// the file system can allocate space without writing, and `bytes` otherwise.
     fn create_allocated(&mut self, name: &str, bytes: u64) -> io::Result<(F::File, u64)> {
         let file = self.vfs.create(name)?;
         let zeros = self.allocate(&file, 0, bytes)?;
         Ok((file, zeros))
     }
 
-    /// Extends a file from `current` bytes to this size, and syncs it. Returns how much of it is
-    /// written zeros. Removed segments that were kept for reuse are dropped if there is no space.
+    /// Extends a file from `current` bytes to this size, and syncs it. Returns the offset up to
+    /// which zeros were written, or 0 if none were needed. If there is no space, the recycled
+    /// segments are dropped.
     fn allocate(&mut self, file: &F::File, current: u64, bytes: u64) -> io::Result<u64> {
         let made = match self.vfs.allocate(file, bytes) {
             Ok(true) => self.vfs.sync(file).map(|()| 0),
@@ -382,7 +408,8 @@ impl<F: Vfs> Writer<F> {
         }
     }
 
-    /// Writes zeros from offset `from` up to `to`, and syncs them.
+    /// Writes zeros from offset `from` up to `to`, and syncs them. Returns the offset where they
+    /// end.
     fn write_zeros(&mut self, file: &F::File, from: u64, to: u64) -> io::Result<u64> {
         static ZEROS: [u8; ZERO_FILL_BYTES] = [0; ZERO_FILL_BYTES];
         let mut at = from;
@@ -403,8 +430,8 @@ impl<F: Vfs> Writer<F> {
         let _ = self.vfs.remove(SPARE);
     }
 
-    /// Removes what a batch without enough space has created: until it is retried, it takes no
-    /// space.
+    /// Frees space after a batch has found the disk full: removes the spare and recycled files, and
+    /// the files that the batch created. A retry of the batch creates its files again.
     fn release_space(&mut self, changes: &[Change]) {
         self.open.clear();
         self.drop_recycled();

@@ -2,10 +2,16 @@
 //! (group commit). This module decides what goes into a batch, when it is submitted, and what
 //! follows when it is done.
 //!
-//! One batch is in flight at a time. Three numbers say how safe the records are, and always
-//! `protected <= synced <= sequence`: the records up to `sequence` are written, those up to
-//! `synced` are durable, and corruption of those up to `protected` would be found at the next
-//! start.
+//! One batch is in flight at a time. Three sequence numbers say how safe the records are, and
+//! always `protected <= synced <= sequence`:
+//!
+//! - The records up to `sequence` have been written, perhaps only to the queue in memory.
+//! - The records up to `synced` are durable.
+//! - The records up to `protected` are *protected*: a later durable record states that they were
+//!   fsynced, so the next start would detect their corruption.
+//!
+//! If no further write comes to protect the last records, the log writes a *sync mark*, a record
+//! without data. Likewise, a *link* at the end of a segment states that the next segment exists.
 
 use jangada_museum::Bug;
 use jangada_museum::internal::is_on;
@@ -23,10 +29,10 @@ use crate::{Durable, FileId, Reserve, Snapshot, Storage, StorageError, WriteId};
 const MAX_MERGED_WRITE_BYTES: usize = 256 << 10;
 
 impl<D: Disk> SegmentLog<D> {
-    /// Makes everything durable if possible, and protects it, as a server does on an orderly
-    /// shutdown.
+    /// Blocks until all writes are durable and protected, as a server does on an orderly shutdown.
+    /// Returns early if the disk is full or has failed.
     pub(crate) fn flush(&mut self, now: Time) {
-        // There may be space again.
+        // Retry a full disk at once, because there may be space again.
         self.retry_at = None;
         loop {
             if self.batch.is_some() {
@@ -64,6 +70,7 @@ impl<D: Disk> SegmentLog<D> {
             } else if self.mark_at.is_some_and(|moment| moment <= now) {
                 self.protect();
             } else if self.probe().is_some_and(|moment| moment <= now) {
+                // Even an empty batch makes the disk try to replenish its reserve.
                 self.submit_batch(now);
             } else {
                 return;
@@ -80,12 +87,12 @@ impl<D: Disk> SegmentLog<D> {
         }
     }
 
-    /// Returns whether corruption of anything that is durable would be found.
+    /// Returns whether all data records are protected, and no link is waiting to be written.
     pub(super) fn is_protected(&self) -> bool {
         self.protected >= self.written.0 && self.links.is_empty()
     }
 
-    /// Requests a batch that protects what is durable.
+    /// Requests a batch that writes the waiting links and, if it is needed, a sync mark.
     fn protect(&mut self) {
         self.batch_requested = true;
         self.mark_at = None;
@@ -99,7 +106,7 @@ impl<D: Disk> SegmentLog<D> {
             return self.submit_removals(now);
         }
 
-        // Assemble the batch. On a full disk, the log and the chunks take turns.
+        // Assemble the batch. On a full disk, batches alternate between the log and the chunks.
         let (includes_log, includes_chunks) = self.next_turn();
         let mut changes = Vec::new();
         let mut batch = self.empty_batch();
@@ -151,12 +158,14 @@ impl<D: Disk> SegmentLog<D> {
         }
     }
 
+    /// Returns what will be durable once the queued records are.
     fn all_written(&self) -> Durable {
         let term = self.last_append_term;
         let last = self.log.last.index;
         Durable { write: self.written, term, last, chunks: self.packs.durable }
     }
 
+    /// Handles the outcome of the batch in flight.
     fn on_batch_done(&mut self, mut outcome: Outcome, now: Time) {
         let Some(mut batch) = self.batch.take() else { return };
         if is_on(Bug::SyncCoversLaterWrites) {
@@ -172,6 +181,7 @@ impl<D: Disk> SegmentLog<D> {
         self.probe = Some(now + RETRY);
         match outcome {
             Outcome::Done => {
+                // A batch without the log's records does not show that there is space for them.
                 self.full &= self.chunks_alone;
                 self.synced = batch.sequence;
                 self.durable = batch.durable;
@@ -200,7 +210,9 @@ impl<D: Disk> SegmentLog<D> {
         }
     }
 
-    /// Releases what only the `outdated` snapshots, or puts of a lower generation, have kept.
+    /// Releases the chunks of the `outdated` snapshots, and the chunks that were put before the
+    /// snapshot of this `generation` was saved. Those that nothing else references are then
+    /// dropped.
     fn on_snapshot_durable(&mut self, generation: u64, outdated: &[Snapshot]) {
         for snapshot in outdated {
             self.packs.release(snapshot.chunks.iter().copied());
@@ -210,26 +222,31 @@ impl<D: Disk> SegmentLog<D> {
         self.release_some();
     }
 
-    /// Queues links to the segments whose headers are synced by now.
+    /// Queues a link to each segment whose header has become durable.
     pub(super) fn link(&mut self) {
         let crc_seed_of = |number| CrcSeed::for_segment(&self.identity, self.options.salt, number);
         let links = self.segments.link(self.synced, crc_seed_of);
         self.links.extend(links);
     }
 
-    /// Frees space, one step at a time.
+    /// Advances compaction by one step, and collects garbage in the packs.
     pub(super) fn reclaim_space(&mut self) {
         self.segments.set_needed(self.log.base, self.extents.first_segment(), self.sequence);
+
+        // Old segments can be removed only after the header of a new one states that the log begins
+        // later (`compaction.rs`).
         if let Some(awaited) = self.segments.awaited_for_new_segment()
             && self.is_new_segment_worthwhile()
         {
-            // What is waiting for space must not keep this from freeing some.
+            // The next batch frees space, so let it use the reserve even if it also has entries.
             self.purpose.makes_room = true;
             if awaited <= self.synced {
                 self.begin_segment(0);
                 self.batch_requested = true;
             }
         }
+
+        // Remove the segments that the log no longer needs, unless they still hold chunks.
         for (segment, bytes) in self.segments.take_obsolete(self.synced) {
             if !self.packs.adopt_segment(segment, bytes) {
                 self.obsolete_files.push_back(FileId::Log(segment));
@@ -238,7 +255,8 @@ impl<D: Disk> SegmentLog<D> {
         self.reclaim_packs();
     }
 
-    /// Removes packs that are not needed, and rewrites chunks earlier if little space is left.
+    /// Removes the packs that are not needed. If little space is left, live chunks are also moved
+    /// out of wasteful packs sooner than usual.
     pub(super) fn reclaim_packs(&mut self) {
         let needs_space = match self.reserve() {
             Reserve::None => false,
@@ -289,6 +307,7 @@ impl<D: Disk> SegmentLog<D> {
         self.push(RecordKind::Header, HEADER_BYTES, |out, _| header.encode(out));
     }
 
+    /// Fails the storage if more than `limit` bytes are waiting for the disk.
     pub(super) fn check_backlog(&mut self, bytes: u64, limit: u64) {
         if bytes > limit && self.failure.is_none() {
             self.failure = Some(StorageError::Backlog { bytes, limit });
@@ -331,12 +350,16 @@ impl<D: Disk> SegmentLog<D> {
         self.queued_bytes += self.segment.at - at;
     }
 
-    /// Queues writes of `bytes` and of their gaps to the current segment. Returns where they end.
+    /// Queues the writes of `bytes` to the current segment, and returns the offset where they end.
+    /// Each *gap* is a large payload that was left out of `bytes` to avoid copying it, and gets a
+    /// write of its own.
     fn queue_writes(&mut self, mut at: u64, bytes: Vec<u8>, gaps: Vec<Gap>) -> u64 {
         let file = FileId::Log(self.segment.number);
         let mut write = |bytes: Buffer| {
             let length = bytes.len() as u64;
-            self.queue.extend((length > 0).then_some(Change::Write { file, at, bytes }));
+            if length > 0 {
+                self.queue.push(Change::Write { file, at, bytes });
+            }
             at += length;
         };
         let mut from = 0;

@@ -1,15 +1,23 @@
 //! Compaction removes the segments that a snapshot has made unnecessary. [`Segments`] tracks which
 //! files the log still needs, and when the others can be removed safely.
 //!
-//! A segment can be removed when nothing in it is needed any more: no entry after the base, and not
-//! the latest snapshot, whose record repeats everything else. The header of the next new segment
-//! states the later beginning of the log, provided that everything it depends on was durable before
-//! the header was written. When the header is durable, the segments before the beginning are
-//! removed. So whatever a crash leaves of them, the last readable header tells removed segments
-//! from lost ones.
+//! A segment is unnecessary when it holds neither an entry after the log's base nor the record of
+//! the latest snapshot. That record repeats everything else that recovery needs, such as the vote.
 //!
-//! A new segment is created for this alone only if that frees two or more, or a corrupted one. A
-//! disk that can tell how much free space it has follows further rules (`free_space.rs`).
+//! Recovery must be able to tell a removed segment from a lost one. So each segment's header states
+//! the *beginning* of the log, which is the first segment that is needed. A removal has three
+//! steps:
+//!
+//! 1. A later beginning is *planned*.
+//! 2. The header of the next new segment *states* that beginning, provided that the records that
+//!    justify it are durable by then.
+//! 3. When that header is durable, the segments before the beginning are removed.
+//!
+//! Whatever a crash leaves of those segments, the last readable header shows that they are not
+//! needed.
+//!
+//! A new segment is created only for step 2 if that frees two or more segments, or a corrupted one.
+//! A disk that can tell how much free space it has follows further rules (`free_space.rs`).
 
 use std::collections::VecDeque;
 
@@ -20,13 +28,14 @@ use super::recovery::LogFile;
 use crate::FileId;
 use crate::disk::Change;
 
+/// One segment of the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct SegmentFile {
     pub(super) number: u64,
     pub(super) bytes: u64,
     /// The sequence number of its header; `None` if the file was torn when it was created.
     pub(super) header: Option<u64>,
-    /// Whether the segment has space for a link, but no link yet.
+    /// Whether the segment has space for a link to its successor, but no link yet.
     pub(super) wants_link: bool,
 }
 
@@ -45,10 +54,10 @@ pub(super) struct Segments {
     files: VecDeque<SegmentFile>,
     /// The beginning according to the last header.
     stated: Beginning,
-    /// The beginning that a header may state when this record is synced.
+    /// The planned beginning, and the record that must be synced before a header may state it.
     planned: Option<(Beginning, u64)>,
-    /// The header that states [`stated`](Self::stated): when it is synced, the segments before that
-    /// may be removed.
+    /// The sequence number of the first header that states [`stated`](Self::stated). When it is
+    /// synced, the segments before that beginning may be removed.
     header: u64,
     /// The last segment in which a corrupted chunk has been found.
     corrupted: Option<u64>,
@@ -96,8 +105,8 @@ impl Segments {
     }
 
     /// Returns the writes that link each segment to its successor, once the successor's header is
-    /// synced. Each link is returned once. Links reveal the loss of a segment even if no other
-    /// follows it.
+    /// synced. Each link is returned once. A link reveals the loss of the successor even if no
+    /// other segment follows it.
     pub(super) fn link(
         &mut self,
         synced: u64,
@@ -109,23 +118,19 @@ impl Segments {
         let mut next: Option<(u64, u64)> = None;
         for file in self.files.iter_mut().rev() {
             let Some(header) = file.header else { continue };
-            if let Some((number, first)) = next
-                && first <= synced
+            if let Some((number, next_header)) = next
+                && next_header <= synced
                 && std::mem::take(&mut file.wants_link)
             {
                 // The link occupies the last bytes of the segment.
                 let crc_seed = crc_seed_of(file.number);
                 let at = file.bytes - LINK_BYTES as u64;
                 let mut bytes = Vec::with_capacity(LINK_BYTES);
-                record::write(
-                    &mut bytes,
-                    crc_seed,
-                    at,
-                    (RecordKind::Link, first - 1, first - 2),
-                    |out| {
-                        out.extend(number.to_le_bytes());
-                    },
-                );
+                // The link takes the sequence number of the record before the successor's header.
+                let numbers = (RecordKind::Link, next_header - 1, next_header - 2);
+                record::write(&mut bytes, crc_seed, at, numbers, |out| {
+                    out.extend(number.to_le_bytes());
+                });
                 links.push(Change::Write {
                     file: FileId::Log(file.number),
                     at,
@@ -145,9 +150,9 @@ impl Segments {
         }
     }
 
-    /// Records that only the log after `base` and the snapshot are needed. `first` is the segment
-    /// that contains the first of these entries, if there is one, and `written` is the last record
-    /// written.
+    /// Plans a later beginning, given that only the snapshot and the entries after `base` are
+    /// needed. `first` is the segment that contains the first of these entries, if there is one,
+    /// and `written` is the last record written.
     pub(super) fn set_needed(&mut self, base: Position, first: Option<u64>, written: u64) {
         let file = first.map_or(self.snapshot, |segment| segment.min(self.snapshot));
         let place = self.files.partition_point(|segment| segment.number < file);
@@ -170,8 +175,8 @@ impl Segments {
         self.planned.is_some_and(|(beginning, _)| beginning.file >= self.stated.file + 2)
     }
 
-    /// Records that a segment has a corrupted record. While the log needs it, no server could
-    /// start.
+    /// Records that a segment has a corrupted record. Recovery may refuse the log for as long as it
+    /// needs that segment.
     pub(super) fn note_corruption(&mut self, number: u64) {
         self.corrupted = self.corrupted.max(Some(number));
     }
@@ -187,8 +192,8 @@ impl Segments {
         self.files.iter().filter(move |file| unneeded.contains(&file.number))
     }
 
-    /// Removes the segments that are no longer needed, and that no crash can revert to. Returns
-    /// each once, with its size.
+    /// Forgets the segments before the stated beginning, once the header that states it is durable.
+    /// Returns the number and the size of each, so that the caller can remove their files.
     pub(super) fn take_obsolete(&mut self, synced: u64) -> Vec<(u64, u64)> {
         let obsolete = if self.header <= synced {
             self.files.partition_point(|segment| segment.number < self.stated.file)

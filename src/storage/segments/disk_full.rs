@@ -3,8 +3,11 @@
 //!
 //! Freeing space takes a new file: the segments before a snapshot can be removed when the header of
 //! a later segment says so, and a snapshot needs a pack for its chunks. If these were always of
-//! full size, a disk that the log has filled would stay full forever. A disk may also keep some
-//! space in reserve for them.
+//! full size, a disk that the log has filled would stay full forever.
+//!
+//! A disk may also keep a *reserve*, one segment's worth of space that only short files may use. It
+//! is meant for the writes that free space. Entries may use a part of it only when the server
+//! allows that (`Storage::use_reserve`).
 
 use jangada_raft::Time;
 
@@ -20,11 +23,12 @@ const REMOVALS_WHEN_FULL: usize = 64;
 /// space do not end up in a file each.
 pub(super) const SHORT_FILE_PART: u64 = 64;
 
-/// What chunks leave of the reserve in any case, for the record that saves their snapshot and the
-/// headers of short files. It matters only where segments are as small as in a simulation.
+/// The bytes of the reserve that chunks never use. They are left for the record that saves the
+/// chunks' snapshot, and for the headers of short files. This matters only where segments are as
+/// small as in a simulation.
 const RECORDS_BYTES: u64 = 2 << 10;
 
-/// What a batch is for.
+/// What the log's part of a batch is for, which decides whether it may use the reserve.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Purpose {
     pub(super) has_entries: bool,
@@ -35,6 +39,7 @@ pub(super) struct Purpose {
 }
 
 impl Purpose {
+    /// Returns the purpose of two batches that are merged.
     pub(super) fn and(self, other: Self) -> Self {
         Self {
             has_entries: self.has_entries || other.has_entries,
@@ -43,8 +48,8 @@ impl Purpose {
         }
     }
 
-    /// Returns whether the batch may use the last space on a disk. Entries have to wait: they are
-    /// what fills the disk.
+    /// Returns whether the batch may use the last space on a disk. Entries have to wait, because
+    /// they are what fills the disk.
     fn is_urgent(self) -> bool {
         self.makes_room || !self.has_entries
     }
@@ -69,10 +74,11 @@ impl<D: Disk> SegmentLog<D> {
         is_new
     }
 
-    /// Removes files from a full disk before anything is tried that takes space: in the same batch,
-    /// the removals would wait for that space.
+    /// Submits a batch that only removes files, on a full disk. If the removals shared a batch with
+    /// writes, they would wait for space along with those writes.
     pub(super) fn submit_removals(&mut self, now: Time) {
-        // The disk is still full for the log, whose turn is next.
+        // This batch has no records of the log. So its success must not clear `full`, and the log
+        // goes first in the batch after it.
         self.chunks_alone = true;
         let changes = self.removals(REMOVALS_WHEN_FULL).collect();
         self.batch = Some(self.empty_batch());
@@ -81,18 +87,22 @@ impl<D: Disk> SegmentLog<D> {
         self.disk.submit(changes, now);
     }
 
-    /// Returns whether the next batch includes the log, and whether it includes chunks. On a full
-    /// disk they take turns, because the log may be waiting for a snapshot of these very chunks.
+    /// Decides whether the next batch includes the log, and whether it includes chunks. Normally it
+    /// includes both. On a full disk they alternate, because the log may be waiting for the space
+    /// that a snapshot of these very chunks will free.
     pub(super) fn next_turn(&mut self) -> (bool, bool) {
-        let take_turns = self.full && !self.queue.is_empty();
+        let alternates = self.full && !self.queue.is_empty();
         let has_chunks = !self.deferred_chunks.is_empty() || self.packs.is_waiting();
-        self.chunks_alone = take_turns && has_chunks && !self.chunks_alone;
-        (!self.chunks_alone, !take_turns || self.chunks_alone)
+        self.chunks_alone = alternates && has_chunks && !self.chunks_alone;
+
+        let includes_log = !self.chunks_alone;
+        let includes_chunks = !alternates || self.chunks_alone;
+        (includes_log, includes_chunks)
     }
 
     /// Returns when to try to replenish the reserve, if some of it was used.
     pub(super) fn probe(&self) -> Option<Time> {
-        self.probe.filter(|_| self.reserve() == Reserve::Spent)
+        if self.reserve() == Reserve::Spent { self.probe } else { None }
     }
 
     /// Returns whether the waiting part of the log may be written to short files. Entries leave a
@@ -113,11 +123,12 @@ impl<D: Disk> SegmentLog<D> {
         leaves_enough(left.saturating_sub(kept), whole, bytes_written(chunks) as u64, 8)
     }
 
-    /// Returns how many bytes of chunks may be rewritten on a full disk before the old pack is
-    /// removed. If they did not fit, the chunks of all later snapshots would wait behind them.
+    /// Returns how many bytes of live chunks garbage collection may copy out of a pack on a full
+    /// disk. If the copies did not fit, the chunks of all later snapshots would wait behind them.
     pub(super) fn space_for_rewriting(&self) -> u64 {
         let left = self.disk.reserve().unwrap_or_default();
-        // The short files that they are written to may be half as large again.
+        // Leave a quarter of the reserve. Take only two thirds of the rest, because the short files
+        // may be 1.5 times as large as the chunks in them.
         left.saturating_sub(self.options.segment_bytes / 4) / 3 * 2
     }
 
@@ -128,7 +139,8 @@ impl<D: Disk> SegmentLog<D> {
         leaves_enough(left, self.options.segment_bytes, bytes, part)
     }
 
-    /// Forgets the chunks that are waiting for space and were dropped meanwhile.
+    /// Cancels the deferred chunk writes if any of their chunks was dropped meanwhile. The other
+    /// chunks go back into the queue of the packs.
     pub(super) fn withdraw_dropped_chunks(&mut self) {
         if !self.deferred_chunks.is_empty() && self.packs.withdraw() {
             self.deferred_chunks.clear();
@@ -140,6 +152,7 @@ impl<D: Disk> SegmentLog<D> {
     /// shorter or use the reserve, or if its chunks can be written without the log, and after
     /// [`RETRY`] otherwise.
     pub(super) fn on_disk_full(&mut self, changes: Vec<Change>, batch: &Batch, now: Time) {
+        // Put the batch's changes back into their queues, ahead of what was written meanwhile.
         let (removals, changes): (Vec<_>, Vec<_>) =
             changes.into_iter().partition(|change| matches!(change, Change::Remove { .. }));
         self.obsolete_files.extend(removals.iter().map(Change::file));
@@ -150,15 +163,18 @@ impl<D: Disk> SegmentLog<D> {
         chunks.append(&mut self.deferred_chunks);
         self.queued_bytes += batch.bytes;
         self.purpose = self.purpose.and(batch.purpose);
-        let shorter = (self.may_shorten_log() && self.shorten(&mut log))
-            | (self.may_shorten_chunks(&chunks) && self.shorten(&mut chunks));
+
+        // Shrink the new files of both parts, as far as each part may use the reserve.
+        let is_log_shorter = self.may_shorten_log() && self.shorten(&mut log);
+        let are_chunks_shorter = self.may_shorten_chunks(&chunks) && self.shorten(&mut chunks);
         self.queue = log;
         self.deferred_chunks = chunks;
         self.batch_requested = true;
         self.withdraw_dropped_chunks();
-        if !shorter {
+
+        if !is_log_shorter && !are_chunks_shorter {
             self.full = true;
-            self.retry_at = (!can_split).then_some(now + RETRY);
+            self.retry_at = if can_split { None } else { Some(now + RETRY) };
             self.reclaim_packs();
         }
     }
@@ -167,7 +183,7 @@ impl<D: Disk> SegmentLog<D> {
     /// use the reserve. Returns whether that has changed any of them.
     fn shorten(&mut self, changes: &mut [Change]) -> bool {
         let part = (self.options.segment_bytes / SHORT_FILE_PART).max(1);
-        let mut is_new = false;
+        let mut has_changed = false;
         for place in 0..changes.len() {
             let Change::Create { file, bytes, urgent } = changes[place] else { continue };
 
@@ -185,7 +201,7 @@ impl<D: Disk> SegmentLog<D> {
             }
 
             // Update every place that records the file's size.
-            is_new = true;
+            has_changed = true;
             changes[place] = Change::Create { file, bytes: short, urgent: true };
             match file {
                 FileId::Log(number) => {
@@ -198,15 +214,20 @@ impl<D: Disk> SegmentLog<D> {
                 FileId::Pack(_) => self.packs.shorten(file, short),
             }
         }
-        is_new
+        has_changed
     }
 }
 
-/// Returns whether enough is left of a reserve after this many bytes are taken from it: `1/part` of
-/// what it has when it is `whole`, or less if they are few. Otherwise, chunks could take so much
-/// that not even a small deletion could be written any more, and nothing would ever free space.
+/// Returns whether a write of `bytes` would leave enough of a reserve that has `left` bytes now,
+/// and `whole` bytes when it is complete.
+///
+/// A large write must leave `1 / part` of the whole reserve, and a small write may leave less.
+/// Otherwise, chunks could take so much that not even a small deletion could be written any more,
+/// and nothing would ever free space.
 fn leaves_enough(left: u64, whole: u64, bytes: u64, part: u64) -> bool {
-    left >= bytes + (whole / part).min(4 * bytes + whole / 32)
+    let after_large_write = whole / part;
+    let after_small_write = 4 * bytes + whole / 32;
+    left >= bytes + after_large_write.min(after_small_write)
 }
 
 /// Updates the size in the header that is about to be written to a segment.

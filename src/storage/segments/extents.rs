@@ -1,9 +1,10 @@
 //! [`Extents`] records where the entries of the log are on the disk, so that those unlikely to be
 //! read again need not stay in memory.
 //!
-//! An extent is a part of a segment that is read as a whole and contains consecutive entries. Where
-//! entries were replaced, a new extent begins: of everything in an extent, only the entries before
-//! the first of the next extent are valid.
+//! An *extent* is a byte range of a segment that is read as a whole and contains consecutive
+//! entries. When a leader's entries replace earlier ones, a new extent begins, and the replaced
+//! entries stay on the disk. So an entry in an extent is valid only if its index is below the first
+//! index of the next extent.
 
 use std::collections::VecDeque;
 
@@ -19,8 +20,8 @@ use crate::{FileId, StorageError};
 
 /// The maximum size of an extent that has more than one record.
 const EXTENT_BYTES: u64 = 64 << 10;
-/// The maximum number of bytes in one read of more than one extent: all entries of a message, and
-/// what is between them.
+/// The maximum number of bytes in one read of several extents. That is enough for all entries of an
+/// `AppendEntries` message, and for the other records between them.
 const READ_BYTES: u64 = 2 << 20;
 
 /// The extents of a log, ascending and without gaps.
@@ -32,6 +33,7 @@ pub(super) struct Extents {
 }
 
 struct Extent {
+    /// The index of the extent's first entry.
     first: Index,
     segment: u64,
     /// Where the extent begins and ends in the segment.
@@ -42,8 +44,8 @@ struct Extent {
 }
 
 impl Extents {
-    /// Records that `count` entries from `first` on are in this record, which ends at `end`, and
-    /// replace all entries from `first` on.
+    /// Records that the entries from `first` on were replaced by `count` new ones. The new entries
+    /// are in the record at `record`, which ends at offset `end`.
     pub(super) fn append(&mut self, first: Index, count: usize, record: LogLocation, end: u64) {
         let LogLocation { segment, at, sequence } = record;
         let mut follows = first == self.next;
@@ -52,6 +54,8 @@ impl Extents {
             self.extents.pop_back();
             follows = false;
         }
+
+        // Extend the last extent if the entries continue it and it has room.
         match self.extents.back_mut() {
             Some(last) if follows && last.segment == segment && end - last.at <= EXTENT_BYTES => {
                 last.end = end;
@@ -63,6 +67,7 @@ impl Extents {
 
     /// Drops the extents that contain only entries up to `to`.
     pub(super) fn compact(&mut self, to: Index) {
+        // The first extent can go if the second begins no later than the first entry that stays.
         while !self.extents.is_empty() && self.first_of(1) <= to.next() {
             self.extents.pop_front();
         }
@@ -74,8 +79,8 @@ impl Extents {
         first.map(|extent| extent.segment)
     }
 
-    /// Returns the index of the first entry of an extent; behind the last extent, the index after
-    /// the last entry.
+    /// Returns the index of the first entry of the extent at position `place`. If there is no such
+    /// extent, returns the index after the last entry.
     fn first_of(&self, place: usize) -> Index {
         self.extents.get(place).map_or(self.next, |extent| extent.first)
     }

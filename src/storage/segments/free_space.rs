@@ -1,5 +1,6 @@
-//! The segment log measures its free space, which is how many bytes of large
-//! entries still fit on the disk, and saves space when that runs low.
+//! The segment log measures its *free space*, which is how many bytes of large entries still fit
+//! on the disk, and saves space when that runs low. The measure leaves out the *headroom*, which
+//! is kept for small entries, and some *slack* for packs and other files.
 //!
 //! Full-size segments and packs take up much of a small disk, and so does the deleted (*dead*) data
 //! in them. So while the free space is less than [`LITTLE_SPACE`] segments:
@@ -7,8 +8,8 @@
 //! - The last segment that fits is as large as the space that is left, and a pack is as large as
 //!   the chunks that wait for it.
 //! - A file is rewritten when a quarter of it is dead (`packs/garbage.rs`).
-//! - An idle server leaves the segments of its log behind if they hold much dead data. It continues
-//!   in a short segment, and saves a snapshot there. Then the log needs no earlier segment.
+//! - An idle server abandons the segments of its log if they hold much dead data. It starts a short
+//!   segment, and saves a snapshot there. Then the log needs no earlier segment.
 //!
 //! Large writes are refused while small ones still fit. So the disk may stay nearly full
 //! permanently, without ever triggering the cleanup for full disks (`disk_full.rs`).
@@ -26,23 +27,28 @@ const HEADROOM_PART: u64 = 64;
 /// for packs, for other files on the disk, and for the entries in flight to a server that then
 /// catches up by a snapshot.
 const SLACK_PART: u64 = 2;
-/// With space for fewer segments than this, the log takes more trouble to save space.
+/// With free space for fewer segments than this, the log takes the measures in the module's
+/// documentation.
 const LITTLE_SPACE: u64 = 16;
-/// The log leaves its segments behind only if that gains `1 / GAIN_PART` of the free space, and of a
-/// segment.
+/// The log abandons its segments only if that gains at least `1 / GAIN_PART` of the free space,
+/// and at least `1 / GAIN_PART` of a segment.
 const GAIN_PART: u64 = 16;
 
 impl<D: Disk> SegmentLog<D> {
-    /// Returns how many bytes of large entries fit, if the disk can tell.
+    /// Measures and returns how many bytes of large entries fit, if the disk can tell. If that is
+    /// little, also starts to reclaim space.
     pub(super) fn update_free_space(&mut self) -> Option<u64> {
         let (free, size) = self.disk.space()?;
         let whole = self.options.segment_bytes;
         let headroom = (size / HEADROOM_PART).clamp(whole / 16, 2 * whole);
+
+        // Count the space on the disk and in the current segment, less the slack and the headroom.
         let free = free.saturating_sub(self.segments.bytes_to_create(self.synced));
         let (free, rest) = if self.is_out_of_space() { (0, 0) } else { (free, self.rest()) };
         let free_space =
             free.saturating_sub(whole / SLACK_PART).saturating_add(rest).saturating_sub(headroom);
         self.free_space = Some(free_space);
+
         if self.little_space().is_none() {
             self.packs.set_little_space(None);
             // The next snapshot may begin a whole pack.
@@ -78,8 +84,9 @@ impl<D: Disk> SegmentLog<D> {
         bytes.max(needed)
     }
 
-    /// Returns whether to begin a segment only to state a later beginning of the log. That gives up
-    /// the rest of the current one, so it has to free more than that.
+    /// Returns whether to begin a segment only so that its header can state a later beginning of
+    /// the log (`compaction.rs`). That wastes the rest of the current segment, so it has to free
+    /// more than that.
     pub(super) fn is_new_segment_worthwhile(&self) -> bool {
         if let Some(corrupted) = self.segments.corrupted()
             && !self.is_out_of_space()
@@ -95,23 +102,28 @@ impl<D: Disk> SegmentLog<D> {
             && self.gain_from(self.segments.unneeded()) > self.rest()
     }
 
-    /// Continues the log in a short segment, if there is little free space, and its segments hold much
-    /// that is dead. The `unsaved` bytes of entries that no snapshot covers may all be needed.
-    /// Returns whether a snapshot is worthwhile, after which the log keeps no entries.
+    /// Starts a short segment if there is little free space and the log's segments hold much dead
+    /// data. `unsaved` is the size of the entries that no snapshot covers, which may all be live.
+    ///
+    /// Returns whether the server should now save a snapshot and compact its whole log.
     pub(super) fn leave_wasteful_segments(&mut self, unsaved: u64) -> bool {
-        let Some(free_space) = self.little_space().filter(|_| !self.is_out_of_space()) else {
+        let Some(free_space) = self.little_space() else { return false };
+        if self.is_out_of_space() {
             return false;
-        };
+        }
         let whole = self.options.segment_bytes;
         let gain = self.gain_from(self.segments.all()).saturating_sub(self.rest() + unsaved);
         let short = self.short_segment_bytes();
         // Without space for the short segment, a pack and the next segment, writes would have to
         // wait.
         let fits = self.disk.space().is_some_and(|(free, _)| free >= 3 * short);
-        if !fits || gain < free_space.max(whole) / GAIN_PART + 2 * short {
+        let min_gain = free_space.max(whole) / GAIN_PART + 2 * short;
+        if !fits || gain < min_gain {
             return false;
         }
-        // After an attempt that freed nothing, the log is in a short segment already.
+
+        // Skip the new segment if an earlier attempt has left the log in a short one that is still
+        // at least half empty.
         if self.segment.bytes > short || self.rest() < short / 2 {
             self.begin_segment_of(short);
             self.batch_requested = true;
@@ -119,8 +131,8 @@ impl<D: Disk> SegmentLog<D> {
         true
     }
 
-    /// Continues the log beyond a corrupted segment that it still needs, if there is one. Returns
-    /// whether a snapshot is needed to get rid of that.
+    /// Returns whether the log still needs a corrupted segment, so that the server should save a
+    /// snapshot to get rid of it. If that is the current segment, also starts a new one.
     pub(super) fn leave_corrupted_segment(&mut self) -> bool {
         let corrupted = self.segments.corrupted().filter(|_| !self.is_out_of_space());
         if corrupted == Some(self.segment.number) {
@@ -130,6 +142,7 @@ impl<D: Disk> SegmentLog<D> {
         corrupted.is_some()
     }
 
+    /// Returns the size of a short segment that can hold the record of the next snapshot.
     fn short_segment_bytes(&self) -> u64 {
         // The snapshot's record may have grown since the last one.
         (self.options.segment_bytes / SHORT_FILE_PART + 2 * self.snapshot_bytes).next_multiple_of(8)
@@ -140,6 +153,7 @@ impl<D: Disk> SegmentLog<D> {
         segments.map(|segment| self.packs.gain_from(segment.number, segment.bytes)).sum()
     }
 
+    /// Returns the last measured free space, if it is less than [`LITTLE_SPACE`] segments.
     pub(super) fn little_space(&self) -> Option<u64> {
         self.free_space.filter(|free_space| *free_space < LITTLE_SPACE * self.options.segment_bytes)
     }

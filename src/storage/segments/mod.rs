@@ -12,15 +12,16 @@
 //! - `extents.rs`: where the entries are on the disk.
 //! - `packs/`: where the chunks are; `payload_index.rs`: which of them are in the log itself.
 //! - `batches.rs`: what is submitted to the disk, and when; `disk_full.rs`: what happens to that
-//!   when there is no space; `free_space.rs`: how much there is.
+//!   when there is no space; `free_space.rs`: how much space there is.
 //!
 //! **Detecting corruption.** Every record states how far the log was known to be fsynced when the
 //! record was written. Record `n` is therefore protected once a record written after its fsync is
 //! durable itself: any corruption of it is then found at the next start. To keep the unprotected
 //! end short, a small record, the sync mark, is written and fsynced when nothing else has been
 //! written for [`MARK_DELAY`]. Corruption of the unprotected end looks like a write torn by a
-//! crash, and is cut off as such. After the same delay at the latest, a new segment is linked to
-//! from the one before, so that its loss is noticed even if nothing of it is left.
+//! crash, and is cut off as such. Within the same delay, a *link* to each new segment is written at
+//! the end of the segment before it, so that the loss of the new segment is noticed even if nothing
+//! of it is left.
 //!
 //! **Backlog.** Whatever is written while a batch is in flight makes up the next one, which
 //! includes at most 1 MiB of chunks. While the disk is full or stalled, all of it stays in memory:
@@ -28,11 +29,11 @@
 //! [`Options::backlog_bytes`] of the log or of chunks are waiting, or if an fsync fails. A failed
 //! fsync is never retried.
 //!
-//! **Space.** The latest entries after the base are in memory as well; for the others, only their
-//! locations are (`extents.rs`), and for each chunk its ID and location. On the disk, the log takes
-//! up what follows the base, and a few more segments. The chunks take up at most twice their size,
-//! in packs and in segments that the log no longer needs, plus a pack or two and, while a snapshot
-//! is being made, the chunks of that one.
+//! **Space.** The log's *base* is the last entry that was compacted. Memory holds the latest
+//! entries, the locations of the other entries after the base (`extents.rs`), and the ID and
+//! location of each chunk. On the disk, the log takes up the entries after the base, and a few more
+//! segments. The chunks are in packs and in segments that the log no longer needs. They take up at
+//! most twice their size, plus a pack or two, plus the chunks of a snapshot that is being made.
 
 mod batches;
 mod compaction;
@@ -96,15 +97,16 @@ use crate::identity::Identity;
 
 /// How long the log has to be idle before the sync mark is written.
 const MARK_DELAY: Duration = Duration::from_millis(50);
-/// How long after a step of releasing chunks the next one begins. Without a pause, the runtime
-/// would run dozens of them before it looks at its timers.
+/// The pause between two steps of releasing chunks. Without a pause, the runtime would run dozens
+/// of steps before it looks at its timers.
 const RELEASE_INTERVAL: Duration = Duration::from_millis(10);
 /// How long to wait before a full disk is tried again.
 const RETRY: Duration = Duration::from_millis(100);
-/// Entries of more bytes than this are divided among two segments if they do not fit into one, so
-/// that no more than this, or one entry, stays unused at its end.
+/// A record of entries that is larger than this is split if it does not fit into the current
+/// segment. So at most this many bytes, or the size of one entry, stay unused at a segment's end.
 const MAX_UNUSED_BYTES: usize = 256 << 10;
 
+/// The sizes and limits of a segment log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Options {
     /// The size of a segment; a larger record gets a segment of its own.
@@ -125,11 +127,12 @@ pub(crate) struct Options {
     pub(crate) shares_payloads: bool,
     /// How many IDs a list of chunks should have on average.
     pub(crate) list_length: usize,
-    /// The salt of a log that is created. Clients that store content in the log must not be able to
-    /// guess it. A log that is opened keeps its own.
+    /// The salt for the checksums of a new log. Clients that store content in the log must not be
+    /// able to guess it, or they could forge records. An existing log keeps its own salt.
     pub(crate) salt: u32,
 }
 
+/// A write-ahead log in segment files on the disk `D`, with the chunks of its snapshots.
 pub(crate) struct SegmentLog<D> {
     disk: D,
     identity: Identity,
@@ -139,14 +142,18 @@ pub(crate) struct SegmentLog<D> {
     vote: Vote,
     /// `current_term` when the log last changed.
     last_append_term: Term,
+    /// The latest entries, in memory.
     log: MemoryLog,
+    /// Where the entries are on the disk.
     extents: Extents,
+    /// Where the large payloads are on the disk, by their address in memory.
     payloads: PayloadIndex,
     snapshots: Snapshots,
     segments: Segments,
     packs: Packs,
+    /// The torn tail that was cut off when the log was opened.
     torn: Option<TornTail>,
-    /// The places of the bytes that were corrected when the log was opened.
+    /// The file and offset of each byte that was corrected when the log was opened.
     pub(crate) corrected: Vec<(FileId, u64)>,
     segment: Segment,
     /// The number of the last record written.
@@ -159,22 +166,29 @@ pub(crate) struct SegmentLog<D> {
     /// A durable record states that every record up to this one was synced. If that is less than
     /// what was written, a sync mark has to follow.
     protected: u64,
+    /// The changes to segments that are waiting for the next batch.
     queue: Vec<Change>,
     /// Links between segments, which are submitted with the queue.
     links: Vec<Change>,
     /// Chunk writes for which there was no space.
     deferred_chunks: Vec<Change>,
-    /// Whether the last batch consisted of chunks alone, because there is no space for the log.
+    /// Whether the last batch left out the log's records, because there is no space for them.
     chunks_alone: bool,
+    /// The size of the records in `queue`.
     queued_bytes: u64,
-    /// The size of the latest snapshot's record, which may list every chunk. It adds to the limit
-    /// of the backlog, because it does not mean that the disk is slow.
+    /// The size of the latest snapshot's record, which may list every chunk. The limit of the
+    /// backlog is raised by this much, because a large snapshot record does not mean that the disk
+    /// is slow.
     snapshot_bytes: u64,
+    /// The files that are waiting to be removed.
     obsolete_files: VecDeque<FileId>,
     removal_clock: RemovalClock,
-    /// Segments that a lost list may refer to. They are obsolete once another snapshot is durable.
+    /// Old segments that are kept because a list of chunks is lost, and may have referred to them.
+    /// They become obsolete once another snapshot is durable.
     doubtful_files: Vec<FileId>,
+    /// The batch in flight.
     batch: Option<Batch>,
+    /// Whether to submit a batch as soon as the disk is ready for one.
     batch_requested: bool,
     /// When more chunks may be released.
     release_at: Time,
@@ -190,6 +204,7 @@ pub(crate) struct SegmentLog<D> {
     mark_at: Option<Time>,
     /// When to check whether the reserve can be replenished, if it is incomplete.
     probe: Option<Time>,
+    /// The error that has stopped the storage. Nothing is written after it.
     failure: Option<StorageError>,
     /// Set when entries could not be read.
     unreadable: RefCell<Option<StorageError>>,
@@ -206,10 +221,12 @@ struct Segment {
 
 /// What a batch makes durable.
 struct Batch {
+    /// The last record in the batch.
     sequence: u64,
     durable: Durable,
     /// The last record that was synced when the batch began.
     protects: u64,
+    /// The size of the log's records in the batch.
     bytes: u64,
     purpose: Purpose,
     has_chunks: bool,
@@ -329,8 +346,9 @@ impl<D: Disk> SegmentLog<D> {
         let (doubtful_files, obsolete_files): (Vec<_>, Vec<_>) =
             obsolete_files.partition(|file| lacks_list && *file < first_needed);
 
-        // The log last changed in the term of its last entry or later. Assuming a later term, such
-        // as that of a vote written since, could vouch for entries that replace these in that term.
+        // The log last changed in the term of its last entry or later, so assume the former. With a
+        // later term, such as that of a vote written since, the server could take entries that
+        // replace these in that term for durable.
         let Position { term: last_append_term, index: last } = found.log.last;
         let sequence = found.end.next - 1;
         let number = found.last_segment;
@@ -415,7 +433,7 @@ impl<D: Disk> SegmentLog<D> {
         self.packs.unreadable_chunks(&self.disk, self.snapshots.latest()).collect()
     }
 
-    /// The term, the vote and the last entry, as written.
+    /// Returns the term, the vote and the last entry as they were written, whether durable or not.
     pub(crate) fn summary(&self) -> (Term, Option<ServerId>, Position) {
         (self.vote.term, self.vote.voted_for, self.log.last)
     }
@@ -521,17 +539,21 @@ impl<D: Disk> Storage for SegmentLog<D> {
     fn append(&mut self, first: Index, entries: Entries) -> WriteId {
         let length = payload::entries_length(&entries);
         let count = entries.len();
+
+        // Split a large record that does not fit, instead of wasting the rest of the segment.
         if count > 1 && length > MAX_UNUSED_BYTES && record::size(length) as u64 >= self.rest() {
             self.append(first, entries.slice(0, count / 2));
             return self.append(Index(first.0 + count as u64 / 2), entries.slice(count / 2, count));
         }
+
         let at = self.write(RecordKind::Entries, length, |out, gaps| {
             payload::encode_entries(out, gaps, first, &entries);
         });
         self.purpose.has_entries = true;
         self.log.truncate(first);
         let location = LogLocation { segment: self.segment.number, at, sequence: self.sequence };
-        // A new directory gets its name only after it was opened.
+        // Check the label too, because a new directory records its state machine only after it was
+        // opened.
         if self.options.shares_payloads && self.label.as_ref().is_none_or(|it| it.shares_payloads())
         {
             self.payloads.append(first, &entries, location);
@@ -547,6 +569,8 @@ impl<D: Disk> Storage for SegmentLog<D> {
         if after < self.log.base.index || after.next() >= first {
             return self.log.read(after, last, max_bytes);
         }
+
+        // The first entries were evicted. Read them from the disk, and continue from memory.
         let on_disk = last.min(first.previous());
         let crc_seed_of =
             |segment| CrcSeed::for_segment(&self.identity, self.options.salt, segment);
@@ -566,8 +590,8 @@ impl<D: Disk> Storage for SegmentLog<D> {
 
     fn evict_entries(&mut self, to: Index) {
         let to = to.min(self.extents.synced(self.synced));
-        // The index keeps large payloads in memory anyway. Evicting them would free nothing, and a
-        // follower that lags by a few chunks would have them read from the disk.
+        // The payload index keeps large payloads in memory anyway. Evicting them would free
+        // nothing, and would cause disk reads for a follower that lags by a few chunks.
         let kept_anyway = self.payloads.uncopied_bytes_from(self.log.first());
         self.log.evict_entries(to, self.options.cached_bytes + kept_anyway);
     }
@@ -627,10 +651,13 @@ impl<D: Disk> Storage for SegmentLog<D> {
         let bytes = saved.encode();
         self.snapshot_bytes = bytes.len() as u64;
         self.write(saved.kind(), bytes.len(), |out, _| out.extend(bytes));
+
+        // Reference the snapshot's chunks, and note which segment the log must keep for its record.
         self.packs.retain(saved.snapshot.chunks.iter().copied());
         self.snapshots.save(self.written, saved.snapshot);
         self.segments.snapshot = self.segment.number;
         self.purpose.makes_room = true;
+
         if !keep_log {
             self.log = MemoryLog::starting_after(last_included);
             self.payloads = PayloadIndex::default();
@@ -703,7 +730,8 @@ impl<D: Disk> Storage for SegmentLog<D> {
     }
 
     fn is_full(&self) -> bool {
-        // Chunks, removals and sync marks may wait: this only delays the next snapshot.
+        // Only waiting data records count. Chunks, removals and sync marks may wait too, but that
+        // only delays the next snapshot.
         self.full && self.durable.write < self.written
     }
 

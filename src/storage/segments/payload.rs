@@ -35,12 +35,14 @@ pub(super) const VOTE_LENGTH: usize = 24;
 const ENTRIES_HEAD: usize = 16;
 /// The bytes before the payload of an entry: its term, length and kind.
 const ENTRY_HEAD: usize = 16;
-/// A payload of this size is written from where it is: a write of its own costs less than a copy.
-/// Lower in tests, whose segments are small.
+/// A payload of at least this size is written without being copied into its record's buffer: a
+/// write of its own costs less than a copy. Lower in tests, whose segments are small.
 pub(super) const MIN_UNCOPIED: usize = if cfg!(test) { 16 << 10 } else { 64 << 10 };
+// The kinds of entries.
 const NO_OP: u32 = 0;
 const COMMAND: u32 = 1;
 const CONFIGURATION: u32 = 2;
+/// The size of a chunk's ID.
 pub(super) const CHUNK_NAME: usize = 32;
 /// The bytes that locate one chunk of a list in the log: segment, offset and length.
 const LISTED_PLACE: usize = 16;
@@ -48,10 +50,13 @@ const LISTED_PLACE: usize = 16;
 /// Where a chunk of a list is in the log: segment, offset and length.
 type ListedPlace = (u64, u64, usize);
 
+/// The term and the vote of a server, as the log stores them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Vote {
     pub(crate) term: Term,
     pub(crate) voted_for: Option<ServerId>,
+    /// Whether the server has lost its data, and must not vote until it has recovered from a
+    /// quorum.
     pub(crate) recovering: bool,
 }
 
@@ -62,9 +67,11 @@ impl Vote {
         out.extend(u64::from(self.recovering).to_le_bytes());
     }
 
+    /// Decodes the payload of a vote record in `file`.
     pub(super) fn of(record: &Record, file: &[u8]) -> Option<Self> {
         let mut payload = PayloadReader(record.payload(file));
-        Self::decode(&mut payload).filter(|_| payload.0.is_empty())
+        let vote = Self::decode(&mut payload)?;
+        payload.0.is_empty().then_some(vote)
     }
 
     fn decode(payload: &mut PayloadReader<'_>) -> Option<Self> {
@@ -75,9 +82,12 @@ impl Vote {
     }
 }
 
+/// The payload of a snapshot's record.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct SnapshotRecord {
+    /// The vote is repeated here, so that the segments with earlier votes can be removed.
     pub(super) vote: Vote,
+    /// If false, the snapshot replaces the whole log.
     pub(super) keep_log: bool,
     pub(super) snapshot: Snapshot,
     /// The chunks that are in the log and not in a pack.
@@ -99,7 +109,8 @@ impl SnapshotRecord {
         if self.in_log.is_empty() { RecordKind::Snapshot } else { RecordKind::SnapshotOnLog }
     }
 
-    /// Encodes the payload. Unlike that of other payloads, its length is not known beforehand.
+    /// Encodes the payload. It is returned in a buffer because, unlike other payloads, its length
+    /// is not known beforehand.
     pub(super) fn encode(&self) -> Vec<u8> {
         let meta = postcard(&self.snapshot.meta);
         let chunks = self.snapshot.chunks.len() * CHUNK_NAME + self.in_log.len() * 32;
@@ -131,11 +142,14 @@ impl SnapshotRecord {
         let mut in_log = Vec::new();
         if kind == RecordKind::SnapshotOnLog {
             for _ in 0..payload.read_u64()? {
-                let [chunk, segment] = [payload.read_u64()?, payload.read_u64()?];
-                let [at, length] = [payload.read_u64()?, payload.read_u64()?];
+                let chunk = payload.read_u64()?;
+                let segment = payload.read_u64()?;
+                let at = payload.read_u64()?;
+                let length = payload.read_u64()?;
                 in_log.push(ChunkInLog { chunk, segment, at, length });
             }
         }
+
         let vote = Vote::decode(&mut payload)?;
         let keep_log = u32::from_le_bytes(payload.take()?) != 0;
         let length = u32::from_le_bytes(payload.take()?) as usize;
@@ -153,6 +167,7 @@ pub(super) fn decode_entries(record: &Record, file: &Bytes) -> Option<(Index, En
     let mut payload = PayloadReader(record.payload(file));
     let first = Index(payload.read_u64()?);
     let count = u32::from_le_bytes(payload.take()?) as usize;
+    // Skip the second checksum.
     payload.take::<4>()?;
     let mut entries = Vec::with_capacity(count.min(payload.0.len() / ENTRY_HEAD));
     for _ in 0..count {
@@ -174,16 +189,19 @@ pub(super) fn decode_entries(record: &Record, file: &Bytes) -> Option<(Index, En
     payload.0.is_empty().then(|| (first, entries.into()))
 }
 
-/// Follows the lengths of the entries in a payload that begins with these bytes, and may be
-/// corrupted. Returns the index of the first entry, their number, and the length of the payload.
+/// Parses the structure of a possibly corrupted payload of entries, which begins at `bytes`, by
+/// following the entries' lengths. Returns the index of the first entry, their number, and the
+/// length of the payload.
 pub(super) fn unverified_entries(bytes: &[u8]) -> Option<(Index, u64, usize)> {
     let mut payload = PayloadReader(bytes);
     let first = Index(payload.read_u64()?);
     let count = u32::from_le_bytes(payload.take()?);
+    // Skip the second checksum.
     payload.take::<4>()?;
     for _ in 0..count {
         let _term = payload.read_u64()?;
-        let [length, _kind] = [payload.take()?, payload.take()?].map(u32::from_le_bytes);
+        let length = u32::from_le_bytes(payload.take()?);
+        let _kind = payload.take::<4>()?;
         payload.0 = payload.0.get(length as usize..)?;
     }
     (count > 0).then_some((first, count.into(), bytes.len() - payload.0.len()))
@@ -191,7 +209,10 @@ pub(super) fn unverified_entries(bytes: &[u8]) -> Option<(Index, u64, usize)> {
 
 /// Returns the length of what [`encode_entries`] writes.
 pub(super) fn entries_length(entries: &Entries) -> usize {
-    let length = |entry: &Entry| ENTRY_HEAD + bytes_of(entry).1.len();
+    let length = |entry: &Entry| {
+        let (_, bytes) = bytes_of(entry);
+        ENTRY_HEAD + bytes.len()
+    };
     ENTRIES_HEAD + entries.iter().map(length).sum::<usize>()
 }
 
@@ -199,12 +220,14 @@ pub(super) fn entries_length(entries: &Entries) -> usize {
 pub(super) fn payload_offsets(entries: &Entries) -> impl Iterator<Item = usize> {
     entries.iter().scan(HEAD + ENTRIES_HEAD, |at, entry| {
         let place = *at + ENTRY_HEAD;
-        *at = place + bytes_of(entry).1.len();
+        let (_, bytes) = bytes_of(entry);
+        *at = place + bytes.len();
         Some(place)
     })
 }
 
-/// Encodes entries, and leaves a gap for each payload of at least [`MIN_UNCOPIED`] bytes.
+/// Encodes entries. A payload of at least [`MIN_UNCOPIED`] bytes is not copied into `out`, but
+/// added to `gaps`, which says where it belongs.
 pub(super) fn encode_entries(
     out: &mut Vec<u8>,
     gaps: &mut Vec<Gap>,
@@ -247,6 +270,7 @@ pub(super) fn matches_second_checksum(record: &Record, file: &Bytes) -> Option<b
     Some(stored == second_checksum(first, &entries))
 }
 
+/// Returns the kind of an entry, and its payload as it is stored.
 fn bytes_of(entry: &Entry) -> (u32, Cow<'_, [u8]>) {
     match &entry.payload {
         Payload::NoOp => (NO_OP, Cow::default()),
@@ -270,6 +294,8 @@ pub(super) fn list_length(list: &[u8]) -> usize {
     list.len() + listed(list).len() * LISTED_PLACE
 }
 
+/// Encodes a list, followed by the location in the log that `in_log` returns for each of its
+/// chunks.
 pub(super) fn encode_list(
     out: &mut Vec<u8>,
     id: ChunkId,
@@ -291,11 +317,13 @@ pub(super) fn decode_list<'a>(
     payload: &'a [u8],
 ) -> Option<(&'a [u8], impl Iterator<Item = (ChunkId, ListedPlace)> + use<'a>)> {
     let rest = payload.strip_prefix(&id.0)?;
+    // Each chunk takes one ID in the first part of the payload, and one location in the second.
     let (list, places) = rest.split_at(rest.len() / (CHUNK_NAME + LISTED_PLACE) * CHUNK_NAME);
     let places = listed(list).zip(places.chunks(LISTED_PLACE)).filter_map(|(id, place)| {
         let mut place = PayloadReader(place);
         let segment = place.read_u64().filter(|segment| *segment > 0)?;
-        let [at, length] = [place.take()?, place.take()?].map(u32::from_le_bytes);
+        let at = u32::from_le_bytes(place.take()?);
+        let length = u32::from_le_bytes(place.take()?);
         Some((id, (segment, at.into(), length as usize)))
     });
     matches_id(id, list).then_some((list, places))
@@ -310,6 +338,8 @@ pub(super) fn decode_chunk_id(record: &Record, pack: &[u8]) -> Option<ChunkId> {
 pub(super) fn decode_chunk_header(header: &[u8]) -> Option<(ChunkId, usize)> {
     let (length, kind) = unverified_length(header)?;
     let name = PayloadReader(header.get(HEAD..)?).take().map(ChunkId)?;
-    let length = length.checked_sub(CHUNK_NAME).filter(|_| kind.is_in_packs())?;
-    Some((name, length))
+    if !kind.is_in_packs() {
+        return None;
+    }
+    Some((name, length.checked_sub(CHUNK_NAME)?))
 }

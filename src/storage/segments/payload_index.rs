@@ -21,7 +21,8 @@ pub(super) struct PayloadIndex {
     by_address: BTreeMap<usize, StoredPayload>,
     /// The indexed entries in order.
     order: VecDeque<Indexed>,
-    /// The running total of the sizes of the payloads that have at least [`MIN_UNCOPIED`] bytes.
+    /// The running total of the sizes of the *uncopied* payloads: those of at least
+    /// [`MIN_UNCOPIED`] bytes, which the log writes without copying them.
     uncopied: u64,
 }
 
@@ -41,23 +42,27 @@ struct StoredPayload {
     location: LogLocation,
 }
 
+/// Where some bytes are in the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct LogLocation {
     pub(super) segment: u64,
     /// The offset of the first byte.
     pub(super) at: u64,
-    /// The record that contains the bytes: they are durable when it is.
+    /// The sequence number of the record that contains the bytes, which are durable when that
+    /// record is.
     pub(super) sequence: u64,
 }
 
 impl PayloadIndex {
     /// Adds entries that are in the record at `record`, in place of all entries from `first` on.
     pub(super) fn append(&mut self, first: Index, entries: &Entries, record: LogLocation) {
+        // Forget the entries that are replaced.
         while let Some(last) = self.order.back().copied().filter(|it| it.index >= first) {
             self.order.pop_back();
             self.uncopied = last.uncopied_before;
             self.forget(last);
         }
+
         for ((index, entry), place) in (first.0..).zip(entries.iter()).zip(payload_offsets(entries))
         {
             let Payload::Command(bytes) = &entry.payload else { continue };
@@ -75,6 +80,7 @@ impl PayloadIndex {
         }
     }
 
+    /// Forgets the payloads of the entries up to `to`.
     pub(super) fn compact(&mut self, to: Index) {
         while let Some(first) = self.order.front().copied().filter(|it| it.index <= to) {
             self.order.pop_front();
@@ -99,7 +105,7 @@ impl PayloadIndex {
         within.then(|| LogLocation { at: stored.location.at + from as u64, ..stored.location })
     }
 
-    /// Removes the payload of an entry, unless a later entry has the same bytes.
+    /// Removes the payload of an entry, unless a later entry has a payload at the same address.
     fn forget(&mut self, Indexed { index, address, .. }: Indexed) {
         if self.by_address.get(&address).is_some_and(|stored| stored.index == index) {
             self.by_address.remove(&address);

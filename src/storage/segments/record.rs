@@ -17,8 +17,8 @@
 //! record without it. The checksum of a header includes only the offset, because the header itself
 //! states its owner. Chunks in packs have neither a header nor a sequence: each is record 1.
 //!
-//! The last [`LINK_BYTES`] of a segment are reserved for its link, which is not one of the numbered
-//! records.
+//! The last [`LINK_BYTES`] of a segment are reserved for its *link*, a record that names the next
+//! segment. The link is outside the sequence of the other records.
 //!
 //! **The checksum** is a CRC-32 (IEEE). Its initial value is the CRC-32 of the cluster (16 bytes),
 //! the server (8), 0 for a segment or 1 for a pack (1), and the number of the file (8); in a
@@ -45,7 +45,7 @@ use jangada_raft::{Index, Position, ServerId, Term};
 use crate::FileId;
 use crate::identity::Identity;
 
-/// The bytes of a record before its payload.
+/// The size of a record's *head*, which is the fields before its payload.
 pub(super) const HEAD: usize = 24;
 /// The size of the checksum with which a record begins.
 pub(super) const CRC_BYTES: usize = 4;
@@ -86,7 +86,7 @@ pub(crate) enum RecordKind {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct CrcSeed {
     crc: u32,
-    /// The offset in the file at which the bytes begin that are read.
+    /// The file offset of the buffer that is being parsed; 0 if the buffer is the whole file.
     start: u64,
 }
 
@@ -100,12 +100,14 @@ pub(crate) struct Record {
     /// Where the record begins and ends, including its padding.
     pub(crate) at: usize,
     pub(crate) end: usize,
+    /// The length of the payload.
     pub(super) length: usize,
 }
 
-/// Bytes of a record that were not copied into the buffer that has the rest of it.
+/// A large payload that belongs in a record, but was left out of the record's buffer to avoid a
+/// copy.
 pub(super) struct Gap {
-    /// Where in the buffer they belong.
+    /// The position in the buffer where the bytes belong.
     pub(super) place: usize,
     pub(super) bytes: Bytes,
 }
@@ -117,21 +119,25 @@ pub(super) struct Header {
     /// A random number that only readers of the headers know. It is the same in all segments of a
     /// log, so that it survives corruption of one header.
     pub(super) salt: u32,
+    /// The number of the segment.
     pub(super) file: u64,
+    /// The size of the segment.
     pub(super) bytes: u64,
     pub(super) beginning: Beginning,
 }
 
-/// Where a log begins. What is before that is not needed, and may be gone.
+/// Where a log begins. Earlier segments are not needed, and may be gone.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) struct Beginning {
+    /// The number of the first segment that is needed.
     pub(super) file: u64,
-    /// The sequence number of its header.
+    /// The sequence number of that segment's header.
     pub(super) sequence: u64,
     /// The position before the first entry that is needed.
     pub(super) base: Position,
 }
 
+/// What the beginning of a segment turned out to contain.
 pub(super) enum ParsedHeader {
     Header(Header, Record),
     /// A header of this other format.
@@ -207,11 +213,12 @@ impl RecordKind {
     }
 }
 
+/// Returns the size of a record with a payload of this length, including its head and padding.
 pub(super) fn size(length: usize) -> usize {
     (HEAD + length).next_multiple_of(ALIGNMENT)
 }
 
-/// Returns the bits in which the checksum of these bytes of one record differs from the stored one.
+/// Returns the XOR of the stored and the computed checksum of a record, which is 0 if it is intact.
 pub(super) fn checksum_difference(record: &[u8], crc_seed: CrcSeed) -> Option<u32> {
     let (stored, rest) = record.split_first_chunk()?;
     Some(u32::from_le_bytes(*stored) ^ crc_seed.crc(0, rest))
@@ -222,7 +229,8 @@ pub(super) fn checksummed_length(record: &[u8]) -> usize {
     size_of::<u64>() + record.len() - CRC_BYTES
 }
 
-/// Appends a record to `out`. Its offset in the file will be `at`.
+/// Appends a record to `out`. Its offset in the file will be `at`. `numbers` are its kind, its
+/// sequence number, and the last record that is known to be synced.
 pub(crate) fn write(
     out: &mut Vec<u8>,
     crc_seed: CrcSeed,
@@ -260,12 +268,15 @@ fn seal(
     let left_out: usize = gaps.iter().map(|gap| gap.bytes.len()).sum();
     let length = out.len() - start - HEAD + left_out;
     out.resize(start + size(length) - left_out, 0);
+
     let lag = (sequence - synced) as u32;
     let head = &mut out[start..][..HEAD];
     head[4..8].copy_from_slice(&(length as u32).to_le_bytes());
     head[8..16].copy_from_slice(&sequence.to_le_bytes());
     head[16..20].copy_from_slice(&lag.to_le_bytes());
     head[20..24].copy_from_slice(&(kind as u32).to_le_bytes());
+
+    // The checksum covers the bytes in the order in which they will be on the disk, gaps included.
     let crc_seed = if kind == RecordKind::Header { CrcSeed::HEADER } else { crc_seed };
     let mut crc = crc_seed.hasher(at);
     let mut from = start + 4;
@@ -342,7 +353,8 @@ impl Record {
 
     /// Parses the bytes at `at` as a record. Returns it with the checksum that it has to have.
     fn parse_unverified(file: &[u8], at: usize) -> Option<(Self, u32)> {
-        // Check first what most other bytes fail: whole files are searched for records.
+        // Check the kind first, because that rejects most other bytes, and whole files are searched
+        // for records.
         let kind = RecordKind::of(u32::from_le_bytes(PayloadReader(file.get(at + 20..)?).take()?))?;
         let mut head = PayloadReader(&file[at..]);
         let crc = u32::from_le_bytes(head.take()?);
@@ -350,12 +362,16 @@ impl Record {
         let sequence = head.read_u64()?;
         let lag = u64::from(u32::from_le_bytes(head.take()?));
         let end = at.checked_add(size(length)).filter(|end| *end <= file.len())?;
-        let synced = sequence.checked_sub(lag).filter(|_| lag > 0)?;
+        // No record can state that it was synced itself.
+        if lag == 0 {
+            return None;
+        }
+        let synced = sequence.checked_sub(lag)?;
         Some((Self { kind, sequence, synced, at, end, length }, crc))
     }
 
-    /// Finds every record of `file` from `at` on with this sequence number or a later one, at any
-    /// possible offset.
+    /// Finds every valid record of `file` from offset `at` on whose sequence number is at least
+    /// `least`. Tries every aligned offset, and so finds records after corrupted bytes.
     pub(super) fn search(
         file: &[u8],
         at: usize,
@@ -390,9 +406,9 @@ impl Record {
     }
 }
 
-/// The checksums of what precedes every 512th byte. With them, verifying a record takes the same
-/// time whatever its length. Otherwise, clients could delay the start of a server with bytes that
-/// look like the heads of a million long records.
+/// The CRCs of a file's prefixes, at every 512th byte. With them, verifying a record takes the same
+/// time whatever its length. Otherwise, clients could delay the start of a server by storing bytes
+/// that look like the heads of a million long records.
 struct PrefixCrcs(Vec<u32>);
 
 impl PrefixCrcs {
@@ -400,21 +416,24 @@ impl PrefixCrcs {
 
     fn of(file: &[u8]) -> Self {
         let mut crc = Hasher::new();
-        let behind = file.chunks(Self::STEP).map(|bytes| {
+        let prefixes = file.chunks(Self::STEP).map(|bytes| {
             crc.update(bytes);
             crc.clone().finalize()
         });
-        Self([0].into_iter().chain(behind).collect())
+        Self([0].into_iter().chain(prefixes).collect())
     }
 
+    /// Returns the CRC of the file's first `at` bytes.
     fn before(&self, file: &[u8], at: usize) -> u32 {
         let mut crc = Hasher::new_with_initial(self.0[at / Self::STEP]);
         crc.update(&file[at - at % Self::STEP..at]);
         crc.finalize()
     }
 
-    /// Returns the same as [`CrcSeed::crc`] for a record. CRCs are linear, so the part for the
-    /// preceding bytes can be replaced by the initial value for the record.
+    /// Returns the same as [`CrcSeed::crc`] for a record, without reading all of it.
+    ///
+    /// CRCs are linear. So in the CRC of the file up to the record's end, the contribution of the
+    /// bytes before the record can be cancelled, and replaced by that of the record's seed.
     fn of_record(&self, file: &[u8], record: &Record, crc_seed: CrcSeed) -> u32 {
         let at = record.at + ALIGNMENT;
         let end = record.end;
@@ -439,7 +458,8 @@ pub(super) fn unverified_sequence(file: &[u8], at: usize) -> Option<u64> {
     PayloadReader(file.get(at + 8..)?).read_u64()
 }
 
-/// Returns the length that the record at the beginning of these bytes states, whatever else it has.
+/// Returns the length field of the record at the beginning of these bytes, without verifying
+/// anything.
 pub(super) fn stated_length(record: &[u8]) -> Option<u32> {
     PayloadReader(record.get(CRC_BYTES..)?).take().map(u32::from_le_bytes)
 }

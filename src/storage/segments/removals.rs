@@ -11,16 +11,19 @@ use jangada_raft::Time;
 use super::SegmentLog;
 use crate::disk::{Change, Disk};
 
-/// The limit, unless segments are created faster than this.
+/// The maximum rate of removals, unless segments are created faster than this.
 const BYTES_PER_MILLISECOND: u64 = 160 << 10;
 /// The log counts as idle if it was not written for this many pauses, which is usually a second.
 const IDLE_PAUSES: u32 = 10;
 
-/// The times from which the next removal is scheduled. The default allows one at once.
+/// The times from which the next removal is scheduled. The default allows a removal at once.
 #[derive(Default)]
 pub(super) struct RemovalClock {
+    /// When the last scheduled removal was submitted.
     removed_at: Option<Time>,
+    /// When the last batch with new records was submitted.
     written_at: Option<Time>,
+    /// When the last batch that creates a segment was submitted.
     created_at: Option<Time>,
 }
 
@@ -31,12 +34,14 @@ impl<D: Disk> SegmentLog<D> {
         let RemovalClock { removed_at, written_at, .. } = self.removal_clock;
         Some(match (removed_at, written_at, self.removal_pause()) {
             (Some(removed), Some(written), Some(pause)) => {
+                // Wait for the pause to end, or for the log to become idle.
                 (removed + pause).min(written + pause * IDLE_PAUSES)
             }
             _ => Time::default(),
         })
     }
 
+    /// Returns the pause between two removals, or `None` if there is to be none.
     fn removal_pause(&self) -> Option<Duration> {
         let millis = self.options.segment_bytes / BYTES_PER_MILLISECOND;
         let has_space = !self.full && self.little_space().is_none();
@@ -46,14 +51,17 @@ impl<D: Disk> SegmentLog<D> {
     /// Adds the removals that are due to the log's changes of the next batch.
     pub(super) fn add_removals(&mut self, changes: &mut Vec<Change>, now: Time) {
         let mut count = changes.iter().filter(|it| matches!(it, Change::Create { .. })).count();
-        // A batch that creates a segment is slow already. It removes as many files as it creates
-        // only if the removals would otherwise fall behind.
+        // A batch removes as many files as it creates, so that removals keep up. But such a batch
+        // is slow already, so it removes one less if segments are created more slowly than the
+        // limit.
         if count > 0
             && let Some(previous) = self.removal_clock.created_at.replace(now)
             && self.removal_pause().is_some_and(|pause| now.since(previous) > pause)
         {
             count -= 1;
         }
+
+        // Add one more removal if the pause since the last one is over.
         if self.next_removal().is_some_and(|moment| moment <= now) {
             self.removal_clock.removed_at = Some(now);
             count += 1;
@@ -64,6 +72,7 @@ impl<D: Disk> SegmentLog<D> {
         changes.extend(self.removals(count));
     }
 
+    /// Takes up to `most` obsolete files, and returns the changes that remove them.
     pub(super) fn removals(&mut self, most: usize) -> impl Iterator<Item = Change> + use<'_, D> {
         let removed = self.obsolete_files.len().min(most);
         self.obsolete_files.drain(..removed).map(|file| Change::Remove { file })

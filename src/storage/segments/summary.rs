@@ -46,19 +46,19 @@ pub struct LogSummary {
     /// The index and the members of the last configuration entry.
     members: Option<(Index, Vec<ServerId>)>,
     records: u64,
-    /// The records that are lost, and that others follow.
+    /// The runs of lost records that later records follow.
     holes: Vec<Hole>,
     /// Each file of the log, its size, and the next one if there is a link to it.
     segments: Vec<(FileId, u64, Option<FileId>)>,
-    /// The segments that only the snapshot still needs.
+    /// The segments that the log no longer needs, but that hold chunks of the snapshot.
     kept: Vec<u64>,
     packs: usize,
     /// The end of the log that is cut off when a server starts.
     pub torn: Option<TornTail>,
 }
 
-/// Visits every record of a log in order. Returns a summary, and why a server must not start from
-/// the log, if that is so.
+/// Passes every record of a log to `on_line`, in order. Returns a summary and, if the log or its
+/// chunks are unusable, the error that says why.
 pub(crate) fn summarize(
     disk: &impl DiskFiles,
     identity: &Identity,
@@ -72,6 +72,9 @@ pub(crate) fn summarize(
         on_line(line);
     });
     let corruption = read.err();
+
+    // The first pass stops at corruption. Summarize the log again past its holes, but do not
+    // repeat the lines that were already reported.
     if corruption.as_ref().is_some_and(StorageError::is_corrupted_log)
         && let Ok(log) = CorruptedLog::read(disk, identity)
     {
@@ -96,7 +99,9 @@ impl LogSummary {
     pub fn members(&self) -> Vec<ServerId> {
         let meta = self.snapshot.as_ref().map(|it| &it.meta);
         let in_snapshot = meta.map(|it| (it.last_included.index, it.configuration.members()));
-        self.members.clone().max(in_snapshot).unwrap_or_default().1
+        // Of the two configurations, the one with the higher index is the latest.
+        let (_, members) = self.members.clone().max(in_snapshot).unwrap_or_default();
+        members
     }
 
     /// Visits every record that is left of a corrupted log.
@@ -120,6 +125,7 @@ impl LogSummary {
         self.torn = walked.ok().and_then(|(_, torn)| torn);
     }
 
+    /// Visits every record of an intact log, and then verifies the log and its chunks.
     fn read(
         &mut self,
         disk: &impl DiskFiles,
@@ -135,6 +141,7 @@ impl LogSummary {
             self.records += 1;
             self.visit(file, bytes, record, on_line).is_some()
         })?;
+
         // Recovery reads the files again. Keeping these would take twice the memory that a server
         // needs.
         drop(files);
@@ -142,13 +149,17 @@ impl LogSummary {
         self.torn = found.torn;
         let Position { index: base, .. } = found.log.base;
         let last = found.log.last.index;
-        self.entries = (last > base).then(|| base.0 + 1..=last.0).into_iter().collect();
+        self.entries.clear();
+        if last > base {
+            self.entries.push(base.0 + 1..=last.0);
+        }
         let packs = Packs::find(disk, identity, options, &found)?;
         self.kept = packs.kept_segments().collect();
         packs.verify(disk, &found.snapshot)
     }
 
-    /// Reports a record. `None` if it cannot be decoded.
+    /// Adds a record to the summary, and passes it to `on_line`. Returns `None` if it cannot be
+    /// decoded.
     fn visit(
         &mut self,
         file: FileId,
@@ -204,7 +215,8 @@ impl LogSummary {
         Some(())
     }
 
-    /// Reports each entry in a record; the rest of `line` is that of the record.
+    /// Passes each entry of a record to `on_line`. `line` has the location and the number of the
+    /// record.
     fn visit_entries(
         &mut self,
         first: Index,
@@ -232,7 +244,8 @@ impl LogSummary {
             on_line(&line);
         }
 
-        // The record's entries replace all others from `first` on.
+        // The record's entries replace all others from `first` on. Merge their range with the
+        // ranges that it touches or overlaps.
         let mut start = first.0;
         while let Some(before) = self.entries.pop_if(|it| it.end().saturating_add(1) >= first.0) {
             start = start.min(*before.start());

@@ -26,7 +26,7 @@ impl Drop for Lock {
     }
 }
 
-/// How often to try again while a directory has no owner, but is being inspected.
+/// How many times to retry the lock while it is only shared, as it is during an inspection.
 const RETRIES: u32 = 20;
 
 impl Lock {
@@ -35,8 +35,8 @@ impl Lock {
         Self::acquire_with(directory, || std::thread::sleep(Duration::from_millis(5)))
     }
 
-    /// Acquires the lock. Calls `wait` while an inspection is [looking for an owner](Self::holder),
-    /// for which it shares the lock for a moment.
+    /// Acquires the exclusive lock. An inspection that is [looking for an owner](Self::holder)
+    /// holds a shared lock for a moment. In that case, this function calls `wait` and retries.
     fn acquire_with(directory: &Path, mut wait: impl FnMut()) -> Result<Self, DataDirError> {
         let path = directory.join(LOCK);
         let failed =
@@ -75,8 +75,8 @@ impl Lock {
         Ok(Self(file))
     }
 
-    /// Shares the lock, which also works on a read-only or full disk. A server cannot start meanwhile.
-    /// Returns `None` if there is no lock file, because no server is running then.
+    /// Acquires a shared lock, which also works on a read-only or full disk. A server cannot start
+    /// meanwhile. Returns `None` if there is no lock file, because no server is running then.
     pub(super) fn acquire_to_read(directory: &Path) -> Result<Option<Self>, DataDirError> {
         let path = directory.join(LOCK);
         let failed =
@@ -95,7 +95,8 @@ impl Lock {
         }
     }
 
-    /// Returns whether a process holds a directory right now, and its ID, if that can be read.
+    /// Returns `Some` if a process holds a directory right now, with the process ID if that can be
+    /// read.
     pub(super) fn holder(directory: &Path) -> Option<Option<u32>> {
         let mut file = File::open(directory.join(LOCK)).ok()?;
         match file.try_lock_shared() {
@@ -105,6 +106,7 @@ impl Lock {
     }
 }
 
+/// Reads the owner's process ID from the lock file.
 fn owner(file: &mut File) -> Option<u32> {
     let mut text = String::new();
     file.read_to_string(&mut text).ok()?;

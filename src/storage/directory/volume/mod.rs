@@ -1,6 +1,6 @@
 //! A data directory makes all its system calls through the trait [`Volume`]. `system.rs` passes
 //! them to the operating system, and a simulation serves them from memory. Unless a method says
-//! otherwise, it does what its namesake in [`std::fs`] does.
+//! otherwise, it behaves like the function of the same name in [`std::fs`].
 
 mod lock;
 mod system;
@@ -13,7 +13,7 @@ use super::DataDirError;
 pub(super) use lock::LOCK;
 pub(super) use system::SystemVolume;
 
-/// A file system. It creates files and directories for their owner alone.
+/// A file system. Only the owner has access to the files and directories that it creates.
 pub trait Volume: Send + Sync {
     /// Opens a file, or a directory that is to be synced.
     fn open(&self, path: &Path, access: Access) -> io::Result<Box<dyn VolumeFile>>;
@@ -47,7 +47,7 @@ pub trait Volume: Send + Sync {
         self.lock(directory)
     }
 
-    /// Returns whether a process has locked a directory, and its ID, if that can be read.
+    /// Returns `Some` if a process has locked a directory, with the process ID if that can be read.
     fn holder(&self, directory: &Path) -> Option<Option<u32>>;
 
     /// Returns whether this is a symbolic link. By default, there are none.
@@ -60,7 +60,8 @@ pub trait Volume: Send + Sync {
         one == other
     }
 
-    /// Closes a directory to all users but its owner. By default, there are no others.
+    /// Restricts access to a directory to its owner. The default does nothing, for a volume without
+    /// users.
     fn make_private(&self, _: &Path) -> io::Result<()> {
         Ok(())
     }
@@ -95,7 +96,8 @@ pub struct Metadata {
     pub allocated_bytes: u64,
     /// The user to whom it belongs, if the volume has users.
     pub owner: Option<u32>,
-    /// A number that tells it from a file that replaces it, or 0 if the volume has no such numbers.
+    /// The inode number, which distinguishes the file from a replacement, or 0 if the volume has no
+    /// inodes.
     pub inode: u64,
 }
 
@@ -115,7 +117,7 @@ pub trait VolumeFile: Send {
     /// Changes the size of the file.
     fn set_len(&self, bytes: u64) -> io::Result<()>;
 
-    /// Waits until the file is durable, or the names in the directory are.
+    /// Waits until the file is durable or, for a directory, until its entries are.
     fn sync_all(&self) -> io::Result<()>;
 
     /// Waits until the bytes of the file, and its size, are durable.

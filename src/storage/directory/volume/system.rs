@@ -62,7 +62,9 @@ impl Volume for SystemVolume {
     fn space(&self, path: &Path) -> Option<(u64, u64)> {
         // Some file systems report no size at all.
         let disk = rustix::fs::statvfs(path).ok().filter(|disk| disk.f_blocks > 0)?;
-        Some([disk.f_bavail, disk.f_blocks].map(|it| it.saturating_mul(disk.f_frsize)).into())
+        let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+        let size = disk.f_blocks.saturating_mul(disk.f_frsize);
+        Some((free, size))
     }
 
     fn lock(&self, directory: &Path) -> Result<DirectoryLock, DataDirError> {
@@ -82,7 +84,10 @@ impl Volume for SystemVolume {
     }
 
     fn is_same(&self, one: &Path, other: &Path) -> bool {
-        matches!([one, other].map(fs::canonicalize), [Ok(one), Ok(other)] if one == other)
+        match (fs::canonicalize(one), fs::canonicalize(other)) {
+            (Ok(one), Ok(other)) => one == other,
+            _ => false,
+        }
     }
 
     fn make_private(&self, path: &Path) -> io::Result<()> {

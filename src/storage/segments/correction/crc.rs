@@ -1,4 +1,4 @@
-//! Runs a CRC backwards.
+//! These functions run a CRC backwards, to locate the error in a corrupted record.
 //!
 //! A CRC is linear: the difference between the stored and the computed checksum depends only on the
 //! error, and on its distance from the end. So undoing the CRC's steps, starting from that
@@ -15,6 +15,7 @@ pub(super) fn single_byte_errors(
 ) -> impl Iterator<Item = (usize, u8)> {
     (0..length).rev().filter_map(move |offset| {
         difference = undo_byte(difference);
+        // The error may be in this byte if, at this point, the difference fits into one byte.
         let error = u8::try_from(difference).ok().filter(|error| *error != 0)?;
         Some((offset, error))
     })
@@ -29,6 +30,8 @@ pub(in crate::segments) fn initial_difference(length: usize, difference: u32) ->
 /// Undoes the steps of a CRC for one byte.
 fn undo_byte(mut crc: u32) -> u32 {
     for _ in 0..u8::BITS {
+        // A forward step shifts right, and XORs the polynomial if it shifted out a 1. Only that XOR
+        // can set the top bit, so the top bit says which case to undo.
         crc = if crc >> 31 == 1 { (crc ^ POLYNOMIAL) << 1 | 1 } else { crc << 1 };
     }
     crc

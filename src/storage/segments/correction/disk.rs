@@ -1,5 +1,9 @@
-//! [`CorrectedDisk`] finds the wrong bytes of a disk that can be corrected, and hides them from its
-//! readers. A starting server then writes the right bytes, whereas a salvage leaves the disk as it is.
+//! [`CorrectedDisk`] wraps a disk, finds the corrupted bytes that can be corrected, and returns the
+//! right values to its readers. A starting server then writes those values to the disk, whereas a
+//! salvage leaves the disk as it is.
+//!
+//! A *hole* is a run of records in the log that are invalid, although they are known to have been
+//! durable (`recovery/holes.rs`).
 
 use std::collections::BTreeMap;
 
@@ -31,10 +35,11 @@ impl<D: DiskFiles> CorrectedDisk<D> {
         Self { disk, corrections: Corrections::new() }
     }
 
-    /// Corrects records of the log that are known to have been durable. Any other may be a torn
-    /// write, whose sequence number a later record has used again.
+    /// Corrects the records of the log that are known to have been durable. Any other invalid
+    /// record may be a torn write, and a later record may have reused its sequence number.
     pub(crate) fn correct_log(&mut self, identity: &Identity, options: &Options) {
-        // A hole may go on in the next segment, which only the next walk shows.
+        // Repeat until the log can be recovered or nothing new is corrected. A hole may continue in
+        // the next segment, and that shows only once its first part is corrected.
         while self.corrections.len() < MAX_CORRECTIONS
             && recover(self, identity, options).is_err()
             && let Ok(log) = CorruptedLog::read(self, identity)
@@ -56,8 +61,8 @@ impl<D: DiskFiles> CorrectedDisk<D> {
         }
     }
 
-    /// Returns the bytes in which the headers on the disk differ from those in `log`, whose reader
-    /// has corrected them.
+    /// Returns the corrections for the segments' headers. `CorruptedLog::read` has already
+    /// corrected the headers in `log`, so this compares them with those on the disk.
     fn correct_headers(&self, log: &CorruptedLog) -> Corrections {
         let mut found = Corrections::new();
         for (file, bytes, _) in log.segments() {
@@ -84,13 +89,17 @@ impl<D: DiskFiles> CorrectedDisk<D> {
         let mut at = 0;
         while self.corrections.len() < MAX_CORRECTIONS {
             if let Some(record) = Record::read(bytes, at, crc_seed) {
+                // The record is intact.
                 at = record.end;
             } else if is_zeroed(&bytes[at..]) {
+                // The pack ends here.
                 return;
             } else if let Some(size) = correct_at(file, bytes, at, crc_seed, &mut self.corrections)
             {
+                // The record had one wrong byte.
                 at += size;
             } else if let Some(next) = Record::search(bytes, at, crc_seed, 1).next() {
+                // The record cannot be corrected, so continue after the next intact one.
                 at = next.end;
             } else {
                 return;
@@ -115,7 +124,7 @@ impl<D: DiskFiles> CorrectedDisk<D> {
 }
 
 impl<D: Disk> CorrectedDisk<D> {
-    /// Writes the corrected bytes. Returns the disk, and the places of those bytes.
+    /// Writes the corrected bytes. Returns the disk, and the file and offset of each such byte.
     ///
     /// # Errors
     /// If the disk fails, or is full.
@@ -148,7 +157,8 @@ fn correct_hole(log: &CorruptedLog, hole: Hole, found: &mut Corrections) {
     }
 }
 
-/// Corrects the record at offset `at` of a file, if it can, and returns its size.
+/// Tries to correct the record at offset `at` of a file. On success, adds the correction to `found`
+/// and returns the record's size.
 fn correct_at(
     file: FileId,
     bytes: &[u8],

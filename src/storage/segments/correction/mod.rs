@@ -1,5 +1,5 @@
-//! Corrects a record in which a single byte has changed. A single server may have no other copy of
-//! a record that it needs to start.
+//! This module corrects a record in which a single byte has changed. That matters most in a cluster
+//! of one server, which may have no other copy of a record that it needs to start.
 //!
 //! The record's CRC locates the error (`crc.rs`). But a larger error can have the same CRC as a
 //! small one, so something else must confirm the result:
@@ -23,8 +23,9 @@ use crate::lists::matches_id;
 pub(super) use crc::initial_difference;
 pub(crate) use disk::CorrectedDisk;
 
-/// The size up to which a flipped bit is corrected without confirmation. A random error then passes
-/// for a flipped bit at most once in 65,536 times, and an error of two bits never does.
+/// The size of the largest record in which a flipped bit is corrected without confirmation. A
+/// random error is then mistaken for a flipped bit at most once in 65,536 times, and an error of
+/// two bits never is.
 const MAX_UNCONFIRMED_BYTES: usize = 8 << 10;
 
 /// A record in which one byte was corrected.
@@ -61,14 +62,17 @@ pub(super) fn correct(stored: &[u8], crc_seed: CrcSeed) -> Option<Correction> {
     })
 }
 
-/// Returns the changes of one byte that would give a record of the right length its wrong CRC.
+/// Returns the changes of one byte that would explain a record's wrong CRC, assuming that its
+/// stated length is right.
 fn suspects_by_crc(record: &[u8], crc_seed: CrcSeed) -> impl Iterator<Item = Suspect> {
     let record_size = record.len();
     let difference = record::checksum_difference(record, crc_seed).unwrap_or(0);
 
+    // The stored CRC itself may be wrong, if the difference is confined to one of its bytes.
     let in_crc = difference.to_le_bytes().into_iter().enumerate();
     let in_crc =
         in_crc.filter(move |(offset, bits)| u32::from(*bits) << (8 * offset) == difference);
+    // Or one of the bytes that the CRC covers may be wrong.
     let in_rest = crc::single_byte_errors(record_size.saturating_sub(CRC_BYTES), difference);
     let in_rest = in_rest.map(|(offset, bits)| (CRC_BYTES + offset, bits));
 
@@ -76,8 +80,8 @@ fn suspects_by_crc(record: &[u8], crc_seed: CrcSeed) -> impl Iterator<Item = Sus
     errors.map(move |(offset, flipped_bits)| Suspect { offset, flipped_bits, record_size })
 }
 
-/// Returns the flips of each bit of a record's length, which follows its CRC. The CRC cannot locate
-/// those, because they change which bytes it covers.
+/// Returns one suspect for each bit of a record's length field, which follows its CRC. The CRC
+/// cannot locate a flip there, because the flip changes which bytes the CRC covers.
 fn wrong_lengths(length: u32) -> impl Iterator<Item = Suspect> {
     (0..u32::BITS).map(move |bit| Suspect {
         offset: CRC_BYTES + bit as usize / 8,
@@ -90,17 +94,24 @@ impl Correction {
     /// Returns the bytes of the chunk, if the record is that of a chunk.
     pub(super) fn chunk(&self) -> Option<Bytes> {
         let payload = self.record.payload(&self.bytes);
-        let chunk = payload.get(CHUNK_NAME..).filter(|_| self.record.kind == RecordKind::Chunk)?;
+        if self.record.kind != RecordKind::Chunk {
+            return None;
+        }
+        let chunk = payload.get(CHUNK_NAME..)?;
         Some(self.bytes.slice_ref(chunk))
     }
 
+    /// Returns whether the correction can be trusted, by the table in the module's documentation.
     fn is_confirmed(&self, flipped_bits: u8) -> bool {
         let Self { record, bytes, .. } = self;
         let id = decode_chunk_id(record, bytes);
         let is_likely = flipped_bits.count_ones() == 1 && bytes.len() <= MAX_UNCONFIRMED_BYTES;
 
         match record.kind {
-            RecordKind::Chunk => id.zip(self.chunk()).is_some_and(|(id, it)| matches_id(&id, &it)),
+            RecordKind::Chunk => match (id, self.chunk()) {
+                (Some(id), Some(chunk)) => matches_id(&id, &chunk),
+                _ => false,
+            },
             RecordKind::List => {
                 id.is_some_and(|id| decode_list(&id, record.payload(bytes)).is_some())
             }

@@ -18,8 +18,8 @@ pub(super) struct Chunk {
     pub(super) place: Option<Place>,
 }
 
-/// Chunks by their IDs. A hash table that grows moves all that it has in one step, so there is one
-/// for each first byte of an ID.
+/// Chunks by their IDs. A hash table that grows rehashes all its entries at once, which would stall
+/// the server. So the index is split into 256 *shards*, by the first byte of the ID.
 #[derive(Default)]
 pub(super) struct Chunks {
     /// All 256 shards, or none until the first chunk is added.
@@ -39,11 +39,13 @@ impl Chunks {
         self.get(id)?.place
     }
 
-    /// Returns the next chunk of a round through all. The lowest byte of the cursor is the number
-    /// of a shard, and the rest says how many of its chunks are left.
+    /// Returns the next chunk of an endless cycle through all chunks. The lowest byte of the cursor
+    /// is the number of a shard, and the other bytes say how many of that shard's chunks are left
+    /// to visit.
     ///
-    /// A shard is visited from its end. A removal moves its last chunk forward, so one may come
-    /// twice in a round, but none is missed that was there all the time.
+    /// Each shard is visited from its end, because a removal moves the shard's last chunk into the
+    /// gap. A chunk may therefore come twice in a cycle, but no chunk is missed that exists
+    /// throughout it.
     pub(super) fn next(&self, cursor: &mut u64) -> Option<ChunkId> {
         let mut number = *cursor as u8;
         let mut left = *cursor >> u8::BITS;
@@ -64,7 +66,7 @@ impl Chunks {
         self.shards.iter().flatten().filter(|(_, it)| it.place.is_none()).map(|(id, _)| id)
     }
 
-    /// Returns a chunk, which is added if it is not known.
+    /// Returns the index entry of a chunk, and adds an empty one if the chunk is not known.
     pub(super) fn entry(&mut self, id: ChunkId) -> &mut Chunk {
         self.shards.resize_with(1 << u8::BITS, Shard::default);
         self.shards[usize::from(id.0[0])].entry(id).or_default()
@@ -75,7 +77,10 @@ impl Chunks {
         let shard = &mut self.shards[usize::from(id.0[0])];
         let (number, _, chunk) = shard.get_full_mut(id).expect("invariant: it is referenced");
         chunk.references -= 1;
-        (chunk.references == 0).then(|| shard.swap_remove_index(number))?.map(|(_, chunk)| chunk)
+        if chunk.references > 0 {
+            return None;
+        }
+        shard.swap_remove_index(number).map(|(_, chunk)| chunk)
     }
 }
 

@@ -41,16 +41,20 @@ impl Pack {
     }
 }
 
-/// All files that contain chunks. The sums and the sets leave out segments that the log still
-/// needs.
+/// All files that contain chunks. Only `packs` includes the segments that the log still needs; the
+/// other fields leave them out.
 #[derive(Default)]
 pub(super) struct Files {
     packs: BTreeMap<FileId, Pack>,
     /// The files without live chunks.
     empty: BTreeSet<FileId>,
+    /// The files, each after its number of dead bytes, so that they sort by that number.
     by_dead_bytes: BTreeSet<(u64, FileId)>,
+    /// The total size of the files.
     pub(super) bytes: u64,
+    /// The total of their live bytes.
     pub(super) live: u64,
+    /// The total of their dead bytes.
     pub(super) dead: u64,
 }
 
@@ -76,39 +80,45 @@ impl Files {
     /// Adds a file that is not known yet.
     pub(super) fn insert(&mut self, file: FileId, pack: Pack) {
         self.packs.insert(file, pack);
-        self.count(file, true);
+        self.add_to_totals(file);
     }
 
     pub(super) fn remove(&mut self, file: FileId) {
-        self.count(file, false);
+        self.remove_from_totals(file);
         self.packs.remove(&file);
     }
 
-    /// Changes a file, if it is known.
+    /// Changes the entry of a file, if it is known, and keeps the totals up to date.
     pub(super) fn update<T>(
         &mut self,
         file: FileId,
         change: impl FnOnce(&mut Pack) -> T,
     ) -> Option<T> {
-        self.count(file, false);
+        self.remove_from_totals(file);
         let changed = self.packs.get_mut(&file).map(change);
-        self.count(file, true);
+        self.add_to_totals(file);
         changed
     }
 
-    /// Adds a file to the sums and the sets, or takes it out of them.
-    fn count(&mut self, file: FileId, add: bool) {
+    /// Adds a file to the totals and the sets, unless the log still needs it.
+    fn add_to_totals(&mut self, file: FileId) {
         let Some(pack) = self.packs.get(&file).filter(|pack| !pack.in_log) else { return };
-        let apply = if add { u64::wrapping_add } else { u64::wrapping_sub };
-        self.bytes = apply(self.bytes, pack.bytes);
-        self.live = apply(self.live, pack.live);
-        self.dead = apply(self.dead, pack.dead());
-        if add {
-            self.by_dead_bytes.insert((pack.dead(), file));
-            self.empty.extend((pack.live == 0).then_some(file));
-        } else {
-            self.by_dead_bytes.remove(&(pack.dead(), file));
-            self.empty.remove(&file);
+        self.bytes = self.bytes.wrapping_add(pack.bytes);
+        self.live = self.live.wrapping_add(pack.live);
+        self.dead = self.dead.wrapping_add(pack.dead());
+        self.by_dead_bytes.insert((pack.dead(), file));
+        if pack.live == 0 {
+            self.empty.insert(file);
         }
+    }
+
+    /// Undoes `add_to_totals`.
+    fn remove_from_totals(&mut self, file: FileId) {
+        let Some(pack) = self.packs.get(&file).filter(|pack| !pack.in_log) else { return };
+        self.bytes = self.bytes.wrapping_sub(pack.bytes);
+        self.live = self.live.wrapping_sub(pack.live);
+        self.dead = self.dead.wrapping_sub(pack.dead());
+        self.by_dead_bytes.remove(&(pack.dead(), file));
+        self.empty.remove(&file);
     }
 }

@@ -11,8 +11,11 @@
 //! each [list](crate::lists), states where its chunks in the log are. A segment that the log no
 //! longer needs is kept like a pack while it contains such chunks.
 //!
-//! `chunks.rs` and `files.rs` have the tables, `garbage.rs` frees space, and `scan.rs` finds
-//! everything again when a server starts. Nothing else visits all chunks or all files.
+//! A chunk that is put is first *waiting* in memory, then *in flight* in a batch, and finally has a
+//! [`Place`] on the disk. New records go to the *open* pack.
+//!
+//! `chunks.rs` indexes the chunks and `files.rs` the files, `garbage.rs` frees space, and `scan.rs`
+//! rebuilds both indexes when a server starts. No other code iterates over all chunks or all files.
 
 mod chunks;
 mod files;
@@ -46,6 +49,7 @@ const CHUNK_HEAD: usize = HEAD + CHUNK_NAME;
 /// The maximum size of the chunks in a batch, if there is more than one.
 const BATCH_BYTES: u64 = 1 << 20;
 
+/// The chunks of a segment log: where they are, and which are waiting to be written.
 pub(super) struct Packs {
     identity: Identity,
     pack_bytes: u64,
@@ -53,7 +57,8 @@ pub(super) struct Packs {
     chunks: Chunks,
     /// The bytes of every list that is stored, whether it is on the disk yet or not.
     lists: BTreeMap<ChunkId, Bytes>,
-    /// The chunks that were put, by generation.
+    /// The chunks that are referenced because they were put, grouped by generation, which is the
+    /// number of snapshots that were saved before the put.
     held: VecDeque<(u64, Vec<ChunkId>)>,
     /// The references that are yet to be removed.
     released: Vec<Vec<ChunkId>>,
@@ -68,15 +73,19 @@ pub(super) struct Packs {
     in_flight: Vec<(Option<ChunkId>, Place)>,
     /// The pack that is being written.
     open: Option<FileId>,
+    /// The number of the next pack file.
     next_pack: u64,
+    /// The last chunk write.
     put: ChunkWrite,
+    /// Every chunk write up to this one is durable.
     pub(super) durable: ChunkWrite,
     /// Whether chunks were dropped or moved since the last
     /// [`collect_garbage`](Self::collect_garbage).
     has_garbage: bool,
     /// How many bytes of new files fit on the disk, if space is short.
     little_space: Option<u64>,
-    /// The first place found that contains no valid chunk, and may have contained one.
+    /// The first file and offset at which the scan found no valid chunk, although one may have been
+    /// there.
     unreadable: Option<(FileId, u64)>,
     /// The last chunk that the operating system failed to read, and its error.
     refused: RefCell<Option<(ChunkId, DiskError)>>,
@@ -84,12 +93,14 @@ pub(super) struct Packs {
     lost_chunks: BTreeSet<ChunkId>,
 }
 
+/// Where a chunk is on the disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Place {
+    /// The file, which is a segment if the chunk is a slice of a payload in the log.
     pack: FileId,
-    /// The offset of its first byte.
+    /// The offset of the chunk's first byte.
     at: u64,
-    /// The length of what follows its ID in its record.
+    /// The length of the chunk. For a list, this includes the locations that follow its IDs.
     length: usize,
 }
 
@@ -98,7 +109,7 @@ impl Place {
         record_bytes(self.length)
     }
 
-    /// Where its record begins; in a segment, where the chunk itself does.
+    /// Returns the offset of the chunk's record in a pack, or of the chunk itself in a segment.
     fn record_at(&self) -> u64 {
         match self.pack {
             FileId::Log(_) => self.at,
@@ -106,7 +117,7 @@ impl Place {
         }
     }
 
-    /// Reads the payload of its record in a pack, if the checksum is right.
+    /// Reads the payload of the chunk's record in a pack, if the checksum is right.
     fn read_record(&self, disk: &impl DiskFiles, identity: &Identity) -> Option<Bytes> {
         let at = self.record_at();
         let length = self.record_bytes() as usize;
@@ -116,6 +127,7 @@ impl Place {
     }
 }
 
+/// Returns the size of the record for a chunk of this length.
 fn record_bytes(chunk: usize) -> u64 {
     record::size(CHUNK_NAME + chunk) as u64
 }
@@ -194,7 +206,10 @@ impl Packs {
         if is_list(id) {
             return self.lists.get(id);
         }
-        self.waiting.get(id).or_else(|| Some(&self.unsynced.get(id)?.0))
+        if let Some(bytes) = self.waiting.get(id) {
+            return Some(bytes);
+        }
+        self.unsynced.get(id).map(|(bytes, _)| bytes)
     }
 
     /// Reads part of a chunk, if it is stored. Does not verify it.
@@ -232,7 +247,8 @@ impl Packs {
     pub(super) fn reconstruct(&self, disk: &impl DiskFiles, id: &ChunkId) -> Option<Bytes> {
         let place = self.chunks.place(id).filter(|it| matches!(it.pack, FileId::Pack(_)))?;
         let at = place.record_at();
-        // The wrong byte may be in the length from which the place was derived.
+        // Read enough for the longest chunk, because the wrong byte may be in the record's length,
+        // from which `place.length` was taken.
         let longest = record_bytes(place.length.max(MAX_CHUNK_BYTES));
         let stored = disk.read_range(place.pack, at, longest as usize).ok()?;
 
@@ -240,8 +256,8 @@ impl Packs {
         correct(&stored, crc_seed)?.chunk().filter(|chunk| matches_id(id, chunk))
     }
 
-    /// Returns whether the record of a list is on the disk, and corrupted. Nothing but the next
-    /// start would notice.
+    /// Returns whether the record of a list is on the disk, and corrupted. Lists are read from
+    /// memory, so without this check only the next start would notice.
     pub(super) fn is_list_corrupted(&self, disk: &impl DiskFiles, id: &ChunkId) -> bool {
         self.chunks.place(id).is_some_and(|place| place.read_record(disk, &self.identity).is_none())
     }
@@ -268,8 +284,9 @@ impl Packs {
         named.into_iter().filter(|id| self.read(disk, id).is_none())
     }
 
-    /// Returns the error for a chunk that cannot be read: where it was or, if the operating system
-    /// failed to read it, that error, which says nothing about the chunk.
+    /// Returns the error for a chunk that cannot be read, with the chunk's location. If the
+    /// operating system failed the read, returns that error instead, because the chunk may well be
+    /// intact.
     pub(super) fn lost(&self, chunk: ChunkId) -> StorageError {
         if let Some((_, error)) = self.refused.take().filter(|(refused, _)| *refused == chunk) {
             return error.into();
@@ -284,8 +301,9 @@ impl Packs {
         Some(segment)
     }
 
-    /// Stores a chunk. If it is in the log already, it stays there. The record of the next snapshot
-    /// comes after it, so the chunk is durable when the snapshot is.
+    /// Stores a chunk. If its bytes are in the log at `location`, they are not written again. The
+    /// record of the next snapshot comes later in the log, so the chunk is durable when the
+    /// snapshot is.
     pub(super) fn put(
         &mut self,
         id: ChunkId,
@@ -293,10 +311,12 @@ impl Packs {
         generation: u64,
         location: Option<LogLocation>,
     ) -> ChunkWrite {
-        // A chunk that is referenced already goes to a pack: a list that names it would not state
-        // its place in the log.
-        let location = location.filter(|_| self.chunks.get(&id).is_none() && !is_list(&id));
-        if let Some(LogLocation { segment, at, sequence }) = location {
+        // Only a new chunk can stay in the log. One that is referenced already goes to a pack,
+        // because an existing list that names it does not state its place in the log.
+        if let Some(LogLocation { segment, at, sequence }) = location
+            && self.chunks.get(&id).is_none()
+            && !is_list(&id)
+        {
             let pack = FileId::Log(segment);
             let length = bytes.len();
             if self.files.get(pack).is_none() {
@@ -311,13 +331,14 @@ impl Packs {
         self.put
     }
 
-    /// Writes a chunk to a pack, even if it is stored already: it cannot be read where it is.
+    /// Writes a chunk to a pack, even if it is stored already. This repairs an unreadable copy.
     pub(super) fn replace(&mut self, id: ChunkId, bytes: Bytes, generation: u64) -> ChunkWrite {
         self.hold(id, generation);
         if is_list(&id) {
-            // The bytes may be part of a larger message.
+            // Copy the bytes, so that they do not keep a larger message in memory.
             self.add_list(id, Bytes::copy_from_slice(&bytes));
         }
+        // A placeholder for a lost chunk that is still waiting gives way to the new bytes.
         if self.waiting.get(&id).is_some_and(|waiting| is_placeholder(&id, waiting)) {
             self.stop_writing(&id);
             self.queue.retain(|(queued, _)| *queued != id);
@@ -329,6 +350,7 @@ impl Packs {
         self.put
     }
 
+    /// Keeps a new list in memory, and adds a reference to each chunk in it.
     fn add_list(&mut self, id: ChunkId, list: Bytes) {
         if !self.lists.contains_key(&id) {
             self.retain(listed(&list));
@@ -337,12 +359,14 @@ impl Packs {
     }
 
     /// Forgets the bytes of a chunk that is not on the disk yet. If the chunk is put again, it is
-    /// written again: a list may state other places by then.
+    /// written again, because the record of a list may have to state other locations by then.
     fn stop_writing(&mut self, id: &ChunkId) {
         let Some(bytes) = self.waiting.remove(id) else { return };
         self.waiting_bytes -= bytes.len() as u64;
         for (in_flight, _) in &mut self.in_flight {
-            in_flight.take_if(|it| it == id);
+            if *in_flight == Some(*id) {
+                *in_flight = None;
+            }
         }
     }
 
@@ -421,10 +445,13 @@ impl Packs {
     /// Adds waiting chunks to a batch. Adds none while the chunks of an earlier batch are not on
     /// the disk, because that batch is retried.
     pub(super) fn fill(&mut self, batch: &mut Vec<Change>) {
+        if !self.in_flight.is_empty() {
+            return;
+        }
+
         let mut bytes = 0;
-        while self.in_flight.is_empty() || bytes > 0 {
-            // Take the next chunk if it fits. The first chunk of a batch always does.
-            let Some((id, _)) = self.queue.front().copied() else { break };
+        // Take chunks from the queue while they fit. The first chunk of a batch always does.
+        while let Some((id, _)) = self.queue.front().copied() {
             let chunk = self.waiting[&id].clone();
             let (kind, length) = if is_list(&id) {
                 (RecordKind::List, list_length(&chunk))
@@ -441,8 +468,8 @@ impl Packs {
             let place = Place { pack: file, at: at + CHUNK_HEAD as u64, length };
             self.in_flight.push((Some(id), place));
 
-            // Encode the record. That of a list also states which of its chunks are in the log, and
-            // where.
+            // Encode the record. The record of a list also states which of its chunks are in the
+            // log, and where.
             let crc_seed = CrcSeed::new(&self.identity, file);
             let in_log = |id: &ChunkId| match self.chunks.place(id)? {
                 Place { pack: FileId::Log(segment), at, length } => Some((segment, at, length)),
@@ -453,7 +480,8 @@ impl Packs {
                 _ => encode_chunk(out, id, &chunk),
             };
 
-            // Consecutive records in the same pack share one write.
+            // Consecutive records in the same pack share one write. Packs have no sequence numbers,
+            // so every record is number 1, with nothing synced before it.
             match batch.last_mut() {
                 Some(Change::Write { file: last, bytes: Buffer::Owned(bytes), .. })
                     if *last == file =>
@@ -480,9 +508,12 @@ impl Packs {
             self.files.update(file, |pack| pack.used += size);
             return (file, used);
         }
+
+        // The previous pack is not closed, so its unused end does not count as dead. Otherwise, two
+        // chunks that do not fit into one pack would be rewritten in turn, without end.
+        //
+        // On a disk with little space, the new pack is only as large as the waiting chunks.
         let mut bytes = self.pack_bytes;
-        // The unused end of the pack before does not count as dead. Two chunks that do not fit into
-        // one pack would otherwise be rewritten in turn, without end.
         if self.little_space.is_some() {
             let waiting = self.queue.iter().map(|(id, _)| record_bytes(self.waiting[id].len()));
             bytes = (size + waiting.sum::<u64>()).clamp(bytes / SHORT_FILE_PART, bytes);
@@ -522,8 +553,9 @@ impl Packs {
         self.update_durable();
     }
 
-    /// Takes back the chunks in flight, for which there was no space, if any of them was dropped
-    /// meanwhile: the others may fit without it. Returns whether it did.
+    /// Moves the chunks in flight, for which there was no space, back to the queue if any of them
+    /// was dropped meanwhile, because the others may fit without it. Returns whether they were
+    /// moved.
     pub(super) fn withdraw(&mut self) -> bool {
         if self.in_flight.iter().all(|(id, _)| id.is_some()) {
             return false;
@@ -549,6 +581,7 @@ impl Packs {
         }
     }
 
+    /// Records that a chunk is at this place. Its previous copy, if it has one, becomes dead.
     fn add_place(&mut self, id: ChunkId, place: Place) {
         self.files.update(place.pack, |pack| {
             pack.live += place.record_bytes();
@@ -559,6 +592,7 @@ impl Packs {
         }
     }
 
+    /// Counts the bytes at this place as dead.
     fn release_place(&mut self, place: Place) {
         self.has_garbage = true;
         self.files.update(place.pack, |pack| pack.live -= place.record_bytes());

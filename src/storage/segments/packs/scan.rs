@@ -5,9 +5,9 @@
 //! its lists say where their chunks in the log are. Packs are read completely only if one of the
 //! snapshot's chunks is not found like this.
 //!
-//! Of several intact records of a list, the last one counts: the chunks may have been elsewhere
-//! when the others were written. For that reason, too, a list that the snapshot does not reference
-//! is not kept.
+//! If a list has several intact records, the last one is used, because the list's chunks may have
+//! moved since the others were written. For the same reason, a list that the snapshot does not
+//! reference is not kept.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,8 +30,10 @@ const READ_AHEAD: u64 = 16 << 10;
 /// How much of the packs is read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum ScanDepth {
+    /// Only the header of each record.
     Headers,
-    /// Everything: finds the chunks behind a corrupted header, and where the corruption is.
+    /// Every record in full. This finds the chunks after a corrupted header, and locates the
+    /// corruption.
     Records,
 }
 
@@ -58,10 +60,14 @@ impl Packs {
             let in_log = packs.find_lists(disk, log, &found);
             let gone = packs.find_in_log(disk, log, in_log)?;
             packs.find_in_packs(disk, found, options.unreferenced_bytes, depth);
+
+            // If a chunk has vanished from the log and has no copy in a pack, note where it was.
             let lost = gone.into_iter().filter(|(id, _)| !packs.has(id));
-            packs.unreadable = packs.unreadable.or(lost.map(|(_, it)| (it.pack, it.at)).min());
+            let first_lost = lost.map(|(_, place)| (place.pack, place.at)).min();
+            packs.unreadable = packs.unreadable.or(first_lost);
             Ok::<_, DiskError>(packs)
         };
+
         let packs = find(ScanDepth::Headers)?;
         if !packs.lacks_chunk() {
             return Ok(packs);
@@ -133,7 +139,7 @@ impl Packs {
             copies.entry(*id).or_default().push(*place);
         }
 
-        // Walk the tree of lists. Of several records of a list, the last intact one counts.
+        // Walk the tree of lists, and use the last intact record of each.
         self.retain(snapshot.chunks.iter().copied());
         let mut wanted: Vec<_> = snapshot.chunks.iter().copied().filter(is_list).collect();
         while let Some(id) = wanted.pop() {
@@ -152,14 +158,15 @@ impl Packs {
         in_log
     }
 
-    /// Adds the chunks that are in the log, except those whose segment has been removed or
-    /// truncated, which are returned. They may have been rewritten to a pack.
+    /// Adds the chunks that are in the log. Returns those whose segment has been removed or
+    /// truncated instead of adding them; they may have been rewritten to a pack.
     fn find_in_log(
         &mut self,
         disk: &impl DiskFiles,
         log: &RecoveredLog,
         in_log: Vec<(ChunkId, Place)>,
     ) -> Result<Vec<(ChunkId, Place)>, DiskError> {
+        // The size of each existing file is looked up, and the file registered, on first use.
         let mut sizes: BTreeMap<_, _> = disk.files()?.into_iter().map(|it| (it, None)).collect();
         let mut gone = Vec::new();
         for (id, place @ Place { pack: file, at, length }) in in_log {
@@ -183,8 +190,9 @@ impl Packs {
         Ok(gone)
     }
 
-    /// Adds the chunks in the packs. Those that the snapshot does not reference are kept as far as
-    /// they fit into `spare` bytes, and all of them if it is not known what it references.
+    /// Adds the chunks in the packs. Chunks that the snapshot does not reference are kept up to a
+    /// total of `spare` bytes. If a list is lost, all are kept, because any of them may be
+    /// referenced.
     fn find_in_packs(
         &mut self,
         disk: &impl DiskFiles,
@@ -198,10 +206,10 @@ impl Packs {
             if known.is_none() && spare < place.record_bytes() {
                 continue;
             }
-            // A referenced chunk was durable before the snapshot. What a crash tore is another
-            // copy of one, or not referenced yet.
+            // The first copy of a referenced chunk was durable before the snapshot. A further copy,
+            // or an unreferenced chunk, may have been torn by a crash, so verify its hash.
             let was_durable = known.is_some_and(|chunk| chunk.place.is_none());
-            if depth == ScanDepth::Headers && !was_durable && !place.has(disk, &id) {
+            if depth == ScanDepth::Headers && !was_durable && !place.holds_intact(disk, &id) {
                 continue;
             }
             if known.is_none() {
@@ -213,7 +221,8 @@ impl Packs {
     }
 }
 
-/// Returns the chunks and the lists of a snapshot, as far as these lists lead.
+/// Returns the chunks and the lists of a snapshot. The contents of a list that is not in `lists`
+/// are left out.
 pub(super) fn reachable(
     snapshot: &Snapshot,
     lists: &BTreeMap<ChunkId, Bytes>,
@@ -229,7 +238,8 @@ pub(super) fn reachable(
 }
 
 impl Place {
-    fn has(&self, disk: &impl DiskFiles, id: &ChunkId) -> bool {
+    /// Reads the bytes at this place, and returns whether they match the chunk's hash.
+    fn holds_intact(&self, disk: &impl DiskFiles, id: &ChunkId) -> bool {
         let bytes = disk.read_range(self.pack, self.at, self.length);
         bytes.is_ok_and(|bytes| matches_id(id, &bytes))
     }
@@ -265,6 +275,7 @@ fn read_headers(
         let bytes = place.record_bytes();
         at += bytes;
         read = read.slice(read.len().min(bytes as usize)..);
+        // After a short record, more short ones are likely, so read several headers at once.
         wanted = if bytes < READ_AHEAD / 2 { READ_AHEAD } else { CHUNK_HEAD as u64 };
         if at <= size {
             found.push((id, place));
@@ -273,6 +284,7 @@ fn read_headers(
     Ok(())
 }
 
+/// Finds every intact record in a pack, including those after corrupted bytes.
 fn read_pack(identity: &Identity, file: FileId, bytes: &[u8]) -> PackContents {
     let crc_seed = CrcSeed::new(identity, file);
     let mut contents = PackContents { chunks: Vec::new(), unreadable: None };
@@ -280,22 +292,24 @@ fn read_pack(identity: &Identity, file: FileId, bytes: &[u8]) -> PackContents {
     loop {
         let next = Record::read(bytes, at, crc_seed);
         let next = next.or_else(|| {
-            // Most packs end in zeros.
+            // Most packs end in zeros. Anything else is corruption, so search for the next record.
             let rest = &bytes[at..];
             let place = at + rest.iter().position(|byte| *byte != 0)?;
             contents.unreadable.get_or_insert(at as u64);
             Record::search(bytes, place / 8 * 8, crc_seed, 1).next()
         });
         let Some(record) = next else { return contents };
-        if let Some(id) = decode_chunk_id(&record, bytes).filter(|_| record.kind.is_in_packs()) {
+        if let Some(id) = decode_chunk_id(&record, bytes)
+            && record.kind.is_in_packs()
+        {
             contents.chunks.push((id, record));
         }
         at = record.end;
     }
 }
 
-/// Returns the records of those chunks and lists of a disk's snapshot that are in the packs only
-/// once.
+/// Returns the records of the snapshot's chunks and lists that have exactly one copy in the packs.
+/// The simulation corrupts these.
 ///
 /// # Errors
 /// If the disk is corrupted already.

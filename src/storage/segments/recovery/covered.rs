@@ -1,16 +1,17 @@
-//! Lets a file server start from a corrupted disk: it [corrects](crate::segments::correction) the
-//! records that it can, and does without corrupted entries that its snapshot covers.
+//! This module lets a server of the file store start from a corrupted disk. It
+//! [corrects](crate::segments::correction) the records that it can, and drops corrupted entries
+//! that the snapshot covers.
 //!
-//! The contents of files stay in the log's segments, so the most recent ones are in records that a
-//! start reads. Corruption of such a content must cost one file, and not the server. Recovery
-//! therefore skips the [holes](super::holes) of the log, and drops the entries up to the snapshot,
-//! as compaction would. It refuses the log unless the hole is known to have had nothing else that
-//! still counts:
+//! The contents of files stay in the log's segments, so the most recent contents are in records
+//! that recovery reads. Corruption there should cost one file, and not the whole server. Recovery
+//! therefore skips the [holes](super::holes) of the log, which are runs of lost records, and drops
+//! the entries up to the snapshot, as compaction would. It refuses the log unless each hole is
+//! known to have held nothing that is still needed:
 //!
-//! - A hole that is not one record of entries may have had a vote or a snapshot. So a snapshot must
-//!   follow it, which repeats the vote.
+//! - A hole that is not one record of entries may have held a vote or a snapshot. So a snapshot
+//!   must follow it, which repeats the vote.
 //! - The entries that follow the last hole must begin no later than right after the snapshot. If
-//!   none follow, the lengths in the hole must show that the snapshot covers its entries.
+//!   none follow, the length fields in the hole must show that the snapshot covers its entries.
 
 use std::collections::BTreeMap;
 
@@ -30,9 +31,10 @@ use crate::segments::record::{Record, RecordKind};
 use crate::segments::{CorrectedDisk, Options, SegmentLog};
 use crate::{DiskFiles, FileId, StorageError};
 
-/// The holes that a walk passes, by the segment and the offset at which they begin.
+/// The holes that recovery skips, by the segment and the offset at which they begin.
 pub(super) type Skips = BTreeMap<(u64, usize), Skip>;
 
+/// A hole, and where recovery continues after it.
 #[derive(Clone, Copy)]
 pub(super) struct Skip {
     hole: Hole,
@@ -64,6 +66,8 @@ impl<D: Disk> SegmentLog<D> {
         let skipped = std::mem::take(&mut found.skipped);
         let mut log = Self::with_packs(disk, identity, options, found, packs);
         log.corrected = corrected;
+
+        // Report the chunks that were lost with the skipped records.
         for (segment, range) in skipped {
             log.segments.note_corruption(segment);
             log.packs.check_range(&log.disk, segment, &range);
@@ -111,6 +115,7 @@ fn recover_without_corrupted_entries(
     }
 }
 
+/// Walks through the log, and returns each hole with the offset of the record that follows it.
 fn find_holes(
     disk: &impl DiskFiles,
     identity: &Identity,
@@ -134,8 +139,8 @@ fn find_holes(
 }
 
 impl LogFiles {
-    /// Passes the hole after `end`, if there is one. Returns a record that stands for it, and the
-    /// end of the log after it.
+    /// Skips the hole after `end`, if there is one. Returns a placeholder record that spans the
+    /// hole, and the end of the log after it.
     pub(super) fn pass_hole(&self, end: LogEnd) -> Option<(Record, LogEnd)> {
         let file = &self.files[end.place];
         let Skip { hole, next_record } = *self.skips.get(&(file.number, end.at))?;
@@ -155,7 +160,7 @@ impl LogFiles {
         Some((record, reached))
     }
 
-    /// Returns the hole for which this record stands, if it is no real one.
+    /// Returns the hole that this record spans, if it is a placeholder from `pass_hole`.
     pub(super) fn hole_at(&self, segment: u64, record: &Record) -> Option<Hole> {
         let skip = self.skips.get(&(segment, record.at))?;
         (skip.hole.last == record.sequence).then_some(skip.hole)
@@ -163,10 +168,11 @@ impl LogFiles {
 }
 
 impl Replay {
-    /// Passes a hole, and keeps track of what it may have changed.
+    /// Skips a hole, and keeps track of what it may have changed.
     pub(super) fn skip(&mut self, segment: u64, record: &Record, hole: Hole) {
         let before = self.last_written.unwrap_or(self.log.last.index);
-        // The first index in the hole may be wrong, but its entries continue or replace earlier ones.
+        // Compute an upper bound for the last index. The first index in the hole may be corrupted,
+        // but the hole's entries can only continue or replace earlier ones.
         let count = match hole.content {
             Content::Entries(_, count) => count,
             _ => u64::MAX,
@@ -200,11 +206,15 @@ impl Replay {
             return false;
         }
 
+        // If no entries follow the last hole, the snapshot must cover all that the hole may have
+        // held.
         if self.is_after_skipped {
             let are_all_covered = self.last_written <= Some(covered.index);
             self.restart(MemoryLog::starting_after(covered));
             return are_all_covered;
         }
+
+        // Otherwise, the entries after the last hole must reach back to the snapshot.
         if !(self.log.base.index..=self.log.last.index).contains(&covered.index) {
             return false;
         }

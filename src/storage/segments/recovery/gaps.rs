@@ -1,5 +1,6 @@
-//! Recovers a log for a salvage although entries after its snapshot are lost. Otherwise, one bad
-//! sector among the recent writes of a single server would cost all of its files.
+//! This module recovers a log for a salvage although entries after its snapshot are lost.
+//! Otherwise, one bad sector among the recent writes of a single server would cost all of its
+//! files.
 //!
 //! Recovery takes the latest snapshot that it can read, and puts a no-op in the place of each later
 //! entry that it cannot. The result is a state that the cluster may never have had. So no server
@@ -19,15 +20,16 @@ use crate::memory_log::MemoryLog;
 use crate::segments::payload::{SnapshotRecord, Vote, decode_entries};
 use crate::segments::record::{Record, RecordKind};
 
-/// The most entries that are replaced by no-ops. A longer gap is not one of a few bad sectors.
+/// The most entries that are replaced by no-ops. A few bad sectors cannot explain a longer gap.
 const MAX_LOST_ENTRIES: u64 = 1 << 20;
 
 /// Which losses a salvage accepts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Tolerance {
-    /// Only chunks of the snapshot, all of which its report names.
+    /// Only chunks of the snapshot may be lost. The salvage's report names each of them.
     Chunks,
-    /// Also lists of chunks, and records of the log. Only the file store can report what they cost.
+    /// Lists of chunks and records of the log may be lost too. Only the file store can report the
+    /// effects of that.
     Structure,
 }
 
@@ -40,23 +42,26 @@ pub struct LostEntries {
     pub count: u64,
 }
 
-/// The result of the valid records so far.
+/// The state that results from replaying the valid records so far.
 #[derive(Default)]
 struct Replay {
     vote: Option<Vote>,
     snapshot: Option<SnapshotRecord>,
     entries: BTreeMap<Index, Entry>,
-    /// Whether a hole after the last record of entries may have had further ones.
+    /// Whether a hole (a run of lost records) after the last record of entries may have held
+    /// further entries.
     is_end_lost: bool,
 }
 
 impl Replay {
+    /// Replays a record. Returns `None` if it cannot be decoded.
     fn visit(&mut self, bytes: &Bytes, record: &Record) -> Option<()> {
         match record.kind {
             RecordKind::Header | RecordKind::SyncMark => {}
             RecordKind::Vote => self.vote = Some(Vote::of(record, bytes)?),
             RecordKind::Entries => {
                 let (first, entries) = decode_entries(record, bytes)?;
+                // The record replaces all entries from `first` on.
                 self.entries.split_off(&first);
                 self.entries.extend((first.0..).map(Index).zip(entries.iter().cloned()));
                 self.is_end_lost = false;
@@ -80,7 +85,8 @@ impl Replay {
     }
 }
 
-/// Recovers what is left of a corrupted log, if that includes a snapshot and the end of the log.
+/// Recovers what is left of a corrupted log. Returns `None` if no snapshot or not the end of the
+/// log is left, or if too many entries are lost.
 pub(super) fn recover_with_gaps(
     disk: &impl DiskFiles,
     identity: &Identity,
@@ -114,7 +120,9 @@ pub(super) fn recover_with_gaps(
         entries.push(entry);
         log.append(next, entries.into());
     }
-    lost.add(log.last.index.next(), state.is_end_lost.into());
+    if state.is_end_lost {
+        lost.add(log.last.index.next(), 1);
+    }
 
     // The latest vote may be lost, and the new cluster's term must be above those of all entries.
     let mut vote = state.vote?;

@@ -2,8 +2,11 @@
 //! inspection or a salvage can use the rest.
 //!
 //! A *hole* is a run of sequence numbers without a valid record, although a later record states
-//! that the first of them was fsynced. The log continues with the next valid record, unless that
-//! may be left over from a torn tail, whose numbers were used again in a later file.
+//! that the first of them was fsynced. After a hole, the walk continues with the next valid record.
+//! The exception is a *doubtful* record: one that may be left over from a torn tail, so that a
+//! later file may have reused its sequence number.
+//!
+//! The *salt* is a random input to every record's checksum, and is stored in the segments' headers.
 
 use bytes::Bytes;
 use jangada_raft::Index;
@@ -22,7 +25,7 @@ const MAX_SALT_CANDIDATES: usize = 16;
 /// The files of a corrupted log, in memory.
 pub(in crate::segments) struct CorruptedLog {
     pub(in crate::segments) files: LogFiles,
-    /// The last byte that the disk did not return.
+    /// The file and offset of the last byte that the disk failed to read.
     unreadable: Option<(FileId, u64)>,
 }
 
@@ -128,15 +131,16 @@ impl CorruptedLog {
         Ok((end, self.files.check_tail(end)?))
     }
 
-    /// Returns the sequence number from which on the records of a file may be left over from a torn
-    /// tail. A record is beyond doubt if all before it were synced, or if it precedes the next
-    /// header.
+    /// Returns the lowest sequence number at which a record of this file may be left over from a
+    /// torn tail. A record is beyond doubt if all records before it were synced, or if its number
+    /// is below that of the next segment's header.
     fn first_doubtful(&self, place: usize, records: &[Record]) -> u64 {
         let files = &self.files.files;
         let header = |file: &LogFile| file.header().map_or(0, |(_, record)| record.sequence);
         let linked = files[place].link().map(|(_, header)| header);
         let next_header = linked.or_else(|| files[place + 1..].iter().map(header).min());
         let synced = records.iter().map(|record| record.synced).max().unwrap_or(0);
+        // Record `synced + 1` is the last one whose predecessors were all synced.
         next_header.unwrap_or(u64::MAX).max(synced.saturating_add(2))
     }
 
@@ -150,21 +154,28 @@ impl CorruptedLog {
             let last = next.sequence - 1;
             Hole { file: FileId::Log(file), at: at as u64, first, last, content }
         };
+
+        // The hole is within one file, so the space that it takes shows the size of its payloads.
         if end.opened && place == end.place {
             let heads = HEAD.saturating_mul(count as usize);
             let payloads = next.at.checked_sub(end.at.saturating_add(heads));
             return hole(before.number, end.at, before.content(end, payloads));
         }
+        // Only the header of the next record's file is lost.
         if count == 1 && next.at == HEADER_BYTES {
             return hole(files[place].number, 0, Content::Nothing);
         }
+        // The log has lost its first records.
         if !end.opened {
             return hole(beginning.file, 0, Content::Unknown);
         }
+        // The previous file is complete, and the hole begins with the header that it links to.
         if let Some((file, _)) = before.link().filter(|(_, header)| *header == end.next) {
             return hole(file, 0, Content::Unknown);
         }
-        let payloads = before.last_payload(end).filter(|_| count == 1);
+        // The hole begins in the previous file. Its size can be known only if it is a single
+        // record.
+        let payloads = if count == 1 { before.last_payload(end) } else { None };
         hole(before.number, end.at, before.content(end, payloads))
     }
 }
@@ -185,8 +196,9 @@ impl LogFiles {
 }
 
 impl LogFile {
-    /// Returns the change of the salt with which two consecutive records near the beginning of the
-    /// file are valid. Some change makes any one record valid, so the second confirms it.
+    /// Returns the bits to flip in the salt so that two consecutive records near the beginning of
+    /// the file become valid. Any single record is valid for some salt, so the second one confirms
+    /// the result.
     fn error_of_salt(&self) -> Option<u32> {
         let candidates = Record::search_unverified(&self.bytes, HEADER_BYTES, 1);
         candidates.take(MAX_SALT_CANDIDATES).find_map(|(record, _)| {
@@ -210,12 +222,15 @@ impl LogFile {
     /// Returns the length and the kind that the record after `end` states, if it has the right
     /// sequence number.
     fn unverified_head(&self, end: LogEnd) -> Option<(usize, RecordKind)> {
-        record::unverified_sequence(&self.bytes, end.at).filter(|it| *it == end.next)?;
+        if record::unverified_sequence(&self.bytes, end.at) != Some(end.next) {
+            return None;
+        }
         record::unverified_length(&self.bytes[end.at..])
     }
 
     /// Returns the size of the payload of the record after `end`, with padding. This is for the
-    /// last record of a file, whose size only its own head tells.
+    /// last record of a file: no later record marks its end, so the size must come from its
+    /// unverified head.
     fn last_payload(&self, end: LogEnd) -> Option<usize> {
         if self.has_checksum_of_mark(end) {
             return Some(0);
@@ -228,8 +243,8 @@ impl LogFile {
         }
     }
 
-    /// Returns whether the record after `end` has the checksum that a sync mark would have there,
-    /// if that follows the sync of all records before it.
+    /// Returns whether the record after `end` has the checksum of a sync mark at that place,
+    /// assuming that the mark was written after all earlier records were synced.
     fn has_checksum_of_mark(&self, end: LogEnd) -> bool {
         let mut mark = Vec::new();
         let numbers = (RecordKind::SyncMark, end.next, end.next - 1);
@@ -237,9 +252,10 @@ impl LogFile {
         self.bytes[end.at..].starts_with(&mark[..size_of::<u32>()])
     }
 
-    /// Tells what was in the hole after `end`, whose payloads took this many bytes, with padding.
-    /// Marks have no payload, and nothing else is as short as a vote. The corrupted bytes of a
-    /// longer record are believed only if their structure fits that size exactly.
+    /// Infers what was in the hole after `end` from `payloads`, the total size of its payloads with
+    /// padding. Sync marks have no payload, and no other record is as short as a vote. The
+    /// corrupted bytes of a longer record are trusted only if their structure fits that size
+    /// exactly.
     fn content(&self, end: LogEnd, payloads: Option<usize>) -> Content {
         let fits = |length| payloads == Some(record::size(length) - HEAD);
         if fits(0) {

@@ -9,24 +9,24 @@
 //! of a later file: a file that is full, or whose end recovery has cut off, is never written to
 //! again. The log ends at the first number that is missing. What follows decides what that means:
 //!
-//! - No later record in this file, and none begun: the log ended there. The bytes after it are
-//!   zeros, or the contents of an earlier segment, whose records have lower numbers and other CRC
+//! - If no later record follows or was begun, the log simply ended there. The bytes after it are
+//!   zeros, or the contents of a recycled segment, whose records have lower numbers and other CRC
 //!   seeds.
+//! - If any later record states that the missing number was fsynced, the log is corrupted, whether
+//!   by a flipped bit, a lost write or a misdirected one.
 //! - Anything else is a torn tail, which the disk had not finished writing when the server stopped.
-//! - But if any later record states that the missing number was fsynced, that is corruption,
-//!   whether by a flipped bit, a lost write or a misdirected one.
 //!
-//! No later file reveals the loss of the last one. Each file therefore has a link to the next one,
-//! written when the header of that was fsynced: if this header is missing, that is corruption. So
-//! is a file that is too short for a header, because files get their name only after they have
-//! their size.
+//! No later file can reveal the loss of the last file. So each file gets a *link* to the next one,
+//! once the next file's header is fsynced. If a linked header is missing, the log is corrupted. It
+//! is also corrupted if a file is too short for a header, because files get their name only after
+//! they have their size.
 //!
-//! The first file that is needed may begin with entries that follow others which are gone. All of
-//! them were replaced later, and are skipped until then.
+//! The first file that is needed may begin with entries whose predecessors were in a removed file.
+//! Later records have replaced all such entries, so recovery skips them.
 //!
 //! A server does not start from a corrupted log, except as `covered.rs` allows. For a salvage,
 //! `tolerant_reader.rs` reads what the disk still returns, `holes.rs` walks past the corruption,
-//! `rescue.rs` decides whether enough is left, and `gaps.rs` does without entries that are lost.
+//! `rescue.rs` decides whether enough is left, and `gaps.rs` replaces lost entries with no-ops.
 
 mod covered;
 mod gaps;
@@ -80,10 +80,11 @@ pub(crate) struct LogFiles {
     /// The files before the beginning.
     obsolete: Vec<u64>,
     salt: u32,
-    /// The holes that a walk passes.
+    /// The holes (runs of lost records) that a walk skips.
     skips: Skips,
 }
 
+/// A segment, in memory.
 pub(super) struct LogFile {
     pub(super) number: u64,
     bytes: Bytes,
@@ -91,6 +92,7 @@ pub(super) struct LogFile {
     crc_seed: CrcSeed,
 }
 
+/// Everything that recovery has found in a log.
 pub(super) struct RecoveredLog {
     pub(super) vote: Vote,
     pub(super) snapshot: Snapshot,
@@ -101,7 +103,8 @@ pub(super) struct RecoveredLog {
     pub(super) payloads: PayloadIndex,
     /// The number of the last record that carries data.
     pub(super) written: u64,
-    /// The end of the log; that of its file if nothing more is to be written there.
+    /// The end of the log. Its offset is the end of the file if new records must go to a new
+    /// segment.
     pub(super) end: LogEnd,
     pub(super) beginning: Beginning,
     pub(super) segments: Vec<SegmentFile>,
@@ -110,6 +113,7 @@ pub(super) struct RecoveredLog {
     /// Files that are not needed: those before the beginning, and those for records that were never
     /// written.
     pub(super) obsolete: Vec<u64>,
+    /// The segment that contains the record of the snapshot.
     pub(super) snapshot_file: u64,
     pub(super) torn: Option<TornTail>,
     /// The corrupted records that were skipped: the segment and the bytes of each.
@@ -117,6 +121,7 @@ pub(super) struct RecoveredLog {
     pub(super) salt: u32,
 }
 
+/// How far a walk through the log has come. After a complete walk, this is the end of the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct LogEnd {
     /// The position of the file in the list of files.
@@ -146,7 +151,8 @@ impl LogFile {
         }
     }
 
-    /// Returns the number of the next file, and that of its header, if there is a link to it.
+    /// Returns the number of the next file and the sequence number of its header, if this file
+    /// links to it.
     pub(super) fn link(&self) -> Option<(u64, u64)> {
         let at = self.bytes.len().checked_sub(LINK_BYTES)?;
         let link = Record::read(&self.bytes, at, self.crc_seed)?;
@@ -154,8 +160,8 @@ impl LogFile {
         (link.kind == RecordKind::Link && next > self.number).then_some((next, link.sequence + 1))
     }
 
-    /// Returns how far the log was synced according to the records from `at` on with this sequence
-    /// number or a later one.
+    /// Returns the last record that was synced, according to the valid records from offset `at` on
+    /// whose sequence number is at least `least`.
     fn synced_after(&self, at: usize, least: u64) -> Option<u64> {
         Record::search(&self.bytes, at, self.crc_seed, least).map(|record| record.synced).max()
     }
@@ -238,8 +244,8 @@ impl LogFiles {
         Self::read_from(disk, identity, true)
     }
 
-    /// Reads the files of the log. If its first files are missing, that is an error only with
-    /// `needs_first`.
+    /// Reads the files of the log. If its first files are missing, that is an error only if
+    /// `needs_first` is set.
     fn read_from(
         disk: &impl DiskFiles,
         identity: &Identity,
@@ -249,7 +255,8 @@ impl LogFiles {
         Ok(Self { files: unread.collect::<Result<_, _>>()?, ..empty })
     }
 
-    /// Returns the log without any files, and an iterator that reads them.
+    /// Reads the headers. Returns a `LogFiles` whose list of files is still empty, and an iterator
+    /// that reads those files one at a time.
     fn list(
         disk: &impl DiskFiles,
         identity: &Identity,
@@ -259,6 +266,7 @@ impl LogFiles {
         let Some(first) = numbers.first() else { return Err(StorageError::NotFormatted) };
         let founding = Beginning { file: *first, sequence: 1, base: Position::default() };
         let beginning = beginning.unwrap_or(founding);
+
         let place = numbers.partition_point(|file| *file < beginning.file);
         let needed = numbers.split_off(place);
         let newest = sizes.keys().next_back().copied();
@@ -268,12 +276,15 @@ impl LogFiles {
             let crc_seed = CrcSeed::for_segment(identity, salt, number);
             Ok(LogFile { number, bytes, crc_seed })
         };
+
         if needed.first().is_some_and(|first| *first == beginning.file || !needs_first) {
             let skips = Skips::new();
             let empty = Self { files: Vec::new(), beginning, obsolete: numbers, salt, skips };
             return Ok((empty, needed.into_iter().map(load)));
         }
-        // The file is missing, or a header that states a later beginning is.
+
+        // Either the first file is missing, or a newer file is, whose header stated a later
+        // beginning. A link from the newest remaining file shows the latter.
         let newest = newest.map(load).transpose()?;
         let link = newest.as_ref().and_then(LogFile::link);
         let (file, sequence) = link.unwrap_or((beginning.file, beginning.sequence));
@@ -304,6 +315,7 @@ impl LogFiles {
         LogEnd { place: 0, opened: false, bytes: 0, at: 0, next, synced: 0 }
     }
 
+    /// Continues a [`walk`](Self::walk) from `end`.
     fn walk_from(
         &self,
         mut end: LogEnd,
@@ -324,15 +336,20 @@ impl LogFiles {
     fn next(&self, end: LogEnd) -> Option<(Record, LogEnd)> {
         let LogFile { bytes, crc_seed, .. } = &self.files[end.place];
         let next = end.next + 1;
+
+        // The next record is usually in the same file.
         if end.opened
             && let Some(record) = Record::read(bytes, end.at, *crc_seed)
-            && (record.sequence, record.kind == RecordKind::Header) == (end.next, false)
+            && record.sequence == end.next
+            && record.kind != RecordKind::Header
         {
             return Some((record, LogEnd { at: record.end, next, ..end }));
         }
         if let Some(passed) = self.pass_hole(end) {
             return Some(passed);
         }
+
+        // Otherwise, it can only be the header of a later file.
         let later = if end.opened { end.place + 1 } else { 0 };
         self.files.iter().enumerate().skip(later).find_map(|(place, file)| {
             let (header, record) = file.header()?;
@@ -359,20 +376,19 @@ impl LogFiles {
         // The log is corrupted if a link or a later record shows that something missing was synced,
         // or if a file is shorter than it was created.
         let headers = later.iter().filter_map(LogFile::header).map(|(_, record)| record.synced);
-        let here = file.synced_after(end.at, end.next);
-        let behind = later.iter().filter_map(|file| file.synced_after(0, end.next));
-        let synced = headers.chain(here).chain(behind).max();
-        let mut corruption = self
-            .missing_linked_file(end)
-            .or_else(|| {
-                (synced >= Some(end.next)).then(|| self.missing_record(end, here.is_some()))
+        let in_this_file = file.synced_after(end.at, end.next);
+        let in_later_files = later.iter().filter_map(|file| file.synced_after(0, end.next));
+        let synced = headers.chain(in_this_file).chain(in_later_files).max();
+        let mut corruption = if let Some(error) = self.missing_linked_file(end) {
+            Some(error)
+        } else if synced >= Some(end.next) {
+            Some(self.missing_record(end, in_this_file.is_some()))
+        } else {
+            truncated.map(|file| StorageError::Truncated {
+                file: FileId::Log(file.number),
+                bytes: file.size(),
             })
-            .or_else(|| {
-                truncated.map(|file| StorageError::Truncated {
-                    file: FileId::Log(file.number),
-                    bytes: file.size(),
-                })
-            });
+        };
         if is_on(Bug::CutsOffDamage) {
             corruption = None;
         }
@@ -395,21 +411,24 @@ impl LogFiles {
         Ok(is_torn.then_some(TornTail { file: FileId::Log(file.number), at: end.at as u64 }))
     }
 
-    /// Returns whether parts of records may follow the end, although nothing begins right there. If
-    /// new records were written over them and torn in turn, an old head could fit a new tail.
+    /// Returns whether fragments of torn records may follow the end, although no record begins
+    /// right there. If new records were written over them and torn in turn, old and new fragments
+    /// could combine into a valid record.
     fn has_remains(&self, end: LogEnd) -> bool {
         let bytes = &self.files[end.place].bytes;
         !is_zeroed(&bytes[end.at..])
             && Record::search_unverified(bytes, end.at, end.next).next().is_some()
     }
 
-    /// Returns a file, from the one in which the log ends on, that is shorter than it was created.
-    /// No crash leaves one, because files get their name only after they have their size.
+    /// Returns the first file that is shorter than it was created, starting at the file in which
+    /// the log ends. No crash leaves one, because files get their name only after they have their
+    /// size.
     fn truncated_file(&self, end: LogEnd) -> Option<&LogFile> {
         let last = &self.files[end.place];
-        let has_no_header = |file: &&LogFile| file.bytes.len() < HEADER_BYTES;
-        let truncated = (last.size() < end.bytes).then_some(last);
-        truncated.or_else(|| self.files[end.place..].iter().find(has_no_header))
+        if last.size() < end.bytes {
+            return Some(last);
+        }
+        self.files[end.place..].iter().find(|file| file.bytes.len() < HEADER_BYTES)
     }
 
     /// Returns the error for a header that is missing although there is a link to it, either from
@@ -424,7 +443,8 @@ impl LogFiles {
     }
 
     /// Returns the error for what is missing after the end: a record of the same file or, if there
-    /// is no sign that the file continued, the header of the next one.
+    /// is no sign that the file continued, the header of the next one. `has_later` says whether the
+    /// same file has a valid record after the end.
     fn missing_record(&self, end: LogEnd, has_later: bool) -> StorageError {
         let file = &self.files[end.place];
         let went_on = has_later
@@ -446,9 +466,10 @@ impl LogFiles {
     }
 }
 
-/// The result of the records read so far.
+/// The state that results from replaying the records read so far.
 struct Replay {
     vote: Vote,
+    /// The latest snapshot, and the segment that contains its record.
     snapshot: Option<(Snapshot, u64)>,
     in_log: Vec<ChunkInLog>,
     log: MemoryLog,
@@ -456,6 +477,7 @@ struct Replay {
     payloads: PayloadIndex,
     /// Whether some entries were skipped because the entries before them are missing.
     gap: bool,
+    /// The number of the last record that carries data.
     written: u64,
     /// The last index of the last record of entries; an upper bound if that record was skipped.
     last_written: Option<Index>,
@@ -530,6 +552,7 @@ impl Replay {
         Ok((segments, end))
     }
 
+    /// Replays a record of segment `file`. Returns whether it could be decoded.
     fn visit(&mut self, file: u64, bytes: &Bytes, record: &Record) -> bool {
         let understood = match record.kind {
             RecordKind::Header | RecordKind::SyncMark => return true,
@@ -546,6 +569,7 @@ impl Replay {
         understood.is_some()
     }
 
+    /// Replays a record of entries.
     fn append(&mut self, file: u64, record: &Record, first: Index, entries: &Entries) {
         self.last_written = Some(Index(first.previous().0 + entries.len() as u64));
         if self.is_after_skipped {
@@ -558,7 +582,8 @@ impl Replay {
         let location =
             LogLocation { segment: file, at: record.at as u64, sequence: record.sequence };
         self.payloads.append(first, entries, location);
-        // Entries that are compacted were only ever replaced by themselves.
+        // Leave out the entries up to the base. They are committed, so any record that rewrote them
+        // wrote the same entries again.
         let needed = first.max(self.log.base.index.next());
         let entries = entries.slice((needed - first) as usize, entries.len());
         self.log.truncate(needed);
@@ -566,6 +591,7 @@ impl Replay {
         self.log.append(needed, entries);
     }
 
+    /// Replays the record of a snapshot.
     fn save(
         &mut self,
         file: u64,
@@ -595,6 +621,7 @@ pub(super) fn recover(
     recover_skipping(disk, identity, options, Skips::new())
 }
 
+/// Recovers a log like [`recover`], but skips these holes.
 fn recover_skipping(
     disk: &impl DiskFiles,
     identity: &Identity,

@@ -34,8 +34,8 @@ use crate::segments::{Options, SegmentLog};
 use crate::{DiskFiles, FileId, Snapshot, StorageError, TornTail};
 
 impl<D: Disk> SegmentLog<D> {
-    /// Opens a log only to read it, for a salvage. If it is corrupted, it has no entries but those
-    /// after its snapshot. Also returns which of those are lost.
+    /// Opens a log read-only, for a salvage. A corrupted log is opened with only the entries after
+    /// its snapshot. Also returns which of those entries are lost.
     ///
     /// # Errors
     /// If its latest vote, its latest snapshot or an entry after that may be lost, and the
@@ -67,16 +67,16 @@ impl<D: Disk> SegmentLog<D> {
     }
 }
 
-/// The result of the records and the holes so far.
+/// The state that results from replaying the records and the holes so far.
 #[derive(Default)]
 struct Replay {
     vote: Option<Vote>,
     snapshot: Option<SnapshotRecord>,
     /// The latest entries that are known to follow each other.
     log: MemoryLog,
-    /// The last hole that may have had a later vote.
+    /// The last hole that may have held a later vote.
     vote_lost: Option<Hole>,
-    /// The last hole that may have had a later snapshot.
+    /// The last hole that may have held a later snapshot.
     snapshot_lost: Option<Hole>,
     /// The last hole that may have changed the entries.
     entries_lost: Option<Hole>,
@@ -91,10 +91,12 @@ enum Tail {
     Known,
     /// The last entry has at most this index, or is the last one that a lost snapshot covers.
     AtMost(Index),
+    /// A hole may have held any number of entries.
     Unknown,
 }
 
 impl Replay {
+    /// Replays a record. Returns `None` if it cannot be decoded.
     fn visit(&mut self, bytes: &Bytes, record: &Record) -> Option<()> {
         match record.kind {
             RecordKind::Header | RecordKind::SyncMark => {}
@@ -103,8 +105,11 @@ impl Replay {
                 self.vote_lost = None;
             }
             RecordKind::Entries => {
-                let entries = decode_entries(record, bytes).filter(|(first, _)| *first > Index(0));
-                entries.map(|(first, entries)| self.append(first, entries))?;
+                let (first, entries) = decode_entries(record, bytes)?;
+                if first == Index(0) {
+                    return None;
+                }
+                self.append(first, entries);
             }
             RecordKind::Snapshot | RecordKind::SnapshotOnLog => {
                 let saved = SnapshotRecord::of(record, bytes)?;
@@ -122,10 +127,13 @@ impl Replay {
         Some(())
     }
 
+    /// Replays a record of entries. The earlier entries are forgotten unless they are known to
+    /// precede the new ones.
     fn append(&mut self, first: Index, entries: Entries) {
         let MemoryLog { base, last, .. } = self.log;
-        // One leader created all entries of a term, so these two follow each other in every log,
-        // and so do all before them (Log Matching, section 5.3).
+        // If the first new entry has the next index and the same term as the last known one, the
+        // same leader created both. They then follow each other in every log, and so do all entries
+        // before them (Log Matching, section 5.3).
         let continues = first == last.index.next()
             && entries.iter().next().is_some_and(|entry| entry.term == last.term);
         let is_within = base.index < first && first <= last.index.next();
@@ -138,6 +146,7 @@ impl Replay {
         self.tail = Tail::Known;
     }
 
+    /// Marks as uncertain whatever the hole may have changed.
     fn skip(&mut self, hole: Hole) {
         let last = match self.tail {
             Tail::Known => Some(self.log.last.index),
@@ -173,7 +182,7 @@ impl Replay {
     }
 }
 
-/// Returns the error for a hole that a salvage cannot do without.
+/// Returns the error for a hole that may have held data that a salvage needs.
 fn refusal(Hole { file, at, content, .. }: Hole) -> StorageError {
     let what = match content {
         Content::Vote => "its latest vote",

@@ -9,14 +9,14 @@ use crate::disk::is_zeroed;
 use crate::segments::record::{HEADER_BYTES, Header, ParsedHeader};
 use crate::{DiskError, DiskFiles, FileId};
 
-/// How many bytes a disk loses at least when it cannot read a sector.
+/// The smallest unit, in bytes, in which a disk loses data.
 const SECTOR_BYTES: usize = 4096;
 
 /// A disk on which sectors that cannot be read count as zeros, and whose headers are corrected if a
 /// single byte is wrong.
 pub(super) struct TolerantReader<'a, D> {
     disk: &'a D,
-    /// The last byte of the log that could not be read.
+    /// The file and offset of the last byte that could not be read.
     pub(super) unreadable: Cell<Option<(FileId, u64)>>,
 }
 
@@ -25,6 +25,8 @@ impl<'a, D: DiskFiles> TolerantReader<'a, D> {
         Self { disk, unreadable: Cell::new(None) }
     }
 
+    /// Reads the first `length` bytes of a file sector by sector, and leaves unreadable sectors
+    /// zero.
     fn read_sectors(&self, file: FileId, length: usize) -> Result<Bytes, DiskError> {
         let mut bytes = vec![0; self.disk.size(file)?.min(length as u64) as usize];
         for (sector, at) in bytes.chunks_mut(SECTOR_BYTES).zip((0..).step_by(SECTOR_BYTES)) {
@@ -67,19 +69,25 @@ impl<D: DiskFiles> DiskFiles for TolerantReader<'_, D> {
     }
 }
 
-/// Returns the header of a segment if it is not valid, but becomes so when one byte is changed. A
-/// header may have the only copy of the salt, without which no record can be verified.
+/// Returns the corrected header of a segment, if the header is invalid but changing one byte makes
+/// it valid. A header may have the only copy of the checksums' salt, without which no record can be
+/// verified.
 fn corrected_header(number: u64, file: &[u8]) -> Option<[u8; HEADER_BYTES]> {
     let is_valid = |bytes: &[u8]| !matches!(Header::of(number, bytes), ParsedHeader::Nothing);
     let found: [u8; HEADER_BYTES] = *file.first_chunk()?;
     if is_zeroed(&found) || is_valid(&found) {
         return None;
     }
-    let changes = (0..HEADER_BYTES).flat_map(|at| (0..=u8::MAX).map(move |byte| (at, byte)));
-    let mut candidates = changes.map(|(at, byte)| {
-        let mut header = found;
-        header[at] = byte;
-        header
-    });
-    candidates.find(|header| is_valid(header))
+
+    // A header is short, so try every value for every byte.
+    for at in 0..HEADER_BYTES {
+        for byte in 0..=u8::MAX {
+            let mut header = found;
+            header[at] = byte;
+            if is_valid(&header) {
+                return Some(header);
+            }
+        }
+    }
+    None
 }
