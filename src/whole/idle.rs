@@ -1,5 +1,6 @@
-//! After its clients disconnect, a cluster must release all of their resources. This module checks
-//! that, and then that its servers shut down cleanly and leave no task behind.
+//! The leak check at the end of a simulated run. After its clients disconnect, a cluster must
+//! release all of their resources. Its servers must then shut down cleanly and leave no task
+//! behind.
 
 use tokio::runtime::Handle;
 
@@ -10,35 +11,38 @@ use crate::heap::Heap;
 use crate::random::Rng;
 use crate::violation::{Check, Violation, ensure};
 
-/// The values of gauges on an idle server. The request for the metrics counts, too.
+/// The values of gauges on an idle server. They include the request that fetches the metrics.
 const GAUGES: [(&str, u64); 4] = [
     ("jangada_http_connections", 1),
     ("jangada_http_requests_in_flight", 1),
     ("jangada_http_watches", 0),
     ("jangada_http_reserved_bytes", 0),
 ];
-/// The most that an idle server without files may hold. A new one has up to 39 tasks and channels,
-/// and one task may wait a minute to discard an interrupted upload. The bytes are for its caches and
-/// the end of its log, which have limits of their own.
+/// The most memory and tasks that an idle server without files may hold. A new server has up to 39
+/// tasks and channels, and one more task may wait a minute to discard an interrupted upload. The
+/// bytes are for the server's caches and the tail of its log, which have limits of their own.
 const IDLE: Heap = Heap { bytes: 24 << 20, small_bytes: 2 << 20, tasks: 40 };
 /// Each worker of actix-web keeps up to 128 requests for reuse, with buffers of some 16 KiB. Only a
 /// crowd of clients fills these pools, for two ports with two workers each.
 const REQUEST_POOL_BYTES: i64 = 2 * 2 * 128 * (16 << 10);
-/// Each server opens two connections to each other one, and accepts as many.
+/// Each server opens two connections to each peer, and accepts two from it.
 const SOCKETS_PER_PEER: usize = 4;
 
+/// Checks the idle servers for leaks, shuts them down, and verifies their data directories.
 pub(crate) async fn check(cluster: &Cluster, rng: &mut Rng) -> Check {
     let machines = cluster.machines();
     for machine in &machines {
         eventually("nothing_leaks", async || is_idle(cluster, machine).await).await?;
     }
-    // A server listens, has a task for each socket, and goes on dialing the servers that have left.
+
+    // A server has one task that listens, a task for each socket, and tasks that keep dialing the
+    // servers that have left.
     let running = machines.len();
     let gone = cluster.machines.borrow().len() - machines.len();
-    check_runtime_tasks(
-        running * (1 + SOCKETS_PER_PEER * (running - 1) + SOCKETS_PER_PEER / 2 * gone),
-    )
-    .await?;
+    let tasks_per_server = 1 + SOCKETS_PER_PEER * (running - 1) + SOCKETS_PER_PEER / 2 * gone;
+    check_runtime_tasks(running * tasks_per_server).await?;
+
+    // Stop all servers, and keep them from restarting.
     let _downtimes: Vec<_> = machines.iter().map(|it| it.prevent_starts()).collect();
     if rng.chance(0.5) {
         check_heap(cluster, &cluster.any_machine(rng)).await?;
@@ -56,7 +60,7 @@ pub(crate) async fn check(cluster: &Cluster, rng: &mut Rng) -> Check {
     check_runtime_tasks(0).await
 }
 
-/// Kills an idle server, and checks how much it has held.
+/// Kills an idle server, and checks how much memory and how many tasks it held.
 async fn check_heap(cluster: &Cluster, machine: &Machine) -> Check {
     machine.retire(Signal::Kill).await;
     let held = machine.last_heap.get();
@@ -70,8 +74,8 @@ async fn check_heap(cluster: &Cluster, machine: &Machine) -> Check {
     Ok(())
 }
 
-/// Waits until the runtime has no more tasks than this. Those of connections run there, and all
-/// others in the `LocalSet` of their process.
+/// Waits until the tokio runtime has at most `most` tasks. Only the tasks of connections run
+/// directly on the runtime. All other tasks run in the `LocalSet` of their simulated process.
 async fn check_runtime_tasks(most: usize) -> Check {
     eventually("nothing_leaks", async || match Handle::current().metrics().num_alive_tasks() {
         tasks if tasks <= most => Ok(()),
@@ -80,6 +84,7 @@ async fn check_runtime_tasks(most: usize) -> Check {
     .await
 }
 
+/// Checks that a server has no client connections or requests left. The error says what is left.
 async fn is_idle(cluster: &Cluster, machine: &Machine) -> Result<(), String> {
     let sockets = cluster.network.open_sockets(machine.id.0);
     if sockets > SOCKETS_PER_PEER * (cluster.machines().len() - 1) {

@@ -1,5 +1,5 @@
-//! The [`Journal`] records what happens in a run: its trace and digest, its counts, and its first
-//! violation.
+//! The [`Journal`] records what happens in a simulated run: the trace and its hash, counters of
+//! events, and the first violation of a property.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
@@ -17,21 +17,24 @@ pub(crate) const EPOCH: Duration = Duration::from_secs(1_800_000_000);
 
 pub(crate) struct Journal {
     pub(crate) began: Instant,
+    /// Receives each line of the trace, up to the first violation.
     trace: Option<fn(String)>,
+    /// The running hash of all lines, which shows whether two runs were identical.
     digest: RefCell<Xxh3>,
     counts: RefCell<BTreeMap<&'static str, u64>>,
     violation: OnceCell<Violation>,
+    /// Wakes `outcome_of` when a task reports a violation.
     violated: Notify,
 }
 
 /// How a run has ended.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Outcome {
-    /// The first property that has not held.
+    /// The first violation of a property, if there was one.
     pub violation: Option<Violation>,
     /// The hash of the trace.
     pub digest: u64,
-    /// How long the run has lasted on its own clock.
+    /// How long the run lasted in virtual time.
     pub virtual_time: Duration,
     /// How often each kind of activity, call and event has happened.
     pub counts: BTreeMap<&'static str, u64>,
@@ -44,10 +47,13 @@ impl Journal {
         Self { began: Instant::now(), trace, digest, counts, violation, violated }
     }
 
+    /// Adds a line to the trace, prefixed with the virtual time in seconds.
     pub(crate) fn note(&self, text: impl Display) {
         let line = format!("{:8.3} {text}\n", self.began.elapsed().as_secs_f64());
         self.digest.borrow_mut().update(line.as_bytes());
-        if let Some(trace) = self.trace.filter(|_| self.violation.get().is_none()) {
+        if let Some(trace) = self.trace
+            && self.violation.get().is_none()
+        {
             trace(line);
         }
     }

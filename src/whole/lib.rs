@@ -6,6 +6,14 @@
 //! When the faults are over, the cluster has to heal. Some plans continue with a disaster, after
 //! which the operator creates a new cluster; the life of each cluster is an *era*.
 //!
+//! The modules share a few more terms:
+//!
+//! - A *user* is an activity that acts as a client, and checks the responses that it gets.
+//! - The *operator* stands for the activities that administer the cluster.
+//! - A *property* is a named guarantee, such as `nothing_leaks`. A failed check is a *violation* of
+//!   a property, and ends the run.
+//! - A cluster is *healed* once the faults of its era have ended and it is healthy again.
+//!
 //! | module | contents |
 //! |---|---|
 //! | `plan`, `run`, `journal` | the plan of a seed, how it runs and is shrunk, and its trace |

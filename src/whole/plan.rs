@@ -1,5 +1,8 @@
-//! A [`Plan`] is the list of steps generated from a seed. Each step has a number and its own random
-//! stream, so a failure is shrunk by leaving steps out, and replayed from the numbers of the rest.
+//! A [`Plan`] is the list of steps that the simulation generates from a seed. Each step starts one
+//! activity at a given time, within an *era*: the life of one cluster.
+//!
+//! Each step has a number and its own random stream. So a failing plan can be shrunk by leaving
+//! steps out, and replayed from the seed and the numbers of the remaining steps.
 
 use std::time::Duration;
 
@@ -11,13 +14,14 @@ use crate::random::Rng;
 use crate::setup::Setup;
 use crate::violation::Violation;
 
-/// The most runs for shrinking a plan.
+/// The most runs that shrinking a plan may take.
 const MAX_RUNS: usize = 200;
 
 /// The steps of a run.
 #[derive(Clone)]
 pub struct Plan {
-    /// The bug of the museum that is switched on. It takes the feature `museum`.
+    /// The known bug to switch on, to test that the simulation finds it. Requires the feature
+    /// `museum`.
     pub bug: Option<Bug>,
     /// Where the lines of the trace go.
     pub trace: Option<fn(String)>,
@@ -38,8 +42,11 @@ pub(crate) struct Step {
 
 #[derive(Clone, Copy)]
 pub(crate) enum Action {
+    /// Uses the store as a client or tool does.
     Use(&'static Activity),
+    /// Injects a fault, or does a task of the operator.
     Disturb(&'static Activity),
+    /// Ends the era with a disaster, which returns the next era's cluster.
     Destroy(&'static Activity<Cluster>),
 }
 
@@ -59,6 +66,7 @@ impl Plan {
 
         let mut steps = Vec::new();
         let eras = if rng.chance(0.3) { 2 } else { 1 };
+        // `most` bounds the number of uses, and of faults, in an era. `length` is in milliseconds.
         for (era, most) in [14, 5].into_iter().enumerate().take(eras) {
             // In a short era, the activities overlap more with each other and with the bootstrap.
             let length = most * *rng.pick(&[200, 1000]);
@@ -135,7 +143,8 @@ impl Plan {
         })
     }
 
-    /// Leaves out ever shorter stretches of steps, until no single step can be spared.
+    /// Leaves out ever shorter runs of consecutive steps while the plan still `fails`. Stops when
+    /// no single step can be removed, or after `MAX_RUNS` runs.
     fn shrink_while(&self, fails: impl Fn(&Self) -> bool) -> Self {
         let mut best = Self { trace: None, ..self.clone() };
         let mut stretch = self.steps.len().div_ceil(2);
@@ -149,14 +158,17 @@ impl Plan {
                     best = shorter;
                 }
             }
-            stretch = (stretch / 2).max((best.steps.len() < before).into());
+            // Halve the stretch, but repeat the pass over single steps as long as it removes any.
+            let has_shrunk = best.steps.len() < before;
+            stretch = (stretch / 2).max(usize::from(has_shrunk));
         }
         best
     }
 }
 
-/// Draws activities by their weights, from a part of the table. A run with few kinds has more of
-/// each, and so reaches states that an even mixture would not.
+/// Draws `count` activities by their weights, from a random non-empty subset of the table. A run
+/// with few kinds of activity has more of each, and so reaches states that an even mixture would
+/// not.
 fn choose<T>(
     table: &'static [Activity<T>],
     count: u64,

@@ -1,6 +1,6 @@
-//! Every random value of a run comes from an [`Rng`] that is derived from the seed. Each step,
-//! process and drive has one of its own, so that leaving out a step changes the others as little as
-//! possible.
+//! Every random value of a simulated run comes from an [`Rng`] that is derived from the seed. Each
+//! step, process and drive has its own generator, so that leaving out a step changes the other
+//! steps as little as possible.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -23,6 +23,7 @@ impl Rng {
         self.0.next_u64()
     }
 
+    /// Returns an independent generator, seeded from this one.
     pub(crate) fn fork(&mut self) -> Self {
         Self::new(self.seed())
     }

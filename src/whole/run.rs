@@ -1,5 +1,7 @@
-//! Runs a plan: bootstraps a cluster, starts each step at its time, lets the cluster heal, and
-//! makes the final checks.
+//! Runs a plan of the simulation: bootstraps a cluster, starts each step at its time, lets the
+//! cluster heal, and makes the final checks.
+//!
+//! An *era* is the life of one cluster. A plan has one era, or two with a disaster between them.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -78,6 +80,8 @@ impl Plan {
         cluster.history.check()
     }
 
+    /// Runs the steps of one era concurrently. Once the faults have ended, the cluster must heal,
+    /// and the remaining activities must finish.
     async fn run_era(&self, era: usize, cluster: &Cluster, rng: &mut Rng) -> Check {
         cluster.healed.set(false);
         let mut uses = JoinSet::new();
@@ -103,6 +107,7 @@ impl Plan {
 }
 
 impl Step {
+    /// Waits for the step's start time, and then runs `work` with a timeout.
     async fn perform<T>(
         &self,
         cluster: &Cluster,
@@ -118,6 +123,7 @@ impl Step {
     }
 }
 
+/// Runs `work`, and reports a violation if it takes longer than `TIMEOUT`.
 async fn in_time<T>(what: &str, work: impl Future<Output = Check<T>>) -> Check<T> {
     let endless = |_| Violation::new("termination", format!("{what} takes over {TIMEOUT:?}"));
     timeout(TIMEOUT, work).await.map_err(endless)?

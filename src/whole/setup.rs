@@ -1,5 +1,6 @@
-//! A [`Setup`] is what an operator decides before a cluster runs: its size, how it is bootstrapped,
-//! and the settings of its servers.
+//! A [`Setup`] is the configuration of a simulated cluster: its size, how it is bootstrapped, and
+//! the settings of its servers. This module draws a random setup, and writes it to the servers'
+//! drives.
 
 use std::fmt;
 use std::time::Duration;
@@ -13,21 +14,27 @@ use crate::drive::Drive;
 use crate::network::ip_of;
 use crate::random::Rng;
 
+/// An archive schedule so short that restore points are written and deleted within a run.
 pub(crate) const ARCHIVE_SETTINGS: [(&str, &str); 3] = [
     ("archive-interval", "400ms"),
     ("archive-keep", "all for 2s, 3s for 6s"),
     ("archive-grace", "1s"),
 ];
 
+/// The location of the archive.
 pub(crate) const URL: &str = "file:///archive";
 
 pub(crate) const KEY_FILE: &str = "/etc/jangada/archive-key";
 
+/// The encryption key of the archive.
 pub(crate) const KEY: &str = "the-same-key-for-every-cluster-of-a-run";
 
-/// The token with all roles, and one that may only read.
+/// The token with all roles.
 pub(crate) const TOKEN: &str = "token-of-the-operator";
+/// A token that may only read.
 pub(crate) const READ_TOKEN: &str = "token-of-a-reader";
+
+// The paths of files on each server's drive.
 pub(crate) const SETTINGS: &str = "/etc/jangada/jangada.toml";
 pub(crate) const TOKENS: &str = "/etc/jangada/tokens";
 pub(crate) const REPLICAS: &str = "/etc/jangada/replicas";
@@ -37,15 +44,15 @@ const NEW_S3_SECRET: &str = "/etc/jangada/new-s3-secret";
 pub(crate) const API_PORT: u16 = 3000;
 pub(crate) const S3_PORT: u16 = 3500;
 pub(crate) const PEER_PORT: u16 = 4000;
-/// The value of the setting `scrub` with which a run sees whole rounds.
+/// A value of the setting `scrub` that is short enough for whole scrub rounds to finish in a run.
 pub(crate) const FREQUENT_SCRUB: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug)]
 pub(crate) struct Setup {
     pub(crate) uuid: Uuid,
     pub(crate) founders: Vec<ServerId>,
-    /// The feature level with which `jangada init` creates the directories. Without one, the
-    /// servers create them, because of the setting `founders`.
+    /// The feature level with which `jangada init` creates the data directories. With `None`, the
+    /// servers bootstrap by themselves from the setting `founders`.
     pub(crate) init_level: Option<u32>,
     /// Whether the members follow the setting `replicas-file`, as they do on Kubernetes.
     pub(crate) has_replicas_file: bool,
@@ -93,6 +100,7 @@ impl Setup {
     }
 
     /// Makes the servers send a snapshot to a server that has missed a few entries.
+    // This only removes the current value of `snapshot-keep`.
     pub(crate) fn keep_short_log(&mut self) {
         self.keep_long_log();
         self.tuning.push("snapshot-keep = \"1\"".to_owned());

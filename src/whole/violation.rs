@@ -1,11 +1,13 @@
-//! A run ends at its first [`Violation`]: something that the manual promises has not held.
+//! The simulation checks named *properties*, which are guarantees that the manual makes. A run ends
+//! at its first [`Violation`] of a property.
 
 use std::fmt;
 
 /// A property that has not held.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
-    /// The name of the property. Shrinking keeps it the same.
+    /// The name of the property. Shrinking a failed plan looks for a violation of the same
+    /// property.
     pub property: &'static str,
     /// What was seen.
     pub text: String,
@@ -27,7 +29,8 @@ impl fmt::Display for Violation {
     }
 }
 
-/// Returns a violation of a property, with a formatted text, unless the condition holds.
+/// Unless the condition holds, makes the calling function return a violation of the property, with
+/// a formatted text.
 macro_rules! ensure {
     ($condition:expr, $property:expr, $($text:tt)+) => {
         if !$condition {

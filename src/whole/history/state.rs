@@ -1,6 +1,8 @@
-//! The file store as plain values: a [`State`] is the store after one log entry, and a
-//! [`Transition`] leads from one state to the next. Users describe their intended changes and their
-//! observations in these terms.
+//! The simulation's model of the file store, as plain values. A [`State`] is the store after one
+//! log entry, and a [`Transition`] leads from one state to the next.
+//!
+//! The simulated clients describe the changes that they intend, and the responses that they get, as
+//! predicates on these types. The parent module checks the predicates against the committed log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -14,7 +16,7 @@ use jangada_files::{
 use tokio::time::Instant;
 use uuid::Uuid;
 
-/// The store after the entry at `index`. It holds until the index of the next state.
+/// The store after the entry at `index`. The state is current until the index of the next state.
 #[derive(Clone)]
 pub(crate) struct State {
     pub(crate) index: u64,
@@ -22,12 +24,13 @@ pub(crate) struct State {
     pub(crate) at: Instant,
     /// What the entry did, as a watch reports it.
     pub(crate) changes: Vec<Change>,
-    /// Whether the entry kept the time of locks, so that whatever it deleted has expired.
+    /// Whether the entry was a command for the TTLs of locks. Any file that such an entry deleted
+    /// was an expired lock.
     pub(crate) is_expiry: bool,
-    /// The date by which the entry has carried out the expiry rules of buckets, if it has.
+    /// If the entry applied the expiry rules of buckets, the date that it compared them with.
     pub(crate) expired_by: Option<Timestamp>,
     pub(crate) files: Rc<BTreeMap<String, Rc<File>>>,
-    /// The unfinished uploads in parts, by their IDs.
+    /// The unfinished multipart uploads, by their IDs.
     pub(crate) uploads: BTreeMap<Uuid, PartListing>,
     pub(crate) access_keys: Vec<AccessKey>,
     /// The settings of the buckets that have any.
@@ -47,7 +50,7 @@ pub(crate) struct File {
     /// The hash of `content`, unless the store has none for it.
     pub(super) hash: Option<blake3::Hash>,
     pub(crate) attributes: Attributes,
-    /// The parts that it was joined from, if it was.
+    /// The parts of the multipart upload that created the file. Empty for any other file.
     pub(crate) parts: Vec<JoinedPart>,
     pub(crate) lock: Option<LockInfo>,
 }
@@ -56,8 +59,8 @@ pub(crate) struct File {
 pub(crate) struct Transition {
     pub(crate) before: Rc<State>,
     pub(crate) after: Rc<State>,
-    /// The names whose file has appeared, disappeared or got another version. The renewal of a lock
-    /// does none of that.
+    /// The names of the files that were created, deleted or given a new version. The renewal of a
+    /// lock does not count.
     pub(crate) names: BTreeSet<String>,
 }
 
@@ -99,6 +102,7 @@ impl fmt::Debug for File {
 
 impl Transition {
     pub(super) fn new(before: Rc<State>, after: Rc<State>) -> Self {
+        // Two states share their map of files if no file has changed.
         let mut names = BTreeSet::new();
         if !Rc::ptr_eq(&before.files, &after.files) {
             let version = |state: &State, name: &str| state.file(name).map(File::version);
@@ -108,21 +112,23 @@ impl Transition {
         Self { before, after, names }
     }
 
-    /// Returns whether it changed the files with these names, and no other.
+    /// Returns whether the entry changed the files with these names, and no other.
     pub(crate) fn changes_exactly(&self, names: impl IntoIterator<Item: AsRef<str>>) -> bool {
         self.names == names.into_iter().map(|name| name.as_ref().to_owned()).collect()
     }
 
     /// Returns the new file, if the only change is that a new file with this content got this name.
     pub(crate) fn writes(&self, name: &str, content: &[u8]) -> Option<&File> {
-        let file = self.after.file(name).filter(|_| self.changes_exactly([name]))?;
-        (file.revision == 1 && file.content == content).then_some(file)
+        let file = self.after.file(name)?;
+        let is_match =
+            self.changes_exactly([name]) && file.revision == 1 && file.content == content;
+        is_match.then_some(file)
     }
 
     /// Returns the deleted file, if the only change is that the file with this name is gone.
     pub(crate) fn deletes(&self, name: &str) -> Option<&File> {
         let is_gone = self.changes_exactly([name]) && self.after.file(name).is_none();
-        self.before.file(name).filter(|_| is_gone)
+        if is_gone { self.before.file(name) } else { None }
     }
 }
 

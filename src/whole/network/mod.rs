@@ -26,31 +26,36 @@ use crate::random::Rng;
 pub(crate) const CLIENTS: u64 = 0;
 /// The most connections that wait to be accepted.
 const BACKLOG: usize = 1024;
-/// How often a host repeats an attempt to connect that has no answer.
+/// How often a host retries a connection attempt that gets no response.
 const RETRANSMISSION: Duration = Duration::from_millis(250);
 
 pub(crate) fn ip_of(host: u64) -> IpAddr {
     [10, 0, host as u8, 1].into()
 }
 
+/// A handle to the simulated network. Clones share the same network.
 #[derive(Clone)]
 pub(crate) struct Network(Arc<Mutex<State>>);
 
 struct State {
     links: Links,
+    /// The last ID that was given to a process, a connection or a fault.
     last_id: u64,
+    /// The owner and the accept queue of each listening address.
     listeners: BTreeMap<SocketAddr, (Owner, mpsc::Sender<(Socket, SocketAddr)>)>,
-    /// Both ends of each connection, of which one is still open. The first has connected.
+    /// The connections that have at least one open end, by ID. The first end is the one that
+    /// dialed.
     connections: BTreeMap<u64, [End; 2]>,
-    /// The process of each server's host, while it runs.
+    /// The running process of each server's host.
     processes: BTreeMap<u64, Owner>,
 }
 
 /// The conditions of all links.
 struct Links {
     rng: Rng,
+    /// The active faults by ID, each with its sending hosts, its receiving hosts and its effect.
     faults: BTreeMap<u64, (Hosts, Hosts, Effect)>,
-    /// How often a socket was written to.
+    /// The number of writes to all sockets so far.
     writes: u64,
 }
 
@@ -70,13 +75,13 @@ pub(crate) struct Hosts(pub(crate) u64);
 pub(crate) enum Effect {
     /// Nothing arrives until the fault ends.
     Cut,
-    /// Bytes take longer, and each connection carries only so many of them.
+    /// Adds `delay` to the latency, and limits the bandwidth of each connection.
     Slow { delay: Duration, bytes_per_ms: u64 },
     /// With this probability, a connection is reset somewhere within a write, or right after it.
     Reset(f64),
 }
 
-/// A fault of the network, which lasts until this is dropped.
+/// A guard for a fault of the network. The fault ends when the guard is dropped.
 #[must_use]
 pub(crate) struct Fault(Network, u64);
 
@@ -123,7 +128,7 @@ impl Network {
         [self.one_way(these, those, effect), self.one_way(those, these, effect)]
     }
 
-    /// Waits until the bytes that were sent so far are due. A slow link may hold seconds of them.
+    /// Waits until the arrival time of all bytes in flight. On a slow link, that may take seconds.
     pub(crate) async fn drain(&self) {
         let last = self.state().connections.values().flatten().filter_map(End::last_arrival).max();
         if let Some(last) = last {
@@ -131,7 +136,7 @@ impl Network {
         }
     }
 
-    /// Returns how often a socket was written to so far.
+    /// Returns the number of writes to all sockets so far.
     pub(crate) fn writes(&self) -> u64 {
         self.state().links.writes
     }
@@ -155,9 +160,12 @@ impl State {
 }
 
 impl Links {
+    /// Returns the effects of all active faults on the link from host `from` to host `to`.
     fn effects(&self, from: u64, to: u64) -> impl Iterator<Item = Effect> {
-        let faults = self.faults.values();
-        faults.filter(move |it| it.0.contains(from) && it.1.contains(to)).map(|it| it.2)
+        self.faults
+            .values()
+            .filter(move |(senders, receivers, _)| senders.contains(from) && receivers.contains(to))
+            .map(|(_, _, effect)| *effect)
     }
 
     fn is_cut(&self, from: u64, to: u64) -> bool {
@@ -200,20 +208,25 @@ impl Interface {
         while is_cut(&self.network.state()) {
             sleep(RETRANSMISSION).await;
         }
+
+        // A server process that has ended in the meantime must not get a connection.
         let mut state = self.network.state();
         let is_alive = from == CLIENTS || state.processes.get(&from) == Some(&self.owner);
-        let listener = state.listeners.get(&address).filter(|_| is_alive).cloned();
+        let listener = if is_alive { state.listeners.get(&address).cloned() } else { None };
         let (other, queue) = listener.ok_or(io::ErrorKind::ConnectionRefused)?;
         let place = queue.try_reserve().map_err(|_| io::ErrorKind::ConnectionRefused)?;
+
+        // The caller gets end 0 of the new connection, and the listener gets end 1.
         let id = state.new_id();
         let ends = [self.owner, other].map(|owner| End::new(owner, &mut state.links.rng));
         state.connections.insert(id, ends);
-        let source = SocketAddr::new(self.ip(), id as u16 | 0x8000);
+        let ephemeral_port = id as u16 | 0x8000;
+        let source = SocketAddr::new(self.ip(), ephemeral_port);
         place.send((Socket::new(self.network.clone(), id, 1), source));
         Ok(Socket::new(self.network.clone(), id, 0))
     }
 
-    /// Closes all sockets of the process, as the system does when it ends.
+    /// Closes all sockets of the process, as the kernel does when a process exits.
     pub(crate) fn close(&self) {
         let mut state = self.network.state();
         state.processes.remove(&self.owner.host);

@@ -1,4 +1,5 @@
-//! Sends single HTTP requests from the clients' host, without any retry, as curl does.
+//! Sends single HTTP requests over the simulated network, from the clients' host. Like curl, these
+//! functions never retry.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -41,8 +42,10 @@ impl Network {
         timeout(TIMEOUT, read).await.ok().flatten().ok_or(NoAnswer::Lost)
     }
 
-    /// Sends a request over a connection of its own, and waits for the head of the response. It adds
-    /// `Host` if that is missing, and `Content-Length` only to a body that is not empty.
+    /// Sends a request over a new connection, and waits for the head of the response. `build` gets
+    /// the server's address, and returns the request.
+    ///
+    /// A missing `Host` header is added. `Content-Length` is added only if the body is not empty.
     pub(crate) async fn open(
         &self,
         address: SocketAddr,
@@ -51,6 +54,7 @@ impl Network {
         let (mut head, body) = build(&address.to_string()).into_parts();
         let host = address.to_string().try_into().expect("invariant: an address is ASCII");
         head.headers.entry(HOST).or_insert(host);
+
         let interface = self.interface(CLIENTS);
         let socket = timeout(Duration::from_secs(1), interface.dial(address)).await;
         let socket = socket.ok().and_then(Result::ok).ok_or(NoAnswer::NotSent)?;

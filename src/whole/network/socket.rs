@@ -14,27 +14,27 @@ use tokio::time::{Instant, Sleep, sleep_until};
 use super::{Effect, Links, Network, Owner, State};
 use crate::random::Rng;
 
-/// The least time that bytes take over a link.
+/// The minimum one-way latency of a link.
 pub(super) const LATENCY: Duration = Duration::from_millis(1);
 
 pub(crate) struct Socket {
     network: Network,
     connection: u64,
-    /// Its place among the two ends of the connection.
+    /// Which of the connection's two ends this is: 0 has dialed, and 1 has accepted.
     side: usize,
 }
 
-/// The state of one end, with what is on its way there.
+/// The state of one end of a connection, including the bytes in flight towards it.
 pub(super) struct End {
     pub(super) owner: Owner,
     pub(super) is_open: bool,
     /// The bytes that have not been read, each piece with the time of its arrival.
     incoming: VecDeque<(Instant, Bytes)>,
-    /// How many more bytes `incoming` takes.
+    /// The receive window: how many more bytes fit into `incoming`.
     window: usize,
-    /// When the end of the input arrives, behind those bytes.
+    /// When the end of the input (EOF or a reset) arrives, after all bytes in `incoming`.
     ends_at: Option<Instant>,
-    /// Whether that end is a reset, which makes writing fail, too.
+    /// Whether the input ends with a reset, which also makes writes fail.
     is_reset: bool,
     reader: Waiter,
     writer: Waiter,
@@ -48,6 +48,8 @@ struct Waiter {
 }
 
 impl Waiter {
+    /// Returns `Ready` once `time` has come. Until then, or if `time` is `None`, registers the task
+    /// so that `wake` wakes it.
     fn poll_until(&mut self, time: Option<Instant>, context: &mut Context<'_>) -> Poll<()> {
         if time.is_some_and(|time| time <= Instant::now()) {
             return Poll::Ready(());
@@ -91,6 +93,7 @@ impl End {
         other.end_input(!self.incoming.is_empty());
     }
 
+    /// Schedules the end of this end's input: a reset if `is_reset`, and otherwise a normal EOF.
     fn end_input(&mut self, is_reset: bool) {
         let arrival = self.arrival_after(LATENCY);
         self.ends_at.get_or_insert(arrival);
@@ -98,24 +101,27 @@ impl End {
         self.wake();
     }
 
-    /// Returns when something arrives that is sent now. It overtakes nothing.
+    /// Returns the arrival time of data that is sent now. It never overtakes earlier data.
     fn arrival_after(&self, delay: Duration) -> Instant {
         let earliest = Instant::now() + delay;
         self.last_arrival().map_or(earliest, |last| earliest.max(last))
     }
 
-    /// Returns when the last bytes arrive that are on their way to this end.
+    /// Returns the arrival time of the last unread bytes, if there are any.
     pub(super) fn last_arrival(&self) -> Option<Instant> {
         self.incoming.back().map(|(time, _)| *time)
     }
 
-    /// Returns when the next bytes or the end of the input arrive, if they are on their way.
+    /// Returns when the next bytes or the end of the input arrive. Returns `None` if nothing is in
+    /// flight, or while the link is cut.
     fn next_arrival(&self, other: &Self, links: &Links) -> Option<Instant> {
-        let next = self.incoming.front().map(|(time, _)| *time).or(self.ends_at);
-        next.filter(|_| !links.is_cut(other.owner.host, self.owner.host))
+        if links.is_cut(other.owner.host, self.owner.host) {
+            return None;
+        }
+        self.incoming.front().map(|(time, _)| *time).or(self.ends_at)
     }
 
-    /// Sends bytes that fit into the window of the other end.
+    /// Sends `bytes` to the other end. The caller must ensure that they fit into its window.
     fn send(&mut self, other: &mut Self, links: &mut Links, mut bytes: Bytes) {
         links.writes += 1;
         let length = bytes.len() as u64;
@@ -135,7 +141,7 @@ impl End {
             }
         }
 
-        // A reset may lose any part of the end of this write.
+        // A reset may cut this write off at any offset. Half of the time, the whole write arrives.
         let rng = &mut links.rng;
         let is_reset = rng.chance(risk) || !other.is_open;
         if is_reset {
@@ -172,7 +178,8 @@ impl Socket {
         next.flatten().is_some_and(|time| time <= Instant::now())
     }
 
-    /// Calls `work` with this end and the other, unless the process of this end has ended.
+    /// Calls `work` with this end and the other end. Returns `None` if this end was closed because
+    /// its process has ended.
     fn with_ends<T>(&self, work: impl FnOnce(&mut End, &mut End, &mut Links) -> T) -> Option<T> {
         let State { connections, links, .. } = &mut *self.network.state();
         let [first, second] = connections.get_mut(&self.connection)?;
@@ -234,12 +241,16 @@ impl AsyncWrite for Socket {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        /// The most bytes that one write takes, and that arrive at once.
+        /// The most bytes that one write accepts, and that arrive at once.
         const SEGMENT: usize = 64 << 10;
         let written = self.with_ends(|own, other, links| {
+            // Wait while the window is full. After a reset, wait until the reset arrives, which it
+            // cannot do over a cut link.
             if own.is_reset || other.window == 0 {
-                let fails = own.is_reset && !links.is_cut(other.owner.host, own.owner.host);
-                ready!(own.writer.poll_until(own.ends_at.filter(|_| fails), context));
+                let can_reset_arrive =
+                    own.is_reset && !links.is_cut(other.owner.host, own.owner.host);
+                let fails_at = if can_reset_arrive { own.ends_at } else { None };
+                ready!(own.writer.poll_until(fails_at, context));
             }
             if own.is_reset || other.ends_at.is_some() {
                 return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));

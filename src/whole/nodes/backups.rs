@@ -1,4 +1,5 @@
-//! The operator of the service saves its state as a backup or as a restore point, and restores it.
+//! The backup step of the simulation of embedded nodes. The operator saves the replicated ledger,
+//! either as a backup or as a restore point in the archive, and then restores it.
 
 use bytes::Bytes;
 use jangada_client::internal::api::{ARCHIVE, PointProgress};
@@ -12,8 +13,9 @@ use crate::violation::{Check, Violation, ensure};
 const RESTORE: &str = "/v1/machine/restore?replace=true";
 
 impl<M: AnyLedger> Service<'_, M> {
-    /// Takes a backup, changes the ledger, and restores the backup over it. In half of the runs, a
-    /// new cluster restores it first.
+    /// Takes a backup, changes the ledger, and restores the backup over it. In half of the runs,
+    /// the backup is first restored into a new cluster. `saved` is the ledger as read before the
+    /// backup.
     pub(super) async fn save_and_restore(&self, saved: &[u64], rng: &mut Rng) -> Check {
         let [from, to] = [(); 2].map(|()| self.running_founder(rng));
         let is_archived = rng.chance(0.5);
@@ -61,20 +63,20 @@ impl<M: AnyLedger> Service<'_, M> {
         other.stop().await
     }
 
-    /// Asks a node for a point, and returns that as a backup.
+    /// Asks node `id` to write a restore point, and returns the latest restore point as a backup.
     async fn archived(&self, id: u64) -> Result<Bytes, String> {
         let answer = self.ask(id, "POST", ARCHIVE, Bytes::new()).await?;
-        if !serde_json::from_slice(&answer)
-            .is_ok_and(|it: PointProgress| it.ticket.or(it.status.error).is_none())
-        {
+        let is_written = serde_json::from_slice::<PointProgress>(&answer)
+            .is_ok_and(|progress| progress.ticket.is_none() && progress.status.error.is_none());
+        if !is_written {
             return Err(format!("there is no point: {answer:?}"));
         }
         let points = crate::archive::points_in(self.programs[0].bucket.clone())
             .await
             .map_err(|it| it.text)?;
         let Some(last) = points.iter().next_back() else {
-            // A machine that has never been given a command gets no point, because it may be waiting
-            // for a restore.
+            // A state machine that has never applied a command gets no restore point, because it
+            // may be waiting for a restore.
             let backup = self.ask(id, "GET", "/v1/machine/backup", Bytes::new()).await?;
             let is_unused = String::from_utf8_lossy(&backup).contains(r#""unused":true"#);
             return if is_unused { Ok(backup) } else { Err("the archive is empty".to_owned()) };

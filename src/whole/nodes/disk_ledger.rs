@@ -1,4 +1,6 @@
-//! [`DiskLedger`] is the [ledger](super::ledger) as a `DiskMachine`, whose database is one real file.
+//! [`DiskLedger`] is the simulation's sample `DiskMachine`. Like the in-memory
+//! [ledger](super::ledger), it is an append-only list of numbers. Its database is one real JSON
+//! file.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,11 +14,14 @@ const FILE: &str = "rows.json";
 
 pub(super) struct DiskLedger {
     file: PathBuf,
+    /// All rows, including those that were applied since the last `commit`.
     rows: Vec<Row>,
+    /// The content of `file`.
     committed: Stored,
 }
 
-/// A value, and the number of its entry. No query returns that, so only an audit can see it change.
+/// A value, and the number of the entry that appended it. No query returns the number, so only an
+/// audit of the database can notice that the number is corrupted.
 pub(super) type Row = (u64, u64);
 
 #[derive(Default, Serialize, Deserialize)]
@@ -26,17 +31,20 @@ struct Stored {
 }
 
 impl DiskLedger {
-    /// Changes the first row in the folder of a stopped node, and returns that row.
+    /// Corrupts the first row of the database in the directory of a stopped node. Returns the
+    /// corrupted row.
     pub(super) fn corrupt(folder: &Path) -> DiskResult<Row> {
         // A node that has stopped during a rebuild starts from its previous database again.
         let name = if folder.join("previous").try_exists()? { "previous" } else { "state" };
         let Self { file, mut committed, .. } = Self::open(&folder.join(name))?;
-        committed.rows.first_mut().ok_or("the database is empty")?.1 += 1;
+        let (_, entry_number) = committed.rows.first_mut().ok_or("the database is empty")?;
+        *entry_number += 1;
         fs::write(file, serde_json::to_vec(&committed)?)?;
         Ok(committed.rows[0])
     }
 
-    /// Returns whether the database in the folder of a node has a first row, and another than this.
+    /// Returns whether the database in a node's directory has a first row that differs from
+    /// `corrupted`.
     pub(super) fn has_replaced(folder: &Path, corrupted: Row) -> bool {
         let ledger = Self::open(&folder.join("state"));
         ledger.is_ok_and(|ledger| ledger.rows.first().is_some_and(|row| *row != corrupted))

@@ -1,5 +1,6 @@
-//! The nodes replicate a [`Ledger`], a list that only grows. Every response then says which prefix
-//! of the final list it has seen, so checking the responses needs no search.
+//! A [`Ledger`] is the sample state machine that the simulated nodes replicate: an append-only list
+//! of numbers. Every response reveals which prefix of the final list it has seen, so the responses
+//! can be checked for linearizability without a search.
 
 use std::collections::BTreeSet;
 
@@ -41,17 +42,18 @@ impl Machine for Ledger {
 }
 
 impl AnyLedger for Ledger {
+    /// Nodes with odd IDs clone the state for snapshots, so that both methods get tested.
     fn configure(builder: Builder<Self>, id: u64) -> Builder<Self> {
         if id % 2 == 1 { builder.clone_for_snapshots() } else { builder }
     }
 }
 
-/// What the clients of a ledger were told.
+/// The responses that the clients of a ledger have received.
 #[derive(Default)]
 pub(super) struct Answers {
     /// Positions, and the values that were seen there.
     pub(super) seen: BTreeSet<(usize, u64)>,
-    /// The values of commands that are said to have had no effect.
+    /// The values of commands whose error said that they had no effect.
     pub(super) refused: BTreeSet<u64>,
 }
 
@@ -65,6 +67,8 @@ impl Answers {
     pub(super) fn check(&self, ledger: &[u64]) -> Check {
         let lost = self.seen.iter().find(|(position, value)| ledger.get(*position) != Some(value));
         ensure!(lost.is_none(), "acknowledged_change_is_made", "{ledger:?} lacks {lost:?}");
+
+        // Each value becomes forbidden at its first occurrence, so this also finds duplicates.
         let mut forbidden = self.refused.clone();
         let stray = ledger.iter().find(|value| !forbidden.insert(**value));
         ensure!(

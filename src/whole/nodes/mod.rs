@@ -1,7 +1,10 @@
-//! This activity runs a service that embeds jangada: nodes with a custom state machine, in memory or
-//! on disk, on a separate network. Its users append, read and watch while its operator restarts and
-//! replaces the programs and changes the members. At the end, the state is [saved and
-//! restored](backups), and a database is corrupted.
+//! This activity of the simulation runs a service that embeds jangada as a library. Its nodes
+//! replicate a *ledger*, an append-only list of numbers, in memory or on disk. They use a network
+//! of their own.
+//!
+//! Two simulated clients (`user`) append, read and watch. Meanwhile the `operator` restarts and
+//! upgrades the programs that embed the nodes, and changes the members. At the end, the state is
+//! [saved and restored](backups). If the ledger is on disk, one node's database is then corrupted.
 
 mod backups;
 mod disk_ledger;
@@ -39,9 +42,10 @@ const DETECTION_TIME: Duration = Duration::from_secs(30);
 struct Service<'a, M: AnyLedger> {
     cluster: &'a Cluster,
     network: Network,
-    /// The founders, and then one program that may join and leave.
+    /// The initial members, and then one spare program that may join and leave.
     programs: Vec<Program<M>>,
     answers: RefCell<Answers>,
+    /// The clients run until the operator clears this flag.
     is_in_use: Cell<bool>,
 }
 
@@ -52,6 +56,7 @@ enum Read {
     Stale,
 }
 
+/// Runs the activity, with a ledger in memory or on disk.
 pub(crate) async fn service(cluster: &Cluster, rng: &mut Rng) -> Check {
     if rng.chance(0.5) {
         return Service::<Ledger>::run(cluster, rng).await?.stop().await;
@@ -67,7 +72,8 @@ impl Service<'_, OnDisk<DiskLedger>> {
         if self.founders().len() < 3 || self.read_everywhere().await?.is_empty() {
             return Ok(());
         }
-        // A node does not yield to nodes with a later build, so all get the same one.
+        // A node does not stop for a mismatch with nodes that run a later build, so restart all
+        // nodes with the same build.
         self.restart(self.founders(), rng).await?;
         self.read_everywhere().await?;
         let program = rng.pick(self.founders());
@@ -78,7 +84,8 @@ impl Service<'_, OnDisk<DiskLedger>> {
 
         let node = program.node().expect("invariant: it was just started");
         let failure = timeout(DETECTION_TIME, node.failed()).await.map(|it| it.to_string());
-        // A database that is behind the node's snapshot is replaced by that, and has nothing to detect.
+        // If the database was behind the node's snapshot, the node has rebuilt it from the
+        // snapshot, and no corruption is left to detect.
         if failure.is_err() && DiskLedger::has_replaced(program.database.path(), corrupted) {
             self.cluster.count("corrupted databases replaced");
             return self.read_everywhere().await.map(drop);
@@ -136,6 +143,7 @@ impl<'a, M: AnyLedger> Service<'a, M> {
         rng.pick(self.founders()).node().expect("invariant: the operator has restarted it")
     }
 
+    /// Acts as a client, which appends, reads and watches at random nodes.
     async fn user(&self, mut rng: Rng) -> Check {
         while self.is_in_use.get() {
             sleep(rng.millis(1..150)).await;
@@ -151,6 +159,7 @@ impl<'a, M: AnyLedger> Service<'a, M> {
         Ok(())
     }
 
+    /// Appends `value`, which must land after every value that a client has already seen.
     async fn append(&self, node: &Node<M>, value: u64) -> Check {
         let known = self.answers.borrow().length();
         let reply = node.client().with_timeout(TIMEOUT).propose(value).await;
@@ -167,6 +176,8 @@ impl<'a, M: AnyLedger> Service<'a, M> {
         Ok(())
     }
 
+    /// Reads the ledger. Unless the read is stale, it must include every value that a client has
+    /// already seen.
     async fn read(&self, node: &Node<M>, read: Read) -> Check {
         let known = self.answers.borrow().length();
         let client = node.client().with_timeout(TIMEOUT);
@@ -199,6 +210,7 @@ impl<'a, M: AnyLedger> Service<'a, M> {
         Ok(())
     }
 
+    /// Causes a few restarts, faults and administrative changes, and then stops the clients.
     async fn operator(&self, rng: &mut Rng) -> Check {
         for _ in 0..rng.range(2..8) {
             sleep(rng.millis(0..700)).await;
@@ -223,7 +235,8 @@ impl<'a, M: AnyLedger> Service<'a, M> {
         Ok(())
     }
 
-    /// Ends these programs and starts them again, often as a new build, which has to prove itself.
+    /// Stops these programs and starts them again. Often they start as a different build, which
+    /// must first verify that it computes the same state.
     async fn restart(&self, programs: &[Program<M>], rng: &mut Rng) -> Check {
         let signal = *rng.pick(&[Signal::Terminate, Signal::Kill, Signal::PowerOff]);
         let build = format!("build {}", rng.below(2));

@@ -1,5 +1,5 @@
-//! A [`Program`] embeds one node, on its own host. All its tasks belong to one `LocalSet`, so
-//! dropping the set kills the program.
+//! A [`Program`] is a simulated application that embeds one node, on a host of its own. All its
+//! tasks belong to one `LocalSet`, so dropping the set kills the program.
 
 use std::cell::RefCell;
 use std::net::SocketAddr;
@@ -28,9 +28,11 @@ pub(super) struct Program<M: AnyLedger> {
     pub(super) id: u64,
     pub(super) drive: Drive,
     builder: Builder<M>,
+    /// The object store for the archive, which all programs of a cluster share.
     pub(super) bucket: Arc<MemoryBucket>,
+    /// `None` while the program is stopped.
     process: RefCell<Option<Process<M>>>,
-    /// The folder of a ledger on disk.
+    /// The real directory that holds the database, if the ledger is on disk.
     pub(super) database: TempDir,
 }
 
@@ -49,7 +51,8 @@ pub(super) fn admin_address(id: u64) -> SocketAddr {
 }
 
 impl<M: AnyLedger> Program<M> {
-    /// Installs the program for a cluster that the nodes from 1 to `founders` found.
+    /// Installs the program for node `id`. Nodes 1 to `founders` are the initial members, and any
+    /// other node joins them.
     pub(super) fn new(id: u64, founders: u64, bucket: Arc<MemoryBucket>, rng: &mut Rng) -> Self {
         let drive = Drive::new(rng.fork(), CAPACITY);
         drive.write_text(TOKENS, &tokens());
@@ -95,7 +98,8 @@ impl<M: AnyLedger> Program<M> {
         Ok(())
     }
 
-    /// Ends the process, if there is one. Its node must not have failed while it had power.
+    /// Ends the process, if there is one. Reports a violation if the node has failed, unless its
+    /// drive had lost power.
     pub(super) async fn stop(&self, signal: Signal) -> Check {
         let Some(Process { node, interface, tasks }) = self.process.take() else { return Ok(()) };
         let ended = match signal {

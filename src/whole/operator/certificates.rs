@@ -1,5 +1,6 @@
-//! A careless operator runs `cert renew` and the steps of `cert rotate` in any order, and forgets to
-//! copy some files. No two servers may ever refuse each other, whichever of them restart meanwhile.
+//! Simulates a careless operator, who runs `cert renew` and the steps of `cert rotate` in any
+//! order, and forgets to copy some files. No two servers may ever refuse each other's certificates,
+//! whichever of them restart meanwhile.
 //!
 //! TLS traffic is not deterministic, so it stays off the simulated network. Each host's
 //! certificates are kept here instead, in temporary directories. They are loaded when its process
@@ -33,18 +34,19 @@ type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
 struct Holder {
     machine: Rc<Machine>,
     folder: TempDir,
-    /// Its process, with the certificates that it has loaded.
+    /// The ID of the machine's running process, and the certificates that the process has loaded.
     running: Option<(u64, Arc<Tls>)>,
-    /// The files that the operator has yet to copy there.
+    /// The new files that the operator has not yet copied to `folder`.
     due: BTreeSet<PathBuf>,
 }
 
+/// Runs the activity. Any error counts as a violation.
 pub(crate) async fn replace(cluster: &Cluster, rng: &mut Rng) -> Check {
-    let ended = fumble(cluster, rng).await;
+    let ended = replace_carelessly(cluster, rng).await;
     ended.map_err(|why| Violation::new("certificates_are_accepted", why.to_string()))
 }
 
-async fn fumble(cluster: &Cluster, rng: &mut Rng) -> Result {
+async fn replace_carelessly(cluster: &Cluster, rng: &mut Rng) -> Result {
     // Issue a certificate for each server, and install it.
     let home = tempfile::tempdir()?;
     let uuid = cluster.setup.uuid;
@@ -65,15 +67,15 @@ async fn fumble(cluster: &Cluster, rng: &mut Rng) -> Result {
     // round.
     for _ in 0..rng.range(5..20) {
         sleep(rng.millis(0..1000)).await;
-        holders.iter_mut().try_for_each(|it| it.follow_process(uuid))?;
+        holders.iter_mut().try_for_each(|it| it.load_after_restart(uuid))?;
         let written = run_command(cluster, home.path(), &holders, rng)?;
         for place in 0..holders.len() {
             let peers = peers_of(&holders, place);
             let holder = &mut holders[place];
             let stems = ["ca".to_owned(), format!("server{}", holder.machine.id.0)];
-            let is_its =
+            let is_for_holder =
                 |path: &&PathBuf| stems.iter().any(|it| path.file_stem() == Some(it.as_ref()));
-            holder.due.extend(written.iter().filter(is_its).cloned());
+            holder.due.extend(written.iter().filter(is_for_holder).cloned());
             if rng.chance(0.8) {
                 holder.copy_files()?;
             }
@@ -83,14 +85,15 @@ async fn fumble(cluster: &Cluster, rng: &mut Rng) -> Result {
     Ok(())
 }
 
-/// Runs any of the commands, and returns the files that it has written.
+/// Runs a random `cert` command, and returns the files that it has written.
 fn run_command(
     cluster: &Cluster,
     home: &Path,
     holders: &[Holder],
     rng: &mut Rng,
 ) -> Result<Vec<PathBuf>> {
-    // The operator heeds the warning about a server that does not answer.
+    // For each server: the authorities that it trusts, and the issuer of its certificate. A server
+    // that is down is listed with neither, because the operator heeds the warning about it.
     let servers = || {
         Ok(Vec::from_iter(holders.iter().map(|it| {
             let marks = it.running.as_ref().map(|(_, tls)| tls.authority_marks());
@@ -107,9 +110,12 @@ fn run_command(
         _ => ("cert rotate finish", holdings.finish(servers)),
     };
     cluster.note(format_args!("jangada {command}: {:?}", written.as_ref().map(Vec::len)));
-    Ok(written.inspect(|_| cluster.count(command)).unwrap_or_default())
+    let Ok(written) = written else { return Ok(Vec::new()) };
+    cluster.count(command);
+    Ok(written)
 }
 
+/// Returns the running servers other than `holders[place]`, as partners for trial handshakes.
 fn peers_of(holders: &[Holder], place: usize) -> Vec<(ServerId, Partner)> {
     let others = holders.iter().filter(|it| it.machine.id != holders[place].machine.id);
     others.filter_map(|it| Some((it.machine.id, Partner::Local(it.running.clone()?.1)))).collect()
@@ -123,8 +129,9 @@ impl Holder {
         Ok(())
     }
 
-    /// Loads the files without any trial if the machine has started another process.
-    fn follow_process(&mut self, cluster: Uuid) -> Result {
+    /// Loads the files if the machine's process has changed. As at a real start, there are no trial
+    /// handshakes.
+    fn load_after_restart(&mut self, cluster: Uuid) -> Result {
         let process = self.machine.process();
         let role = Role::Server(self.machine.id);
         if process != self.running.as_ref().map(|(process, _)| *process) {
@@ -134,10 +141,12 @@ impl Holder {
         Ok(())
     }
 
-    /// Reloads the files. No command may write any that the server or its `peers` refuse.
+    /// Reloads the files. Fails if the server rejects them, or if it and one of its `peers` then
+    /// refuse each other.
     fn reload(&self, peers: &[(ServerId, Partner)]) -> Result {
         let Some((_, tls)) = &self.running else { return Ok(()) };
-        tls.reload_if_accepted(peers, true)?;
+        let has_https_clients = true;
+        tls.reload_if_accepted(peers, has_https_clients)?;
         match peers.iter().find_map(|(id, partner)| Some((id, tls.refusal(*id, partner)?))) {
             Some((id, why)) => {
                 Err(format!("{} and {id} refuse each other: {why}", self.machine).into())

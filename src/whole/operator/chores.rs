@@ -1,5 +1,6 @@
-//! These activities are the operator's routine. They are done without regard to faults, and a
-//! command that fails is not repeated.
+//! The routine tasks of the simulated operator, such as monitoring, restarts and snapshots. Each
+//! function is an activity that runs concurrently with faults, so a command may fail. A failed
+//! command is not retried.
 
 use std::fmt::Debug;
 use std::time::Duration;
@@ -18,7 +19,8 @@ use crate::random::{Rng, duration};
 use crate::setup::{PEER_PORT, TOKENS, tokens};
 use crate::violation::{Check, ensure};
 
-/// Notes how a command has ended. It may fail, but not with an answer that makes no sense.
+/// Writes a command's result to the trace. The command may fail, but not with an error that no
+/// fault explains: 401, 403, 500 or an invalid response.
 pub(super) fn note<T: Debug>(cluster: &Cluster, command: &str, ended: &Result<T, Error>) -> Check {
     cluster.note(format_args!("jangada {command}: {ended:?}"));
     let is_senseless = match ended {
@@ -48,7 +50,7 @@ pub(crate) async fn monitor(cluster: &Cluster, rng: &mut Rng) -> Check {
         }
         sleep(rng.millis(0..500)).await;
     }
-    // Sooner or later, somebody points a browser at the port of the servers.
+    // An HTTP request to the native port, as from a browser, must get 421 Misdirected Request.
     let wrong_port = (ip_of(server.id.0), PEER_PORT).into();
     if let Ok(response) = cluster.network.send(wrong_port, |_| Request::default()).await {
         ensure!(response.status() == 421, "mistake_is_refused", "{wrong_port}: {response:?}");
@@ -56,8 +58,8 @@ pub(crate) async fn monitor(cluster: &Cluster, rng: &mut Rng) -> Check {
     Ok(())
 }
 
-/// Rehearses a fault with `jangada chaos`, and takes it back. Unlike the faults of connections,
-/// these lose, repeat and reorder single messages, and hold up the state machine.
+/// Injects a fault with `jangada chaos`, and then undoes it. Unlike the faults of the simulated
+/// network, these faults drop, duplicate and reorder single messages, or stall the state machine.
 pub(crate) async fn chaos(cluster: &Cluster, rng: &mut Rng) -> Check {
     let (fault, cure) = *rng.pick(&[
         ("loss 30%", "heal"),
@@ -80,6 +82,7 @@ pub(crate) async fn chaos(cluster: &Cluster, rng: &mut Rng) -> Check {
     if is_cured {
         cluster.count("faults rehearsed");
     } else {
+        // The fault may still be active, and a restart clears it.
         machine.stop(Signal::Kill).await;
     }
     Ok(())
@@ -90,7 +93,7 @@ pub(crate) async fn restart(cluster: &Cluster, rng: &mut Rng) -> Check {
     Ok(())
 }
 
-/// Chooses another leader, at once or by a priority.
+/// Moves the leadership, either with a transfer or by changing a member's priority.
 pub(crate) async fn transfer(cluster: &Cluster, rng: &mut Rng) -> Check {
     let client = admin_client(cluster, rng);
     let id = cluster.any_machine(rng).id.0;
@@ -108,7 +111,7 @@ pub(crate) async fn snapshot(cluster: &Cluster, rng: &mut Rng) -> Check {
     all.iter().try_for_each(|(_, taken)| note(cluster, "snapshot", taken))
 }
 
-/// Raises the feature level, or tries to take it to one that does not exist.
+/// Raises the feature level. Sometimes asks for a level that does not exist, which must fail.
 pub(crate) async fn raise_level(cluster: &Cluster, rng: &mut Rng) -> Check {
     let level = *rng.pick(&[2, 3, NEWEST_LEVEL, NEWEST_LEVEL, NEWEST_LEVEL, NEWEST_LEVEL + 1]);
     let raised = admin_client(cluster, rng).raise_level(level).await;
@@ -116,7 +119,7 @@ pub(crate) async fn raise_level(cluster: &Cluster, rng: &mut Rng) -> Check {
     note(cluster, &format!("upgrade --raise --to {level}"), &raised)
 }
 
-/// Lowers a limit for a while, so far that the users meet it.
+/// Lowers one of the store's limits for a while, far enough that clients run into it.
 pub(crate) async fn lower_limits(cluster: &Cluster, rng: &mut Rng) -> Check {
     let client = admin_client(cluster, rng);
     let Ok(now) = client.limits().await else { return Ok(()) };
@@ -133,8 +136,8 @@ pub(crate) async fn lower_limits(cluster: &Cluster, rng: &mut Rng) -> Check {
     note(cluster, "limits", &client.set_limits(&as_new(usual)).await)
 }
 
-/// Saves the tokens of a running server with a mistake, and corrects it later. The old tokens must
-/// stay in use meanwhile, which the users would notice.
+/// Saves a running server's token file with a typo, and corrects it later. The server must keep
+/// using the old tokens meanwhile. If it does not, the requests of other activities fail.
 pub(crate) async fn edit_tokens(cluster: &Cluster, rng: &mut Rng) -> Check {
     let machine = cluster.any_machine(rng);
     // No server would start with that file.

@@ -1,4 +1,5 @@
-//! Sets the clocks of a small cluster wrong by days or decades, and checks what expires.
+//! This activity of the simulation sets the clocks of a small cluster wrong by days or decades, and
+//! checks that no file expires early.
 //!
 //! The activity has a cluster of its own, usually one server, because such clocks fail all S3
 //! signatures. It runs in phases. Each phase sets one clock or all, while the servers run or across a
@@ -29,15 +30,16 @@ const BUCKET: &str = "dumps";
 const WITNESS: &str = "dumps/witness";
 /// The days after which the bucket's rule deletes files, and the uploads under `ruled/`.
 const RULE_DAYS: u32 = 2;
-/// By how many days a clock can be wrong, in either direction.
+/// The possible errors of a clock, in days. A clock may be ahead or behind.
 const ERRORS: [i64; 4] = [10, 45, 3000, 20_000];
-/// For how many days the servers can really be off.
+/// How many days of true time may pass while all servers are switched off.
 const DAYS_OFF: i64 = 30;
-/// Longer than an idle leader waits before it notices that a sweep is due.
+/// Longer than an idle leader waits before it starts a sweep, which deletes the expired files.
 const SWEEP_TIME: Duration = Duration::from_secs(7);
-/// How far the date for expiry is behind the clocks.
+/// By how many seconds the date that the servers use for expiry lags behind their clocks.
 const EXPIRY_MARGIN: i64 = 120;
 
+/// The state of one run of this activity. All times are in seconds since 1970.
 struct Trial {
     cluster: Cluster,
     client: Client,
@@ -45,7 +47,8 @@ struct Trial {
     shift: i64,
     /// The true midnight at which the witness expires.
     midnight: i64,
-    /// By how many days the first clock was wrong. The servers have no evidence against that one.
+    /// By how many days the clock was wrong at the first start. The servers cannot detect that
+    /// error, because they have no earlier reading.
     first_error: i64,
     /// The names of files and uploads, each with the true time before which it must exist.
     written: Vec<(String, i64)>,
@@ -100,6 +103,7 @@ fn no_archive(_: &Cluster, _: &mut Rng) -> Arc<dyn Bucket> {
 }
 
 impl Trial {
+    /// Bootstraps the cluster. Its true time starts one minute before a midnight.
     fn found(main: &Cluster, rng: &mut Rng) -> Check<Self> {
         let mut setup = Setup::random(rng);
         setup.founders = (1..=*rng.pick(&[1, 1, 1, 2, 3, 3])).map(ServerId).collect();
@@ -119,12 +123,16 @@ impl Trial {
         self.cluster.wall_clock().as_secs().cast_signed() + self.shift
     }
 
-    /// Makes one clock wrong by so many days, or all of them, as on one host. The others are right.
+    /// Makes either one clock or all clocks wrong by `error` days. All clocks are wrong if the
+    /// servers share a host, for example.
     fn set_clocks(&self, error: i64, rng: &mut Rng) {
-        let only = Some(self.cluster.any_machine(rng).id).filter(|_| rng.chance(0.5));
+        let id = self.cluster.any_machine(rng).id;
+        let only = if rng.chance(0.5) { Some(id) } else { None };
         self.set_clocks_of(only, error);
     }
 
+    /// Makes the clock of server `only` wrong by `error` days, and corrects the others. With
+    /// `None`, makes all clocks wrong.
     fn set_clocks_of(&self, only: Option<ServerId>, error: i64) {
         for machine in self.cluster.machines() {
             let days = if only.is_none_or(|id| id == machine.id) { error } else { 0 };
@@ -133,8 +141,8 @@ impl Trial {
         }
     }
 
-    /// Restarts all servers with other clocks. Without its history, a server is like one that was
-    /// just upgraded from a release that kept none.
+    /// Restarts all servers with changed clocks. With `loses_history`, each server loses its file
+    /// of past clock readings, as if it was just upgraded from a release that kept none.
     async fn restart(&mut self, error: i64, loses_history: bool, rng: &mut Rng) {
         let signal = *rng.pick(&[Signal::Terminate, Signal::Kill, Signal::PowerOff]);
         let mut downtimes = Vec::new();
@@ -161,7 +169,8 @@ impl Trial {
             absent.rejoin(&self.cluster).await;
         }
 
-        // The files are written by one clock, and the absent server sees only the next.
+        // The clocks jump forward between the two writes. The absent server sees only the later
+        // setting.
         let error = random_error(rng);
         for (number, error) in [error.min(0), error.max(0)].into_iter().enumerate() {
             self.set_clocks_of(None, error);
@@ -182,7 +191,8 @@ impl Trial {
         self.check_nothing_is_early()
     }
 
-    /// Writes, unless the cluster is idle in this phase, and lets the leader sweep.
+    /// Runs one phase: usually writes files and begins uploads, then waits for the leader's sweep,
+    /// and checks that nothing has expired early.
     async fn work(&mut self, phase: u64, rng: &mut Rng) -> Check {
         heal(&self.cluster, rng).await?;
         if phase == 0 {
@@ -206,7 +216,8 @@ impl Trial {
         self.check_nothing_is_early()
     }
 
-    /// Sets the rules under a new name, which also makes the leader sweep.
+    /// Sets the bucket's expiry rules. One rule gets a new ID each time, which makes the leader
+    /// sweep.
     async fn set_rule(&self) -> Check {
         let mut of_files = ExpiryRule::default();
         of_files.id = self.true_time().to_string();
@@ -223,7 +234,8 @@ impl Trial {
         .await
     }
 
-    /// Writes a file that must stay for `lifetime` seconds. A client may give its modification time.
+    /// Writes a file that must exist for `lifetime` seconds. `modified` is the modification time
+    /// that the client supplies, if any.
     async fn put(&mut self, name: &str, modified: Option<i64>, lifetime: i64) -> Check {
         let until = self.true_time() + lifetime;
         let mut attributes = Attributes::default();
@@ -247,6 +259,7 @@ impl Trial {
         Ok(())
     }
 
+    /// Writes the witness, backdated so that the bucket's rule expires it at `self.midnight`.
     async fn write_witness(&mut self) -> Check {
         let modified = self.midnight - i64::from(RULE_DAYS) * DAY - DAY / 2;
         self.put(WITNESS, Some(modified), self.midnight - self.true_time()).await
@@ -267,8 +280,8 @@ impl Trial {
         Ok(())
     }
 
-    /// Checks that the witness expires without an operator. After a first start with a clock that
-    /// was behind, that takes days, and so it is enough that `doctor` says why.
+    /// Checks that the witness expires without an operator's help. If the clock was behind at the
+    /// first start, expiry takes days, so it is enough that `doctor` reports the delay.
     async fn check_witness_expires(&mut self) -> Check {
         if self.first_error > 0 {
             sleep(SWEEP_TIME).await;

@@ -17,6 +17,7 @@ use crate::setup::Setup;
 use crate::violation::{Check, Violation, ensure};
 use crate::{tools, users};
 
+/// The property that no recovery brings back a revoked token or key.
 pub(super) const STAYS: &str = "access_stays_revoked";
 
 /// Takes a backup, loses all machines, and restores the backup into a new cluster.
@@ -44,13 +45,15 @@ pub(crate) async fn restore_anew(old: &Cluster, rng: &mut Rng) -> Check<Cluster>
     tools::restore_into(&new, rng, &backup).await?;
 
     // The old token must work only after the credentials have been restored, too.
-    if let Some(token) = token.filter(|_| has_level(&new.setup, FeatureLevel::BUCKET_SETTINGS)) {
+    if let Some(token) = token
+        && has_level(&new.setup, FeatureLevel::BUCKET_SETTINGS)
+    {
         all_answer(&new, &token, 401).await?;
         tools::restore_credentials(&new, rng, &backup).await?;
         all_answer(&new, &token, 200).await?;
 
         // Restoring the credentials again must not undo a revocation.
-        let key = key.filter(|_| has_level(&new.setup, FeatureLevel::RECOVERY));
+        let key = if has_level(&new.setup, FeatureLevel::RECOVERY) { key } else { None };
         revoke(&new, rng, key.as_ref())
             .await
             .map_err(|it| Violation::new(STAYS, it.to_string()))?;
@@ -73,9 +76,10 @@ async fn revoke(cluster: &Cluster, rng: &mut Rng, key: Option<&AccessKey>) -> Re
     Ok(())
 }
 
-/// Bootstraps a cluster twice. All initial members lose their disks while the servers that joined
-/// later are cut off, and start again with the same settings. Then the two clusters meet. Each has
-/// a history of its own, which reveals whether they mix.
+/// Bootstraps a cluster twice. The servers that joined later are partitioned away. All initial
+/// members then lose their disks, and start again with the same settings. When the partition ends,
+/// the two clusters meet. Each cluster is checked against its own history, which reveals any mixing
+/// of their logs.
 pub(crate) async fn bootstrap_again(old: &Cluster, rng: &mut Rng) -> Check<Cluster> {
     if !has_bootstrap_id(&old.setup) {
         return restore_anew(old, rng).await;
@@ -118,6 +122,7 @@ pub(crate) async fn bootstrap_again(old: &Cluster, rng: &mut Rng) -> Check<Clust
     Ok(new)
 }
 
+/// Writes the file `hello`. The write must succeed, and must appear in this cluster's history.
 pub(crate) async fn write_a_file(cluster: &Cluster, rng: &mut Rng) -> Check {
     let name = "hello";
     let content = rng.bytes(8);
@@ -132,6 +137,7 @@ pub(super) fn has_bootstrap_id(setup: &Setup) -> bool {
     has_level(setup, FeatureLevel::ATTRIBUTES)
 }
 
+/// Returns whether a cluster with this setup bootstraps at the feature level `needed` or higher.
 pub(super) fn has_level(setup: &Setup, needed: FeatureLevel) -> bool {
     setup.init_level.is_none_or(|level| FeatureLevel::new(level) >= needed)
 }

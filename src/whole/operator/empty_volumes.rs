@@ -1,6 +1,9 @@
-//! After a power failure, all hosts start without their data volumes. The archive shows that there
-//! was a cluster, so the empty one must serve no files and no revoked token, also after restarts.
-//! Then the operator mounts the volumes, and everything must be as before.
+//! Simulates a power failure after which all hosts start without their data volumes, and so
+//! bootstrap an empty cluster.
+//!
+//! The archive shows that an earlier cluster existed. So the empty cluster must serve no files and
+//! accept no revoked token, even after restarts. Then the operator mounts the volumes, and
+//! everything must be as before.
 
 use std::time::Duration;
 
@@ -20,12 +23,13 @@ use crate::setup::{TOKEN, TOKENS, tokens};
 use crate::violation::{Check, ensure};
 
 const PROPERTY: &str = "missing_data_is_noticed";
-/// An administrator that the token file lists, and that the cluster has revoked.
+/// An administrator's token that the token file still lists, but that the cluster has revoked.
 const REVOKED_TOKEN: &str = "token-of-a-former-operator";
-/// No listing of the simulated object store is older than this.
+/// The longest time for which a listing of the simulated object store can be out of date.
 const LISTING_DELAY: Duration = Duration::from_secs(5);
 
-/// Runs this scenario if the cluster has an archive. Afterwards its last restore point has a file.
+/// Runs this scenario if the cluster has an archive. Afterwards, the latest restore point contains
+/// at least one file.
 pub(crate) async fn start_without_volumes(old: &Cluster, rng: &mut Rng) -> Check {
     if !old.setup.has_archive {
         return Ok(());
@@ -45,7 +49,7 @@ pub(crate) async fn start_without_volumes(old: &Cluster, rng: &mut Rng) -> Check
     archive_now(old, rng).await?;
     sleep(LISTING_DELAY).await;
 
-    // Without a bootstrap ID, the empty cluster would take the series for its own.
+    // Without a bootstrap ID, the empty cluster would mistake the archive's series for its own.
     if !has_bootstrap_id(&old.setup) {
         return Ok(());
     }
@@ -99,6 +103,7 @@ async fn archive_now(cluster: &Cluster, rng: &mut Rng) -> Check {
     .await
 }
 
+/// Adds `REVOKED_TOKEN` to the token file of every server.
 fn list_the_token(cluster: &Cluster) {
     let text = format!("{}former read,write,admin {}\n", tokens(), hash_token(REVOKED_TOKEN));
     for machine in cluster.machines() {
@@ -137,12 +142,12 @@ async fn try_to_use(empty: &Cluster, rng: &mut Rng, has_revocations: bool) -> Ch
     let Ok(response) = empty.send(rng, port, |_| request).await else { return Ok(()) };
 
     let status = response.status().as_u16();
-    let is_refused = status == 503 || status == 401 && token == REVOKED_TOKEN;
+    let is_refused = status == 503 || (status == 401 && token == REVOKED_TOKEN);
     ensure!(is_refused, PROPERTY, "an empty cluster answers {method} {path} with {status}");
     Ok(())
 }
 
-/// Waits until the empty cluster could take a restore, and `doctor` asks for one.
+/// Waits until the empty cluster is ready for a restore, and `doctor` reports the missing data.
 async fn expect_finding(empty: &Cluster, rng: &mut Rng) -> Check {
     let client = admin_client(empty, rng);
     eventually(PROPERTY, async || {

@@ -1,4 +1,5 @@
-//! The operator adds, replaces and removes servers, and brings back one that has lost its disk.
+//! The simulated operator's membership changes: adding, replacing and removing servers, and
+//! bringing back a server that has lost its disk.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -21,14 +22,14 @@ use crate::violation::{Check, ensure};
 /// How long a server may take to notice a removal, or the loss of its data directory.
 const NOTICE_WITHIN: Duration = Duration::from_secs(1);
 
-/// The operator sees one change of members through before it begins the next.
+/// Ensures that the operator finishes one membership change before beginning the next.
 #[derive(Default)]
-struct Turn(Mutex<()>);
+struct ChangeLock(Mutex<()>);
 
-/// Changes the members. A cluster that has three voters never gets fewer.
+/// Adds, removes or replaces one server. A cluster that has three voters never gets fewer.
 pub(crate) async fn change(cluster: &Cluster, rng: &mut Rng) -> Check {
-    let turn = cluster.shared::<Turn>();
-    let _turn = turn.0.lock().await;
+    let lock = cluster.shared::<ChangeLock>();
+    let _guard = lock.0.lock().await;
     let machines = cluster.machines();
     let old = cluster.any_machine(rng);
     if cluster.setup.has_replicas_file {
@@ -62,12 +63,14 @@ async fn check_locked_out(cluster: &Cluster, rng: &mut Rng, old: &Rc<Machine>) -
     Ok(())
 }
 
-/// Starts one more replica or ends the last one, and leaves the rest to the servers.
+/// Scales the cluster as Kubernetes does: starts one more replica or stops the last one, and
+/// updates the `replicas-file`. The servers must change the membership by themselves.
 async fn scale(cluster: &Cluster, rng: &mut Rng) -> Check {
-    // A founder that is ended before the bootstrap would be waited for.
+    // Wait for the bootstrap, which would never finish if an initial member were stopped first.
     eventually("heals", async || health(cluster).await).await?;
     match &cluster.machines()[..] {
-        // The replica counts as failed until it is removed, so no other may lose its disk.
+        // With four or more replicas, stop the last. It counts as failed until it is removed, so it
+        // must be the era's one expendable machine: no other may lose its disk.
         [_, _, _, .., last] => match cluster.shared::<Expendable>().0.set(last.clone()) {
             Ok(()) => last.retire(Signal::Terminate).await,
             Err(_) => return Ok(()),
@@ -117,7 +120,7 @@ async fn admit(cluster: &Cluster, rng: &mut Rng, new: u64, old: Option<u64>) -> 
     .await
 }
 
-/// Starts a server with the next number. The settings of the others stay as they are.
+/// Starts a new server with the next free ID. The settings of the other servers stay as they are.
 async fn set_up(cluster: &Cluster, rng: &mut Rng) -> Rc<Machine> {
     let last = cluster.machines.borrow().iter().map(|it| it.id.0).max().unwrap_or(0);
     let drive = Drive::new(rng.fork(), CAPACITY);
@@ -130,7 +133,8 @@ async fn set_up(cluster: &Cluster, rng: &mut Rng) -> Rc<Machine> {
     machine
 }
 
-/// Repeats a change until a leader shows that it `is_done` and committed.
+/// Retries a membership change until the leader's status satisfies `is_done`, and the change is
+/// committed.
 async fn carry_out(
     cluster: &Cluster,
     rng: &mut Rng,
@@ -148,7 +152,7 @@ async fn carry_out(
         if is_done(&now) && is_settled && is_current {
             return Ok(());
         }
-        // The condition keeps a request that is late from undoing a later change.
+        // The precondition keeps a delayed request from undoing a later change.
         let change = ChangeMembers { expected: Some(now.configuration_index), ..change.clone() };
         Err(format!("{change:?} gives {:?} at {now:?}", client.change_members(&change).await))
     })
@@ -164,6 +168,8 @@ pub(crate) async fn delete_data(cluster: &Cluster, rng: &mut Rng) -> Check {
     cluster.count("data directories deleted");
     machine.is_deleted.set(true);
     machine.drive.wipe(machine.data);
+
+    // Count only the time in which the server is able to exit.
     let mut running = Duration::ZERO;
     while machine.process().is_some() {
         ensure!(running < 3 * NOTICE_WITHIN, "loss_is_noticed", "{machine} runs without its data");
@@ -189,7 +195,8 @@ pub(crate) async fn wipe_disk(cluster: &Cluster, rng: &mut Rng) -> Check {
     cluster.count("disks lost");
     machine.drive.wipe(machine.data);
     machine.is_corrupted.set(false);
-    // A sole founder would found a second cluster, which is a disaster of its own.
+    // Sometimes set the server up as on its first day. A sole initial member must always join
+    // instead: it would bootstrap a second cluster, which is a separate disaster.
     let is_set_up = setup.founders != [machine.id]
         && rng.chance(0.7)
         && setup.init_level.is_none_or(|level| {

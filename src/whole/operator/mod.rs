@@ -1,5 +1,6 @@
-//! The operator bootstraps and administers a cluster, as the manual says. It learns the state of
-//! the cluster only as a person would, from `/readyz` and `jangada status`.
+//! The *operator* is the simulated administrator, who bootstraps and runs a cluster as the manual
+//! says. The operator learns the state of the cluster only as a person would, from `/readyz` and
+//! `jangada status`. The child modules hold the operator's activities.
 
 pub(crate) mod certificates;
 pub(crate) mod chores;
@@ -17,7 +18,8 @@ use crate::drive::Drive;
 use crate::random::Rng;
 use crate::violation::{Check, Violation};
 
-/// Sets up the machines of the founders.
+/// Bootstraps a cluster: creates a machine for each initial member, and installs its settings. Runs
+/// `jangada init` if the setup asks for it.
 pub(crate) fn found(cluster: &Cluster, rng: &mut Rng) -> Check {
     let setup = &cluster.setup;
     for &id in &setup.founders {

@@ -1,4 +1,5 @@
-//! The operator hands out and revokes tokens, runs `doctor` and `du`, and reads the audit log.
+//! Activities in which the simulated operator creates and revokes tokens, runs `doctor` and `du`,
+//! and reads the audit log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -20,7 +21,7 @@ use crate::random::Rng;
 use crate::setup::AUDIT_LOG;
 use crate::violation::{Check, ensure};
 
-/// Follows a token from its creation to its revocation, at all servers.
+/// Creates a token and revokes it, and checks that each step takes effect at all servers.
 pub(crate) async fn tokens(cluster: &Cluster, rng: &mut Rng) -> Check {
     let client = admin_client(cluster, rng);
     let name = rng.uuid().to_string();
@@ -42,7 +43,7 @@ pub(crate) async fn tokens(cluster: &Cluster, rng: &mut Rng) -> Check {
     Ok(())
 }
 
-/// Waits until every server answers a request with this token so.
+/// Waits until every server responds with the status `expected` to a request with this token.
 pub(super) async fn all_answer(cluster: &Cluster, secret: &str, expected: u16) -> Check {
     eventually("tokens_take_effect", async || {
         for machine in cluster.machines() {
@@ -63,6 +64,8 @@ pub(super) async fn all_answer(cluster: &Cluster, secret: &str, expected: u16) -
     .await
 }
 
+/// Checks that `doctor` reports nothing without a cause, that `du` is correct, and that the audit
+/// logs are complete.
 pub(crate) async fn inspect(cluster: &Cluster, rng: &mut Rng) -> Check {
     sleep(rng.millis(0..5000)).await;
     let client = admin_client(cluster, rng);
@@ -91,6 +94,8 @@ pub(crate) async fn inspect(cluster: &Cluster, rng: &mut Rng) -> Check {
     cluster.machines().iter().try_for_each(|machine| check_audit_log(cluster, machine))
 }
 
+/// Returns the number of files under `prefix` and their bytes. Folder markers do not count as
+/// files.
 fn measure(state: &State, prefix: &str) -> (u64, u64) {
     let files = state.files.iter().filter(|(name, _)| name.starts_with(prefix));
     files.fold((0, 0), |(files, bytes), (name, file)| {
@@ -107,13 +112,11 @@ fn check_audit_log(cluster: &Cluster, machine: &Machine) -> Check {
     let mut gaps = BTreeSet::new();
     for line in text.lines() {
         let line: Value = serde_json::from_str(line).expect("invariant: the lines are JSON");
-        gaps.extend(
-            line["after"]
-                .as_u64()
-                .zip(line["until"].as_u64())
-                .into_iter()
-                .flat_map(|(after, until)| after + 1..=until),
-        );
+        if let Some(after) = line["after"].as_u64()
+            && let Some(until) = line["until"].as_u64()
+        {
+            gaps.extend(after + 1..=until);
+        }
         if let Ok(change) = serde_json::from_value::<Change>(line) {
             logged.entry(change.index).or_default().push(change);
         }
@@ -121,12 +124,9 @@ fn check_audit_log(cluster: &Cluster, machine: &Machine) -> Check {
 
     let first = cluster.history.first_index();
     let last = logged.keys().next_back().copied().unwrap_or(0);
-    for state in cluster
-        .history
-        .states_since(first)
-        .iter()
-        .filter(|it| (first + 1..=last).contains(&it.index) && !gaps.contains(&it.index))
-    {
+    let states = cluster.history.states_since(first);
+    let must_be_logged = |index: u64| (first + 1..=last).contains(&index) && !gaps.contains(&index);
+    for state in states.iter().filter(|it| must_be_logged(it.index)) {
         for change in state.changes.iter().map(Change::from) {
             let is_logged = logged.get(&change.index).is_some_and(|all| all.contains(&change));
             ensure!(is_logged, "audit_log_is_complete", "that of {machine} lacks {change:?}");

@@ -1,9 +1,10 @@
-//! A cluster loses the disks of a majority, or of all servers. The operator asks `doctor`, and does
-//! what it says. The new cluster must have the newest data that has survived, on a disk or in the
-//! archive, and no access that this data shows to be revoked.
+//! Simulates a cluster that loses the disks of a majority, or of all servers. The operator runs
+//! `doctor`, and follows its advice. The new cluster must have the newest data that has survived,
+//! on a disk or in the archive. It must not grant any access that this data shows to be revoked.
 //!
-//! The activity has a cluster of its own. Its servers stop one by one between a few changes, and its
-//! archive is written only on request, so each source ends at another change.
+//! The activity has a cluster of its own. The *survivors*, the servers that keep their disks, stop
+//! one by one between a few changes, and the archive is written only on request. So each survivor
+//! and the archive hold a different prefix of the changes.
 
 use std::path::Path;
 use std::rc::Rc;
@@ -67,7 +68,7 @@ struct Trial {
     old: Cluster,
     /// The servers whose disks survive, in the order in which they stop.
     survivors: Vec<Rc<Machine>>,
-    /// Keeps each server that has stopped from starting.
+    /// The guards that keep the stopped survivors from restarting.
     downtimes: Vec<(ServerId, Downtime)>,
     /// The events up to the last one that has reached a surviving disk or the archive.
     survived: Vec<Event>,
@@ -82,7 +83,7 @@ pub(crate) async fn lose_quorum(main: &Cluster, rng: &mut Rng) -> Check {
     settle_findings(&new, rng).await?;
     trial.check(&new, rng).await?;
 
-    // Neither the access nor a finding comes back with a restart.
+    // A restart must bring back neither the revoked access nor a dismissed finding.
     for machine in new.machines() {
         machine.stop(*rng.pick(&[Signal::Terminate, Signal::PowerOff])).await;
     }
@@ -126,7 +127,8 @@ impl Trial {
         Ok(Self { old, survivors, downtimes: Vec::new(), survived: Vec::new() })
     }
 
-    /// Makes the changes, and notes which of them reach something that survives.
+    /// Performs the events in a random order, and records which of them reach a surviving disk or
+    /// the archive.
     async fn work(&mut self, rng: &mut Rng) -> Check {
         let mut events =
             vec![Event::CreateKey, Event::RevokeToken, Event::RevokeKey, Event::MakePrivate];
@@ -212,7 +214,7 @@ impl Trial {
         }
     }
 
-    /// Runs `doctor` until all servers that are to run have started, and it has advice.
+    /// Runs `doctor` until it has advice, once all servers that are not held down have started.
     async fn ask(&self, rng: &mut Rng) -> Check<Advice> {
         let client = self.old.client(rng);
         let advice = eventually(PROPERTY, async || {
@@ -229,9 +231,10 @@ impl Trial {
         let advice = advice.await?;
         self.old.note(format_args!("`doctor` advises {advice:?}"));
 
-        let names_the_silent = matches!(advice, Advice::StartTheOthers);
-        let are_all_up = self.downtimes.is_empty();
-        ensure!(names_the_silent != are_all_up, PROPERTY, "the advice is {advice:?}");
+        // `doctor` must ask for the other servers to be started if, and only if, some are down.
+        let asks_to_start_others = matches!(advice, Advice::StartTheOthers);
+        let is_any_down = !self.downtimes.is_empty();
+        ensure!(asks_to_start_others == is_any_down, PROPERTY, "the advice is {advice:?}");
         Ok(advice)
     }
 
@@ -251,6 +254,7 @@ impl Trial {
         Ok(new)
     }
 
+    /// Bootstraps a new cluster, and restores the restore point `point` into it.
     async fn rebuild(&self, point: &str, rng: &mut Rng) -> Check<Cluster> {
         let mut setup = self.old.setup.clone();
         setup.uuid = rng.uuid();
@@ -308,7 +312,7 @@ impl Trial {
 }
 
 impl Advice {
-    /// Reads a remedy as a person would.
+    /// Parses the advice from the `remedy` text of a finding.
     fn read(remedy: &str) -> Option<Self> {
         if remedy.contains("start what still has its disk") {
             return Some(Self::StartTheOthers);
@@ -337,7 +341,9 @@ async fn settle_findings(cluster: &Cluster, rng: &mut Rng) -> Check {
         }
 
         let remaining = open_findings(cluster, rng).await?;
-        if let Some(name) = finding.name.as_ref().filter(|_| remaining.contains(&finding)) {
+        if let Some(name) = &finding.name
+            && remaining.contains(&finding)
+        {
             client.dismiss(name).await.map_err(failed)?;
         }
     }
@@ -371,6 +377,7 @@ async fn restore(cluster: &Cluster, client: &Client, point: &str) -> Check {
     Ok(())
 }
 
+/// Returns the request for an access key that may read all buckets.
 fn reader(name: &str) -> KeyRequest {
     let mut key = KeyRequest::new(name);
     key.read.push("*".to_owned());

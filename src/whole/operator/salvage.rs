@@ -1,6 +1,9 @@
-//! In this disaster, a cluster loses all hosts but one, whose disk may be corrupted, too. The
-//! operator salvages it, removes what the command reports as corrupted, and lets another server
-//! join. That server needs every chunk, so it cannot join if the command has left something out.
+//! In this simulated disaster, a cluster loses all hosts but one, the *survivor*, whose disk may be
+//! corrupted too (bit rot).
+//!
+//! The operator runs `salvage` on that disk, deletes what the command reports as corrupted, and
+//! lets another server join. The new server needs every chunk, so it cannot join if the report has
+//! missed any corruption.
 
 use std::path::Path;
 use std::time::Duration;
@@ -24,7 +27,8 @@ use crate::random::Rng;
 use crate::violation::{Check, Violation, ensure};
 
 const PROPERTY: &str = "salvage_works";
-/// The data directories that are made of the survivor's before it rots, and afterwards.
+/// The data directories that `salvage` creates: one before the survivor's disk is corrupted, and
+/// one afterwards.
 const FROM_SOUND: &str = "/var/lib/salvaged";
 const FROM_ROTTEN: &str = "/var/lib/salvaged-later";
 
@@ -34,11 +38,14 @@ pub(crate) async fn salvage(old: &Cluster, rng: &mut Rng) -> Check<Cluster> {
     let survivor = rng.pick(&machines);
     let uuid = rng.uuid();
     let rots = rng.chance(0.7);
-    // Corruption that a snapshot covers is the usual case.
+    // Usually take snapshots first, because most real corruption hits data that a snapshot covers.
     if rots && rng.chance(0.8) {
         take_snapshots(old, rng).await;
     }
     switch_off(old).await;
+
+    // Start from the salvage of the corrupted disk if there is one, and otherwise from the sound
+    // one.
     let sound = (FROM_SOUND, salvage_sound(survivor, uuid, rng)?);
     let rotten = if rots { salvage_rotten(old, survivor, uuid, rng)? } else { None };
     let (data, (salvage, corruption)) = rotten.map_or(sound, |made| (FROM_ROTTEN, made));
@@ -93,7 +100,7 @@ fn salvage_sound(survivor: &Machine, uuid: Uuid, rng: &mut Rng) -> Check<(Salvag
         drive.fail_after(rng.below(80));
         _ = drive.salvage(survivor.data, to, uuid);
         drive.crash();
-        // The operator cannot know that it was complete.
+        // The operator cannot know that the interrupted attempt had finished, and so starts over.
         if drive.verify(to).is_ok() {
             drive.wipe(to);
         }
@@ -105,7 +112,8 @@ fn salvage_sound(survivor: &Machine, uuid: Uuid, rng: &mut Rng) -> Check<(Salvag
     Ok((salvage, corruption))
 }
 
-/// Lets a directory rot, and salvages it. That may fail, but must create nothing then.
+/// Corrupts the survivor's data directory, and salvages it. The salvage may fail, but must then
+/// leave no files behind. Either way, `log verify` must predict the result.
 fn salvage_rotten(
     cluster: &Cluster,
     survivor: &Machine,
@@ -136,7 +144,8 @@ fn salvage_rotten(
     Ok(made.ok())
 }
 
-/// Does what the manual demands before another server can join.
+/// Deletes the corrupted files and uploads and takes a snapshot, as the manual requires before
+/// another server can join.
 async fn remove_corrupted(cluster: &Cluster, rng: &mut Rng, corruption: &Corruption) -> Check {
     let client = cluster.client(rng);
     for name in &corruption.files {

@@ -1,6 +1,6 @@
-//! Runs the operator's tools `backup`, `restore` and `sync` with their production code, on
-//! directories in memory, and on the same names as all other users. Any run of a tool may be killed
-//! and repeated.
+//! Activities of the simulation that run the tools `backup`, `restore` and `sync`. The tools run
+//! their production code, on directories in memory, and on the same file names as all other
+//! simulated clients. Any run of a tool may be killed and repeated.
 
 mod backup;
 mod restore;
@@ -22,7 +22,7 @@ use crate::violation::{Check, Violation, ensure};
 /// How long the operator waits for one run of a tool.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The refusals that faults, low limits, a low feature level or other users explain.
+/// The error codes that faults, low limits, a low feature level or concurrent clients can explain.
 const EXPECTED_REFUSALS: [&str; 12] = [
     "changed",
     "history_gone",
@@ -44,29 +44,30 @@ struct Run<'a> {
     /// The command line, for the trace.
     command: String,
     client: Client,
-    /// How long it runs before each stall of its machine, and how long the stall lasts. Without
-    /// stalls, it would be through its few files before anybody could change one.
+    /// The pauses of the tool's host, as pairs of the running time before the pause and the length
+    /// of the pause. Without pauses, the tool would finish its few files before another client
+    /// could change one.
     stalls: Vec<(Duration, Duration)>,
-    /// How long after the last stall the operator kills it, unless it has ended.
+    /// How long after the last pause the operator kills the tool, unless it has ended.
     killed_after: Duration,
-    /// Whether it has begun in a healed cluster.
+    /// Whether the faults were over and the cluster was healthy when the run began.
     is_healed: bool,
 }
 
 impl<'a> Run<'a> {
-    /// Prepares a run. One that is `interrupted` is killed early, at a random moment.
+    /// Prepares a run. If `interrupted`, the run is killed early, at a random moment.
     fn new(cluster: &'a Cluster, rng: &mut Rng, command: String, interrupted: bool) -> Self {
-        // With short pages, files change amid a list, as they do in a large store.
+        // With short pages, files change in the middle of a listing, as they do in a large store.
         let client = cluster.client(rng).with_page_size(*rng.pick(&[1, 3, 500, 500]));
         let longest = *rng.pick(&[10, 25, 100]);
         let killed_after = if interrupted { rng.millis(1..longest) } else { TIMEOUT };
-        let stalls = rng.below(if interrupted { 1 } else { 4 });
-        let stalls = (0..stalls).map(|_| (rng.millis(1..12), rng.millis(0..800))).collect();
+        let stall_count = rng.below(if interrupted { 1 } else { 4 });
+        let stalls = (0..stall_count).map(|_| (rng.millis(1..12), rng.millis(0..800))).collect();
         cluster.note(&command);
         Self { cluster, command, client, stalls, killed_after, is_healed: cluster.is_healed() }
     }
 
-    /// Returns the outcome of the work, or `None` if it was killed.
+    /// Runs `work` with this run's pauses. Returns its outcome, or `None` if it was killed.
     async fn wait_for<T>(&self, work: impl Future<Output = T>) -> Check<Option<T>> {
         let Self { command, killed_after, .. } = self;
         let mut work = Box::pin(work);
@@ -90,7 +91,7 @@ impl<'a> Run<'a> {
         self.cluster.note(format_args!("{}: {text}", self.command));
     }
 
-    /// Checks that the state of the cluster can explain an error.
+    /// Reports a violation, unless faults or concurrent clients can explain `error`.
     fn excuse(&self, error: &Error) -> Check {
         self.note(error);
         let is_explained = match error {
@@ -107,6 +108,7 @@ impl<'a> Run<'a> {
         if is_explained { Ok(()) } else { Err(self.unexplained(error)) }
     }
 
+    /// Returns the violation for a failure that has no legitimate cause.
     fn unexplained(&self, failure: impl std::fmt::Debug) -> Violation {
         Violation::new("tool_fails_for_a_reason", format!("`{}` fails: {failure:?}", self.command))
     }

@@ -1,7 +1,8 @@
-//! Restores backups, into their original cluster and into a new one.
+//! These activities of the simulation restore backups, into their original cluster or into a new
+//! one, and check the result.
 //!
-//! A restore may write only saved files, and replace others only with `--replace`. Its report must
-//! list everything that it did not restore.
+//! A restore may write only files that are in the backup, and may overwrite an existing file only
+//! with `--replace`. Its report must list everything that it did not restore.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -94,7 +95,8 @@ pub(crate) async fn restore_into(cluster: &Cluster, rng: &mut Rng, saved: &Saved
 }
 
 /// Restores keys, tokens and limits into a healthy cluster, after up to two interrupted runs. The
-/// cluster may refuse some only for its feature level, and only if the plan has said so.
+/// cluster may refuse a credential only because its feature level is too low, and only if the dry
+/// run has predicted that.
 pub(crate) async fn restore_credentials(cluster: &Cluster, rng: &mut Rng, saved: &Saved) -> Check {
     let is_partial = plan_credentials(cluster, rng, saved).await?;
     for runs_left in (0..=rng.below(3)).rev() {
@@ -112,8 +114,8 @@ pub(crate) async fn restore_credentials(cluster: &Cluster, rng: &mut Rng, saved:
     Ok(())
 }
 
-/// Returns whether the plan has an obstacle for credentials. A restore without `--partial` must then
-/// be refused, and change none.
+/// Returns whether a dry run finds credentials that cannot be restored. If so, checks that a
+/// restore without `--partial` is refused, and changes no token.
 async fn plan_credentials(cluster: &Cluster, rng: &mut Rng, saved: &Saved) -> Check<bool> {
     let run = Run::new(cluster, rng, "restore --credentials --dry-run".to_owned(), false);
     let failed = |error| run.unexplained(error);
@@ -171,11 +173,9 @@ impl Restore<'_> {
             .as_ref()
             .is_some_and(|it| it.failed.is_empty() && it.unconfigured_buckets.is_empty());
         call.may_change_many(is_done, move |name, before, after| {
-            before.is_none_or(|before| replace && before.lock.is_none())
-                && files
-                    .get(name)
-                    .zip(after)
-                    .is_some_and(|(saved, file)| is_restored(saved, file, keeps_all))
+            let may_write = before.is_none_or(|before| replace && before.lock.is_none());
+            let (Some(saved), Some(file)) = (files.get(name), after) else { return false };
+            may_write && is_restored(saved, file, keeps_all)
         });
 
         if let Some(report) = &report {
@@ -185,7 +185,7 @@ impl Restore<'_> {
         Ok(report)
     }
 
-    /// Whether a state has another content under one of the saved names.
+    /// Returns whether `state` has a file whose content differs from the saved file of that name.
     fn conflicts_with(&self, state: &State) -> bool {
         let mut files = self.saved.files.iter();
         files.any(|(name, saved)| state.file(name).is_some_and(|it| it.content != saved.content))
@@ -194,8 +194,8 @@ impl Restore<'_> {
     /// Checks that each bucket has got its settings, or that the report says why not.
     fn check_settings(&self, run: &Run<'_>, report: &RestoreReport, states: &[Rc<State>]) -> Check {
         for (name, mut saved) in self.saved.buckets.clone() {
-            match report.unconfigured_buckets.iter().find(|it| it.name == name).map(|it| &it.error)
-            {
+            let unconfigured = report.unconfigured_buckets.iter().find(|it| it.name == name);
+            match unconfigured.map(|it| &it.error) {
                 Some(Error::Conflict(_)) if !self.replace => {}
                 Some(error) => run.excuse(error)?,
                 // A restore that gives up on the files does not get to the settings.
@@ -265,8 +265,9 @@ fn keeps_attributes(state: &State) -> bool {
     state.level >= FeatureLevel::ATTRIBUTES
 }
 
-/// Whether a file has the saved content and, if the cluster `keeps_all`, everything else. A file
-/// that was saved without a time gets one, and one from parts that had no ETag gets that.
+/// Returns whether `file` has the saved content and, if the cluster `keeps_all`, also the saved
+/// attributes and parts. The restore may add a missing modification time, and a missing ETag of a
+/// multipart file.
 fn is_restored(saved: &File, file: &File, keeps_all: bool) -> bool {
     let mut attributes = saved.attributes.clone();
     attributes.modified = attributes.modified.or(file.attributes.modified);
@@ -277,7 +278,7 @@ fn is_restored(saved: &File, file: &File, keeps_all: bool) -> bool {
     file.content == saved.content && (has_all || !keeps_all)
 }
 
-/// Names what was saved of a file and is missing now, as a report does.
+/// Returns the attributes of `saved` that `file` has lost, by the names that a restore report uses.
 fn lacks(saved: &File, file: &File) -> impl Iterator<Item = &'static str> {
     fn is_lost<T: Default + PartialEq>(saved: &T, found: &T) -> bool {
         *saved != T::default() && saved != found

@@ -1,5 +1,5 @@
-//! At the end of some runs, an administrator sets a rule that expires all files in the bucket.
-//! Whatever faults occurred earlier, the servers must agree on a date and delete the files.
+//! At the end of some simulated runs, an administrator sets a rule that expires all files in the
+//! bucket. Whatever faults occurred earlier, the servers must agree on a date and delete the files.
 
 use jangada_files::{BucketChange, ExpiryRule};
 
@@ -24,11 +24,13 @@ pub(crate) async fn check_all_expire(cluster: &Cluster, rng: &mut Rng) -> Check 
     if told.is_err() {
         return Ok(());
     }
-    let record = format!("{BUCKET}/");
+
+    // Only the bucket's own marker and the locks may remain.
+    let marker = format!("{BUCKET}/");
     eventually("expires_by_a_rule", async || {
         let state = cluster.history.latest();
         let left =
-            state.files_in(&record).find(|(name, file)| **name != record && file.lock.is_none());
+            state.files_in(&marker).find(|(name, file)| **name != marker && file.lock.is_none());
         left.map_or(Ok(()), |(name, _)| Err(format!("`{name}` has not expired")))
     })
     .await

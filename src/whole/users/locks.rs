@@ -1,8 +1,13 @@
-//! Programs that compete for a few locks through the real client, and make fenced changes.
+//! Simulated programs that compete for a few locks through the production HTTP client, and make
+//! *fenced* changes, which require a lock's token.
 //!
 //! Two checks together show that no two programs believe at once that they hold a lock, unless
-//! somebody breaks it on purpose: a lock is granted only while its name is free, and none expires
-//! while its guard considers it held. A token must be the index of the entry that granted it.
+//! somebody breaks it on purpose:
+//!
+//! - A lock is granted only while its name is free.
+//! - No lock expires while its *guard*, the client's `Lock` value, considers it held.
+//!
+//! In addition, a token must be the index of the entry that granted the lock.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -24,13 +29,15 @@ use crate::random::Rng;
 use crate::violation::{Check, ensure};
 
 const NAMES: [&str; 3] = ["locks/master", "locks/master", "locks/é ?"];
-/// After this time, a program asks for no further lock.
+/// How long a program keeps asking for locks.
 const STAY: Duration = Duration::from_secs(8);
-/// How long a healed cluster may keep a lock beyond its time to live.
+/// How long a healthy cluster may keep a lock beyond its TTL.
 const LATENESS: Duration = Duration::from_secs(3);
+/// How often a program checks whether an abandoned lock has expired.
 const TICK: Duration = Duration::from_millis(500);
 
-/// The tokens that programs have received: in this era if it is shared, in all if it is lasting.
+/// The fencing tokens that programs have received. `Cluster::shared` holds those of the current
+/// cluster, and `Cluster::lasting` those of all clusters of the run.
 #[derive(Default)]
 struct Tokens(RefCell<BTreeSet<LockToken>>);
 
@@ -42,7 +49,7 @@ struct Program<'a> {
     ttl: Duration,
 }
 
-/// Lets two programs compete for one lock. Those of other steps often want the same one.
+/// Lets two programs compete for one lock. The programs of other steps often want the same lock.
 pub(crate) async fn rivals(cluster: &Cluster, rng: &mut Rng) -> Check {
     let name = if rng.chance(0.1) { names::name(rng) } else { names::one_of(rng, &NAMES) };
     let [one, other] = [rng.fork(), rng.fork()].map(|mut rng| {
@@ -62,7 +69,8 @@ impl Program<'_> {
             }
             let tokens = Vec::from_iter(self.cluster.lasting::<Tokens>().0.borrow().clone());
             if !tokens.is_empty() && self.rng.chance(0.6) {
-                // So acts a holder that was paused, and has not noticed what happened meanwhile.
+                // Use any earlier token, like a holder that was paused and has not noticed the loss
+                // of its lock.
                 let token = *self.rng.pick(&tokens);
                 self.write_fenced(token).await?;
             } else {
@@ -80,7 +88,8 @@ impl Program<'_> {
         let Self { cluster, name, ttl, .. } = *self;
         let value = self.rng.uuid().to_string();
         let replaces = self.rng.chance(0.1);
-        let wait = self.rng.millis(0..6000) * u32::from(self.rng.chance(0.7));
+        let longest_wait = self.rng.millis(0..6000);
+        let wait = if self.rng.chance(0.7) { longest_wait } else { Duration::ZERO };
         let call = cluster.history.begin(format!("locking `{name:.60}` as {value}"));
         let taken = if replaces {
             self.client.announce(name, &value, ttl).await
@@ -92,8 +101,9 @@ impl Program<'_> {
 
         // A granted lock must come from the entry that its token names. A call that has definitely
         // failed must not hold the lock.
-        let is_own =
-            move |it: &File| it.content == value && it.lock.is_some_and(|it| it.ttl == ttl);
+        let is_own = move |file: &File| {
+            file.content == value && file.lock.is_some_and(|lock| lock.ttl == ttl)
+        };
         match outcome {
             Ok(token) => {
                 call.changed(token, |it| {
@@ -115,8 +125,8 @@ impl Program<'_> {
             }
         }
 
-        // A retry that finds the lock of an earlier attempt gone takes it again, however late it
-        // arrives. So one call may take the lock several times.
+        // If an earlier attempt took the lock and the lock has ended since, a retry takes it again,
+        // however late the retry arrives. So one call may take the lock several times.
         let is_refused = !matches!(outcome, Ok(_) | Err(Error::Unknown(_)));
         let name = name.to_owned();
         call.may_change_many(is_refused, move |changed, before, after| {
@@ -135,8 +145,12 @@ impl Program<'_> {
             if let Ok(loss) = timeout(self.rng.millis(0..2500), lock.lost()).await {
                 self.cluster.note(format_args!("{token} is lost: {loss}"));
                 self.cluster.count("locks lost");
-                let is_true = loss != Loss::Gone || self.has_ended(token);
-                ensure!(is_true, "lock_is_kept", "{token} is held, and its guard says: {loss}");
+                let is_justified = loss != Loss::Gone || self.has_ended(token);
+                ensure!(
+                    is_justified,
+                    "lock_is_kept",
+                    "{token} is held, and its guard says: {loss}"
+                );
                 break;
             }
         }
@@ -146,8 +160,9 @@ impl Program<'_> {
         ensure!(!is_late, "one_holder_at_a_time", "the guard holds {token} beyond its deadline");
 
         let call = history.begin(format!("releasing {token}"));
-        let releases = move |it: &Transition| {
-            it.names.iter().filter_map(|name| it.deletes(name)).any(|it| has_token(it, token))
+        let releases = move |transition: &Transition| {
+            let mut deleted = transition.names.iter().filter_map(|name| transition.deletes(name));
+            deleted.any(|file| has_token(file, token))
         };
         match self.rng.below(5) {
             0 => {
@@ -164,18 +179,23 @@ impl Program<'_> {
         check_belief(self.cluster, token, self.ttl, believed)
     }
 
+    /// Waits for an abandoned lock to expire. Only the time since the cluster has healed counts
+    /// towards the deadline.
     async fn await_expiry(&self, token: LockToken) -> Check {
         let began = Instant::now();
         let mut healed_for = Duration::ZERO;
         while !self.has_ended(token) && began.elapsed() < 4 * STAY {
             let is_overdue = healed_for > self.ttl + LATENESS;
             ensure!(!is_overdue, "abandoned_lock_expires", "{token} outlives its {:?}", self.ttl);
-            healed_for += TICK * u32::from(self.cluster.is_healed());
+            if self.cluster.is_healed() {
+                healed_for += TICK;
+            }
             sleep(TICK).await;
         }
         Ok(())
     }
 
+    /// Makes a random change that requires the lock with this token, and checks the outcome.
     async fn write_fenced(&mut self, token: LockToken) -> Check {
         let name = names::name(&mut self.rng);
         let bytes = names::content(&mut self.rng);
@@ -206,7 +226,8 @@ impl Program<'_> {
         })
     }
 
-    /// Accounts for a change that may be made only while the lock with this token is held.
+    /// Checks the outcome of a change that may take effect only while the lock with this token is
+    /// held. `is_meant` recognizes the change's transition.
     fn judge(
         &self,
         call: &Call<'_>,
@@ -215,6 +236,8 @@ impl Program<'_> {
         is_meant: impl Fn(&Transition) -> bool + 'static,
     ) -> Check {
         self.note(call, outcome.as_ref())?;
+
+        // A token from an earlier cluster of the run is never valid.
         let is_of_era = self.cluster.shared::<Tokens>().0.borrow().contains(&token);
         let last = end_of(self.cluster, token).map_or(u64::MAX, |end| end.index);
         let is_fenced = move |it: &Transition| {
@@ -235,7 +258,7 @@ impl Program<'_> {
         Ok(())
     }
 
-    /// Asks who holds the lock, and sometimes waits for the next one who does.
+    /// Reads the lock's holder, and then waits a while for the next holder. Checks both responses.
     async fn observe(&mut self) -> Check {
         let history = &self.cluster.history;
         let name = self.name;
@@ -258,6 +281,7 @@ impl Program<'_> {
         let Ok(next) = next else { return Ok(()) };
         self.note(&call, next.as_ref())?;
         let Ok(next) = next else { return Ok(()) };
+        // The next holder must have another token, unless the known holder's lock has ended.
         let is_news = known.is_none_or(|known| known != next.token || self.has_ended(known));
         call.saw(&next, |state| is_news && shows(state, Some(&next)))
     }
@@ -266,7 +290,8 @@ impl Program<'_> {
         end_of(self.cluster, token).is_some()
     }
 
-    /// Ends a call in the trace. Some errors only a faulty server can cause.
+    /// Writes the outcome of a call to the trace. An error that only a faulty server can cause is a
+    /// violation.
     fn note(&self, call: &Call<'_>, outcome: Result<impl Debug + Copy, &Error>) -> Check {
         self.cluster.note(format_args!("{}: {:.300}", call.what, format!("{outcome:?}")));
         let is_invalid = matches!(outcome, Err(Error::InvalidResponse { .. } | Error::Damaged(_)));
@@ -275,7 +300,8 @@ impl Program<'_> {
     }
 }
 
-/// Checks that a token is new, and is above those of earlier eras that name the same cluster.
+/// Records a newly granted token. It must be unique, and greater than the tokens with the same
+/// cluster ID from before a disaster.
 pub(super) fn record(cluster: &Cluster, token: LockToken) -> Check {
     let all = cluster.lasting::<Tokens>();
     let of_era = cluster.shared::<Tokens>();
@@ -290,13 +316,15 @@ pub(super) fn record(cluster: &Cluster, token: LockToken) -> Check {
     Ok(())
 }
 
-/// Returns the state in which a lock was deleted, replaced, renamed or has expired.
+/// Returns the first state in which the lock with this token was deleted, replaced, renamed or
+/// expired. Returns `None` while the lock is held.
 pub(super) fn end_of(cluster: &Cluster, token: LockToken) -> Option<Rc<State>> {
     let states = cluster.history.states_since(token.index());
     states.iter().find(|it| name_of(it, token) != name_of(&states[0], token)).cloned()
 }
 
-/// Checks that a lock has not ended before the time until which its guard `believed` in it.
+/// Checks that a lock has not expired before `believed`, the deadline until which its guard
+/// considered it held.
 pub(super) fn check_belief(
     cluster: &Cluster,
     token: LockToken,
@@ -304,7 +332,7 @@ pub(super) fn check_belief(
     believed: Instant,
 ) -> Check {
     let Some(end) = end_of(cluster, token) else { return Ok(()) };
-    // A guard cannot know at once that somebody has deleted its lock.
+    // If somebody has deleted the lock, its guard may take up to one TTL to notice.
     let limit = if end.is_expiry { end.at } else { end.at + ttl };
     ensure!(
         believed <= limit,

@@ -1,5 +1,8 @@
-//! The simulated users of the file store. Each is an activity that makes calls through one
-//! interface, on the [names] that all of them share, and accounts for every call in the history.
+//! The simulated users of the file store. Each user is an activity that makes calls through one
+//! interface, such as HTTP or S3. All users share the same few file [names].
+//!
+//! A user checks every call against the *history*, the sequence of states that the committed log
+//! has produced.
 
 pub(crate) mod expiry;
 pub(crate) mod http;

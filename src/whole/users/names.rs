@@ -1,7 +1,7 @@
-//! The names, attributes and contents that all users choose from.
+//! The file names, attributes and contents that all simulated users choose from.
 //!
-//! The names are few, so that users of different interfaces meet at the same files. Most are odd in
-//! a way that some layer has to escape, or could mistake for something else.
+//! There are few names, so that users of different interfaces collide on the same files. Most names
+//! contain something that some layer has to escape, or could misinterpret.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -12,9 +12,10 @@ use jangada_files::internal::LARGE_CHUNK_BYTES;
 
 use crate::random::Rng;
 
-/// The bucket that has most of the files. To the HTTP API, it is a top folder.
+/// The bucket that has most of the files. To the HTTP API, it is a top-level folder.
 pub(crate) const BUCKET: &str = "shared";
 
+/// The keys that most requests use.
 const BUSY_KEYS: [&str; 3] = ["a", "b.txt", "dir/a"];
 
 const ODD_KEYS: [&str; 11] = [
@@ -31,7 +32,7 @@ const ODD_KEYS: [&str; 11] = [
     "A",
 ];
 
-/// The last of these could be taken for the beginning of a uuid.
+/// The last name, `cafe`, is hexadecimal, and so could be mistaken for the prefix of a UUID.
 const OUTSIDE_THE_BUCKET: [&str; 3] = ["top", "shared.old/a", "cafe"];
 
 const FOLDERS: [&str; 5] =
@@ -71,7 +72,7 @@ pub(crate) fn content_type(rng: &mut Rng) -> String {
     one_of(rng, &types)
 }
 
-/// Returns any text that a client may send as a type. S3 stores it unchecked.
+/// Returns a content type that may be invalid or need special handling. S3 stores it unchecked.
 pub(crate) fn odd_content_type(rng: &mut Rng) -> String {
     if rng.chance(0.5) {
         return content_type(rng);
@@ -88,9 +89,10 @@ pub(crate) fn metadata(rng: &mut Rng) -> BTreeMap<String, String> {
     (0..rng.below(3)).map(|_| (one_of(rng, &names), one_of(rng, &values))).collect()
 }
 
-/// Returns a size that is mostly tiny, and otherwise at a border of a hash, a block or a chunk.
+/// Returns a file size. Most are tiny, and the others are within one byte of a size at which
+/// hashing or storage splits the data.
 pub(crate) fn size(rng: &mut Rng) -> usize {
-    let border = match rng.below(100) {
+    let boundary = match rng.below(100) {
         0..10 => return 0,
         10..18 => 1 << 10,
         18..21 => 16 << 10,
@@ -101,10 +103,10 @@ pub(crate) fn size(rng: &mut Rng) -> usize {
         28 => CHUNK_BYTES * (2 + rng.below(4) as usize),
         _ => return 1 + rng.below(100) as usize,
     };
-    border - 1 + rng.below(3) as usize
+    boundary - 1 + rng.below(3) as usize
 }
 
-/// Returns random bytes of some [size], or now and then a content that others store, too.
+/// Returns random bytes of some [size], or sometimes a fixed content, so that files share it.
 pub(crate) fn content(rng: &mut Rng) -> Bytes {
     if rng.chance(0.15) {
         return Bytes::from_static(b"the same again");

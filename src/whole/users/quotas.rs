@@ -1,5 +1,5 @@
-//! An administrator gives the bucket a quota through the HTTP client, so low that the users reach
-//! it.
+//! A simulated administrator sets a quota on the shared bucket, through the HTTP client. The quota
+//! is so low that the other simulated users reach it.
 
 use jangada_client::Error;
 use jangada_files::{BucketChange, CHUNK_BYTES};
@@ -10,7 +10,7 @@ use crate::history::Transition;
 use crate::random::Rng;
 use crate::violation::{Check, ensure};
 
-/// Sets a quota a little above what the bucket has.
+/// Sets a quota a little above the bucket's current size.
 pub(crate) async fn impose(cluster: &Cluster, rng: &mut Rng) -> Check {
     let room = *rng.pick(&[10, 1000, CHUNK_BYTES as u64]);
     let quota = cluster.history.latest().bytes_in(BUCKET) + rng.range(1..room);
@@ -25,6 +25,7 @@ pub(crate) async fn lift(cluster: &Cluster, rng: &mut Rng) -> Check {
     }
 }
 
+/// Sets the quota, where 0 means none, and checks the outcome against the history.
 async fn set(cluster: &Cluster, rng: &mut Rng, quota: u64) -> Check {
     let mut change = BucketChange::default();
     let was_healed = cluster.is_healed();

@@ -1,6 +1,6 @@
-//! Simulates an application whose token has a scope, among users that change files both inside and
-//! outside of that scope. The application must see exactly the files of its scope, and change no
-//! others.
+//! Simulates a *tenant*: an application whose token has a scope, which limits it to some name
+//! prefixes. Other simulated users change files both inside and outside that scope. The tenant must
+//! see exactly the files in its scope, and change no others.
 
 use std::time::Duration;
 
@@ -16,7 +16,9 @@ use crate::history::{State, Transition};
 use crate::random::Rng;
 use crate::violation::{Check, ensure};
 
+/// The scope of the tenant's token.
 const PREFIXES: [&str; 2] = ["shared/a", "shared/dir/"];
+/// How long the tenant keeps starting new calls.
 const STAY: Duration = Duration::from_secs(6);
 
 fn is_own(name: &str) -> bool {
@@ -71,7 +73,8 @@ pub(crate) async fn tenant(cluster: &Cluster, rng: &mut Rng) -> Check {
         };
 
         let is_inside = is_own(&name);
-        ensure!(if is_inside { !is_refused } else { !is_done }, "scope_is_kept", "{}", call.what);
+        let is_scope_kept = if is_inside { !is_refused } else { !is_done };
+        ensure!(is_scope_kept, "scope_is_kept", "{}", call.what);
         let deletes = move |it: &Transition| {
             it.names.len() == 1 && it.before.file(&name).is_some() && it.after.file(&name).is_none()
         };

@@ -1,4 +1,6 @@
-//! An in-memory backup directory. A power failure corrupts the data that was not fsynced.
+//! An in-memory backup directory, to which the simulation runs `jangada backup`. It holds a
+//! manifest, and one *content* file for each distinct content, named by its hash. A simulated power
+//! failure corrupts the content files that were not fsynced.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
@@ -30,7 +32,8 @@ impl Folder {
         self.files().contents.clone()
     }
 
-    /// Loses, shortens or keeps each content that is not durable.
+    /// Simulates a power failure: each content file that was not fsynced is lost, truncated or
+    /// kept.
     pub(super) fn cut_power(&self, rng: &mut Rng) {
         let mut files = self.files();
         for name in mem::take(&mut files.unsynced) {
@@ -44,7 +47,7 @@ impl Folder {
         }
     }
 
-    /// Replaces a content with other bytes.
+    /// Corrupts the content file with this hash.
     pub(crate) fn corruption(&self, hash: &str) {
         self.files().contents.insert(hash.into(), Bytes::from_static(b"damaged"));
     }

@@ -1,6 +1,8 @@
-//! Takes backups while the file store is in use. Each backup must equal the file store at the
-//! backup's index, with all attributes and layouts. That index must have been current while the
-//! backup ran. Bucket settings may come from a different moment during the backup.
+//! This activity of the simulation takes backups while the file store is in use, and checks them.
+//!
+//! Each backup must equal the file store at the backup's log index, with all attributes and
+//! *layouts* (the sizes and checksums of a file's parts). That index must have been current while
+//! the backup ran. Bucket settings may come from a different moment during the backup.
 
 mod folder;
 
@@ -26,14 +28,14 @@ use crate::violation::{Check, Violation, ensure};
 
 const IS_ONE_MOMENT: &str = "backup_is_one_moment";
 
-/// A finished backup, and the files and settings that it has been found to have.
+/// A finished backup, with the files and bucket settings that it was verified to contain.
 pub(crate) struct Saved {
     pub(super) folder: Arc<Folder>,
     pub(super) files: BTreeMap<String, Rc<File>>,
     pub(super) buckets: BTreeMap<String, BucketSettings>,
 }
 
-/// Takes a backup, now and then from the state of a single server.
+/// Takes a backup. Some backups use stale reads, which return the state of a single server.
 pub(crate) async fn backup(cluster: &Cluster, rng: &mut Rng) -> Check {
     wait_for_files(cluster, rng).await;
     let consistency = if rng.chance(0.2) { Consistency::Stale } else { Consistency::Linearizable };
@@ -46,8 +48,9 @@ pub(crate) async fn take_backup(cluster: &Cluster, rng: &mut Rng) -> Check<Saved
     saved.ok_or_else(|| Violation::new("tool_ends", "a healthy cluster cannot be backed up"))
 }
 
-/// Runs `backup` until it succeeds, at most three times. Each run goes on with the contents that
-/// the earlier ones have left. Returns `None` if faults have made the last one fail.
+/// Runs `backup` until it succeeds, at most three times. All runs but the last are killed early,
+/// and each run resumes from what the earlier runs have written. Returns `None` if faults have made
+/// the last run fail.
 pub(super) async fn try_backup(
     cluster: &Cluster,
     rng: &mut Rng,
@@ -91,6 +94,7 @@ async fn check(run: &Run<'_>, oldest: u64, backup: &Backup, folder: Arc<Folder>)
     let is_sound = verified.as_ref().is_ok_and(|it| it.is_sound() && it.backup == *backup);
     ensure!(is_sound, "backup_verifies", "`backup --verify` finds {verified:?}");
 
+    // The backup must hold the files as of its index, without the locks.
     let state = history.state_at(index);
     if !Rc::ptr_eq(&state.files, &history.latest().files) {
         run.cluster.count("backups under writes");

@@ -1,7 +1,8 @@
-//! A local file system in memory, with files, directories and symbolic links.
+//! The in-memory file system on which the simulation runs `jangada sync`. It has files, directories
+//! and symbolic links.
 //!
-//! It treats all spellings of a name as distinct, follows no link, and checks no permissions. Its
-//! clock advances with each change.
+//! Names are compared byte by byte, without case folding or Unicode normalization. Links are not
+//! followed, and permissions are not checked. The clock advances by a nanosecond with each change.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -29,11 +30,13 @@ struct Node {
     /// The bytes of a file, or the target of a link.
     content: Bytes,
     mode: u32,
+    /// The modification time (mtime).
     modified: Timestamp,
+    /// The status change time (ctime).
     changed: Timestamp,
 }
 
-/// A file that has no name yet.
+/// A file that is being written. It appears at `path` only when it is renamed.
 struct Draft<'a> {
     disk: &'a Disk,
     path: PathBuf,
@@ -49,7 +52,7 @@ impl Disk {
         Self { nodes: RefCell::new([("/".into(), root)].into()), clock: Cell::new(now.nanos()) }
     }
 
-    /// Returns a folder with all that is in it.
+    /// Returns the directory `top` and everything in it.
     pub(super) fn tree(&self, top: &Path) -> Tree {
         let item = |(path, node): (&PathBuf, &Node)| {
             let Node { kind, content, mode, modified, .. } = node.clone();
@@ -97,6 +100,7 @@ impl Disk {
         Ok(())
     }
 
+    /// Updates the modification time of the parent directory of `path`, which must exist.
     fn touch_folder_of(&self, path: &Path) -> io::Result<()> {
         let folder = path.parent().ok_or(ErrorKind::InvalidInput)?;
         self.node_of_kind(folder, Kind::Folder)?;
@@ -188,7 +192,11 @@ impl FileSystem for Disk {
         old: Option<&Metadata>,
         default_mode: Option<u32>,
     ) -> io::Result<Box<dyn NewFile + '_>> {
-        let mode = default_mode.map_or(0o600, |mode| old.map_or(mode & !UMASK, |old| old.mode));
+        let mode = match (default_mode, old) {
+            (None, _) => 0o600,
+            (Some(_), Some(old)) => old.mode,
+            (Some(mode), None) => mode & !UMASK,
+        };
         Ok(Box::new(Draft { disk: self, path, content: Vec::new(), mode, modified: None }))
     }
 
@@ -208,7 +216,7 @@ impl FileSystem for Disk {
         self.change(path, |node| node.modified = time)
     }
 
-    /// A file that is found here has this spelling already.
+    /// Renames nothing: names match exactly here, so an existing file already has this spelling.
     fn respell(&self, path: &Path) -> io::Result<()> {
         self.node(path).map(drop)
     }

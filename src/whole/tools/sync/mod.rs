@@ -1,5 +1,6 @@
-//! A user edits a local directory, and syncs it with a folder in the file store in both directions,
-//! with any flags. The [`rules`] judge each run.
+//! This activity of the simulation tests `jangada sync`. A simulated user edits a local directory,
+//! and syncs it with a folder in the file store, in either direction and with random flags. The
+//! [`rules`] decide whether each run has behaved correctly.
 
 mod disk;
 mod report;
@@ -29,7 +30,7 @@ use crate::random::Rng;
 use crate::users::names;
 use crate::violation::{Check, Violation, ensure};
 
-/// The local folder.
+/// The local directory.
 const DIR: &str = "/home/mirror";
 /// The user begins no run after this time.
 const WORKING_TIME: Duration = Duration::from_secs(10);
@@ -106,7 +107,7 @@ impl User<'_> {
         path.filter(|path| (1..100).contains(&path.len())).unwrap_or_else(|| "a".to_owned())
     }
 
-    /// Makes one change to the local folder.
+    /// Makes one random change to the local directory.
     fn edit(&self, rng: &mut Rng) -> io::Result<()> {
         let disk = &self.disk;
         let path = &Path::new(DIR).join(self.path(rng));
@@ -127,7 +128,8 @@ impl User<'_> {
         }
     }
 
-    /// Writes a local file that a sync has listed already. Returns its path, if that has worked.
+    /// Writes a local file after a sync has listed the directory. Returns the file's path, unless
+    /// the write has failed.
     fn interfere(&self, rng: &mut Rng) -> Option<String> {
         let path = self.path(rng).trim_end_matches('/').to_owned();
         self.disk.write(&Path::new(DIR).join(&path), names::content(rng)).ok().map(|()| path)
@@ -150,11 +152,11 @@ impl User<'_> {
         let while_listed = call.states();
 
         let mut local = vec![self.local()];
-        // In a large folder, a long time passes between the listing of a file and its turn.
+        // In a large directory, a long time passes between listing a file and syncing it.
         if rng.chance(0.4) {
             sleep(rng.millis(0..2000)).await;
         }
-        let edited = (job.down && rng.chance(0.2)).then(|| self.interfere(rng)).flatten();
+        let edited = if job.down && rng.chance(0.2) { self.interfere(rng) } else { None };
         local.push(self.local());
 
         // Run the sync, and collect the versions that each side had meanwhile.
@@ -171,11 +173,11 @@ impl User<'_> {
         for (path, error) in report.conflicts.take() {
             let is_edited = edited.as_ref().is_some_and(|edited| is_within(edited, &path));
             let is_over_limit = path.is_empty() && job.max_delete.is_some();
-            if !(is_edited
+            let has_cause = is_edited
                 || is_over_limit
                 || self.has_changed(&call, &path)
-                || rules.is_blocked(&path))
-            {
+                || rules.is_blocked(&path);
+            if !has_cause {
                 return Err(run.unexplained((error, rules.describe(&path))));
             }
         }
@@ -196,7 +198,8 @@ impl User<'_> {
         Ok(())
     }
 
-    /// A stored folder may be called missing only if none of its files was there all the time.
+    /// Checks the error of a failed listing. The folder may be reported as missing only if none of
+    /// its files has existed throughout the call.
     fn check_failed_list(&self, run: &Run<'_>, call: &Call<'_>, error: &Error) -> Check {
         let mut paths = tree::stored(&self.cluster.history.latest(), &self.prefix).into_keys();
         if error.code() == "no_such_file" && paths.any(|path| !self.has_changed(call, &path)) {
@@ -228,8 +231,9 @@ fn check_local_changes(rules: &Rules, edited: Option<&str>) -> Check {
     Ok(())
 }
 
-/// Claims the changes that a sync may make to the store. Each must be to a version that its listing
-/// can have shown. The history reports any other change, because nobody claims it.
+/// Tells the history which changes to the store this sync may have made. Each change must follow
+/// the rules, and must replace a version that the sync's listing can have shown. The history
+/// reports any other change, because no call claims it.
 fn claim_stored_changes(
     call: &Call<'_>,
     rules: Rules,
@@ -240,10 +244,11 @@ fn claim_stored_changes(
         let Some(path) = name.strip_prefix(&rules.command.job.prefix) else { return false };
         let version = before.map(File::version);
         let [before, after] = [before, after].map(|file| file.map(|it| Item::stored(name, it)));
-        // A listing leaves locks out, and one may have expired since.
-        let was_listed = |it: Option<&File>| {
-            it.map(File::version) == version
-                || version.is_none() && it.is_some_and(|it| it.lock.is_some())
+        // A listing leaves locks out. So a name that is free now may have held a lock that has
+        // expired since.
+        let was_listed = |listed: Option<&File>| {
+            listed.map(File::version) == version
+                || (version.is_none() && listed.is_some_and(|file| file.lock.is_some()))
         };
         while_listed.iter().any(|state| was_listed(state.file(name)))
             && rules.allows(path, before.as_ref(), after.as_ref())

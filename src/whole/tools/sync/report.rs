@@ -1,4 +1,5 @@
-//! Takes the report of a `sync`, and writes it to the trace.
+//! The `Reporter` that the simulation passes to `sync`. It writes the progress to the trace,
+//! collects conflicts for later checks, and reports any other unexplained error as a violation.
 
 use std::cell::{Cell, RefCell};
 
@@ -9,7 +10,7 @@ use crate::tools::Run;
 
 pub(super) struct Report<'a> {
     run: &'a Run<'a>,
-    /// The paths that have failed for something in the two folders, each with its error.
+    /// The paths that have failed with a conflict or a local error, each with its error message.
     pub(super) conflicts: RefCell<Vec<(String, String)>>,
     has_failures: Cell<bool>,
     is_stopped: Cell<bool>,
@@ -40,7 +41,8 @@ impl Reporter for Report<'_> {
         ));
     }
 
-    /// The local folder is readable, and has only names that the store takes.
+    /// Always a violation: the local directory is readable, and has only names that the store
+    /// accepts.
     fn skip_and_fail(&self, path: &[u8], reason: &Reason) {
         self.run.cluster.report(Err(self.run.unexplained((String::from_utf8_lossy(path), reason))));
     }

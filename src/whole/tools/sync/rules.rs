@@ -1,8 +1,10 @@
-//! States what docs/client.md promises of one run of `sync`, in either direction: which changes it
-//! may make, which it must have made if it succeeds, and when it may report a conflict.
+//! The simulation's model of what docs/client.md promises about one run of `sync`, in either
+//! direction: which changes the run may make, which it must have made if it succeeds, and when it
+//! may report a conflict.
 //!
-//! Others change the store meanwhile, and a sync is not atomic. So each path is judged by itself,
-//! and any state that its source or its destination had during the run may explain it.
+//! Other clients change the store meanwhile, and a sync is not atomic. So each path is checked
+//! separately, and any state that the source or the destination had during the run may explain its
+//! result.
 
 use std::fmt;
 use std::rc::Rc;
@@ -12,7 +14,7 @@ use jangada_sync::internal::{Kind, Synchronization};
 use super::tree::{Item, Tree, is_folder, is_within};
 use crate::random::Rng;
 
-/// A pattern of `--exclude`, and a function that tells the paths which it leaves alone.
+/// A pattern of `--exclude`, and a function that returns whether the pattern excludes a path.
 type Exclusion = (&'static str, fn(&str) -> bool);
 
 const EXCLUSIONS: [Exclusion; 4] = [
@@ -22,7 +24,8 @@ const EXCLUSIONS: [Exclusion; 4] = [
     ("s[tu]*", |path| path.split('/').any(|name| name.starts_with("st") || name.starts_with("su"))),
 ];
 
-/// The longest name is in 204 folders, whose markers would crowd out all other files.
+/// Excludes the simulation's longest file name. That name is 204 folders deep, and the markers of
+/// those folders would crowd out all other files.
 const DEEP_FOLDERS: Exclusion = ("long/", |path| format!("/{path}").contains("/long/"));
 
 /// A command line of `sync`.
@@ -54,7 +57,9 @@ impl Command {
             ..Synchronization::default()
         };
         let mut exclusions = Vec::from_iter(EXCLUSIONS.into_iter().filter(|_| rng.chance(0.12)));
-        exclusions.extend((!job.down || rng.chance(0.9)).then_some(DEEP_FOLDERS));
+        if !job.down || rng.chance(0.9) {
+            exclusions.push(DEEP_FOLDERS);
+        }
         for (pattern, _) in &exclusions {
             job.rules.add(pattern.as_bytes()).expect("invariant: the patterns are valid");
         }
@@ -65,11 +70,13 @@ impl Command {
         self.exclusions.iter().any(|(_, matches)| matches(path))
     }
 
+    /// Returns whether `sync` ignores this item: a lock, or a link without `--links`.
     fn skips(&self, item: &Item) -> bool {
         item.is_lock || (item.kind == Kind::Link && !self.job.links)
     }
 
-    /// Whether the content of `dest` counts as that of `source`.
+    /// Returns whether `sync` treats the two contents as equal. Without `--checksum`, the same size
+    /// and modification time are enough.
     fn takes_for_equal(&self, source: &Item, dest: &Item) -> bool {
         let looks_equal =
             (source.content.len(), source.modified) == (dest.content.len(), dest.modified);
@@ -105,13 +112,17 @@ impl Rules {
         if job.dry_run || command.excludes(path) || before.is_some_and(|it| command.skips(it)) {
             return false;
         }
+
+        // A deletion needs `--delete`, and a moment at which the source lacked the path.
         let Some(after) = after else {
             return job.delete && versions(&self.sources, path).any(|source| source.is_none());
         };
         if job.down && is_folder(path) {
-            // A local folder is made for what is in it, and its time changes with that.
+            // A local directory is created for its contents, and its time changes with them.
             return before.is_some() || self.source_has_folder(path);
         }
+
+        // Anything else must be a copy of some version that the source had.
         versions(&self.sources, path).flatten().any(|source| {
             let keeps_content = before.is_some_and(|before| {
                 before.content == after.content && command.takes_for_equal(source, before)
@@ -125,12 +136,14 @@ impl Rules {
         })
     }
 
-    /// Returns a path at which the destination is not as a successful run must leave it. If nobody
-    /// else has changed anything, `None` means that both sides are equal.
+    /// Returns a path that a successful run should have synced, but has not. If no other client has
+    /// changed anything, `None` means that both sides are equal.
     pub(super) fn unfinished_path(&self) -> Option<&str> {
         let command = &self.command;
-        // Others may have changed a stored file again, but not a local one.
-        let dests = &self.dests[if command.job.down { self.dests.len() - 1 } else { 0 }..];
+        // Other clients may have changed a stored file again, so any state of the store counts. For
+        // the local directory, only the final state counts.
+        let first_dest = if command.job.down { self.dests.len() - 1 } else { 0 };
+        let dests = &self.dests[first_dest..];
         let is_finished =
             |path: &str, source: Option<&Item>, dest: Option<&Item>| match (source, dest) {
                 (Some(source), _) if !self.copies(source) => true,
@@ -152,7 +165,9 @@ impl Rules {
         })
     }
 
-    /// Whether a path cannot be copied, although nobody interferes.
+    /// Returns whether `path` cannot be copied even without concurrent changes. The obstacle is at
+    /// the path or at an ancestor, on either side: a skipped item, a folder marker with content, a
+    /// link with an invalid target, or a file that has the name of a folder.
     pub(super) fn is_blocked(&self, path: &str) -> bool {
         let all = || items(&self.sources).chain(items(&self.dests));
         let is_also_folder = |file| all().any(|(other, _)| other != file && is_within(other, file));
@@ -186,8 +201,9 @@ impl Rules {
         is_folder(path) && items(&self.sources).any(|(other, _)| other.starts_with(path))
     }
 
-    /// Whether `--delete` must keep a path that only the destination has: it is or holds something
-    /// that is left alone, or the source has skipped something in its place.
+    /// Returns whether `--delete` must keep a path that only the destination has. It must if the
+    /// source has files in that folder, if the path is or contains something excluded or skipped,
+    /// or if the source has a skipped item at the path or at an ancestor.
     fn spares(&self, path: &str) -> bool {
         let command = &self.command;
         let mut inside = items(&self.dests).filter(|(other, _)| is_within(other, path));
@@ -197,6 +213,7 @@ impl Rules {
     }
 }
 
+/// Returns the item at `path` in each of the trees, or `None` where a tree lacks it.
 fn versions<'a>(trees: &'a [Tree], path: &'a str) -> impl Iterator<Item = Option<&'a Item>> {
     trees.iter().map(move |tree| tree.get(path))
 }

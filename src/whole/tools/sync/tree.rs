@@ -1,5 +1,5 @@
-//! Describes local directories and file store folders in one form, so that the same rules judge
-//! both directions.
+//! Describes local directories and file store folders in one form, so that the simulation can check
+//! both directions of `sync` with the same rules.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,8 +10,9 @@ use jangada_sync::internal::Kind;
 
 use crate::history::{File, State};
 
-/// A folder at one moment, by relative paths. The path of a folder ends in `/`, and that of the top
-/// is empty. A stored folder is in it only if it has a marker.
+/// The contents of a folder at one moment, by relative path. The path of a subfolder ends in `/`,
+/// and the path of the folder itself is empty. A folder in the store is included only if it has a
+/// *marker*: a file whose name ends in `/`.
 pub(super) type Tree = BTreeMap<String, Item>;
 
 /// What `sync` sees of a file, a folder or a link.
@@ -24,7 +25,7 @@ pub(super) struct Item {
     pub(super) is_lock: bool,
 }
 
-/// The metadata `mode` of a stored link.
+/// The metadata `mode` of a stored link: `S_IFLNK | 0o777`, in decimal.
 const LINK_MODE: &str = "41471";
 
 impl Item {
@@ -48,11 +49,12 @@ impl Item {
         Self { is_lock: lock.is_some(), ..item }
     }
 
-    /// Whether it has the kind of `source`, and the time and the mode as far as that has them.
+    /// Returns whether this item has the kind of `source`, and also its modification time and mode,
+    /// where `source` has them.
     pub(super) fn has_attributes_of(&self, source: &Self) -> bool {
         self.kind == source.kind
-            && source.modified.or(self.modified) == self.modified
-            && source.mode.or(self.mode) == self.mode
+            && (source.modified.is_none() || source.modified == self.modified)
+            && (source.mode.is_none() || source.mode == self.mode)
     }
 }
 

@@ -1,5 +1,8 @@
-//! Specifies each write of the HTTP API: its state transition, its response, and the states in
-//! which it may be refused.
+//! The simulation's model of the writes of the HTTP API. For each kind of [`Change`], it specifies
+//! the state transition, the response, and the states in which the server may refuse it.
+//!
+//! A simulated client sends a change, and then calls [`Change::account`]. That checks the outcome
+//! against the *history*: the states that the committed log has produced.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,14 +18,16 @@ use super::outcome::{Failure, Outcome};
 use crate::history::{Call, File, State, Transition};
 use crate::violation::Check;
 
+/// One write request.
 #[derive(Clone)]
 pub(super) struct Change {
-    /// The name in the path of the request, which the condition is about.
+    /// The file name in the path of the request. `condition` applies to this file.
     pub(super) name: String,
     pub(super) condition: Condition,
     pub(super) action: Action,
 }
 
+/// The precondition of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Condition {
     Always,
@@ -52,7 +57,7 @@ pub(super) enum Action {
     SetAttributes {
         attributes: Attributes,
     },
-    /// Renames the file, if `target` holds for the file that it would replace.
+    /// Renames the file. `target` is the precondition on the file at `to`.
     Rename {
         to: String,
         target: Condition,
@@ -101,6 +106,7 @@ impl Condition {
         }
     }
 
+    /// Returns whether a request with this condition may fail with `precondition_failed`.
     fn may_fail(self, file: Option<&File>) -> bool {
         match self {
             // The client first asks for the uuid, and the file may be replaced after that.
@@ -115,17 +121,21 @@ impl Change {
         Self { name: name.to_owned(), condition: Condition::Always, action }
     }
 
-    /// Enters the outcome of this change into the history.
+    /// Checks the outcome of this change against the history. A success must match one transition,
+    /// and a refusal must be justified by some state during the call.
     pub(super) fn account(&self, call: &Call<'_>, outcome: &Outcome<Value>) -> Check {
         match outcome {
             Ok(answer) if deletes_nothing(answer) => call.saw(answer, |state| {
                 self.deletions(state).iter().all(|(_, is_deleted)| !is_deleted)
             }),
             Ok(answer) => call.changed(answer, |transition| {
+                let Some(expected) = self.answer_to(transition) else { return false };
+
+                // The response must have all expected fields. Its index, if any, must not be older
+                // than the change.
                 let agrees = |(field, value): (&String, &Value)| answer[field] == *value;
                 let is_current = |index| transition.after.index <= index;
-                let expected = self.answer_to(transition);
-                expected.is_some_and(|it| it.as_object().into_iter().flatten().all(agrees))
+                expected.as_object().into_iter().flatten().all(agrees)
                     && answer["index"].as_u64().is_none_or(is_current)
             }),
             Err(Failure::Refused(code)) => call.saw(code, |state| self.is_refused(code, state)),
@@ -198,14 +208,16 @@ impl Change {
             Action::Delete => transition.deletes(name).map(|_| Value::Null),
             Action::DeleteEach { .. } | Action::DeleteUnchanged { .. } => {
                 let deletions = self.deletions(before);
-                let names = deletions.iter().filter_map(|(name, is)| is.then_some(name));
+                let names =
+                    deletions.iter().filter_map(|(name, is_deleted)| is_deleted.then_some(name));
                 require(transition.changes_exactly(names))?;
                 require(transition.names.iter().all(|name| after.file(name).is_none()))?;
-                Some(json!({ "deleted": deletions.iter().map(|(_, is)| is).collect::<Vec<_>>() }))
+                let deleted: Vec<_> = deletions.iter().map(|(_, is_deleted)| is_deleted).collect();
+                Some(json!({ "deleted": deleted }))
             }
             Action::Begin { attributes, .. } => {
                 let (id, begun) =
-                    after.uploads.iter().find(|it| !before.uploads.contains_key(it.0))?;
+                    after.uploads.iter().find(|(id, _)| !before.uploads.contains_key(*id))?;
                 require(
                     begun.upload.upload.name == name && begun.upload.attributes == *attributes,
                 )?;
@@ -268,27 +280,29 @@ impl Change {
             ("too_large", _) => size > usage.capacity.file_bytes,
             ("store_full", _) if self.exceeds_quota(state, added) => true,
             ("store_full", action) => {
-                added > usage.capacity.store_bytes.saturating_sub(usage.bytes)
-                    || (!action.needs_file()
-                        && file.is_none()
-                        && usage.files >= usage.capacity.files)
+                let free_bytes = usage.capacity.store_bytes.saturating_sub(usage.bytes);
+                let creates_file = !action.needs_file() && file.is_none();
+                added > free_bytes || (creates_file && usage.files >= usage.capacity.files)
             }
             ("needs_upgrade", _) => state.level < FeatureLevel::ATTRIBUTES && !self.is_basic(),
             _ => false,
         }
     }
 
-    /// Returns whether a quota has no room for what it adds, or moves into another bucket.
+    /// Returns whether this change would exceed a bucket's quota, by adding `added` bytes or by
+    /// moving files into another bucket.
     fn exceeds_quota(&self, state: &State, added: u64) -> bool {
         let (to, moved) = match &self.action {
             Action::Rename { to, .. } => (to, state.file(&self.name).map_or(0, File::size)),
             Action::RenameFolder { to, .. } => (to, state.bytes_in(&self.name)),
             _ => return state.exceeds_quota(&self.name, added),
         };
-        to.split('/').next() != self.name.split('/').next() && state.exceeds_quota(to, moved)
+        let changes_bucket = to.split('/').next() != self.name.split('/').next();
+        changes_bucket && state.exceeds_quota(to, moved)
     }
 
-    /// Returns how many bytes it adds to the store, and how large it makes its file or upload.
+    /// Returns how many bytes this change adds to the store, and the resulting size of its file or
+    /// upload.
     fn growth(&self, state: &State) -> (u64, u64) {
         let size_of = |name: &str| state.file(name).map_or(0, File::size);
         let (added, kept) = match &self.action {
@@ -305,7 +319,7 @@ impl Change {
         (added, added + kept)
     }
 
-    /// Returns whether every feature level has this change.
+    /// Returns whether every feature level supports this change.
     fn is_basic(&self) -> bool {
         match &self.action {
             Action::Put { attributes, .. } => {
@@ -324,10 +338,11 @@ impl Change {
         state.files_in(&format!("{}/", self.name)).map(rename).collect()
     }
 
-    /// Returns the names in a deletion of many files, and whether each would be deleted.
+    /// Returns the names in a batch deletion, and whether each would be deleted in `state`.
     fn deletions(&self, state: &State) -> Vec<(&String, bool)> {
         match &self.action {
             Action::DeleteEach { names } => {
+                // If a name is listed twice, only its first occurrence deletes the file.
                 let is_due =
                     |at, name| !names[..at].contains(name) && state.files.contains_key(name);
                 names.iter().enumerate().map(|(at, name)| (name, is_due(at, name))).collect()
@@ -343,7 +358,7 @@ impl Change {
 }
 
 impl Action {
-    /// Returns whether it changes an existing file, as opposed to making a new one.
+    /// Returns whether the action changes an existing file, as opposed to creating one.
     pub(super) fn needs_file(&self) -> bool {
         matches!(
             self,
@@ -388,16 +403,18 @@ pub(super) fn parts_of(state: &State, upload: &Upload) -> Vec<Part> {
     parts.cloned().map(Part::from).collect()
 }
 
+/// Returns whether `answer` is the response to a batch deletion that has deleted no file.
 fn deletes_nothing(answer: &Value) -> bool {
     answer["deleted"].as_array().is_some_and(|all| !all.contains(&json!(true)))
 }
 
+/// With `?`, makes the calling function return `None` unless `condition` holds.
 fn require(condition: bool) -> Option<()> {
     condition.then_some(())
 }
 
-/// Returns the fields of the answer, if a transition makes a new file with this content and these
-/// attributes.
+/// Returns the expected fields of the response, if the transition creates a file with this content
+/// and these attributes.
 fn written(
     transition: &Transition,
     name: &str,
@@ -412,7 +429,8 @@ fn written(
     }))
 }
 
-/// Returns the file, if a transition gives it another name and leaves it as it is otherwise.
+/// Returns the renamed file, if the transition moves `from` to `to` with its content and attributes
+/// unchanged.
 fn moved<'a>(transition: &'a Transition, from: &str, to: &str) -> Option<&'a File> {
     let old = transition.before.file(from)?;
     let new = transition.after.file(to)?;
@@ -420,11 +438,13 @@ fn moved<'a>(transition: &'a Transition, from: &str, to: &str) -> Option<&'a Fil
     (follows(old, new) && is_same && transition.after.file(from).is_none()).then_some(new)
 }
 
+/// Returns whether `new` is the next revision of `old`.
 fn follows(old: &File, new: &File) -> bool {
     new.version() == (old.uuid, old.revision + 1)
 }
 
-/// Returns the attributes that replace those of a file. Its S3 ETag and checksum stay.
+/// Returns the attributes of `file` after they are replaced by `given`. The S3 ETag and checksum
+/// are kept.
 fn replacing(file: &File, given: &Attributes) -> Attributes {
     let mut attributes = given.clone();
     attributes.etag.clone_from(&file.attributes.etag);
@@ -432,8 +452,8 @@ fn replacing(file: &File, given: &Attributes) -> Attributes {
     attributes
 }
 
-/// Returns whether a file has these attributes, and those that the server adds: a time from the
-/// level on that has times, and an S3 ETag if it joins parts.
+/// Returns whether a file has the `given` attributes, plus those that the server adds: a
+/// modification time if the feature level supports attributes, and an S3 ETag for a multipart file.
 fn has_attributes(file: &File, given: &Attributes, state: &State) -> bool {
     let mut expected = given.clone();
     let found = &file.attributes;

@@ -1,4 +1,5 @@
-//! Makes changes with the real client, which brings its own retries and idempotency keys.
+//! Lets a simulated user make changes with the production HTTP client, which retries by itself and
+//! adds idempotency keys. `curl.rs` makes the same changes with raw requests.
 
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ use crate::violation::Check;
 pub(super) const PART_BYTES: usize = 1 << 20;
 
 impl User<'_> {
-    /// Calls the client, and now and then drops the call before it has ended.
+    /// Makes a change with the client. Sometimes cancels the call by dropping its future.
     pub(super) async fn change_with_client(&mut self, change: &Change) -> Check<Outcome<Value>> {
         if self.rng.chance(0.05) {
             let limit = self.rng.millis(0..20);
@@ -26,7 +27,8 @@ impl User<'_> {
         outcome::of_call(call(&self.client, change).await)
     }
 
-    /// Calls a new client, which can then tell whether this one call is in doubt if it is dropped.
+    /// Makes a change, and cancels it after `limit`. Uses a new client, so that `is_in_doubt`
+    /// refers to this call alone.
     pub(super) async fn change_within(
         &mut self,
         change: &Change,

@@ -1,5 +1,6 @@
-//! Makes changes with raw requests, spelled in the various ways that the manual allows, and checks
-//! that every retry of a request with an idempotency key gets the original response.
+//! Lets a simulated user make changes with raw HTTP requests, as with curl. Each change is encoded
+//! in one of the equivalent ways that the manual allows. The user also checks that every retry of a
+//! request with an idempotency key gets the original response.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
@@ -22,7 +23,7 @@ use crate::violation::{Check, ensure};
 
 const KEY: &str = "idempotency-key";
 
-/// How often a request with a key is sent before its user gives up.
+/// How many times a request with an idempotency key is sent before the user gives up.
 const ATTEMPTS: usize = 4;
 
 /// A raw request. It is sent with the admin token, unless it has an `authorization` of its own.
@@ -44,8 +45,9 @@ impl Curl {
 
     /// Returns a request for a file, or for an `action` on it such as `/stat`.
     pub(super) fn file(method: &'static str, name: &str, action: &str) -> Self {
+        // Without `verbatim`, the server would read these endings as a folder or an action.
         let is_ambiguous = ["/", "/stat", "/append", "/rename"].iter().any(|it| name.ends_with(it));
-        // A `+` in a path is no space.
+        // A `+` in a path does not stand for a space, so it needs no escaping.
         Self::new(method, format!("/v1/files/{}{action}", escape(name).replace("%2B", "+")))
             .optional("verbatim", (is_ambiguous && action.is_empty()).then_some(true))
     }
@@ -56,8 +58,12 @@ impl Curl {
         self
     }
 
+    /// Adds a query parameter, unless `value` is `None`.
     pub(super) fn optional(self, name: &str, value: Option<impl Display>) -> Self {
-        value.into_iter().fold(self, |curl, value| curl.parameter(name, value))
+        match value {
+            Some(value) => self.parameter(name, value),
+            None => self,
+        }
     }
 
     pub(super) fn header(mut self, name: &'static str, value: impl Display) -> Self {
@@ -102,9 +108,10 @@ impl User<'_> {
         Ok(outcome.map(|response| serde_json::from_slice(response.body()).unwrap_or_default()))
     }
 
-    /// Sends a change once without a key, or with one until it is answered.
+    /// Sends a change with raw requests. Without an idempotency key, there is one attempt. With a
+    /// key, the request is retried until it gets a definite response, up to `ATTEMPTS` times.
     pub(super) async fn change_with_curl(&mut self, change: &Change) -> Check<Outcome<Value>> {
-        let curl = self.spell(change);
+        let curl = self.request_for(change);
         let curl = match self.rng.below(5) {
             0 => return self.send_for_json(&curl).await,
             1 | 2 => curl.header(KEY, self.rng.uuid()),
@@ -114,6 +121,7 @@ impl User<'_> {
         for _ in 0..ATTEMPTS {
             self.cluster.note(&curl);
             match self.send_for_json(&curl).await? {
+                // Once an attempt may have taken effect, a later outage leaves the outcome unknown.
                 Err(Failure::Outage(_)) if matches!(failure, Failure::Unknown(_)) => {}
                 Err(latest @ (Failure::Outage(_) | Failure::Unknown(_))) => failure = latest,
                 first => {
@@ -129,13 +137,15 @@ impl User<'_> {
         Ok(Err(failure))
     }
 
-    /// Sends the answered requests again, after the store has moved on. None claims a change.
+    /// Repeats the requests that were answered, after the store has changed further. Each must get
+    /// its original response, and must not take effect again.
     pub(super) async fn repeat_requests(&mut self) -> Check {
         sleep(self.rng.millis(0..3000)).await;
         self.leaves_at += STAY;
         while self.has_time()
             && let Some(Answered(mut curl, mut expected)) = self.answered.pop()
         {
+            // Sometimes reuse the key for a different request, which must be refused.
             if self.rng.chance(0.1) {
                 curl = Curl::file("DELETE", "another", "").header(KEY, &curl.headers[KEY]);
                 expected = Err(Failure::Refused("key_reused".to_owned()));
@@ -157,8 +167,8 @@ impl User<'_> {
         Ok(())
     }
 
-    /// Builds the request for a change, choosing at random among equivalent spellings.
-    fn spell(&mut self, Change { name, condition, action }: &Change) -> Curl {
+    /// Builds the request for a change, choosing at random among equivalent encodings.
+    fn request_for(&mut self, Change { name, condition, action }: &Change) -> Curl {
         let at = |method, route: &str| Curl::new(method, format!("/v1/{route}/{}", escape(name)));
         let at_upload = |method, id| at(method, &format!("upload/{id}"));
         let rename = Curl::file("POST", name, "/rename");
@@ -216,9 +226,10 @@ impl User<'_> {
         self.with_condition(curl, *condition)
     }
 
+    /// Adds the header for `condition`. An ETag is sometimes sent as weak, or as part of a list.
     pub(super) fn with_condition(&mut self, curl: Curl, condition: Condition) -> Curl {
-        let front = *self.rng.pick(&["", "", "W/", "\"other\", "]);
-        let tags = |version| format!("{front}{}", etag(version));
+        let prefix = *self.rng.pick(&["", "", "W/", "\"other\", "]);
+        let tags = |version| format!("{prefix}{}", etag(version));
         match condition {
             Condition::Always => curl,
             Condition::Absent => curl.header("if-none-match", "*"),
@@ -229,7 +240,8 @@ impl User<'_> {
         }
     }
 
-    /// Gives a text's type as `Content-Type`, and otherwise the one that curl declares by default.
+    /// Adds the attributes as query parameters. A `text/` media type goes into `Content-Type`
+    /// instead, if the cluster supports attributes. Otherwise that header has curl's default value.
     fn with_attributes(&self, curl: Curl, attributes: &Attributes) -> Curl {
         let mut others = attributes.clone();
         let kind =
@@ -238,6 +250,7 @@ impl User<'_> {
         curl.attributes(&others).header("content-type", kind)
     }
 
+    /// Adds the body. Sometimes it is sent chunked, or with `Expect: 100-continue`.
     fn with_content(&mut self, curl: Curl, content: &Bytes) -> Curl {
         match self.rng.below(5) {
             0 if !content.is_empty() => {

@@ -1,4 +1,5 @@
-//! Reads and deletes all data of a healed cluster. Errors are allowed only if a disk was corrupted.
+//! The simulation's final pass over a cluster whose faults have ended: it reads all data, and later
+//! deletes it. Errors are allowed only if a disk was corrupted.
 
 use std::time::Duration;
 
@@ -18,7 +19,8 @@ pub(crate) async fn read_everything(cluster: &Cluster, rng: &mut Rng) -> Check {
     let user = User { client: cluster.client(rng), ..User::new(cluster, rng, Tool::Client) };
     answered(user.read_all(Consistency::Linearizable).await?)?;
     for machine in cluster.machines() {
-        // A server that finds corruption goes back to its snapshot, or has to join again.
+        // A server that finds corruption falls back to its snapshot or rejoins, so its stale reads
+        // may be arbitrarily old.
         let is_reliable = !machine.is_unreliable.get();
         let oldest = if is_reliable { cluster.history.committed() } else { 0 };
         catch_up(cluster, &machine).await?;
@@ -64,6 +66,7 @@ pub(crate) async fn delete_everything(cluster: &Cluster, rng: &mut Rng) -> Check
     Ok(())
 }
 
+/// Returns the result of a call that must succeed, and reports any failure as a violation.
 fn answered<T: Default>(outcome: Outcome<T>) -> Check<T> {
     match outcome {
         Ok(answer) => Ok(answer),

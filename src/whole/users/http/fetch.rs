@@ -1,5 +1,5 @@
-//! Reads a file with a raw `GET` or `HEAD`, with ranges and conditions, and compares the response
-//! with what RFC 9110 and the manual prescribe.
+//! Lets a simulated user read a file with a raw `GET` or `HEAD`, with ranges and preconditions. The
+//! response is compared with a model of what RFC 9110 and the manual prescribe.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -18,7 +18,7 @@ use super::reads::View;
 use crate::history::{File, State};
 use crate::violation::Check;
 
-/// The beginnings of the names of the headers that are compared.
+/// The response headers that are compared with the model, by the prefixes of their names.
 const COMPARED: [&str; 8] = [
     "etag",
     "content-length",
@@ -30,10 +30,12 @@ const COMPARED: [&str; 8] = [
     "x-jangada-mod",
 ];
 
+/// The parameters of one read request.
 struct Fetch {
     name: String,
     view: View,
     is_head: bool,
+    /// Whether the request asks for the file's metadata (`/stat`) instead of its content.
     is_stat: bool,
     condition: Condition,
     modified_since: Option<i64>,
@@ -51,7 +53,7 @@ enum ByteRange {
     Several,
 }
 
-/// What is compared of a response.
+/// The parts of a response that are compared with the model.
 #[derive(PartialEq, Debug)]
 struct Page {
     status: u16,
@@ -60,6 +62,8 @@ struct Page {
 }
 
 impl User<'_> {
+    /// Sends a random read, and checks that some permitted state of the store explains the
+    /// response.
     pub(super) async fn fetch(&mut self) -> Check {
         let fetch = self.random_fetch();
         let curl = self.with_condition(fetch.request(), fetch.condition);
@@ -71,6 +75,7 @@ impl User<'_> {
                     && fetch.response_in(state).as_ref() == Ok(page)
             }
             Err(found) => fetch.response_in(state).is_err_and(|(status, code)| {
+                // The response to a `HEAD` has no body, and so no error code.
                 found == code || (fetch.is_head && found == format!("http_{status}"))
             }),
         })
@@ -130,7 +135,7 @@ impl Fetch {
         let file = state.file(&self.name).ok_or((404, "no_such_file"))?;
         let mut page = Page { status: 200, headers: BTreeMap::new(), body_hash: hash(b"") };
         page.set("etag", Some(etag(file.version())));
-        if self.is_cached(file)? {
+        if self.is_not_modified(file)? {
             return Ok(Page { status: 304, ..page });
         }
         let details = self.view.details_of(&self.name, file);
@@ -156,8 +161,9 @@ impl Fetch {
         Ok(if self.is_head { page } else { Page { body_hash: hash(&body), ..page } })
     }
 
-    /// Evaluates the conditions in the order of section 13.2.2. Returns whether the answer is 304.
-    fn is_cached(&self, file: &File) -> Result<bool, (u16, &'static str)> {
+    /// Evaluates the preconditions in the order of RFC 9110, section 13.2.2. Returns whether the
+    /// response is 304 Not Modified.
+    fn is_not_modified(&self, file: &File) -> Result<bool, (u16, &'static str)> {
         let holds = self.condition.holds(Some(file));
         // An HTTP date cannot express a time before 1970.
         let modified = file.attributes.modified.map(Timestamp::seconds).filter(|it| *it >= 0);
@@ -170,11 +176,13 @@ impl Fetch {
         }
     }
 
-    /// Returns the bytes of a partial response (section 14.1.2), or `None` for the whole content.
+    /// Returns the byte range of a partial response (RFC 9110, section 14.1.2), or `None` for the
+    /// whole content.
     fn range_of(&self, file: &File) -> Result<Option<Range<u64>>, (u16, &'static str)> {
         let applies = !self.is_head && self.if_range.is_none_or(|it| it == file.version());
+        let requested = if applies { self.range } else { None };
         let size = file.size();
-        let range = match self.range.filter(|_| applies) {
+        let range = match requested {
             None | Some(ByteRange::Several) => return Ok(None),
             Some(ByteRange::Last(1..)) if size == 0 => return Ok(None),
             Some(ByteRange::Last(length)) => size.saturating_sub(length)..size,
@@ -190,7 +198,7 @@ impl Page {
         let status = response.status().as_u16();
         let mut page = Self { status, headers: BTreeMap::new(), body_hash: hash(response.body()) };
         for (name, value) in response.headers() {
-            if COMPARED.iter().any(|front| name.as_str().starts_with(front)) {
+            if COMPARED.iter().any(|prefix| name.as_str().starts_with(prefix)) {
                 page.set(name.as_str(), Some(String::from_utf8_lossy(value.as_bytes())));
             }
         }
@@ -202,7 +210,8 @@ impl Page {
     }
 
     fn set_attributes(&mut self, File { attributes, .. }: &File) {
-        // A browser could be made to run the parts of a multipart response.
+        // The server never sends a multipart type, because a browser could be tricked into running
+        // the parts.
         let kind = attributes.content_type.as_deref().filter(|it| !it.contains("multipart/"));
         self.set("content-type", kind.or(Some("application/octet-stream")));
         self.set("x-jangada-modified", attributes.modified.map(format_time));

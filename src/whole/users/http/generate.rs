@@ -1,5 +1,8 @@
-//! Generates a user's next request. It looks into the history for names and versions, so that most
-//! calls are about files that exist, and conditions hold about as often as they fail.
+//! Generates the random requests of a simulated HTTP user.
+//!
+//! The generator looks up names and versions in the *history*, the simulation's record of the
+//! store's states. So most requests are about files that exist, and preconditions hold about as
+//! often as they fail.
 
 use std::rc::Rc;
 
@@ -13,7 +16,8 @@ use crate::history::salvage::CorruptedBefore;
 use crate::history::{File, State};
 use crate::users::names;
 
-/// Noon of 1 May 2020 in Unix time: the second around which files are dated and dates compared.
+/// Noon of 1 May 2020 in Unix time. Generated modification times and date preconditions cluster
+/// around this second.
 pub(super) const NOON: i64 = 1_588_334_400;
 
 impl User<'_> {
@@ -90,9 +94,11 @@ impl User<'_> {
         }
     }
 
-    /// Draws a name that probably has a file.
+    /// Draws the name of a file that probably exists.
     pub(super) fn random_used_name(&mut self) -> String {
-        if let Some(name) = self.last_name.clone().filter(|_| self.rng.chance(0.4)) {
+        if let Some(name) = self.last_name.clone()
+            && self.rng.chance(0.4)
+        {
             return name;
         }
         let state = self.cluster.history.latest();
@@ -107,17 +113,19 @@ impl User<'_> {
         history.state_at(history.committed().saturating_sub(age))
     }
 
-    /// Draws a log index of this era, or one that the log has not reached.
+    /// Draws a recent log index, or one that the log has not reached yet. After a salvage, the
+    /// index is never one at which corrupted files still existed.
     pub(super) fn random_index(&mut self) -> u64 {
-        self.random_state().index.max(self.cluster.shared::<CorruptedBefore>().0.get())
-            + self.rng.pick(&[0, 0, 0, 1, 2, 1000])
+        let recent = self.random_state().index;
+        let oldest_readable = self.cluster.shared::<CorruptedBefore>().0.get();
+        recent.max(oldest_readable) + self.rng.pick(&[0, 0, 0, 1, 2, 1000])
     }
 
     pub(super) fn random_version(&mut self, name: &str) -> Version {
         self.random_state().file(name).map_or((self.rng.uuid(), 1), File::version)
     }
 
-    /// Draws an offset at or near a border of the file with this name, or anywhere in it.
+    /// Draws an offset at or near either end of the file with this name, or anywhere in it.
     pub(super) fn random_offset(&mut self, name: &str) -> u64 {
         let size = self.size_of(name);
         let inside = self.rng.below(size + 1);
@@ -128,7 +136,8 @@ impl User<'_> {
         NOON - self.rng.below(2) as i64
     }
 
-    /// Draws a content. One of more than a chunk takes another way through the server.
+    /// Draws a file's content. Some contents exceed one chunk, and so take a different code path in
+    /// the server.
     pub(super) fn random_content(&mut self) -> Bytes {
         let large = CHUNK_BYTES + self.rng.range(1..100_000) as usize;
         if self.rng.chance(0.04) { self.rng.bytes(large) } else { names::content(self.rng) }
@@ -136,9 +145,9 @@ impl User<'_> {
 
     pub(super) fn random_attributes(&mut self) -> Attributes {
         let mut attributes = Attributes::default();
-        let share = if self.has_attributes() { 0.6 } else { 0.15 };
+        let probability = if self.has_attributes() { 0.6 } else { 0.15 };
         let rng = &mut *self.rng;
-        if rng.chance(share) {
+        if rng.chance(probability) {
             let nanos =
                 *rng.pick(&[NOON * 1_000_000_000, NOON * 1_000_000_000 + 999_999_999, 0, -1]);
             attributes.modified = rng.chance(0.5).then(|| Timestamp::from_nanos(nanos));

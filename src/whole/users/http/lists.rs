@@ -1,5 +1,5 @@
-//! Lists files, folders and locks. Each page must continue the previous page, and match a single
-//! state.
+//! Lets a simulated HTTP user list files, folders and locks, and checks the listings. Each page
+//! must continue where the previous page ended, and must match a single state of the store.
 
 use std::collections::BTreeMap;
 
@@ -17,6 +17,7 @@ use crate::history::State;
 use crate::users::{locks, names};
 use crate::violation::Check;
 
+/// The parameters of a request for one page.
 struct Listing<'a> {
     prefix: &'a str,
     delimiter: Option<&'a str>,
@@ -25,7 +26,9 @@ struct Listing<'a> {
 }
 
 impl Listing<'_> {
+    /// Returns the page that the server must send if the store is in `state`.
     fn page_in(&self, state: &State) -> Page {
+        // A name with the delimiter after the prefix collapses into a folder, which maps to `None`.
         let mut entries = BTreeMap::new();
         for (name, file) in state.files_in(self.prefix) {
             match self.delimiter.and_then(|it| name[self.prefix.len()..].split_once(it)) {
@@ -33,8 +36,10 @@ impl Listing<'_> {
                 None => entries.insert(name, Some(file)),
             };
         }
+
         entries.retain(|name, _| Some(*name) > self.after.as_deref());
-        let last = entries.keys().nth(self.limit - 1).filter(|_| entries.len() > self.limit);
+        let has_more = entries.len() > self.limit;
+        let last = if has_more { entries.keys().nth(self.limit - 1) } else { None };
         let next = last.map(ToString::to_string);
         let mut page = Page { files: Vec::new(), folders: Vec::new(), next, index: state.index };
         for (name, file) in entries.into_iter().take(self.limit) {
@@ -76,6 +81,7 @@ impl User<'_> {
         Ok(())
     }
 
+    /// Lists the locks, which must be exactly those held in one state, ordered by token.
     pub(super) async fn list_locks(&mut self) -> Check {
         let curl = Curl::new("GET", "/v1/locks");
         let call = self.begin(&curl);
@@ -90,12 +96,13 @@ impl User<'_> {
                 locks::end_of(self.cluster, *token).is_none_or(|end| end.index > state.index)
             });
             held.sort_unstable();
-            let listed = answer.ok().and_then(|page| page["locks"].as_array());
-            listed.is_some_and(|all| {
-                all.iter()
-                    .map(|it| json!([it["token"], it["name"]]))
-                    .eq(held.iter().map(|(token, name)| json!([token.to_string(), name])))
-            })
+
+            let Some(listed) = answer.ok().and_then(|page| page["locks"].as_array()) else {
+                return false;
+            };
+            let found = listed.iter().map(|it| json!([it["token"], it["name"]]));
+            let expected = held.iter().map(|(token, name)| json!([token.to_string(), name]));
+            found.eq(expected)
         })
     }
 

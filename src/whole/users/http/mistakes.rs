@@ -1,5 +1,6 @@
-//! Sends common invalid requests. Each must be refused with the right error code. The history check
-//! detects any that changes the state.
+//! Lets a simulated HTTP user send common invalid requests, and fetch the pages that must always
+//! work. Each invalid request must be refused with the right error code. If one changes the store,
+//! the check of the history detects that.
 
 use super::User;
 use super::curl::Curl;
@@ -81,13 +82,15 @@ fn mistakes(name: &str) -> Vec<(&'static str, Curl)> {
 }
 
 impl User<'_> {
+    /// Sends one invalid request, and checks its error code.
     pub(super) async fn blunder(&mut self) -> Check {
         let mistakes = mistakes(&self.random_used_name());
         let (code, curl) = self.rng.pick(&mistakes);
         self.expect(curl, Some(code), "mistake_is_refused").await
     }
 
-    /// Asks for a page or its head, as a person, a probe or a page of the allowed origin does.
+    /// Requests one of the `PAGES`, as a person, a health probe or a script from the allowed CORS
+    /// origin would.
     pub(super) async fn browse(&mut self) -> Check {
         let page = *self.rng.pick(&PAGES);
         let from_page = |method| Curl::new(method, page).header("origin", "https://example.org");
@@ -101,7 +104,8 @@ impl User<'_> {
         self.expect(&curl, None, "page_is_served").await
     }
 
-    /// Checks that a request is refused with this code, or succeeds if there is none.
+    /// Checks that a request is refused with `code`, or succeeds if `code` is `None`. Faults may
+    /// make it fail in either case.
     async fn expect(&mut self, curl: &Curl, code: Option<&str>, property: &'static str) -> Check {
         let call = self.begin(curl);
         let outcome = self.send(curl).await?.map(|response| response.status());

@@ -1,7 +1,8 @@
-//! The users of the HTTP API: programs with the real client, and people with curl.
+//! The simulated users of the HTTP API: programs with the production client, and people with curl.
 //!
-//! Both make the same [changes](change), whose effects and refusals are stated as the manual has
-//! them, without the server's code.
+//! Both kinds make the same [changes](change). The effects and refusals of those changes are
+//! modelled from the manual, independently of the server's code. Every call is checked against the
+//! *history*, the sequence of states that the committed log has produced.
 
 mod change;
 mod client;
@@ -32,7 +33,7 @@ use crate::network::{CLIENTS, Effect, Hosts};
 use crate::random::Rng;
 use crate::violation::Check;
 
-/// After this time, a user begins nothing new.
+/// How long a user keeps starting new calls.
 const STAY: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -44,17 +45,18 @@ enum Tool {
 struct User<'a> {
     cluster: &'a Cluster,
     rng: &'a mut Rng,
-    /// What it makes changes with.
+    /// How the user makes its changes.
     tool: Tool,
     client: Client,
-    /// The requests with an idempotency key that it can repeat.
+    /// The answered requests with an idempotency key, which the user repeats later.
     answered: Vec<Answered>,
-    /// The name that it last used, and is likely to use again.
+    /// The file name that the user last used, and is likely to use again.
     last_name: Option<String>,
+    /// The time since the start of the run after which the user starts no new call.
     leaves_at: Duration,
     /// The oldest index whose state a stale read may see.
     oldest: u64,
-    /// Whether its current call began in a healed cluster.
+    /// Whether the faults were over and the cluster was healthy when the current call began.
     began_healed: Cell<bool>,
 }
 
@@ -97,7 +99,8 @@ pub(crate) async fn uploader(cluster: &Cluster, rng: &mut Rng) -> Check {
     user.repeat_requests().await
 }
 
-/// Lets some users work at once while the network keeps breaking off what the servers answer.
+/// Runs three users at once, while the network keeps resetting connections during the servers'
+/// responses.
 pub(crate) async fn lose_answers(cluster: &Cluster, rng: &mut Rng) -> Check {
     let effect = Effect::Reset(*rng.pick(&[0.1, 0.3, 0.6]));
     let _fault = cluster.network.one_way(Hosts::SERVERS, Hosts::only(CLIENTS), effect);
@@ -150,7 +153,8 @@ impl<'a> User<'a> {
         self.make(&change).await.map(drop)
     }
 
-    /// Makes a change, and accounts for it. Its answer is the JSON that the API sends.
+    /// Makes a change, and checks its outcome against the history. A success holds the JSON
+    /// response.
     async fn make(&mut self, change: &Change) -> Check<Outcome<Value>> {
         let call = self.begin(change);
         let outcome = match self.tool {

@@ -1,5 +1,5 @@
-//! Classifies the errors of the client and the responses of the API by what they guarantee about
-//! the outcome, as the manual's table of retries does.
+//! Classifies the failures of a simulated user's HTTP calls by what they guarantee: that the
+//! request had no effect, or nothing at all. The classes follow the manual's table of retries.
 
 use std::fmt::{Debug, Display};
 
@@ -13,14 +13,15 @@ use crate::history::Call;
 use crate::network::NoAnswer;
 use crate::violation::{Check, Violation, ensure};
 
-/// The reason of a failure for which the user has not waited.
+/// The reason given for a call that the user has cancelled.
 pub(super) const DROPPED: &str = "dropped";
 
 pub(super) type Outcome<T> = Result<T, Failure>;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Failure {
-    /// The request has no effect, for the reason with this code, which a state must justify.
+    /// The request had no effect, and was refused with this error code. Some state of the store
+    /// during the call must justify the code.
     Refused(String),
     /// The request has no effect, because of a fault or a full disk.
     Outage(String),
@@ -28,27 +29,30 @@ pub(super) enum Failure {
     Unknown(String),
 }
 
-/// Sorts the result of a call of the client. Some errors only a faulty server can cause.
+/// Classifies the result of a client call. An error that only a faulty server can cause is a
+/// violation.
 pub(super) fn of_call<T>(result: Result<T, Error>) -> Check<Outcome<T>> {
-    Ok(Err(match result {
+    let failure = match result {
         Ok(answer) => return Ok(Ok(answer)),
         Err(Error::Refused(refusal)) => of_refusal(refusal)?,
         Err(Error::Unknown(reason)) => Failure::Unknown(reason),
         Err(error) if error.is_outage() => Failure::Outage(error.to_string()),
         Err(error) => return Err(Violation::new("client_accepts_the_answer", error.to_string())),
-    }))
+    };
+    Ok(Err(failure))
 }
 
-/// Sorts the result of one raw request. Without a body, the code of a refusal is `http_STATUS`.
+/// Classifies the result of one raw request. A refusal without a body gets the code `http_STATUS`.
 pub(super) fn of_attempt(
     result: Result<Response<Bytes>, NoAnswer>,
 ) -> Check<Outcome<Response<Bytes>>> {
-    Ok(Err(match result {
+    let failure = match result {
         Ok(it) if it.status().is_success() || it.status() == 304 => return Ok(Ok(it)),
         Ok(it) => of_refusal(Refusal::of(it.status().as_u16(), it.body()))?,
         Err(NoAnswer::NotSent) => Failure::Outage("no connection".to_owned()),
         Err(NoAnswer::Lost) => Failure::Unknown("no response".to_owned()),
-    }))
+    };
+    Ok(Err(failure))
 }
 
 fn of_refusal(Refusal { status, code, detail, .. }: Refusal) -> Check<Failure> {
@@ -71,7 +75,8 @@ impl<'a> User<'a> {
         call
     }
 
-    /// Ends a call in the trace.
+    /// Writes the outcome of a call to the trace, and counts it. An outage after the faults have
+    /// ended is reported as suspicious.
     pub(super) fn note(&self, call: &Call<'_>, outcome: &Outcome<impl Debug>) {
         self.cluster.note(format_args!("{:.80}: {:.400}", call.what, format!("{outcome:?}")));
         if let Err(Failure::Outage(why) | Failure::Unknown(why)) = outcome

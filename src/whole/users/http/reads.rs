@@ -1,4 +1,5 @@
-//! Reads files and their metadata with the real client, and defines which states any read may see.
+//! Lets a simulated HTTP user read files and their metadata with the production client. Also
+//! defines, for all HTTP reads, which states of the store a response may reflect.
 
 use std::cmp::max_by_key;
 use std::fmt::Debug;
@@ -20,6 +21,7 @@ use crate::violation::Check;
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct View {
     pub(super) consistency: Consistency,
+    /// The log index at which to read, or `None` for the current state.
     pub(super) at: Option<u64>,
 }
 
@@ -33,10 +35,12 @@ impl View {
         curl.optional("consistency", word).optional("at", self.at)
     }
 
-    /// Returns the metadata of a file in this view. Earlier versions come without a hash.
+    /// Returns the metadata of a file in this view. A read at a given index returns no hash.
     pub(super) fn details_of(self, name: &str, file: &File) -> FileDetails {
         let mut details = details_of(name, file);
-        details.file.hash.take_if(|_| self.at.is_some());
+        if self.at.is_some() {
+            details.file.hash = None;
+        }
         details
     }
 }
@@ -60,8 +64,8 @@ impl User<'_> {
         View { consistency, at: self.rng.chance(0.15).then(|| self.random_index()) }
     }
 
-    /// Checks the response to a read, or the code of its refusal. `explains` must accept it in one
-    /// of the states that the view allows.
+    /// Checks the response to a read, or the code of its refusal. `explains` must return `true` for
+    /// one of the states that `view` allows.
     pub(super) fn account_for_read<T: Debug>(
         &self,
         call: Call<'_>,
@@ -82,13 +86,14 @@ impl User<'_> {
         let history = &self.cluster.history;
         match (view.at, answer) {
             (None, _) => call.saw(answer, |state| explains(state, answer)),
-            // A server may lack the history that it has skipped by installing a snapshot, and the
-            // versions that were replaced.
+            // A server may lack the old state if it has skipped that part of the log by installing
+            // a snapshot, or if a file of that state has been replaced since.
             (Some(at), Err("history_gone" | "http_410")) => call.saw(answer, |now| {
                 let is_kept = |version| now.files.values().any(|it| it.version() == version);
                 history.was_skipped(at + 1)
                     || !history.state_at(at).files.values().all(|it| is_kept(it.version()))
             }),
+            // The index was not yet committed when the call began.
             (Some(at), Err("not_yet" | "http_404")) if at > call.began => Ok(()),
             (Some(at), _) => {
                 let is_right = at <= history.committed() && explains(&history.state_at(at), answer);
@@ -109,6 +114,7 @@ impl User<'_> {
         })
     }
 
+    /// Downloads the larger of two random files, with random options.
     pub(super) async fn download_anything(&mut self) -> Check {
         let one = self.random_used_name();
         let other = self.random_used_name();
@@ -124,7 +130,7 @@ impl User<'_> {
         if self.rng.chance(0.5) {
             return self.download(&name, options, Duration::ZERO).await.map(drop);
         }
-        // The reader is slow, and somebody else is at work on the file.
+        // Read slowly, while another user makes a change, probably to the same file.
         let pause = self.rng.millis(0..3000);
         let rng = &mut self.rng.fork();
         let mut rival = User::new(self.cluster, rng, Tool::Client);
@@ -132,7 +138,8 @@ impl User<'_> {
         try_join!(self.download(&name, options, pause), rival.change_anything()).map(drop)
     }
 
-    /// Reads a file, and pauses after its first bytes. Returns the failure if it did not get all.
+    /// Reads a file, pausing after its first bytes, and checks what has arrived. Returns the
+    /// failure if the download was incomplete.
     pub(super) async fn download(
         &self,
         name: &str,
@@ -181,6 +188,8 @@ impl User<'_> {
     }
 }
 
+/// Appends the body of `download` to `received`. Pauses once, after the first bytes, if more are to
+/// come.
 async fn receive(
     download: &mut Download<'_>,
     received: &mut Vec<u8>,

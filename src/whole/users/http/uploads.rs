@@ -1,5 +1,5 @@
-//! Runs multipart uploads: out of order, with parts that are replaced or left out, and with
-//! interruptions. Some uploads are never finished.
+//! Lets a simulated HTTP user run multipart uploads: out of order, with parts that are replaced or
+//! left out, and with interruptions. Some uploads are never finished.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,8 @@ use crate::users::names;
 use crate::violation::Check;
 
 impl User<'_> {
-    /// Puts a content that the client sends in parts, interrupts that, and has the client resume.
+    /// Puts a file so large that the client sends it in parts. Cancels the call after a short time,
+    /// and then has the client resume the upload.
     pub(super) async fn put_in_parts(&mut self) -> Check {
         let size = PART_BYTES + 1 + names::size(self.rng);
         let put =
@@ -34,6 +35,7 @@ impl User<'_> {
         Ok(())
     }
 
+    /// Begins an upload, and then sends parts, lists them, completes or aborts in a random order.
     pub(super) async fn upload_step_by_step(&mut self) -> Check {
         let name = names::name(self.rng);
         let size = self.rng.chance(0.5).then(|| names::size(self.rng) as u64);
@@ -53,23 +55,27 @@ impl User<'_> {
                     self.list_uploads(&prefix).await.map(drop)?;
                 }
                 2 => {
-                    is_open &=
-                        self.make(&Change::new(&name, Action::Abort { upload })).await?.is_err();
+                    let aborted = self.make(&Change::new(&name, Action::Abort { upload })).await?;
+                    if aborted.is_ok() {
+                        is_open = false;
+                    }
                 }
                 3..7 if !sent.is_empty() => {
                     let completion = self.random_completion(upload, &sent);
-                    is_open &= self.make(&completion).await?.is_err();
-                    // Without an idempotency key, a second completion with the same parts would be
-                    // taken for a retry.
+                    if self.make(&completion).await?.is_ok() {
+                        is_open = false;
+                    }
+                    // Without an idempotency key, the server would treat a second completion with
+                    // the same parts as a retry.
                     sent.clear();
-                    // Few files are made of parts, so the user keeps working on this one.
+                    // Multipart files are rare, so make more requests about this one.
                     for _ in 0..3 {
                         self.last_name = Some(name.clone());
                         self.change_anything().await?;
                         self.download_anything().await?;
                     }
                 }
-                // The user goes home, and leaves the upload unfinished.
+                // Abandon the upload.
                 7..9 if !sent.is_empty() => break,
                 _ => {
                     let number = *self.rng.pick(&[1, 2, 3, 10_000]);
@@ -86,6 +92,7 @@ impl User<'_> {
         Ok(())
     }
 
+    /// Returns a request that completes the upload, sometimes without its first part.
     fn random_completion(&mut self, upload: Upload, sent: &BTreeMap<u32, (Part, Bytes)>) -> Change {
         let left_out = usize::from(sent.len() > 1 && self.rng.chance(0.2));
         let (parts, contents): (Vec<_>, Vec<_>) = sent.values().skip(left_out).cloned().unzip();

@@ -1,6 +1,7 @@
-//! An upload that nobody commits takes space on every server. A running client must discard its own
-//! abandoned uploads, and the leader must discard those of a crashed client. That takes minutes, so
-//! few runs check it.
+//! A final check of the simulation: an upload that nobody commits must not take space forever.
+//!
+//! A running client must discard its own abandoned uploads, and the leader must discard those of a
+//! crashed client. That takes minutes of virtual time, so few runs check it.
 
 use std::time::Duration;
 
@@ -17,8 +18,11 @@ use crate::violation::Check;
 const IDLE_UPLOAD_TIMEOUT: Duration = Duration::from_secs(11 * 60);
 
 pub(crate) async fn check_abandoned_upload(cluster: &Cluster, rng: &mut Rng) -> Check {
-    // One server idles much faster than several, and stays the leader unless it finds corruption.
-    if !matches!(&cluster.machines()[..], [only] if !only.is_unreliable.get()) || !rng.chance(0.1) {
+    // Check only clusters of one server without corruption. Such a cluster is much cheaper to
+    // simulate while idle, and its server stays the leader.
+    let is_one_sound_server =
+        matches!(&cluster.machines()[..], [only] if !only.is_unreliable.get());
+    if !is_one_sound_server || !rng.chance(0.1) {
         return Ok(());
     }
     let observer = connect(cluster, rng).await;
@@ -33,7 +37,7 @@ pub(crate) async fn check_abandoned_upload(cluster: &Cluster, rng: &mut Rng) -> 
         drop(program);
         sleep(IDLE_UPLOAD_TIMEOUT).await;
     } else {
-        // A client sees to its abandoned uploads when it makes its next change.
+        // A client discards its abandoned uploads when it makes its next change.
         _ = program.delete("no such file").await;
     }
     eventually("space_returns", async || {

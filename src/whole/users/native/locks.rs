@@ -1,5 +1,5 @@
-//! A native program competes for a lock with those that use HTTP. `users/locks.rs` says why these
-//! checks show that the lock never has two holders.
+//! A simulated program that competes for a lock through the native port, against the programs that
+//! use HTTP. `users/locks.rs` explains why these checks show that the lock never has two holders.
 
 use jangada_engine::{Client, ClientError, Holder, Lock};
 use jangada_files::{Attributes, LockToken, Refusal};
@@ -15,6 +15,7 @@ use crate::violation::{Check, ensure};
 
 const NAME: &str = "locks/master";
 
+/// Takes the lock once or twice. Each time, makes a fenced write and then gives the lock up.
 pub(crate) async fn rival(cluster: &Cluster, rng: &mut Rng) -> Check {
     let client = connect(cluster, rng).await.with_timeout(rng.millis(1000..5000));
     for _ in 0..rng.range(1..3) {
@@ -56,6 +57,7 @@ pub(crate) async fn rival(cluster: &Cluster, rng: &mut Rng) -> Check {
     Ok(())
 }
 
+/// Puts a file with the fencing token. The put may take effect only while the lock is held.
 async fn write_fenced(
     cluster: &Cluster,
     client: &Client,
@@ -75,7 +77,8 @@ async fn write_fenced(
     })
 }
 
-/// Asks who holds the lock, or all locks. Each answer must have been true during the call.
+/// Asks for the holder of the lock, or for the holders of all locks. Each reported holder must have
+/// held its lock at some time during the call.
 async fn observe(cluster: &Cluster, client: &Client, rng: &mut Rng) -> Check {
     let call = cluster.history.begin("natively reading the holders".to_owned());
     let holders = if rng.chance(0.5) {

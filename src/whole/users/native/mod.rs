@@ -1,4 +1,6 @@
-//! Simulates a program that uses the file store through the native port.
+//! Simulates a program that uses the file store through the native port. The program makes random
+//! calls, and checks each against the *history*, the sequence of states that the committed log has
+//! produced.
 
 mod abandoned;
 mod locks;
@@ -39,7 +41,7 @@ const VERBS: [&str; 11] = [
     "read-at",
     "list",
 ];
-/// After this time, the program begins nothing new.
+/// How long the program keeps starting new calls.
 const STAY: Duration = Duration::from_secs(8);
 
 pub(crate) async fn program(cluster: &Cluster, rng: &mut Rng) -> Check {
@@ -48,9 +50,12 @@ pub(crate) async fn program(cluster: &Cluster, rng: &mut Rng) -> Check {
     let known = cluster.machines().len();
     while cluster.now() < leaves_at && rng.chance(0.95) {
         sleep(rng.millis(0..300)).await;
-        // The client cannot follow to a leader whose address it was not given.
+        // After the faults have ended, an outage is suspicious. The exception is a change of
+        // members, because the client cannot reach a leader whose address it was not given.
         let was_healed = cluster.is_healed() && cluster.machines().len() == known;
-        if let Some(error) = make_call(cluster, &client, rng).await?.filter(|_| was_healed) {
+        if let Some(error) = make_call(cluster, &client, rng).await?
+            && was_healed
+        {
             cluster.doubt_outage(format!("a native call: {error}"));
         }
     }
@@ -66,7 +71,7 @@ async fn make_call(
 ) -> Check<Option<ClientError>> {
     let name = names::name(rng);
     let verb = *rng.pick(&VERBS);
-    // Without the slash, a name such as `cafe` could be the beginning of a uuid.
+    // Without the slash, a name such as `cafe` could be read as the prefix of a UUID.
     let file = format!("/{name}");
     let call = cluster.history.begin(format!("native {verb} {name}"));
     cluster.note(format_args!("{:.80} begins at index {}", call.what, call.began));
@@ -146,7 +151,7 @@ async fn make_call(
     }
 }
 
-/// Writes a file by an upload of two parts.
+/// Writes a file as a multipart upload of two parts, sending the second part first.
 async fn put_in_parts(
     client: &Client,
     name: &str,
@@ -183,10 +188,11 @@ fn appended<'a>(transition: &'a Transition, name: &str) -> Option<&'a [u8]> {
     let old = transition.before.file(name)?;
     let new = transition.after.file(name)?;
     let is_alone = old.uuid == new.uuid && transition.changes_exactly([name]);
-    new.content.strip_prefix(&old.content[..]).filter(|_| is_alone)
+    if is_alone { new.content.strip_prefix(&old.content[..]) } else { None }
 }
 
-/// Enters the outcome of a change into the history.
+/// Checks a successful change against the history, or registers a change whose outcome is unknown.
+/// `is_meant` recognizes the change's transition. Any error of the call is passed on to the caller.
 fn account(
     call: &Call<'_>,
     name: &str,
@@ -211,7 +217,8 @@ fn explain(
 ) -> Check {
     let first = call.states()[0].file(name).map(|it| it.uuid);
     call.saw(refusal, |state| match refusal {
-        // The client looks the file up by its name, and then goes on by its uuid.
+        // The client resolves the name to a UUID first, so the call also fails if the file is
+        // replaced meanwhile.
         Refusal::NoSuchFile { .. } | Refusal::Gone { .. } => {
             state.file(name).is_none_or(|it| Some(it.uuid) != first)
         }

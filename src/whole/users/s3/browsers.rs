@@ -1,4 +1,6 @@
-//! Specifies what browsers do over S3: they read without a key, and upload from forms.
+//! The simulation's model of the S3 requests that browsers make: anonymous reads, form uploads and
+//! CORS preflights. Each function returns an `Operation`: a request, together with the responses
+//! that are correct for it.
 
 use std::time::Duration;
 
@@ -15,7 +17,7 @@ use crate::history::State;
 use crate::random::Rng;
 use crate::users::names;
 
-/// An unsigned `GetObject`, which must not tell whether a private object exists.
+/// An unsigned `GetObject`, which must not reveal whether a private object exists.
 pub(super) fn get(rng: &mut Rng, now: &State) -> Operation {
     let object = Object::random_from(rng, now);
     let mut get = Operation::anonymous(Method::GET, &object.name);
@@ -53,7 +55,8 @@ pub(super) fn post(rng: &mut Rng) -> Operation {
     })
 }
 
-/// A preflight. A server that cannot ask its leader goes by the rules that it has, which may be old.
+/// A CORS preflight. A server that cannot reach its leader within `TIMEOUT` uses its local CORS
+/// rules, which may be stale.
 pub(super) fn preflight(rng: &mut Rng, now: &State) -> Operation {
     const TIMEOUT: Duration = Duration::from_secs(1);
     let bucket = random_bucket(rng);

@@ -1,4 +1,8 @@
-//! Specifies the S3 operations on buckets, and on those settings that keep their defaults.
+//! The simulation's model of the S3 operations on buckets, and on the settings that always keep
+//! their defaults. Each function returns an `Operation`: a request, together with the responses
+//! that are correct for it.
+//!
+//! A bucket's *record* is the empty file `BUCKET/`, which keeps an empty bucket in existence.
 
 use std::collections::BTreeSet;
 
@@ -39,6 +43,7 @@ static OF_OBJECTS: [Setting; 2] = [
     (Method::PUT, "legal-hold", "", Err(NOT_IMPLEMENTED)),
 ];
 
+/// Draws an operation on a bucket.
 pub(super) fn any(rng: &mut Rng, key: &AccessKey) -> Operation {
     let bucket = *rng.pick(&[BUCKET, SMALL_BUCKET]);
     match rng.below(12) {
@@ -54,7 +59,7 @@ pub(super) fn any(rng: &mut Rng, key: &AccessKey) -> Operation {
     }
 }
 
-/// Creating a bucket that exists succeeds, even for a key that may only write to it.
+/// `CreateBucket`. It succeeds for an existing bucket, even with a key that may only write to it.
 pub(super) fn create(bucket: &'static str, key: &AccessKey) -> Operation {
     let mut create = Operation::new(Method::PUT, bucket);
     create.needs_right(bucket, Access::Write);
@@ -88,6 +93,7 @@ fn delete(bucket: &'static str) -> Operation {
     })
 }
 
+/// `ListBuckets`, which shows only the buckets that the key has a right to.
 fn list(rng: &mut Rng, key: &AccessKey) -> Operation {
     let limit = rng.range(1..4) as usize;
     let after = *rng.pick(&["", "", BUCKET]);
@@ -99,18 +105,20 @@ fn list(rng: &mut Rng, key: &AccessKey) -> Operation {
         let folders = state.files_in(BUCKET).filter_map(|(name, _)| Some(name.split_once('/')?.0));
         let folders = folders.chain(state.buckets.keys().map(String::as_str));
         let all: BTreeSet<_> = folders.filter(|it| *it > after && covers(&readable, it)).collect();
-        let token = all.iter().nth(limit - 1).filter(|_| all.len() > limit);
+        let has_more = all.len() > limit;
+        let token = if has_more { all.iter().nth(limit - 1) } else { None };
         let expected = Expected::status(200).with_all("ContinuationToken", token);
         Some(expected.with_all("Buckets/Bucket/Name", all.iter().take(limit)))
     })
 }
 
-/// Whether a list of a key's rights applies to a bucket.
+/// Returns whether `rights`, one of a key's lists of buckets, includes `bucket`.
 pub(super) fn covers(rights: &[String], bucket: &str) -> bool {
     rights.iter().any(|it| it == bucket || it == "*")
 }
 
-/// Each attempt may create the record of the bucket, and note the setting in it.
+/// `PutBucketVersioning`. Each attempt may create the bucket's record, and store the setting in the
+/// record's metadata.
 fn suspend_versioning(bucket: &'static str) -> Operation {
     let mut put = Operation::new(Method::PUT, bucket);
     put.request.parameter("versioning", "").body = SUSPEND.into();
@@ -140,7 +148,9 @@ fn setting(rng: &mut Rng, bucket: &'static str) -> Operation {
     let (method, subresource, body, outcome) = rng.pick(all).clone();
     let mut operation = Operation::within(bucket, method, path);
     operation.request.parameter(subresource, "").body = body.into();
-    object.inspect(|it| operation.needs_object(it));
+    if let Some(object) = &object {
+        operation.needs_object(object);
+    }
     operation.refuses(move |_| outcome.err());
     operation.answers(move |_| outcome.ok().map(Expected::status))
 }

@@ -1,4 +1,5 @@
-//! Computes the ETags and checksums that an S3 client expects, always from whole contents.
+//! Computes the ETags and checksums that a simulated S3 client expects. They are always computed
+//! from whole contents, never incrementally.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -27,7 +28,7 @@ pub(super) struct Checksum {
 }
 
 impl Algorithm {
-    /// Draws an algorithm, or as often none.
+    /// Draws an algorithm, or `None` half of the time.
     pub(super) fn random(rng: &mut Rng) -> Option<Self> {
         rng.chance(0.5).then(|| *rng.pick(&ALGORITHMS))
     }
@@ -53,6 +54,7 @@ impl Algorithm {
 }
 
 impl Checksum {
+    /// Parses the checksum in a file's attributes, which has the form `ALGORITHM:VALUE`.
     pub(super) fn from_stored(stored: &Option<String>) -> Option<Self> {
         let (name, value) = stored.as_ref()?.split_once(':')?;
         let algorithm = ALGORITHMS.into_iter().find(|it| it.name.eq_ignore_ascii_case(name))?;
@@ -65,7 +67,8 @@ impl Checksum {
 }
 
 impl Expected {
-    /// Expects this checksum and no other. `field` says where each algorithm has its value.
+    /// Expects this checksum and no other. `field` returns the name of the header or XML element
+    /// for an algorithm.
     pub(super) fn with_checksum(
         self,
         field: impl Fn(Algorithm) -> String,
@@ -82,12 +85,12 @@ pub(super) fn content_md5(content: &[u8]) -> String {
     BASE64.encode(signer::md5(content))
 }
 
-/// Returns the ETag of a content that was written in one piece.
+/// Returns the ETag of an object that was written by a single request.
 pub(super) fn plain_etag(content: &[u8]) -> String {
     hex(&signer::md5(content))
 }
 
-/// Returns the ETag of a content that was joined from these parts.
+/// Returns the ETag of a multipart object with these parts.
 pub(super) fn joined_etag(parts: &[&[u8]]) -> String {
     let digests: Vec<_> = parts.iter().flat_map(|part| signer::md5(part)).collect();
     format!("{}-{}", plain_etag(&digests), parts.len())

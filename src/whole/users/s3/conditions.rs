@@ -1,4 +1,5 @@
-//! Generates the conditional headers of S3 requests, and evaluates them (RFC 9110, section 13).
+//! Generates the conditional headers of simulated S3 requests, and models how a server must
+//! evaluate them (RFC 9110, section 13).
 
 use jangada_s3::internal::signer::http_date;
 
@@ -14,13 +15,16 @@ pub(super) const PRECONDITION_FAILED: Refusal = (412, "PreconditionFailed");
 /// The latest time that a condition names, in seconds since 1970.
 const LATEST: u64 = 1 << 32;
 
-/// The versions that an object must be, and must not be.
+/// The preconditions of a request.
 #[derive(Clone, Default)]
 pub(super) struct Conditions {
+    /// What the object must match: `If-Match` or `If-Unmodified-Since`.
     pub(super) is: Option<Version>,
+    /// What the object must not match: `If-None-Match` or `If-Modified-Since`.
     pub(super) is_not: Option<Version>,
 }
 
+/// The versions of an object that a conditional header names.
 #[derive(Clone)]
 pub(super) enum Version {
     Any,
@@ -30,8 +34,9 @@ pub(super) enum Version {
 }
 
 impl Conditions {
-    /// Draws conditions, mostly none, for an object that is now this file. Adds their headers to a
-    /// request, with a prefix for those on a source.
+    /// Draws preconditions, usually none, and adds their headers to the request `to`. `now` is the
+    /// object's current file. `prefix` goes before each header name, for conditions on the source
+    /// of a copy.
     pub(super) fn random(
         rng: &mut Rng,
         now: Option<&File>,
@@ -53,13 +58,15 @@ impl Conditions {
         Self { is, is_not: generate(0.1, "if-none-match", "if-modified-since") }
     }
 
-    /// Returns why a write is refused if its object is this file, or is missing.
+    /// Returns the error with which these preconditions make a write fail, if any. `file` is the
+    /// object, or `None` if it is missing.
     pub(super) fn refusal(&self, file: Option<&File>) -> Option<Refusal> {
         let Some(file) = file else {
             let needs_file = self.is.is_some() || matches!(self.is_not, Some(Version::Until(_)));
             return needs_file.then_some(NO_SUCH_KEY);
         };
-        // A file from a feature level without times passes every test of its time.
+        // A file from a low feature level has no modification time, and passes every date
+        // condition.
         let applies =
             |it: &&Version| file.attributes.modified.is_some() || !matches!(it, Version::Until(_));
         let holds = self.is.iter().all(|it| it.includes(file))
@@ -86,9 +93,12 @@ impl Version {
     }
 }
 
-/// Draws an ETag, which is mostly that of this file.
+/// Draws an ETag, which is usually that of the current file `now`.
 pub(super) fn random_etag(rng: &mut Rng, now: Option<&File>) -> String {
-    now.filter(|_| rng.chance(0.8)).map_or_else(|| quoted("outdated"), etag)
+    match now {
+        Some(file) if rng.chance(0.8) => etag(file),
+        _ => quoted("outdated"),
+    }
 }
 
 impl Operation {

@@ -1,5 +1,8 @@
-//! Simulates crowds of clients that upload slowly, each crowd with one access key or token. They
-//! must not keep anybody else from uploading, and a small crowd not even its own application.
+//! Simulates *crowds*: many clients that upload slowly, all with the same access key or token.
+//!
+//! A *bystander* is one more client that starts an upload meanwhile. A crowd must not block
+//! bystanders that have another credential. A small crowd must not even block those with its own
+//! credential.
 //!
 //! No upload here is ever finished, so none of them changes the store.
 
@@ -34,9 +37,10 @@ const SMALL_FILE: usize = 250 << 10;
 const BYTES_PER_SECOND: usize = 2048;
 /// How long a bystander waits for a refusal. A request waits for memory for 5 s.
 const BYSTANDER_SECONDS: usize = 7;
-/// How long a crowd stays at most, which is longer than all bystanders.
+/// The longest time that a crowd keeps sending, which outlasts all bystanders.
 const CROWD_SECONDS: usize = 12;
-/// Both ports have these words in the refusal of a request for which there is no memory.
+/// The text that both the HTTP port and the S3 port send when they refuse a request for lack of
+/// memory.
 const NO_MEMORY: &str = "have reached their share of";
 
 enum Credential {
@@ -150,7 +154,7 @@ impl RawUpload {
         }
         request.body = content;
 
-        // With an ID, the store would remember that the upload was admitted.
+        // With an invocation ID, the store would record that the upload was admitted.
         let invocation = Invocation::new(rng, &request, key).without_id();
         let signed = invocation.sign(&request, "localhost", cluster.wall_clock().as_secs());
         let (parts, body) = signed.into_parts();
@@ -165,8 +169,9 @@ impl RawUpload {
         Self { port: Port::S3, head, body }
     }
 
-    /// Sends the beginning of the upload for some seconds. Returns what the server has responded by
-    /// then, which is nothing if it has admitted the upload, or `None` if the connection has failed.
+    /// Sends the beginning of the upload, for up to `seconds`. Returns the server's response so
+    /// far, which is empty if the server has admitted the upload. Returns `None` if the connection
+    /// has failed.
     async fn send_slowly(
         self,
         cluster: Cluster,

@@ -1,4 +1,8 @@
-//! Specifies the S3 operations that delete one object or many.
+//! The simulation's model of `DeleteObject` and `DeleteObjects`: the requests, and the responses
+//! that are correct for them.
+//!
+//! A bucket's *record* is the empty file `BUCKET/`. A deletion creates the record if it is missing,
+//! so that the bucket does not disappear with its last object.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -15,10 +19,12 @@ use crate::history::{File, State};
 use crate::random::Rng;
 use crate::violation::{Check, ensure};
 
+/// The deletion of one object.
 #[derive(Clone)]
 struct Deletion {
     object: Object,
     conditions: Conditions,
+    /// The size that the object must have, as a further precondition.
     size: Option<u64>,
 }
 
@@ -28,7 +34,8 @@ impl Deletion {
         Self { object, conditions, size: rng.chance(0.1).then_some(size) }
     }
 
-    /// A missing object counts as deleted, unless `If-Match` demands it.
+    /// Returns the error for this deletion in `state`, if any. Deleting a missing object succeeds,
+    /// unless the request has `If-Match`.
     fn refusal(&self, state: &State) -> Option<Refusal> {
         match (state.file(&self.object.name), &self.conditions.is) {
             (None, Some(Version::Any | Version::Etag(_))) => Some(NO_SUCH_KEY),
@@ -56,7 +63,8 @@ impl Deletion {
 }
 
 impl User<'_> {
-    /// Deletes objects, and checks that their bucket outlasts them, even if another API made it.
+    /// Deletes objects, and checks that their bucket outlasts them, even if the bucket was created
+    /// through another API.
     pub(super) async fn delete(&mut self) -> Check {
         let history = &self.cluster.history;
         let bucket = random_bucket(self.rng);
@@ -66,9 +74,14 @@ impl User<'_> {
         if self.call(operation).await?.is_none() || self.cluster.has_happened("fill-disk") {
             return Ok(());
         }
+
+        // The bucket must have a record by now, unless the store had no room for another file, or
+        // the bucket only appeared during the call.
         let has_room = |state: &Rc<State>| state.usage.files < state.usage.capacity.files;
         let window = history.states_since(now.index);
-        let appears = !window.iter().map(|it| has_bucket(it, bucket)).rev().is_sorted();
+        let appears = window
+            .windows(2)
+            .any(|pair| !has_bucket(&pair[0], bucket) && has_bucket(&pair[1], bucket));
         // A server that is behind may rely on a record that somebody has deleted since.
         let had_record =
             history.states_since(0).iter().any(|it| it.file(&record(bucket)).is_some());
@@ -81,6 +94,7 @@ impl User<'_> {
     }
 }
 
+/// `DeleteObject`.
 fn one(rng: &mut Rng, now: &State, bucket: &'static str) -> Operation {
     let object = Object::random_in(rng, bucket);
     let mut delete = Operation::on(Method::DELETE, &object);
@@ -94,6 +108,7 @@ fn one(rng: &mut Rng, now: &State, bucket: &'static str) -> Operation {
     deleting(delete, deletions, |_, _| Expected::status(204))
 }
 
+/// `DeleteObjects`.
 fn many(rng: &mut Rng, now: &State, bucket: &'static str) -> Operation {
     let is_quiet = rng.chance(0.3);
     let mut by_name = BTreeMap::new();
@@ -118,7 +133,8 @@ fn many(rng: &mut Rng, now: &State, bucket: &'static str) -> Operation {
     })
 }
 
-/// Completes an operation that carries out these deletions in one step.
+/// Adds the expected effect to `operation`: all `deletions` happen in one transition, unless none
+/// has an effect. `reply` computes the response from the state before.
 fn deleting(
     mut operation: Operation,
     deletions: Vec<Deletion>,
@@ -127,10 +143,10 @@ fn deleting(
     let bucket = deletions[0].object.bucket;
     let all = deletions.clone();
     operation.may_also(move |it| creates_record(it, bucket));
-    let is_idle = move |state: &State| {
+    let reply_without_effect = move |state: &State| {
         (!all.iter().any(|it| it.has_effect(state))).then(|| reply(&all, state))
     };
-    operation.answers(is_idle).makes(move |it| {
+    operation.answers(reply_without_effect).makes(move |it| {
         let effective = deletions.iter().filter(|deletion| deletion.has_effect(&it.before));
         let is_meant = !it.names.is_empty()
             && it.changes_exactly(effective.map(|it| &it.object.name))

@@ -1,4 +1,5 @@
-//! Creates, lists and revokes the access keys of S3 users, through the HTTP client.
+//! Creates, lists and revokes the access keys of the simulated S3 users, through the HTTP client,
+//! and checks the results.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -13,11 +14,12 @@ use crate::random::Rng;
 use crate::users::names::BUCKET;
 use crate::violation::{Check, ensure};
 
-/// All keys that were handed out. Some are revoked by now, or were left behind in an earlier era.
+/// All keys that were created in this run. Some are revoked by now, or belong to a cluster from
+/// before a disaster.
 #[derive(Default)]
 struct Issued(RefCell<Vec<AccessKey>>);
 
-/// Creates a key, or shares that of another user. Returns `None` if the cluster cannot make one.
+/// Creates a key, or reuses another user's key. Returns `None` if the cluster cannot create one.
 pub(super) async fn obtain(cluster: &Cluster, rng: &mut Rng) -> Check<Option<AccessKey>> {
     let issued = cluster.lasting::<Issued>();
     let has_keys = !cluster.history.latest().access_keys.is_empty();
@@ -35,6 +37,8 @@ pub(super) async fn obtain(cluster: &Cluster, rng: &mut Rng) -> Check<Option<Acc
     }
     let created = cluster.client(rng).create_key(&wanted).await;
     cluster.note(format_args!("creating a key: {created:?}"));
+
+    // A success must have created exactly one key, and a definite failure none.
     let now = cluster.history.latest();
     let made: Vec<_> = now.access_keys.iter().filter(|it| it.label == wanted.name).collect();
     let is_right = match (&created, &made[..]) {
@@ -47,6 +51,7 @@ pub(super) async fn obtain(cluster: &Cluster, rng: &mut Rng) -> Check<Option<Acc
     Ok(created.ok())
 }
 
+/// Revokes a key, lists the remaining keys, and checks both responses against the history.
 pub(super) async fn revoke(cluster: &Cluster, rng: &mut Rng, key: &AccessKey) -> Check {
     let client = cluster.client(rng);
     let exists = |state: &State| state.access_keys.iter().any(|it| it.id == key.id);

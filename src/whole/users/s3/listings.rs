@@ -1,4 +1,5 @@
-//! Pages through the four S3 listings of a bucket. Each page must match a single state.
+//! Lets a simulated S3 user page through the four listings of a bucket. Each page must match the
+//! model's page for a single state of the store.
 
 use std::collections::BTreeMap;
 
@@ -20,9 +21,13 @@ const FOLDERS: &str = "CommonPrefixes/Prefix";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
+    /// `ListObjects`.
     Version1,
+    /// `ListObjectsV2`.
     Version2,
+    /// `ListObjectVersions`.
     Versions,
+    /// `ListMultipartUploads`.
     Uploads,
 }
 
@@ -34,10 +39,13 @@ struct Page {
     prefix: &'static str,
     delimiter: &'static str,
     limit: usize,
+    /// Whether the request asks for URL-encoded keys.
     is_encoded: bool,
-    /// The last key that was listed, and the id of its upload. Anything else has the highest id.
+    /// The position after which the page begins: the last listed key, and its upload ID. An item
+    /// that is not an upload has the ID `Uuid::max()`.
     after: (String, Uuid),
-    /// The parameters that say so to the server, as it has given them.
+    /// The query parameters that tell the server that position, with the values from its last
+    /// reply.
     markers: Vec<(&'static str, String)>,
 }
 
@@ -59,7 +67,7 @@ impl User<'_> {
         };
         for _ in 0..MAX_PAGES {
             match self.call(page.clone().operation()).await? {
-                Some(reply) if reply.last("IsTruncated") == "true" => page.turn(&reply),
+                Some(reply) if reply.last("IsTruncated") == "true" => page.advance(&reply),
                 _ => break,
             }
         }
@@ -68,7 +76,8 @@ impl User<'_> {
 }
 
 impl Kind {
-    /// Returns the parameter that continues a listing, and the field that has its value.
+    /// Returns the query parameter that continues a listing, and the reply field that has its
+    /// value.
     fn marker(self) -> (&'static str, &'static str) {
         match self {
             Self::Version1 => ("marker", "NextMarker"),
@@ -107,7 +116,8 @@ impl Page {
         list.answers(move |state| Some(self.expected(state)))
     }
 
-    /// Returns all that is left to list, each with the name of its file unless it is a folder.
+    /// Returns the items after `self.after`, by key and upload ID. The value is the file's full
+    /// name, or `None` for a common prefix.
     fn remaining<'a>(&self, state: &'a State) -> BTreeMap<(&'a str, Uuid), Option<&'a str>> {
         let all: Vec<_> = match self.kind {
             Kind::Uploads => {
@@ -148,8 +158,8 @@ impl Page {
             .with_all(&field("LastModified"), files().map(modified).map(xml_date))
     }
 
-    /// Goes on after the last item of a reply, by the markers of that reply.
-    fn turn(&mut self, reply: &Reply) {
+    /// Moves on to the page after `reply`, using the markers in that reply.
+    fn advance(&mut self, reply: &Reply) {
         let decoded = |field: &str| {
             if self.is_encoded {
                 percent_decode_str(reply.last(field)).decode_utf8_lossy().into_owned()

@@ -1,9 +1,9 @@
-//! Users of the S3 API, who work on the same files as all other users.
+//! The simulated users of the S3 API, who work on the same files as all other users.
 //!
-//! A user generates an [`Operation`]: a request, together with what S3 must do with it in any state
-//! of the store. It [sends](request) the request as an SDK does, and checks the response against
-//! the history. Some writes are sent once more much later, like an attempt that was held up on its
-//! way.
+//! A user generates an [`Operation`]: a request, together with a model of what S3 must do with it
+//! in any state of the store. The user [sends](request) the request as an SDK does. It checks the
+//! response against the *history*, the sequence of states that the committed log has produced. Some
+//! writes are sent again much later, like a retry that was delayed in the network.
 
 mod browsers;
 mod buckets;
@@ -44,6 +44,7 @@ struct User<'a> {
     repeats: Vec<Repeat<'a>>,
 }
 
+/// A write to be sent again, with the reply that it got the first time.
 struct Repeat<'a> {
     call: Call<'a>,
     operation: Operation,
@@ -93,8 +94,8 @@ pub(crate) async fn user(cluster: &Cluster, rng: &mut Rng) -> Check {
 impl User<'_> {
     /// Performs one random operation.
     async fn act(&mut self) -> Check {
-        // The latest state lets the user choose conditions, offsets and ranges that are nearly
-        // right.
+        // The latest state lets the user choose preconditions, offsets and ranges that are right or
+        // nearly right.
         let rng = &mut *self.rng;
         let state = &*self.cluster.history.latest();
         let mut operation = match rng.below(132) {
@@ -138,7 +139,7 @@ impl User<'_> {
 
         // Without a final reply, the request may still take effect at any time.
         let Some(reply) = reply else {
-            // A single attempt may fail because of another write.
+            // Even a healthy cluster may fail a single attempt, because of a concurrent write.
             ensure!(
                 !was_healed || invocation.attempts == 1,
                 "healed_cluster_answers",
@@ -164,10 +165,11 @@ impl User<'_> {
         if operation.is_remembered && invocation.has_id() && self.rng.chance(0.4) {
             self.repeats.push(Repeat { call, operation, invocation, first: reply.clone() });
         }
-        Ok(Some(reply).filter(Reply::is_success))
+        Ok(if reply.is_success() { Some(reply) } else { None })
     }
 
-    /// Sends an earlier write again. It claims no transition, because it must change nothing.
+    /// Sends an earlier write again. The retry must get the first reply, and must not take effect
+    /// again.
     async fn repeat(&mut self) -> Check {
         if self.repeats.is_empty() {
             return Ok(());
@@ -188,8 +190,9 @@ impl User<'_> {
         operation.check_applied_once(&self.cluster.history.transitions_since(call.began), &first)
     }
 
-    /// Whether a retry was refused because no server can check its signature. The previous secret
-    /// is valid only for the keys that it has created, and nothing says that of a revoked key.
+    /// Returns whether a retry was refused because no server can check its signature. After a
+    /// rotation, the previous S3 secret is valid only for the keys that it has created, and the
+    /// store no longer records that for a revoked key.
     fn is_unverifiable(&self, reply: &Reply) -> bool {
         let keys = &self.cluster.history.latest().access_keys;
         let is_revoked = keys.iter().all(|key| key.id != self.key.id);

@@ -1,4 +1,5 @@
-//! Defines how files appear to S3, and generates the buckets, keys and attributes of requests.
+//! Helpers for the simulation's model of S3: how the files of the store appear as objects, and
+//! random buckets, keys and attributes for requests.
 
 use jangada_files::Attributes;
 use jangada_s3::internal::signer::encode;
@@ -9,24 +10,24 @@ use crate::history::{File, State};
 use crate::random::Rng;
 use crate::users::names::{self, BUCKET};
 
-/// A top folder that has at most a few files, so that it comes and goes.
+/// A bucket that has at most a few files, so that it often appears and disappears.
 pub(super) const SMALL_BUCKET: &str = "shared.old";
 
-/// The place of an object, which need not exist.
+/// The bucket and key of an object, which need not exist.
 #[derive(Clone)]
 pub(super) struct Object {
     pub(super) bucket: &'static str,
-    /// The name of its file.
+    /// The name of the object's file in the store: `BUCKET/KEY`.
     pub(super) name: String,
 }
 
 impl Object {
-    /// Whether everybody may read it.
+    /// Returns whether anonymous requests may read the object.
     pub(super) fn is_public(&self, state: &State) -> bool {
         let settings = state.settings(self.bucket);
         let file = state.file(&self.name);
         settings.public_read.iter().any(|it| self.key().starts_with(it))
-            || settings.public_acls && file.is_some_and(|it| it.attributes.has_public_acl())
+            || (settings.public_acls && file.is_some_and(|it| it.attributes.has_public_acl()))
     }
 
     pub(super) fn random(rng: &mut Rng) -> Self {
@@ -43,6 +44,7 @@ impl Object {
     pub(super) fn random_from(rng: &mut Rng, state: &State) -> Self {
         let mut object = Self::random(rng);
         let prefix = format!("{}/", object.bucket);
+        // An S3 key has 1 to 1024 bytes.
         let is_object = |name: &&str| (1..=1024).contains(&(name.len() - prefix.len()));
         let all: Vec<_> = state.files_in(&prefix).map(|(name, _)| name).filter(is_object).collect();
         if !all.is_empty() && rng.chance(0.7) {
@@ -69,7 +71,7 @@ pub(super) fn record(bucket: &str) -> String {
     format!("{bucket}/")
 }
 
-/// Encodes the source of a copy or a rename in one of the ways that clients do.
+/// Percent-encodes the source of a copy or a rename. Clients encode a space as `+` or as `%20`.
 pub(super) fn encode_source(rng: &mut Rng, source: &str) -> String {
     encode(source).replace("%20", if rng.chance(0.5) { "+" } else { "%20" })
 }
@@ -101,7 +103,8 @@ pub(super) fn random_attributes(rng: &mut Rng, request: &mut Request) -> Attribu
     attributes
 }
 
-/// Whether a file has these attributes, apart from its time, which the leader chooses.
+/// Returns whether a file has these attributes, apart from its modification time, which the leader
+/// chooses.
 pub(super) fn has_attributes(file: &File, mut attributes: Attributes) -> bool {
     attributes.modified = file.attributes.modified;
     file.attributes == attributes
@@ -117,7 +120,7 @@ pub(super) fn quoted(etag: &str) -> String {
     format!("\"{etag}\"")
 }
 
-/// Returns the time of a file, in seconds since 1970.
+/// Returns the modification time of a file in seconds since 1970, or 0 if it has none.
 pub(super) fn modified(file: &File) -> u64 {
     file.attributes.modified.map_or(0, |time| time.seconds().max(0).unsigned_abs())
 }

@@ -1,8 +1,15 @@
-//! An [`Operation`] is an S3 request together with its specification, by which its reply is judged.
+//! An [`Operation`] is a simulated S3 request together with its specification, against which the
+//! server's reply is checked.
 //!
-//! In each state of the store, some rules may give reasons to refuse the request, and a server may
-//! name any of them. If there is none, the request is answered from that state, or leads to the
-//! next one.
+//! The specification consists of closures over the states of the store:
+//!
+//! - `refuses` and the `needs_` methods give the errors that a state requires. If several apply, a
+//!   server may send any of them.
+//! - `may_refuse_if` gives an error that a state permits, but does not require.
+//! - `answers` gives the reply of a request that succeeds without changing the store.
+//! - `makes` recognizes the transition that the request causes, and gives the reply for it.
+//!
+//! A reply is correct if some state or transition during the call explains it.
 
 use std::rc::Rc;
 
@@ -21,29 +28,32 @@ pub(super) const ACCESS_DENIED: Refusal = (403, "AccessDenied");
 pub(super) const NO_SUCH_KEY: Refusal = (404, "NoSuchKey");
 pub(super) const NOT_IMPLEMENTED: Refusal = (501, "NotImplemented");
 
+/// Returns a result for a state or transition, or `None` if the rule does not apply to it.
 type Rule<From, To> = Rc<dyn Fn(&From) -> Option<To>>;
 type SideEffect = Rc<dyn Fn(&Transition) -> bool>;
 
 pub(super) struct Operation {
     pub(super) request: Request,
-    demands: Demands,
-    /// The refusals that a state allows, but does not demand.
-    excuses: Vec<Rule<State, Refusal>>,
+    requirements: Requirements,
+    /// The errors that a state permits, but does not require.
+    optional_refusals: Vec<Rule<State, Refusal>>,
+    /// The reply in a state in which the request succeeds without a change.
     answer: Rule<State, Expected>,
+    /// The reply for the transition that the request causes. `None` if it never changes the store.
     effect: Option<Rule<Transition, Expected>>,
-    /// What each attempt may do besides, at any time.
+    /// Further transitions that each attempt may cause, at any time.
     side_effects: Vec<SideEffect>,
     /// Whether the store remembers the outcome for a retry.
     pub(super) is_remembered: bool,
     /// Whether no other call can have the same effect.
     pub(super) is_unique: bool,
-    /// The object that it downloads. If that is public, a valid key needs no right.
+    /// The object that the request downloads. If the object is public, any valid key may read it.
     pub(super) downloads: Option<Object>,
 }
 
-/// What a request demands of its key, and of the rest of the state.
+/// What a request requires of its access key and of the store, or else it must be refused.
 #[derive(Clone, Default)]
-struct Demands {
+struct Requirements {
     is_anonymous: bool,
     rights: Vec<(&'static str, Access)>,
     rules: Vec<Rule<State, Refusal>>,
@@ -53,8 +63,8 @@ impl Operation {
     pub(super) fn new(method: Method, path: &str) -> Self {
         Self {
             request: Request::new(method, path),
-            demands: Demands::default(),
-            excuses: Vec::new(),
+            requirements: Requirements::default(),
+            optional_refusals: Vec::new(),
             answer: Rc::new(|_| None),
             effect: None,
             side_effects: Vec::new(),
@@ -72,6 +82,7 @@ impl Operation {
         operation
     }
 
+    /// Begins an operation on an object, with the right that its method needs.
     pub(super) fn on(method: Method, object: &Object) -> Self {
         Self::within(object.bucket, method, &object.name)
     }
@@ -80,12 +91,12 @@ impl Operation {
     pub(super) fn anonymous(method: Method, path: &str) -> Self {
         let mut operation = Self::new(method, path);
         operation.request.sender = Sender::Anybody;
-        operation.demands.is_anonymous = true;
+        operation.requirements.is_anonymous = true;
         operation
     }
 
     pub(super) fn needs_right(&mut self, bucket: &'static str, access: Access) {
-        self.demands.rights.push((bucket, access));
+        self.requirements.rights.push((bucket, access));
     }
 
     pub(super) fn needs_bucket(&mut self, bucket: &'static str, access: Access) {
@@ -98,11 +109,11 @@ impl Operation {
         self.refuses_if(NO_SUCH_KEY, move |state| state.file(&name).is_none());
     }
 
-    /// Demands that the limit for one file allows the size that the result would have. A quota may
-    /// refuse it, too; the history checks that none is overrun.
+    /// Requires that `size`, the size of the result, is within the limit for one file. A quota may
+    /// also refuse the request. The history checks separately that no quota is exceeded.
     pub(super) fn needs_size(&mut self, size: impl Fn(&State) -> Option<u64> + 'static) {
         let size = Rc::new(size);
-        let (bucket, _) = self.demands.rights[0];
+        let (bucket, _) = self.requirements.rights[0];
         let added = Rc::clone(&size);
         self.may_refuse_if((403, "QuotaExceeded"), move |state| {
             added(state).is_some_and(|added| state.exceeds_quota(bucket, added))
@@ -111,33 +122,37 @@ impl Operation {
         self.refuses_if((400, "EntityTooLarge"), exceeds);
     }
 
+    /// Requires the request to be refused in each state for which `rule` returns an error.
     pub(super) fn refuses(&mut self, rule: impl Fn(&State) -> Option<Refusal> + 'static) {
-        self.demands.rules.push(Rc::new(rule));
+        self.requirements.rules.push(Rc::new(rule));
     }
 
     pub(super) fn refuses_if(&mut self, refusal: Refusal, test: impl Fn(&State) -> bool + 'static) {
         self.refuses(move |state| test(state).then_some(refusal));
     }
 
-    /// Allows a refusal for something that is tested before the change, and not with it.
+    /// Permits a refusal without requiring it. This suits a condition that the server checks before
+    /// the change, and not atomically with it.
     pub(super) fn may_refuse_if(
         &mut self,
         refusal: Refusal,
         test: impl Fn(&State) -> bool + 'static,
     ) {
-        self.excuses.push(Rc::new(move |state| test(state).then_some(refusal)));
+        self.optional_refusals.push(Rc::new(move |state| test(state).then_some(refusal)));
     }
 
-    /// Gives the reply for each state in which the request succeeds without a change.
+    /// Sets the expected reply for each state in which the request succeeds without a change.
     pub(super) fn answers(self, answer: impl Fn(&State) -> Option<Expected> + 'static) -> Self {
         Self { answer: Rc::new(answer), ..self }
     }
 
-    /// Gives the reply for each transition that does what the request means.
+    /// Sets the request's effect. `effect` returns the expected reply if a transition is the one
+    /// that the request asks for.
     pub(super) fn makes(self, effect: impl Fn(&Transition) -> Option<Expected> + 'static) -> Self {
         Self { effect: Some(Rc::new(effect)), is_remembered: true, ..self }
     }
 
+    /// Permits each attempt to cause one further transition that `effect` accepts.
     pub(super) fn may_also(&mut self, effect: impl Fn(&Transition) -> bool + 'static) {
         self.side_effects.push(Rc::new(effect));
     }
@@ -164,41 +179,50 @@ impl Operation {
         self.is_remembered = false;
     }
 
-    /// Accounts for the final reply to a request that the key with this id has signed.
+    /// Checks the final reply against the history. `key` is the ID of the access key that signed
+    /// the request.
     pub(super) fn judge(&self, call: &Call<'_>, key: &str, reply: &Reply) -> Check {
-        let demands = &self.demands;
+        let requirements = &self.requirements;
+
+        // An error must be required or permitted by some state during the call.
         if !reply.is_success() {
             return call.saw(reply, |state| {
-                let excuses = self.excuses.iter().filter_map(|rule| rule(state));
-                demands.refusals(state, key).chain(excuses).any(|it| reply.is(it))
+                let optional = self.optional_refusals.iter().filter_map(|rule| rule(state));
+                requirements.refusals(state, key).chain(optional).any(|it| reply.is(it))
             });
         }
-        // A revocation affects a read only if that begins later.
+
+        // A success without a change needs a state that explains it. The key is checked in the
+        // call's first state, because a revocation affects only the reads that begin later.
         let states = call.states();
-        let refusal = demands.refusal_of_key(&states[0], key);
+        let refusal = requirements.refusal_of_key(&states[0], key);
         let explains = |state: &State| {
             let is_public = self.downloads.as_ref().is_some_and(|it| it.is_public(state));
             refusal.is_none_or(|it| it == ACCESS_DENIED && is_public)
-                && demands.rules.iter().all(|rule| rule(state).is_none())
+                && requirements.rules.iter().all(|rule| rule(state).is_none())
                 && (self.answer)(state).is_some_and(|it| reply.matches(&it))
         };
         let Some(effect) = &self.effect else { return call.saw(reply, explains) };
         if states.iter().any(|state| explains(state)) {
+            // The reply does not reveal whether the write has changed anything.
             self.allow_effect(call, key, states[states.len() - 1].index);
             return Ok(());
         }
-        call.changed(reply, |it| {
-            effect(it).is_some_and(|it| reply.matches(&it)) && demands.are_met(&it.before, key)
+
+        // Otherwise, the request must have caused a transition.
+        call.changed(reply, |transition| {
+            effect(transition).is_some_and(|expected| reply.matches(&expected))
+                && requirements.are_met(&transition.before, key)
         })
     }
 
-    /// Accounts for a request that may or may not take effect, up to the index `last`.
+    /// Tells the history that the request may take effect, at an index up to `last`.
     pub(super) fn allow_effect(&self, call: &Call<'_>, key: &str, last: u64) {
         let Some(effect) = self.effect.clone() else { return };
-        let demands = self.demands.clone();
+        let requirements = self.requirements.clone();
         let key = key.to_owned();
         call.may_change(move |it| {
-            it.after.index <= last && effect(it).is_some() && demands.are_met(&it.before, &key)
+            it.after.index <= last && effect(it).is_some() && requirements.are_met(&it.before, &key)
         });
     }
 
@@ -208,9 +232,13 @@ impl Operation {
         }
     }
 
-    /// Counts how often a unique request was applied. The history does that only for files.
+    /// Checks that a unique request has taken effect exactly once if it succeeded, and otherwise
+    /// never. The history does that only for changes of files.
     pub(super) fn check_applied_once(&self, since: &[Rc<Transition>], reply: &Reply) -> Check {
-        let Some(effect) = self.effect.as_ref().filter(|_| self.is_unique) else { return Ok(()) };
+        if !self.is_unique {
+            return Ok(());
+        }
+        let Some(effect) = &self.effect else { return Ok(()) };
         let times = since.iter().filter_map(|it| effect(it)).count();
         ensure!(
             times == usize::from(reply.is_success()),
@@ -222,7 +250,7 @@ impl Operation {
     }
 }
 
-impl Demands {
+impl Requirements {
     fn are_met(&self, state: &State, key: &str) -> bool {
         self.refusals(state, key).next().is_none()
     }
@@ -231,6 +259,7 @@ impl Demands {
         self.rules.iter().filter_map(move |rule| rule(state)).chain(self.refusal_of_key(state, key))
     }
 
+    /// Returns the error for an access key that does not exist in `state`, or that lacks a right.
     fn refusal_of_key(&self, state: &State, id: &str) -> Option<Refusal> {
         if self.is_anonymous {
             return None;

@@ -1,4 +1,6 @@
-//! Specifies the S3 operations that read an object, a range or a part of it, or its attributes.
+//! The simulation's model of the S3 operations that read an object, a range or a part of it, or its
+//! attributes. Each operation is a random request, together with the responses that are correct for
+//! it.
 
 use std::ops::Range;
 
@@ -20,13 +22,16 @@ use crate::random::Rng;
 #[derive(Clone, Copy)]
 enum Wanted {
     Whole,
+    /// From the first offset up to, but not including, the second.
     Between(u64, u64),
+    /// This many bytes at the end.
     Last(u64),
+    /// The part with this number, counted from 1.
     Part(usize),
 }
 
 impl Wanted {
-    /// Draws what is wanted of an object of this size, and adds it to a request.
+    /// Draws the bytes to read from an object of this size, and adds them to `request`.
     fn random(rng: &mut Rng, size: u64, request: &mut Request) -> Self {
         let first = rng.below(size + 2);
         let length = rng.below(size + 2);
@@ -113,7 +118,7 @@ pub(super) fn get(rng: &mut Rng, now: &State) -> Operation {
         let is_partial = !matches!(wanted, Wanted::Whole) && start < end;
         let range = is_partial.then(|| format!("bytes {start}-{}/{}", end - 1, file.size()));
         let content_type = as_type.or(file.attributes.content_type.as_deref());
-        let checksum = wanted.checksum(file).filter(|_| wants_checksum);
+        let checksum = if wants_checksum { wanted.checksum(file) } else { None };
         let sent = if is_head { 0..0 } else { start as usize..end as usize };
         Ok(with_headers(Expected::status(if is_partial { 206 } else { 200 }), file)
             .with("content-type", content_type.unwrap_or("binary/octet-stream"))
@@ -124,6 +129,8 @@ pub(super) fn get(rng: &mut Rng, now: &State) -> Operation {
     })
 }
 
+/// Adds the file's ETag, stored headers and metadata to `expected`. Metadata that is not ASCII is
+/// encoded as in RFC 2047.
 fn with_headers(mut expected: Expected, file: &File) -> Expected {
     for name in ["cache-control", "content-disposition", "content-language", "expires"] {
         expected = expected.with_all(name, file.attributes.headers.get(name));
@@ -154,7 +161,8 @@ pub(super) fn attributes(rng: &mut Rng, now: &State) -> Operation {
     })
 }
 
-/// Completes an operation that reads an object, sometimes under conditions.
+/// Adds random preconditions and the expected outcome to an operation that reads an object. `read`
+/// gives the reply if the preconditions hold.
 fn reading(
     mut operation: Operation,
     rng: &mut Rng,

@@ -1,4 +1,5 @@
-//! Reads an S3 response as named fields, and compares it with what is [`Expected`].
+//! Parses an S3 response into named fields, and compares it with what the simulation's model has
+//! [`Expected`].
 //!
 //! A field is a header, such as `etag`, or the path of an XML element below the root, such as
 //! `Contents/Key`. It has as many values as it has occurrences.
@@ -11,8 +12,8 @@ use bytes::Bytes;
 /// The field that has all user metadata, each entry as `NAME=VALUE`.
 pub(super) const METADATA: &str = "x-amz-meta-";
 
-/// The fields that describe the exchange, and not what became of the request. The date of an expiry
-/// follows the rules that a server knows when it replies.
+/// The fields that are ignored, because they describe the exchange rather than the request's
+/// outcome. `x-amz-expiration` depends on the rules that a server knows when it replies.
 const INCIDENTAL: [&str; 8] = [
     "connection",
     "date",
@@ -34,6 +35,7 @@ pub(super) struct Reply {
     status: u16,
     fields: Fields,
     body: Bytes,
+    /// Whether this is the reply to a retry, rather than to the first attempt.
     is_to_retry: bool,
 }
 
@@ -82,13 +84,13 @@ impl Reply {
         self.status < 400
     }
 
-    /// Whether it says what became of the request. Otherwise, an SDK tries again. A `HEAD` is told
-    /// of a timeout without the code.
+    /// Returns whether the reply states the request's outcome. Otherwise, an SDK tries again. For a
+    /// `HEAD`, a timeout is a 400 without a code.
     pub(super) fn is_final(&self) -> bool {
         !matches!(self.summary(), (500 | 502.., _) | (400, "RequestTimeout" | ""))
     }
 
-    /// The reply to a `HEAD` has no body, and so no code.
+    /// Returns whether the reply is this error. The reply to a `HEAD` has no body, and so no code.
     pub(super) fn is(&self, (status, code): Refusal) -> bool {
         self.status == status && (self.body.is_empty() || self.last("Code") == code)
     }
@@ -100,7 +102,7 @@ impl Reply {
             && expected.body.as_ref().is_none_or(|body| *body == self.body)
     }
 
-    /// Whether it says the same as the reply to an earlier attempt.
+    /// Returns whether this reply says the same as `first`, the reply to an earlier attempt.
     pub(super) fn repeats(&self, first: &Self) -> bool {
         let mut names = self.fields.keys().chain(first.fields.keys());
         let is_alike =
@@ -108,8 +110,9 @@ impl Reply {
         self.status == first.status && names.all(|it| it == "content-length" || is_alike(it))
     }
 
-    /// Whether it lacks a field that it may lack. The store does not remember the checksum of a
-    /// copied or joined object, so a retry is told it only while the object is still there.
+    /// Returns whether `field` is a checksum that this reply lacks, and may lack. The store does
+    /// not remember the checksum of a copied or multipart object, so a retry gets it only while the
+    /// object still exists.
     fn omits(&self, field: &str) -> bool {
         self.is_to_retry && field.starts_with("Checksum") && self.all(field).is_empty()
     }
@@ -141,7 +144,7 @@ impl Expected {
     }
 }
 
-/// Adds the text of each element that has no children.
+/// Adds the text of each XML element that has no children to `fields`, under the element's path.
 fn read_elements(document: &str, fields: &mut Fields) {
     let mut path = Vec::new();
     let mut leaf = None::<&str>;

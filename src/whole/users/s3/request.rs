@@ -1,4 +1,5 @@
-//! Signs S3 requests in the ways that clients do, and retries them as the AWS SDKs do.
+//! The S3 client of the simulation. It signs requests in the various ways that real clients do, and
+//! retries them as the AWS SDKs do.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -48,7 +49,8 @@ pub(super) enum Sender {
 
 /// One call of an SDK, which may take several attempts.
 pub(super) struct Invocation {
-    /// Lets the servers recognize a retry. Without it, a write is sent only once.
+    /// The `amz-sdk-invocation-id`, by which the servers recognize a retry. Without an ID, a write
+    /// is sent only once.
     id: Option<Uuid>,
     key: AccessKey,
     signing: Signing,
@@ -110,6 +112,7 @@ impl fmt::Display for Request {
 }
 
 impl Invocation {
+    /// Prepares a call, with a random signing method that suits the request.
     pub(super) fn new(rng: &mut Rng, request: &Request, key: &AccessKey) -> Self {
         let is_bare = request.headers.is_empty() && !request.target.contains('?');
         let fits_version_2 = is_bare && request.target.matches('/').count() > 1;
@@ -125,7 +128,7 @@ impl Invocation {
         };
         let is_url =
             matches!(signing, Signing::Presigned | Signing::PresignedVersion2 | Signing::Browser);
-        let id = (!is_url).then(|| rng.uuid());
+        let id = if is_url { None } else { Some(rng.uuid()) };
         let is_host_style = !is_bare && rng.chance(0.2);
         Self { id, key: key.clone(), signing, is_host_style, attempts: 0 }
     }
@@ -138,8 +141,8 @@ impl Invocation {
         self.id.is_some()
     }
 
-    /// Makes attempts at any servers, with exponential backoff and full jitter, until a reply is
-    /// final. Returns `None` if it gives up.
+    /// Sends the request to random servers, with exponential backoff and full jitter, until a reply
+    /// is final. Returns `None` if it gives up.
     pub(super) async fn send(
         &mut self,
         cluster: &Cluster,
@@ -154,7 +157,9 @@ impl Invocation {
             let summary = outcome.as_ref().map(Reply::summary);
             let signing = self.signing;
             cluster.note(format_args!("{request} ({signing:?} #{}): {summary:?}", self.attempts));
-            self.attempts += u32::from(!matches!(outcome, Err(NoAnswer::NotSent)));
+            if !matches!(outcome, Err(NoAnswer::NotSent)) {
+                self.attempts += 1;
+            }
             if let Some(reply) = outcome.ok().filter(Reply::is_final) {
                 return Some(reply);
             }

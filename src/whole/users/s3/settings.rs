@@ -1,5 +1,6 @@
-//! Specifies the S3 operations on the policy of a bucket, its CORS and lifecycle rules, and whether
-//! it allows ACLs.
+//! The simulation's model of the S3 operations on a bucket's settings: its policy, its CORS and
+//! lifecycle rules, and whether it allows ACLs. Each operation is a random request, together with
+//! the responses that are correct for it.
 
 use std::rc::Rc;
 
@@ -20,7 +21,8 @@ use crate::random::Rng;
 
 const DAY: u64 = 24 * 60 * 60;
 
-/// A subresource, its document, and what that means. Without a document, the setting is deleted.
+/// A subresource, the document to put there, and the change that this makes to the settings.
+/// Without a document, the setting is deleted.
 type Setting = (&'static str, Option<String>, Rc<dyn Fn(&mut BucketSettings)>);
 
 pub(super) fn any(rng: &mut Rng, now: &State, key: &AccessKey) -> Operation {
@@ -38,7 +40,8 @@ pub(super) fn any(rng: &mut Rng, now: &State, key: &AccessKey) -> Operation {
     set(now, bucket, covers(&key.admin, bucket), setting)
 }
 
-/// A request that changes nothing needs neither an administrator nor the feature level.
+/// Puts or deletes a setting. A request that changes nothing succeeds even without admin rights, or
+/// at a feature level without bucket settings.
 fn set(now: &State, bucket: &'static str, is_admin: bool, setting: Setting) -> Operation {
     let (subresource, document, change) = setting;
     let method = if document.is_some() { Method::PUT } else { Method::DELETE };
@@ -46,14 +49,14 @@ fn set(now: &State, bucket: &'static str, is_admin: bool, setting: Setting) -> O
     let mut set = Operation::within(bucket, method, bucket);
     let meant = Rc::clone(&change);
     set.request.parameter(subresource, "").body = document.unwrap_or_default().into();
-    let is_idle = move |state: &State| {
+    let changes_nothing = move |state: &State| {
         let mut settings = state.settings(bucket);
         change(&mut settings);
         settings == state.settings(bucket)
     };
-    let is_answered = is_idle.clone();
+    let is_answered = changes_nothing.clone();
     set.may_refuse_if(NOT_IMPLEMENTED, |state| !state.has_settings());
-    set.refuses_if(ACCESS_DENIED, move |state| !is_admin && !is_idle(state));
+    set.refuses_if(ACCESS_DENIED, move |state| !is_admin && !changes_nothing(state));
     set = set.makes(move |it| it.configures(bucket, &*meant).then(|| Expected::status(status)));
     set.is_remembered = is_admin && now.has_settings();
     set.answers(move |state| is_answered(state).then(|| Expected::status(status)))
@@ -70,7 +73,7 @@ fn policy(rng: &mut Rng, bucket: &str) -> Setting {
     ("policy", Some(document.to_string()), Rc::new(|it| it.public_read = vec![prefix.to_owned()]))
 }
 
-/// Draws a rule whose date is the midnight before the run, or the one after it.
+/// Draws an expiry rule whose date is the midnight before the run, or the one after it.
 fn lifecycle(rng: &mut Rng) -> Setting {
     let date = (EPOCH.as_secs() / DAY + u64::from(rng.chance(0.2))) * DAY;
     let prefix = *rng.pick(&["", "", "a"]);

@@ -1,4 +1,5 @@
-//! Specifies the S3 operations on the tags and the ACL of an object.
+//! The simulation's model of the S3 operations on the tags and the ACL of an object. Each operation
+//! is a random request, together with the responses that are correct for it.
 
 use http::Method;
 use jangada_files::{Attributes, Tags};
@@ -62,8 +63,9 @@ fn set_acl(now: &State, object: Object, is_public: bool) -> Operation {
     amending(put, now, object, 200, move |it| it.set_public_acl(is_public))
 }
 
-/// Completes an operation that changes some attributes, but neither the time nor the ETag. Below
-/// its feature level, one that asks for the defaults succeeds without a change.
+/// Adds the expected effect to an operation that applies `change` to an object's attributes. The
+/// modification time and the ETag must stay the same. At a feature level without tags and ACLs, a
+/// request for the default values succeeds without a change.
 fn amending(
     mut operation: Operation,
     now: &State,

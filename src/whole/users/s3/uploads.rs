@@ -1,5 +1,6 @@
-//! Specifies S3's multipart uploads. A user sends, copies, replaces and lists parts, and then
-//! completes the upload, aborts it, or leaves it behind.
+//! The simulation's model of S3's multipart uploads. A simulated user sends, copies, replaces and
+//! lists parts, and then completes, aborts or abandons the upload. Each request is an `Operation`,
+//! which also specifies the correct responses.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -22,9 +23,10 @@ use crate::random::Rng;
 use crate::users::names;
 use crate::violation::Check;
 
-/// The smallest part other than the last, in bytes. So few uploads can afford to join two.
+/// The minimum size of any part but the last, in bytes. It is so large that few simulated uploads
+/// have two parts.
 const MIN_PART: usize = 5 << 20;
-/// No random content of so many bytes is drawn twice.
+/// A random content of at least this many bytes is assumed to be unique.
 const UNIQUE_BYTES: usize = 16;
 const NO_SUCH_UPLOAD: Refusal = (404, "NoSuchUpload");
 
@@ -57,7 +59,9 @@ impl User<'_> {
         if is_large {
             let size = MIN_PART + *self.rng.pick(&[0, 1, 1000]);
             let content = self.rng.bytes(size);
-            parts.extend(self.put_part(&upload, 1, content).await?.map(|it| (1, it)));
+            if let Some(stored) = self.put_part(&upload, 1, content).await? {
+                parts.insert(1, stored);
+            }
         }
 
         for _ in 0..self.rng.range(1..4) {
@@ -79,7 +83,7 @@ impl User<'_> {
             parts.pop_last();
         }
 
-        // The upload may have ended before the last of these steps.
+        // List, complete or abort the upload. Later steps may find that it has ended already.
         for _ in 0..self.rng.below(4) {
             let operation = match self.rng.below(8) {
                 0 => upload.abort(),
@@ -168,6 +172,8 @@ impl User<'_> {
         let read = move |state: &State| source.read(state);
         let copy = upload.storing(copy, number, ("ETag", Algorithm::element), read.clone());
         let Some(reply) = self.call(copy).await? else { return Ok(None) };
+
+        // The source may have changed during the call. The ETag reveals which version was copied.
         let states = self.cluster.history.states_since(now.index);
         let mut versions = states.iter().filter_map(|it| read(it));
         Ok(versions.find(|it| quoted(&plain_etag(it)) == reply.last("ETag")))
@@ -196,13 +202,14 @@ impl Upload {
         operation
     }
 
-    /// Finishes the specification of an operation that stores a content as a part. `fields` names
-    /// the fields of its reply that have the ETag and the checksum.
+    /// Adds the expected effect to an operation that stores `content` as the part `number`.
+    /// `etag_field` and `checksum_field` name the fields of the reply that have the ETag and the
+    /// checksum.
     fn storing(
         self: &Rc<Self>,
         mut operation: Operation,
         number: u32,
-        fields: (&'static str, fn(Algorithm) -> String),
+        (etag_field, checksum_field): (&'static str, fn(Algorithm) -> String),
         content: impl Fn(&State) -> Option<Bytes> + Clone + 'static,
     ) -> Operation {
         let id = self.id;
@@ -222,8 +229,9 @@ impl Upload {
             let content = content(state)?;
             let etag = plain_etag(&content);
             let checksum = this.algorithm.map(|it| it.checksum(&content));
-            let expected = Expected::status(200).with(fields.0, quoted(&etag));
-            (part.label.etag == etag).then(|| expected.with_checksum(fields.1, checksum.as_ref()))
+            let expected = Expected::status(200).with(etag_field, quoted(&etag));
+            (part.label.etag == etag)
+                .then(|| expected.with_checksum(checksum_field, checksum.as_ref()))
         };
 
         // Replacing a part with an equal one at the same instant leaves the state unchanged, so the
@@ -231,7 +239,7 @@ impl Upload {
         let this = Rc::clone(self);
         operation.answers(stored.clone()).makes(move |it| {
             let is_new = this.part(&it.before, number) != this.part(&it.after, number);
-            is_new.then(|| stored(&it.after))?
+            if is_new { stored(&it.after) } else { None }
         })
     }
 
@@ -260,8 +268,8 @@ impl Upload {
         })
     }
 
-    /// Generates a `CompleteMultipartUpload` operation. Repeating it succeeds, whatever its
-    /// conditions, as long as the object exists.
+    /// Generates a `CompleteMultipartUpload` operation. A repeated completion succeeds, whatever
+    /// its preconditions, as long as the object exists.
     fn complete(
         self: &Rc<Self>,
         rng: &mut Rng,
@@ -280,7 +288,9 @@ impl Upload {
         let listed: String = parts.iter().map(|(number, it)| self.to_xml(*number, it)).collect();
         request.body =
             format!("<CompleteMultipartUpload>{listed}</CompleteMultipartUpload>").into();
-        if let Some(checksum) = checksum.as_ref().filter(|_| rng.chance(0.5)) {
+        if let Some(checksum) = &checksum
+            && rng.chance(0.5)
+        {
             request.header(&checksum.algorithm.header(), &checksum.value);
             request.header("x-amz-mp-object-size", whole.len());
         }
@@ -303,6 +313,7 @@ impl Upload {
         })
     }
 
+    /// Adds the errors with which a completion must be refused.
     fn add_rules_of_completion(
         self: &Rc<Self>,
         complete: &mut Operation,
@@ -316,7 +327,10 @@ impl Upload {
         complete.needs_size(move |state| state.uploads.get(&id).map(|_| size));
         let this = Rc::clone(self);
         complete.refuses(move |state| {
-            conditions.refusal(state.file(&this.object.name)).filter(|_| !this.is_completed(state))
+            if this.is_completed(state) {
+                return None;
+            }
+            conditions.refusal(state.file(&this.object.name))
         });
         for (&number, content) in parts {
             let this = Rc::clone(self);
@@ -328,6 +342,7 @@ impl Upload {
         }
     }
 
+    /// Returns whether the object in `state` was created by this upload.
     fn is_completed(&self, state: &State) -> bool {
         state.file(&self.object.name).is_some_and(|it| it.uuid == self.id && !it.parts.is_empty())
     }

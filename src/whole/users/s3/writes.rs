@@ -1,4 +1,6 @@
-//! Specifies the S3 operations that put, append to, copy and rename an object.
+//! The simulation's model of the S3 operations that put, append to, copy and rename an object. Each
+//! operation is a random request, together with the responses that are correct for it. `now` is
+//! always the latest state of the store.
 
 use http::Method;
 use jangada_files::Access;
@@ -26,7 +28,8 @@ pub(super) fn put(rng: &mut Rng, now: &State) -> Operation {
     })
 }
 
-/// Appends at an offset, which must be the size of the object. One at 0 may also create it.
+/// Appends at an offset, which must be the size of the object. An append at offset 0 may also
+/// create the object.
 pub(super) fn append(rng: &mut Rng, now: &State) -> Operation {
     let object = Object::random_from(rng, now);
     let offset = now.file(&object.name).map_or(0, File::size) + u64::from(rng.chance(0.1));
@@ -40,7 +43,10 @@ pub(super) fn append(rng: &mut Rng, now: &State) -> Operation {
         None => (offset > 0).then_some(NO_SUCH_KEY),
     });
     append.makes(move |it| {
-        let new = it.after.file(&object.name).filter(|_| it.changes_exactly([&object.name]))?;
+        let new = it.after.file(&object.name)?;
+        if !it.changes_exactly([&object.name]) {
+            return None;
+        }
         let is_meant = match it.before.file(&object.name) {
             None => new.content == content && new.attributes.etag == Some(plain_etag(&content)),
             Some(old) => {
@@ -56,11 +62,13 @@ pub(super) fn append(rng: &mut Rng, now: &State) -> Operation {
     })
 }
 
-/// Begins a `PutObject`, whose content is to go to this offset.
+/// Begins a `PutObject` with a random content, which is to be written at `offset`.
 fn with_content(rng: &mut Rng, now: &State, object: &Object, offset: u64) -> Operation {
-    // A job that runs again stores what the object has already.
-    let same = now.file(&object.name).filter(|it| it.size() < 1000 && rng.chance(0.5));
-    let content = same.map_or_else(|| names::content(rng), |it| it.content.clone());
+    // Often write the same content again, as a job does that is run twice.
+    let content = match now.file(&object.name) {
+        Some(file) if file.size() < 1000 && rng.chance(0.5) => file.content.clone(),
+        _ => names::content(rng),
+    };
     let algorithm = Algorithm::random(rng);
     let mut put = Operation::on(Method::PUT, object);
     let size = offset + content.len() as u64;
@@ -70,6 +78,7 @@ fn with_content(rng: &mut Rng, now: &State, object: &Object, offset: u64) -> Ope
     put
 }
 
+/// Returns the expected reply to a write that has produced `file`.
 fn stored(file: &File, checksum: Option<&Checksum>) -> Expected {
     Expected::status(200).with("etag", etag(file)).with_checksum(Algorithm::header, checksum)
 }
@@ -132,8 +141,10 @@ pub(super) fn rename(rng: &mut Rng, now: &State) -> Operation {
     rename.needs_object(&source);
     rename.random_conditions(rng, now, "x-amz-rename-source-", &source);
     rename.random_conditions(rng, now, "", &target);
-    let stays = source.name == target.name;
-    rename.answers(move |_| stays.then(|| Expected::status(200))).makes(move |it| {
+
+    // Renaming an object to its own name succeeds without a change.
+    let is_same_name = source.name == target.name;
+    rename.answers(move |_| is_same_name.then(|| Expected::status(200))).makes(move |it| {
         let old = it.before.file(&source.name)?;
         let new = it.after.file(&target.name)?;
         let is_moved = it.changes_exactly([&source.name, &target.name])

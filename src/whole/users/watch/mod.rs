@@ -1,5 +1,8 @@
-//! Users who watch the store: programs with the real client, and pages that read
-//! server-sent events. Either must see exactly the changes of the history, in their order.
+//! Simulated users who watch the store for changes: programs with the production client, and web
+//! pages that read server-sent events.
+//!
+//! Both kinds must see exactly the changes in the *history*, the simulation's record of the
+//! committed log, and in the same order. An `Audit` checks that for one watch.
 
 mod page;
 mod program;
@@ -17,12 +20,12 @@ use crate::violation::{Check, ensure};
 struct Audit<'a> {
     cluster: &'a Cluster,
     prefix: String,
-    /// The indexes after which the watch may have begun, in ascending order. A watch "from now"
-    /// has several, until its changes tell them apart.
+    /// The indexes after which the watch may have begun, in ascending order. A watch "from now" has
+    /// several candidates, and each reported change rules some of them out.
     starts: Vec<u64>,
-    /// How many changes it has reported.
+    /// How many changes the watch has reported.
     seen: usize,
-    /// Whether it began after the last fault, and so has no reason to fail.
+    /// Whether the watch began after the last fault, and so has no reason to fail.
     began_healed: bool,
 }
 
@@ -45,7 +48,8 @@ impl<'a> Audit<'a> {
         changes.filter(|it| is_watched(&it.name) || it.from.iter().any(is_watched)).nth(self.seen)
     }
 
-    /// Returns the change that the watch owes, even if it began as late as it can have.
+    /// Returns the next change that the watch must report, even if it began at its latest possible
+    /// start.
     fn due(&self) -> Option<Change> {
         self.due_after(*self.starts.last()?)
     }
@@ -55,6 +59,7 @@ impl<'a> Audit<'a> {
         self.due().is_none_or(|due| due.index > index)
     }
 
+    /// Checks that `change` is the next one for some possible start, and keeps only those starts.
     fn report(&mut self, change: &Change) -> Check {
         let prefix = &self.prefix;
         let Change { index, kind, name, .. } = change;
@@ -73,8 +78,9 @@ impl<'a> Audit<'a> {
         Ok(())
     }
 
-    /// Checks a server's claim that it knows no changes up to `first`, or up to some index after
-    /// the start. A run has so few changes that only starting from a snapshot can explain that.
+    /// Checks a server's claim that it no longer has the changes up to `first`, or with `None`, up
+    /// to some index after the start. A run has so few changes that a server can lack them only if
+    /// it has started from a snapshot.
     fn check_gone(&self, first: Option<u64>) -> Check {
         let history = &self.cluster.history;
         let start = self.starts[0];
@@ -108,7 +114,7 @@ fn random_prefix(rng: &mut Rng) -> String {
     }
 }
 
-/// Draws an index of this era to watch from, or `None` for now.
+/// Draws an index of the current cluster's log to watch from, or `None` to watch from now.
 fn random_start(cluster: &Cluster, rng: &mut Rng) -> Option<u64> {
     let history = &cluster.history;
     rng.chance(0.5).then(|| rng.range(history.first_index()..history.committed() + 1))

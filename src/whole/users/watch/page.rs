@@ -1,7 +1,9 @@
-//! A page that reads a watch as an `EventSource` does, and resumes it with `Last-Event-ID`.
+//! Simulates a web page that reads a watch as an `EventSource` does, and resumes it with
+//! `Last-Event-ID`.
 //!
-//! Unlike a program, the page knows which server it listens to. So it can tell a slow network from
-//! a server that serves other requests, and leaves the watch waiting.
+//! Unlike a program with the client, the page knows which server it listens to. When the stream is
+//! silent, the page *probes* that server with `GET /readyz`. So it can tell a slow network from a
+//! server that responds to other requests, but leaves the watch waiting.
 
 use std::time::Duration;
 
@@ -22,19 +24,22 @@ use crate::violation::{Check, Violation, ensure};
 
 /// A server is probed after each silence of this length.
 const SILENCE: Duration = Duration::from_millis(500);
-/// How many probes in a row a server may answer while it owes the first id of a watch.
+/// How many probes in a row a server may answer before it has sent the first event ID of a watch.
 const PROBES_WITHOUT_ID: usize = 2;
-/// How many it may answer while it owes a change. It notices within 6 s that none arrive.
+/// How many probes in a row a server may answer while a committed change is unreported. A server
+/// notices within 6 s that it receives no changes.
 const PROBES_BEHIND: usize = 20;
-/// A server that is not ready ends its watches within 2 s.
+/// For how long a server may be unready with a watch still open. It must end its watches within 2
+/// s.
 const LONG_UNREADY: Duration = Duration::from_millis(2500);
-/// How closely such a server is probed, so that no moment of readiness goes unnoticed.
+/// The interval between probes of an unready server, which is short enough not to miss a moment of
+/// readiness. It is also the timeout of a probe.
 const TICK: Duration = Duration::from_millis(40);
 
 /// What the probes have found since the last bytes of a watch.
 #[derive(Default)]
 struct Probes {
-    /// How many in a row the server has answered while it owed an id or a change.
+    /// How many probes in a row the server has answered while an ID or a change was overdue.
     answered: usize,
     was_long_unready: bool,
 }
@@ -49,14 +54,14 @@ struct Page<'a> {
     end: Duration,
 }
 
-/// Opens the page in several tabs, so that a fault of one server is likely to meet a watch.
+/// Opens the page in three tabs, so that a fault of one server is likely to affect a watch.
 pub(crate) async fn page(cluster: &Cluster, rng: &mut Rng) -> Check {
     let second = &mut rng.fork();
     let third = &mut rng.fork();
     try_join!(biased; tab(cluster, rng), tab(cluster, second), tab(cluster, third)).map(drop)
 }
 
-/// Listens for some seconds, at one server after the other.
+/// Listens for some seconds, and reconnects to a random server whenever the stream ends.
 async fn tab(cluster: &Cluster, rng: &mut Rng) -> Check {
     let prefix = random_prefix(rng);
     let position = random_start(cluster, rng);
@@ -118,6 +123,7 @@ impl Page<'_> {
         Ok(())
     }
 
+    /// Checks one server-sent event. An event without a type is a change.
     fn receive(&mut self, event: &str, audit: &mut Audit<'_>) -> Check {
         let field = |name| event.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
         let malformed = || Violation::new("events_are_well_formed", format!("{event:?}"));
@@ -130,6 +136,8 @@ impl Page<'_> {
             }
             Some(_) => {}
         }
+
+        // An ID promises that all changes up to its index were reported. IDs must never decrease.
         let Some(id) = field("id:") else { return Ok(()) };
         let index = id.split('@').next().and_then(|it| it.parse().ok()).ok_or_else(malformed)?;
         audit.starts.retain(|start| *start <= index);
@@ -170,7 +178,7 @@ impl Page<'_> {
             "{server} was not ready for {LONG_UNREADY:?}, and keeps a watch open"
         );
 
-        // A probe counts against the server only if it responds while it owes an ID or a change.
+        // A probe counts against the server only if it responds while an ID or a change is overdue.
         let began = self.cluster.now();
         let mut is_ready = self.probe(server).await;
         let counts = is_ready.is_some() && (due.is_some() || !has_id);
@@ -186,7 +194,7 @@ impl Page<'_> {
         Ok(())
     }
 
-    /// Returns whether a server is ready, if it says so at once.
+    /// Returns whether a server is ready, or `None` if it does not respond within `TICK`.
     async fn probe(&self, server: &Machine) -> Option<bool> {
         let request = Request::get("/readyz").body(Bytes::new()).expect("invariant: it is valid");
         let response = timeout(TICK, self.cluster.send_to(server, Port::Api, |_| request)).await;

@@ -1,4 +1,5 @@
-//! A program that follows the store with the real client's `Watch`, which resumes by itself.
+//! A simulated program that follows the store with the production client's `Watch`, which resumes
+//! by itself after a failure. The program checks each reported change with an `Audit`.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -17,7 +18,8 @@ use crate::violation::{Check, Violation, ensure};
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(45);
 const TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The bootstrap that a program has last watched: in this era if it is shared, else in any.
+/// The bootstrap ID of the cluster that a program has last watched. `Cluster::shared` holds it for
+/// the current cluster only, and `Cluster::lasting` across disasters.
 #[derive(Default)]
 struct Watched(Cell<Option<Uuid>>);
 
@@ -26,13 +28,13 @@ pub(crate) async fn program(cluster: &Cluster, rng: &mut Rng) -> Check {
     let history = &cluster.history;
     let client = cluster.client(rng).with_timeout(TIMEOUT);
 
-    // A position from an earlier era's cluster, or one beyond the log, must be refused.
+    // A position from the cluster before a disaster, or one beyond the log, must be refused.
     let ever = cluster.lasting::<Watched>();
     let in_era = cluster.shared::<Watched>();
     if let (Some(old), None) = (ever.0.get(), in_era.0.get()) {
-        watch_in_vain(cluster, &client.of_founding(old), history.committed()).await?;
+        check_position_is_refused(cluster, &client.of_founding(old), history.committed()).await?;
     } else if rng.chance(0.1) {
-        watch_in_vain(cluster, &client, history.committed() + 1_000_000).await?;
+        check_position_is_refused(cluster, &client, history.committed() + 1_000_000).await?;
     }
 
     let prefix = random_prefix(rng);
@@ -54,11 +56,12 @@ pub(crate) async fn program(cluster: &Cluster, rng: &mut Rng) -> Check {
         // Cancelling a wait must not lose a change.
         let waited = timeout(rng.millis(1..3000), advance(&mut watch, &mut audit)).await;
         if let Some(founding) = watch.founding() {
-            for seen in &[&ever, &in_era] {
-                seen.0.set(Some(founding));
-            }
+            ever.0.set(Some(founding));
+            in_era.0.set(Some(founding));
         }
-        if !waited.unwrap_or(Ok(true))? {
+        // A wait that has timed out leaves the watch open.
+        let goes_on = waited.unwrap_or(Ok(true))?;
+        if !goes_on {
             return Ok(());
         }
         sleep(rng.millis(0..slowness)).await;
@@ -104,8 +107,9 @@ fn explain(error: Error, audit: &Audit<'_>) -> Check {
     Ok(())
 }
 
-/// Watches from a position that is not in this cluster's log. Accepting that would hide changes.
-async fn watch_in_vain(cluster: &Cluster, client: &Client, from: u64) -> Check {
+/// Watches from a position that is not in this cluster's log, which must fail. If a server accepted
+/// the position, the watcher would miss changes.
+async fn check_position_is_refused(cluster: &Cluster, client: &Client, from: u64) -> Check {
     let outcome =
         timeout(CATCH_UP_TIMEOUT, async { client.watch(Some(from), "").await?.next().await }).await;
     cluster.note(format_args!("a watch from index {from} of another log: {outcome:?}"));
