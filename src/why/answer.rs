@@ -1,5 +1,9 @@
-//! An [`Answer`] to a `why` question states the symptom, names the orders that caused it, and lists
-//! the events in between. This module defines answers and their text.
+//! An [`Answer`] to a `why` question, and how it is printed.
+//!
+//! An answer states the *symptom* (the fact that was asked about), names the orders that caused it,
+//! and lists the *chain* of events in between. An *order* is a console command that acts on the
+//! cluster, such as `crash 2`. Causes are found by replaying the run with some orders left out, and
+//! checking whether the symptom still occurs.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
@@ -15,14 +19,14 @@ use super::symptom::{Loss, Symptom};
 pub struct Answer {
     #[doc(hidden)]
     pub symptom: Option<Symptom>,
-    /// What is the case, in a sentence.
+    /// A sentence that states the symptom or, if there is none, what is true instead.
     #[doc(hidden)]
     pub statement: String,
-    /// What caused it.
+    /// What caused the symptom.
     pub verdict: Verdict,
-    /// How it came about, oldest first: at most ten recorded events.
+    /// The recorded events that led to the symptom, oldest first. There are at most ten.
     pub chain: Vec<ChainLink>,
-    /// How many replays it took.
+    /// How many replays were needed to find the verdict.
     pub replays: usize,
     #[doc(hidden)]
     pub examined: Examined,
@@ -39,18 +43,18 @@ pub struct Answer {
 pub struct Examined {
     /// How many orders were carried out.
     pub orders: usize,
-    /// How many of them were left out alone.
+    /// How many of them were left out of a replay one at a time.
     pub in_turn: usize,
     /// How many of them were left out only together with others.
     pub in_groups: usize,
-    /// How many others were refused. No replay has them.
+    /// How many further orders were refused when they were given. All replays leave those out.
     pub refused: usize,
-    /// The orders that stayed when others were found to be enough, because without them there
-    /// would be nothing to ask about.
+    /// The orders that the question presupposes: without them, there would be nothing to ask about.
+    /// The replays that tested whether other orders are sufficient kept these.
     pub given: Vec<Cause>,
 }
 
-/// What leaving out orders has shown.
+/// The cause of a symptom, as found by replaying the run without some of its orders.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub enum Verdict {
     /// There is no such symptom.
@@ -63,29 +67,29 @@ pub enum Verdict {
     /// Each of these orders is enough to cause the symptom, which disappears if all of them are
     /// left out.
     EachSufficient(Vec<Cause>),
-    /// The symptom disappears if all of these orders are left out together. Not each of them was
-    /// found to be enough.
+    /// The symptom disappears if all of these orders are left out together. At least one of them
+    /// was not found to be sufficient by itself.
     JointlyNecessary(Vec<Cause>),
     /// The symptom occurs without any order.
     NoOrder,
-    /// The symptom is in the recorded run, but leaving out orders has confirmed no cause: a replay
-    /// does not reproduce it, or cannot be compared without the orders.
+    /// The symptom is in the recorded run, but no cause is confirmed. Either a replay does not
+    /// reproduce the symptom, or a replay without the orders cannot be compared with the run.
     Unconfirmed,
 }
 
 /// An order that caused a symptom.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Cause {
-    /// When it was given.
+    /// When the order was given.
     pub at: Time,
-    /// Its index among the steps of the timeline.
+    /// The order's index among the steps of the timeline.
     pub step: usize,
     /// What was typed.
     pub text: String,
     /// Its line number, if it is part of a scenario.
     pub line: Option<usize>,
-    /// Whether it is named alone because it is enough by itself, although the symptom does not
-    /// occur without some of the others, either.
+    /// Whether the verdict names only this order because it is sufficient by itself, although
+    /// leaving out some other orders also prevents the symptom.
     pub alone: bool,
 }
 
@@ -97,7 +101,7 @@ pub impl Answer {
         Self { statement: symptom.to_string(), symptom: Some(symptom), verdict, ..Self::default() }
     }
 
-    /// Answers a question whose premise is false with what is the case.
+    /// Answers a question whose premise is false. `statement` says what is true instead.
     fn not_true(statement: String) -> Self {
         Self { statement, ..Self::default() }
     }

@@ -1,5 +1,5 @@
-//! [`Leadership`] works out from the events of a run which leader a majority followed at each
-//! moment. Questions about a missing leader are answered from it.
+//! [`Leadership`] derives from the events of a run which leader a majority followed at each moment.
+//! It is the basis for answering `why no-leader`.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +11,12 @@ use super::run_log::{Event, RunLog};
 /// The leader that a majority followed, with the time of each change.
 pub(super) struct Leadership(Vec<(Time, Option<ServerId>)>);
 
+/// What the events have shown so far about a running server.
 #[derive(Clone, Default)]
 struct Running {
     paused: bool,
     term: Term,
-    /// The leader that it knows, which may be itself.
+    /// The leader that the server follows, which may be the server itself.
     leader: Option<ServerId>,
 }
 
@@ -27,16 +28,17 @@ impl Leadership {
         let sole_observer = run_log.sole_observer();
         let mut running: BTreeMap<ServerId, Running> = BTreeMap::new();
         let mut changes = vec![(Time::default(), None)];
-        let mut members = (Index(0), Configuration::new((1..=servers).map(ServerId)));
+        let mut members = Configuration::new((1..=servers).map(ServerId));
+        let mut members_index = Index(0);
 
         for event in run_log.events() {
             // Track the state of each server, and the latest committed configuration.
             match &event.what {
                 Event::Ordered { order: Order::Pause(who), refused: false } => {
-                    pause(&mut running, who, true);
+                    set_paused(&mut running, who, true);
                 }
                 Event::Ordered { order: Order::Resume(who), refused: false } => {
-                    pause(&mut running, who, false);
+                    set_paused(&mut running, who, false);
                 }
                 Event::Started(server) => {
                     running.insert(*server, Running::default());
@@ -49,8 +51,9 @@ impl Leadership {
                     it.term = *term;
                     it.leader = *leader;
                 }
-                Event::Configured { at, configuration } if *at >= members.0 => {
-                    members = (*at, configuration.clone());
+                Event::Configured { at, configuration } if *at >= members_index => {
+                    members = configuration.clone();
+                    members_index = *at;
                 }
                 _ => continue,
             }
@@ -58,7 +61,7 @@ impl Leadership {
             // Record a change if this event has altered which leader is followed.
             let leader = match sole_observer {
                 Some(sole_observer) => running.get(&sole_observer).and_then(|it| it.leader),
-                None => followed(&running, &members.1),
+                None => followed(&running, &members),
             };
             if changes.last().is_none_or(|(_, before)| *before != leader) {
                 changes.push((event.at, leader));
@@ -67,19 +70,20 @@ impl Leadership {
         Self(changes)
     }
 
-    /// Returns the leader at this moment, and since when this has been the case.
+    /// Returns the time of the last change up to `at`, and the leader since then, if there is one.
     pub(super) fn at(&self, at: Time) -> (Time, Option<ServerId>) {
         let after = self.0.partition_point(|(since, _)| *since <= at);
         after.checked_sub(1).and_then(|place| self.0.get(place)).copied().unwrap_or_default()
     }
 
-    /// Returns the last leader up to this moment, which may have led for no time at all.
+    /// Returns the last leader up to the time `at`, even if it was elected and lost at the same
+    /// moment.
     pub(super) fn last_until(&self, at: Time) -> Option<ServerId> {
         self.0.iter().rev().filter(|(since, _)| *since <= at).find_map(|(_, leader)| *leader)
     }
 }
 
-fn pause(running: &mut BTreeMap<ServerId, Running>, who: &Servers, paused: bool) {
+fn set_paused(running: &mut BTreeMap<ServerId, Running>, who: &Servers, paused: bool) {
     for (id, it) in running {
         if *who == Servers::All || matches!(who, Servers::Only(some) if some.contains(id)) {
             it.paused = paused;
@@ -87,12 +91,18 @@ fn pause(running: &mut BTreeMap<ServerId, Running>, who: &Servers, paused: bool)
     }
 }
 
-/// The leader of the latest term, if a quorum follows it.
+/// Returns the leader of the latest term, if a quorum follows it. Paused servers do not count.
 fn followed(running: &BTreeMap<ServerId, Running>, members: &Configuration) -> Option<ServerId> {
     let leaders = running.iter().filter(|(id, it)| it.leader == Some(**id));
-    let (leader, it) = leaders.max_by_key(|(_, it)| it.term).filter(|(_, it)| !it.paused)?;
-    let follows =
-        |other: &Running| !other.paused && other.term == it.term && other.leader == Some(*leader);
-    let follows = |id: ServerId| running.get(&id).is_some_and(follows);
+    let (leader, leader_state) = leaders.max_by_key(|(_, it)| it.term)?;
+    if leader_state.paused {
+        return None;
+    }
+
+    let follows = |id: ServerId| {
+        running.get(&id).is_some_and(|other| {
+            !other.paused && other.term == leader_state.term && other.leader == Some(*leader)
+        })
+    };
     members.reached_by_quorum(follows).then_some(*leader)
 }

@@ -1,5 +1,5 @@
 //! This crate answers questions such as `why no-leader` from the recorded events of a run. It finds
-//! the symptom that a question is about, and tells how that came about.
+//! the *symptom*, the fact that a question asks about, and lists the events that led to it.
 //!
 //! The explanation goes backwards through the recorded events, with one rule for each kind of
 //! event. That needs no replay, so a server process can do it. Finding the command that caused the

@@ -1,5 +1,5 @@
-//! These functions put orders and lists of servers into plain English, for the sentences of an
-//! answer.
+//! Describes orders (console commands such as `crash 2`) and lists of servers in plain English, for
+//! the sentences of an answer to `why`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,20 +23,21 @@ pub(super) fn describe(orders: &[Order], all: &BTreeSet<ServerId>) -> String {
     }
 }
 
-/// Whether these are the two orders of one line with `<->`.
+/// Returns whether these orders are the two directions of one command with `<->`.
 fn is_there_and_back(there: &Order, back: &Order) -> bool {
     let mut there = there.clone();
     let mut back = back.clone();
-    let same = std::mem::discriminant(&there) == std::mem::discriminant(&back);
+    let is_same_kind = std::mem::discriminant(&there) == std::mem::discriminant(&back);
     match (there.servers_mut().as_slice(), back.servers_mut().as_slice()) {
-        ([a, b], [c, d]) => same && (a, b) == (d, c),
+        ([from, to], [back_from, back_to]) => is_same_kind && (from, to) == (back_to, back_from),
         _ => false,
     }
 }
 
-fn sentence(order: &Order, both: bool, all: &BTreeSet<ServerId>) -> String {
+/// Describes one order. With `both_ways`, an order about links is described for both directions.
+fn sentence(order: &Order, both_ways: bool, all: &BTreeSet<ServerId>) -> String {
     let link = |from: &Servers, to: &Servers| {
-        if both {
+        if both_ways {
             format!("between {} and {}", name(from), name(to))
         } else {
             format!("from {} to {}", name(from), name(to))
@@ -131,7 +132,7 @@ fn sentence(order: &Order, both: bool, all: &BTreeSet<ServerId>) -> String {
     }
 }
 
-/// Describes a partition. The servers among `all` that are in no group form one more.
+/// Describes a partition. The servers among `all` that are in no group form one more group.
 fn partition(groups: &[Servers], all: &BTreeSet<ServerId>) -> String {
     let is_left = |id: &ServerId| {
         groups.iter().all(|group| matches!(group, Servers::Only(some) if !some.contains(id)))

@@ -1,5 +1,6 @@
-//! These functions answer a question from the recording of a run, without running it again. They
-//! name a cause only if the caller brings a replay that has confirmed it.
+//! Answers a `why` question from the recording of a run, without running it again. Such an answer
+//! lists the events that led to the symptom. It names a command as the cause only if the caller
+//! supplies a replay that has confirmed it.
 
 use std::time::Duration;
 
@@ -39,8 +40,8 @@ impl RunLog {
 }
 
 impl Symptom {
-    /// Returns the answer about a run of which this was observed, with the cause that a replay of
-    /// the same orders has confirmed, if any.
+    /// Returns the answer for this symptom of the observed run. `confirmed` is the answer that a
+    /// replay of the same orders has given, if there was one.
     pub fn into_answer(
         self,
         confirmed: Option<Answer>,
@@ -48,13 +49,15 @@ impl Symptom {
         timing: Timing,
     ) -> Answer {
         match confirmed {
-            // The replay went the same way, and its messages are known.
+            // The replay went the same way as the run, so use its whole answer: all of the replay's
+            // messages are known.
             Some(answer)
                 if answer.symptom.as_ref().is_some_and(|it| it.resembles(&self))
                     && has_same_leaders(&answer, &observation.run_log) =>
             {
                 Answer { replayed: true, ..answer }
             }
+            // Otherwise take only the verdict from the replay, and the chain from the recording.
             confirmed => {
                 let (replays, examined) = confirmed
                     .as_ref()

@@ -1,5 +1,6 @@
-//! A suspect is a step of a run that gave orders, and so may have caused a symptom. This module
-//! finds the suspects, and tells which of them could do harm and how long each was in effect.
+//! Finds the *suspects* for a `why` question: the steps of a run that gave orders, such as `crash
+//! 2`, and so may have caused the symptom. This module also determines which suspects could do
+//! harm, and how long each was in effect.
 
 use jangada_engine::internal::{Intervention, MessageAction, MessageChoice, TimerAction};
 use jangada_engine::{Order, Servers};
@@ -11,13 +12,13 @@ use super::run_log::{Event, Record, RunLog};
 /// A step whose orders were carried out.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Suspect {
-    /// Its index in the timeline.
+    /// The step's index in the timeline.
     pub step: usize,
-    /// When it gave its first order.
+    /// When the step gave its first order.
     pub at: Time,
     /// The sequence number of its first order in the run log.
     pub(super) seq: u64,
-    /// The orders, with the servers that were meant.
+    /// The orders, with `leader` and `followers` replaced by the servers that were meant.
     pub orders: Vec<Order>,
     /// The orders that only a sandbox can carry out.
     pub(super) interventions: Vec<Intervention>,
@@ -57,15 +58,17 @@ impl RunLog {
 
                     // Add the order to its step's suspect. It stays in force unless its effect is
                     // momentary.
-                    let place = place_of(step, event, &mut suspects);
+                    let place = find_or_add_suspect(step, event, &mut suspects);
                     let suspect = &mut suspects[place];
                     let is_over = is_over_at_once(order);
-                    in_force.extend((!is_over).then_some((place, suspect.orders.len())));
+                    if !is_over {
+                        in_force.push((place, suspect.orders.len()));
+                    }
                     suspect.orders.push(order.clone());
                     suspect.undone.push(is_over.then_some(event.at));
                 }
                 (Event::Intervened { order, .. }, Some(step)) => {
-                    let place = place_of(step, event, &mut suspects);
+                    let place = find_or_add_suspect(step, event, &mut suspects);
                     suspects[place].interventions.push(order.clone());
                 }
                 _ => {}
@@ -78,8 +81,9 @@ impl RunLog {
     }
 }
 
-/// Returns the index of the suspect for this step. If there is none, it begins with this event.
-fn place_of(step: usize, event: &Record<Event>, suspects: &mut Vec<Suspect>) -> usize {
+/// Returns the index of the suspect for this step. If there is none yet, adds one that begins with
+/// this event.
+fn find_or_add_suspect(step: usize, event: &Record<Event>, suspects: &mut Vec<Suspect>) -> usize {
     if suspects.last().is_none_or(|last| last.step != step) {
         let at = event.at;
         let seq = event.seq;
@@ -98,12 +102,12 @@ impl Suspect {
             || self.interventions.iter().any(lasts)
     }
 
-    /// Whether it can do harm. Other orders only repair what such an order did, or set the scene.
+    /// Whether the step can do harm. Other steps only repair a fault, or prepare the cluster.
     pub fn is_fault(&self) -> bool {
         self.orders.iter().any(is_fault) || self.interventions.iter().any(disturbs)
     }
 
-    /// Whether it only makes something happen sooner or later, and puts nothing out of action.
+    /// Whether the step only makes things happen sooner or later, and disables nothing.
     pub fn only_shifts_timing(&self) -> bool {
         let expires =
             |it: &_| matches!(it, Intervention::Timer { action: TimerAction::Expire, .. });
@@ -158,7 +162,7 @@ fn is_fault(order: &Order) -> bool {
 
 fn shifts_timing(order: &Order) -> bool {
     match order {
-        // What is lost is sent again.
+        // Lost messages are sent again, so a partial loss only delays them.
         Order::Loss { probability, .. } => *probability < 1.0,
         Order::Speed { .. }
         | Order::DiskLatency { .. }
@@ -173,6 +177,7 @@ fn shifts_timing(order: &Order) -> bool {
     }
 }
 
+/// Whether an intervention can do harm, as opposed to undoing another or changing a setting.
 fn disturbs(order: &Intervention) -> bool {
     let repairs = matches!(
         order,
@@ -182,6 +187,7 @@ fn disturbs(order: &Intervention) -> bool {
     !repairs && !order.is_setting()
 }
 
+/// Whether an intervention has only a momentary effect.
 fn acts_once(order: &Intervention) -> bool {
     match order {
         Intervention::Timer { action, .. } => *action != TimerAction::Hold,
@@ -259,6 +265,7 @@ fn undoes(later: &Order, fault: &Order) -> bool {
     }
 }
 
+/// Whether the servers of a `later` order include all servers of the `fault`.
 fn covers(later: &Servers, fault: &Servers) -> bool {
     match (later, fault) {
         (Servers::All, _) => true,

@@ -1,5 +1,8 @@
-//! A symptom is the fact that a `why` question asks about, such as a missing leader. This module
-//! finds the symptom in a run, and decides whether another run reproduces it.
+//! A *symptom* is the fact that a `why` question asks about, such as a missing leader. This module
+//! finds the symptom in a run.
+//!
+//! It also decides whether another run reproduces the symptom. That is how a cause is found: the
+//! other run is a replay with some commands left out.
 
 use std::time::Duration;
 
@@ -68,11 +71,11 @@ pub enum Symptom {
         /// The voter's reason.
         reason: VoteRefusal,
     },
-    /// This server was the first to give up this entry, which had existed `since` then.
+    /// This server was the first to discard this entry.
     Overwritten {
         /// The index and the term of the lost entry.
         entry: Position,
-        /// The first server to give it up.
+        /// The first server to discard the entry.
         server: ServerId,
         /// When the entry was first stored.
         since: Time,
@@ -107,7 +110,7 @@ impl Loss {
 pub struct Observation {
     /// The events and messages.
     pub run_log: RunLog,
-    /// The servers at each of the [`Symptom::observation_times`].
+    /// The status of the cluster at each of the [`Symptom::observation_times`].
     pub statuses: Vec<ClusterStatus>,
     /// The number of servers that bootstrapped the cluster.
     pub servers: u64,
@@ -124,8 +127,8 @@ pub enum Reproduced {
     Unclear,
 }
 
-/// How long an uncommitted entry must have existed to count as stuck. The first duration that fits
-/// is used.
+/// How long before the question the logs are observed, to learn how long an uncommitted entry has
+/// been stuck. The longest of these ages at which the entry already existed is used.
 const AGES: [Duration; 4] = [
     Duration::from_millis(100),
     Duration::from_millis(20),
@@ -147,13 +150,14 @@ pub fn observation_times(question: AnyQuestion, at: Time) -> Vec<Time> {
     }
 }
 
+/// Returns the time that is `age` before `at`, but not before the start of the run.
 fn before(at: Time, age: Duration) -> Time {
     Time::default() + at.since(Time::default() + age)
 }
 
 impl Symptom {
-    /// Returns the symptom that the question is about. If there is none at this moment, returns a
-    /// sentence that says what is the case instead.
+    /// Returns the symptom that the question is about. If there is none at the time `at`, the error
+    /// is a sentence that says what is true instead.
     pub fn find(
         question: AnyQuestion,
         at: Time,
@@ -214,7 +218,7 @@ impl Symptom {
         };
         let committed = committed(now, &observation.run_log);
         if committed >= index {
-            return Err(is_committed(index, now, &observation.run_log));
+            return Err(describe_committed(index, now, &observation.run_log));
         }
         let logged = |status: &ClusterStatus| longest(status) >= index;
         if !logged(now) {
@@ -263,7 +267,11 @@ impl Symptom {
                 _ => None,
             })
         };
-        let first = losses().next_back().and_then(|latest| losses().find(|it| it.0 == latest.0));
+
+        // Explain the entry that was overwritten most recently, at the first server that discarded
+        // it.
+        let latest = losses().next_back();
+        let first = latest.and_then(|(latest, ..)| losses().find(|(entry, ..)| *entry == latest));
         if let Some((entry, server, &Record { at, seq, .. })) = first {
             let since = run_log.copies(entry).next().map_or(at, |(_, event)| event.at);
             return Ok(Self::Overwritten { entry, server, since, at, seq });
@@ -280,25 +288,29 @@ impl Symptom {
         })
     }
 
-    /// Returns the index that the log of another run must watch, to reproduce it.
+    /// Returns the log index whose entries another run must record, so that it can be checked for
+    /// this symptom.
     pub fn watched_index(&self) -> Option<Index> {
         if let Self::Overwritten { entry, .. } = self { Some(entry.index) } else { None }
     }
 
-    /// Whether a run that differs only in its times has the same symptom.
+    /// Whether two symptoms are of the same kind, and about the same former leader if they name
+    /// one. Their times may differ.
     pub(super) fn resembles(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::NoLeader { last: a, .. }, Self::NoLeader { last: b, .. }) => a == b,
+            (Self::NoLeader { last, .. }, Self::NoLeader { last: other_last, .. }) => {
+                last == other_last
+            }
             (
-                Self::LostLeadership { server: a, how: c, .. },
-                Self::LostLeadership { server: b, how: d, .. },
-            ) => (a, c) == (b, d),
+                Self::LostLeadership { server, how, .. },
+                Self::LostLeadership { server: other_server, how: other_how, .. },
+            ) => server == other_server && how == other_how,
             _ => std::mem::discriminant(self) == std::mem::discriminant(other),
         }
     }
 
-    /// Whether this is the same incident in a run with the same orders. Other servers may have led
-    /// there, and all times may differ a little.
+    /// Whether `other`, from a run with the same orders, is the same incident. That run may have
+    /// had other leaders, and its times may differ a little.
     pub fn is_same_incident(&self, other: &Self, timing: &Timing) -> bool {
         let same = match (self, other) {
             (
@@ -321,7 +333,7 @@ impl Symptom {
         }
     }
 
-    /// Returns the sequence number in the run log after which no step can have caused it.
+    /// Returns the symptom's sequence number in the run log. Only earlier steps can have caused it.
     pub fn seq(&self) -> u64 {
         match self {
             Self::NoLeader { .. } | Self::NotCommitted { .. } => u64::MAX,
@@ -331,7 +343,7 @@ impl Symptom {
         }
     }
 
-    /// Returns when it began, as far as that is known.
+    /// Returns when the symptom began, as far as that is known.
     pub fn onset(&self) -> Time {
         match self {
             Self::NoLeader { since, .. } | Self::Overwritten { since, .. } => *since,
@@ -353,7 +365,7 @@ impl Symptom {
         }
     }
 
-    /// Returns the symptom with its moments as they are in another run.
+    /// Returns the symptom with its times translated to another run by the function `there`.
     #[must_use]
     pub fn moved(&self, there: impl Fn(Time) -> Time) -> Self {
         let mut moved = self.clone();
@@ -369,8 +381,8 @@ impl Symptom {
         moved
     }
 
-    /// Whether a run that reproduces the symptom has come to it in the same way: the same leader
-    /// was lost at about the same time, or the same entry is stuck.
+    /// Whether the symptom has arisen in the same way in another run that reproduces it: the same
+    /// leader was lost at about the same time, or the same entry is stuck.
     pub fn arises_alike_in(&self, observation: &Observation, timing: &Timing) -> bool {
         let there = match *self {
             Self::NoLeader { at, .. } => Self::no_leader(at, observation),
@@ -389,7 +401,10 @@ impl Symptom {
                 // A run that has never had a leader says nothing about why one was lost.
                 match (last, leadership.last_until(*at)) {
                     (Some(_), None) => Reproduced::Unclear,
-                    _ => Reproduced::from(leadership.at(*at).1.is_none()),
+                    _ => {
+                        let (_, leader) = leadership.at(*at);
+                        Reproduced::from(leader.is_none())
+                    }
                 }
             }
             Self::LostLeadership { server, since, at, .. } => {
@@ -429,8 +444,8 @@ impl Symptom {
                 }
             }
             Self::RefusedVote { voter, candidate, at, pre_vote, reason, .. } => {
-                // Shortly afterwards there may be another election, with refusals of its own. It
-                // does not matter which leader the voter had heard from.
+                // Compare the reasons, because another election may follow soon, with refusals of
+                // its own. It does not matter which leader the voter had heard from.
                 let same = |other: VoteRefusal| match (reason, other) {
                     (VoteRefusal::LeaderAlive(_), VoteRefusal::LeaderAlive(_)) => true,
                     _ => *reason == other,
@@ -466,13 +481,15 @@ fn are_close(one: Time, other: Time, timing: &Timing) -> bool {
     one.since(other).max(other.since(one)) <= slack(timing)
 }
 
+/// One period in which a server was the leader.
 struct Reign<'a> {
     since: Time,
     term: Term,
-    /// The event that ended it.
+    /// The event that ended the period, or `None` if the server still leads.
     end: Option<&'a Record<Event>>,
 }
 
+/// Returns the periods in which `server` was the leader, oldest first.
 fn reigns(server: ServerId, run_log: &RunLog) -> Vec<Reign<'_>> {
     let mut reigns: Vec<Reign<'_>> = Vec::new();
     for event in run_log.events().filter(|event| event.what.changes() == Some(server)) {
@@ -485,15 +502,15 @@ fn reigns(server: ServerId, run_log: &RunLog) -> Vec<Reign<'_>> {
     reigns
 }
 
-/// Returns the highest index that is known to be committed, even if those who knew it have crashed
-/// since.
+/// Returns the highest index that is known to be committed, even if the servers that knew it have
+/// crashed since.
 fn committed(status: &ClusterStatus, run_log: &RunLog) -> Index {
     let known = status.servers.iter().map(|server| server.commit_index).max();
     known.unwrap_or_default().max(run_log.committed())
 }
 
 /// Describes which servers know that this entry is committed, and which have a conflicting one.
-fn is_committed(index: Index, now: &ClusterStatus, run_log: &RunLog) -> String {
+fn describe_committed(index: Index, now: &ClusterStatus, run_log: &RunLog) -> String {
     let (knowing, others): (Vec<&ServerStatus>, Vec<&ServerStatus>) =
         now.servers.iter().partition(|it| it.commit_index >= index);
     let who: Vec<ServerId> = knowing.iter().map(|it| it.id).collect();
@@ -522,8 +539,9 @@ fn is_committed(index: Index, now: &ClusterStatus, run_log: &RunLog) -> String {
     )
 }
 
-/// Returns the term of a committed entry if a server that knows of its commitment has it last in
-/// its log, or has sent the entries after it.
+/// Returns the term of the committed entry at `index`, if it can be inferred from the `knowing`
+/// servers, which know that it is committed. One of them must have it as its last entry, or must
+/// have sent it as the `prev_log` of an `AppendEntries`.
 fn term_of(index: Index, knowing: &[&ServerStatus], run_log: &RunLog) -> Option<Term> {
     let last = knowing.iter().map(|it| it.last_log).find(|last| last.index == index);
     let sent = || {
@@ -540,6 +558,7 @@ fn term_of(index: Index, knowing: &[&ServerStatus], run_log: &RunLog) -> Option<
     last.or_else(sent).map(|entry| entry.term)
 }
 
+/// Returns the last index of the longest log.
 fn longest(status: &ClusterStatus) -> Index {
     status.servers.iter().map(|server| server.last_log.index).max().unwrap_or_default()
 }

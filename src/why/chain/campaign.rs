@@ -1,5 +1,9 @@
-//! These rules of the chain explain elections: how a server became a candidate, and why no
-//! candidate has won.
+//! The part of the chain builder that explains elections: how a server became a candidate, and why
+//! no candidate has won.
+//!
+//! The *chain* is the list of events in an answer to `why`, and each event is a *link*. A
+//! *campaign* is one round of requests for votes or pre-votes. A `seq` is a sequence number in the
+//! run log, where `u64::MAX` stands for the end of the run.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -96,19 +100,10 @@ impl ChainBuilder<'_> {
         }
     }
 
+    /// Explains why there is no leader at the time `at`. There has been none since `since`, and
+    /// `last` is the previous leader.
     pub(super) fn no_leader(&mut self, at: Time, since: Time, last: Option<ServerId>) {
-        // Explain how the last leader was lost.
-        let rise = last.and_then(|last| Some((last, self.last_election(last, since)?)));
-        if let Some((last, rise)) = rise {
-            self.explain_leader_loss(last, rise, since);
-            // The last leader may have lost its majority through servers that are back by now.
-            let then = self.run_log().events().find(|it| it.at > since).map(|it| it.seq);
-            if let Some(then) = then.filter(|then| self.outage(last, *then).is_none()) {
-                for id in self.members.voters() {
-                    self.add_outage(id, then);
-                }
-            }
-        }
+        let election_seq = last.and_then(|last| self.explain_last_leader(last, since));
 
         // Add the voters that are down, and check whether the others form a quorum.
         let status = self.observation.statuses.last();
@@ -134,44 +129,22 @@ impl ChainBuilder<'_> {
             return;
         };
 
-        let alone = status.leader().filter(|leader| leader.is_up()).map(|leader| leader.id);
-        let stand: Vec<_> = status.servers.iter().filter(|server| may_stand(server)).collect();
-        let next = stand.iter().filter_map(|server| Some((server.timer?, server.id))).min();
-
-        // Add the last two campaigns since the leader was lost. The last leader may have been
-        // elected and lost at the same moment, so exclude its own campaign by sequence number.
-        let rise = rise.map_or(0, |(_, (_, seq))| seq);
-        let stood = |event: &&Record<Event>| {
-            event.at >= since
-                && event.seq > rise
-                && matches!(
-                    event.what,
-                    Event::Became { role: RoleKind::PreCandidate | RoleKind::Candidate, .. }
-                )
-        };
-        let campaigns: Vec<_> = self.run_log().events().filter(stood).collect();
-        // A candidate that has won its pre-votes goes on with the same attempt.
-        let attempts = campaigns.iter().filter(|event| {
-            !matches!(event.what, Event::Became { why: RoleChangeReason::PreVotesWon, .. })
-        });
-        let many = attempts.count();
-        if let Some(last) = campaigns.last() {
-            self.add_campaign(Rank::End, last, if many > 2 { many } else { 0 });
-        }
-        if let [.., previous, _] = campaigns.as_slice() {
-            self.add_campaign(Rank::Near, previous, 0);
-        }
+        let unfollowed_leader =
+            status.leader().filter(|leader| leader.is_up()).map(|leader| leader.id);
+        let eligible: Vec<_> = status.servers.iter().filter(|server| may_stand(server)).collect();
+        let next = eligible.iter().filter_map(|server| Some((server.timer?, server.id))).min();
+        let has_campaigns = self.add_last_campaigns(since, election_seq.unwrap_or(0));
 
         // Conclude with the most fundamental obstacle to an election.
         let text = if self.members.voters().is_empty() {
             "no running server knows who may vote: each of them has lost its disk".to_owned()
         } else if !has_quorum {
             silence
-        } else if let Some(leader) = alone {
+        } else if let Some(leader) = unfollowed_leader {
             format!("{leader} believes that it leads, but no majority follows it")
-        } else if !campaigns.is_empty() {
+        } else if has_campaigns {
             format!("no server has the votes of {quorum}{}", self.timing_problem(since))
-        } else if stand.is_empty() {
+        } else if eligible.is_empty() {
             "no running server may start an election: each has priority 0, or has lost its disk"
                 .to_owned()
         } else {
@@ -183,8 +156,58 @@ impl ChainBuilder<'_> {
         self.conclude(Rank::End, at, text);
     }
 
-    /// Returns a remark that names the election timeout, if it is too short for the votes that have
-    /// arrived since this moment, or too narrow a range to break a tie.
+    /// Explains how the previous leader `last` was lost at the time `since`. Returns the sequence
+    /// number of its election, or `None` if the run log does not show that.
+    fn explain_last_leader(&mut self, last: ServerId, since: Time) -> Option<u64> {
+        let (term, election_seq) = self.last_election(last, since)?;
+        self.explain_leader_loss(last, (term, election_seq), since);
+
+        // If the leader itself stayed up, it may have lost its majority because other servers were
+        // down. Those may be back by now, so look at the moment after the loss.
+        let after_loss = self.run_log().events().find(|it| it.at > since).map(|it| it.seq);
+        if let Some(after_loss) = after_loss
+            && self.outage(last, after_loss).is_none()
+        {
+            for id in self.members.voters() {
+                self.add_outage(id, after_loss);
+            }
+        }
+        Some(election_seq)
+    }
+
+    /// Adds the last two campaigns since the leader was lost, and returns whether there was any.
+    ///
+    /// The last leader may have been elected and lost at the same moment. So its own campaign is
+    /// excluded by `election_seq`, the sequence number of its election.
+    fn add_last_campaigns(&mut self, since: Time, election_seq: u64) -> bool {
+        let is_campaign = |event: &&Record<Event>| {
+            event.at >= since
+                && event.seq > election_seq
+                && matches!(
+                    event.what,
+                    Event::Became { role: RoleKind::PreCandidate | RoleKind::Candidate, .. }
+                )
+        };
+        let campaigns: Vec<_> = self.run_log().events().filter(is_campaign).collect();
+
+        // A pre-vote and the election that follows it count as one attempt.
+        let attempts = campaigns.iter().filter(|event| {
+            !matches!(event.what, Event::Became { why: RoleChangeReason::PreVotesWon, .. })
+        });
+        let attempts = attempts.count();
+        if let Some(last) = campaigns.last() {
+            let reported_attempts = if attempts > 2 { Some(attempts) } else { None };
+            self.add_campaign(Rank::End, last, reported_attempts);
+        }
+        if let [.., previous, _] = campaigns.as_slice() {
+            self.add_campaign(Rank::Near, previous, None);
+        }
+        !campaigns.is_empty()
+    }
+
+    /// Returns a remark if the election timeout is the problem: if it is too short for the round
+    /// trip of the last vote since `since`, or if its range is too narrow to break a tie. Otherwise
+    /// returns an empty string.
     fn timing_problem(&self, since: Time) -> String {
         use jangada_script::internal::Time as Shown;
         let Timing { election_timeout_min: min, election_timeout_max: max, .. } = self.timing;
@@ -221,14 +244,16 @@ impl ChainBuilder<'_> {
         Some(reply.at.since(self.sending(request)?.at))
     }
 
-    /// Returns the last term that this server began to lead up to this moment, and the sequence
-    /// number of that event. If all events are about a single server, it knows other leaders only
-    /// by following them.
+    /// Returns the term of the last election that `server` won up to the time `until`, and the
+    /// sequence number of that event. In the recording of a single server, another server's
+    /// election shows only as the event of following it.
     fn last_election(&self, server: ServerId, until: Time) -> Option<(Term, u64)> {
-        let alone = self.run_log().sole_observer().is_some();
+        let has_sole_observer = self.run_log().sole_observer().is_some();
         self.run_log().events().rev().find_map(|event| match &event.what {
             Event::Became { server: it, term, leader, .. }
-                if *leader == Some(server) && (alone || *it == server) && event.at <= until =>
+                if *leader == Some(server)
+                    && (has_sole_observer || *it == server)
+                    && event.at <= until =>
             {
                 Some((*term, event.seq))
             }
@@ -236,11 +261,16 @@ impl ChainBuilder<'_> {
         })
     }
 
-    /// Explains how the last leader, elected at the sequence number `rise`, lost its majority at
-    /// this moment.
-    fn explain_leader_loss(&mut self, last: ServerId, (term, rise): (Term, u64), since: Time) {
+    /// Explains how the leader `last` lost its majority at the time `since`. It was elected in
+    /// `term`, in the event `election_seq`.
+    fn explain_leader_loss(
+        &mut self,
+        last: ServerId,
+        (term, election_seq): (Term, u64),
+        since: Time,
+    ) {
         let run_log = self.run_log();
-        let after = || run_log.events().filter(move |event| event.seq > rise);
+        let after = || run_log.events().filter(move |event| event.seq > election_seq);
 
         // The leader itself may have ended or stepped down.
         if let Some(event) = after().find(|event| event.what.changes() == Some(last))
@@ -272,22 +302,45 @@ impl ChainBuilder<'_> {
         }
     }
 
-    /// Adds a link for the request for votes or pre-votes in this event, with the responses. Unless
-    /// `many` is 0, the link says that this was the last of `many` attempts by all servers.
-    fn add_campaign(&mut self, rank: Rank, event: &Record<Event>, many: usize) {
+    /// Adds a link for the campaign that begins with this event, with the responses. If `attempts`
+    /// is given, the link says that this was the last of that many attempts by all servers.
+    fn add_campaign(&mut self, rank: Rank, event: &Record<Event>, attempts: Option<usize>) {
         let Event::Became { server, role, term, .. } = event.what else { return };
         let pre_vote = role == RoleKind::PreCandidate;
+        // A pre-vote asks about the next term.
         let term = if pre_vote { term.next() } else { term };
+        let responses = self.describe_responses(server, term, pre_vote, event.seq);
 
+        let kind = if pre_vote { "pre-votes" } else { "votes" };
+        let mut text = format!("{server} asked for {kind}");
+        if let Some(many) = attempts {
+            text.push_str(&format!(", the last of {many} attempts by all servers"));
+        }
+        if !responses.is_empty() {
+            text.push_str(&format!(": {}", responses.join(", ")));
+        }
+        self.add(rank, event.seq, event.at, text);
+    }
+
+    /// Describes how the peers responded to the campaign that `server` began at the sequence number
+    /// `start`. Returns the clauses of a sentence.
+    fn describe_responses(
+        &self,
+        server: ServerId,
+        term: Term,
+        pre_vote: bool,
+        start: u64,
+    ) -> Vec<String> {
         // The campaign lasts until the candidate's role changes again.
         let mut events = self.run_log().events();
-        let ended = events.find(|it| it.seq > event.seq && it.what.changes() == Some(server));
+        let ended = events.find(|it| it.seq > start && it.what.changes() == Some(server));
         let end = ended.map_or(u64::MAX, |it| it.seq);
 
-        // Collect each peer's response, and the last known state of the messages to and from it.
+        // Collect each peer's response (`None` is a granted vote), and the last known state of the
+        // messages to and from it.
         let mut answers: BTreeMap<ServerId, Option<String>> = BTreeMap::new();
         let mut silent: BTreeMap<ServerId, &'static str> = BTreeMap::new();
-        let within = |it: &&Record<MessageEvent>| it.seq > event.seq && it.seq < end;
+        let within = |it: &&Record<MessageEvent>| it.seq > start && it.seq < end;
         for it in self.run_log().messages().filter(within) {
             let message_event = &it.what;
             let peer = match &message_event.message {
@@ -327,7 +380,7 @@ impl ChainBuilder<'_> {
             states.entry(state).or_default().push(id);
         }
 
-        // List the votes, the refusals and the missing responses in one sentence.
+        // List the votes, the refusals and the missing responses.
         let granted = answers.iter().filter(|(_, refusal)| refusal.is_none()).map(|(id, _)| *id);
         let granted: Vec<ServerId> = granted.collect();
         let mut parts = Vec::new();
@@ -335,28 +388,23 @@ impl ChainBuilder<'_> {
             parts.push(format!("{} agreed", list(&granted)));
         }
         for (id, refusal) in answers {
-            parts.extend(refusal.map(|why| format!("{id} refused ({why})")));
+            if let Some(why) = refusal {
+                parts.push(format!("{id} refused ({why})"));
+            }
         }
         for (state, ids) in states {
             parts.push(format!("no answer from {} ({state})", list(&ids)));
         }
-        let kind = if pre_vote { "pre-votes" } else { "votes" };
-        let mut text = format!("{server} asked for {kind}");
-        if many > 0 {
-            text.push_str(&format!(", the last of {many} attempts by all servers"));
-        }
-        if !parts.is_empty() {
-            text.push_str(&format!(": {}", parts.join(", ")));
-        }
-        self.add(rank, event.seq, event.at, text);
+        parts
     }
 }
 
-/// Whether a server stands for election when its timer ends, as far as that is known.
+/// Returns whether a server would start an election when its election timeout ends. If its Raft
+/// state is unknown, it is assumed to be eligible.
 fn may_stand(server: &ServerStatus) -> bool {
-    let may = server.raft.as_ref().is_none_or(|raft| {
+    let is_eligible = server.raft.as_ref().is_none_or(|raft| {
         let members = &raft.configuration;
         !raft.recovering && members.is_voter(server.id) && members.priority(server.id) > 0
     });
-    server.is_up() && !server.leads() && may
+    server.is_up() && !server.leads() && is_eligible
 }

@@ -1,5 +1,8 @@
-//! These rules of the chain explain why a server heard nothing from another. They find the last
-//! message that arrived, and those that were lost or delayed after it.
+//! The part of the chain builder that explains why a server heard nothing from another. It finds
+//! the last message that arrived, and the later messages that were lost or delayed.
+//!
+//! The *chain* is the list of events in an answer to `why`. In this file, a *link* is a network
+//! link: a pair of sender and receiver. A `seq` is a sequence number in the run log.
 
 use std::collections::BTreeMap;
 
@@ -9,24 +12,33 @@ use jangada_script::internal::pluralize;
 use super::{ChainBuilder, Rank, list};
 use crate::run_log::{Event, MessageEvent, MessageStatus, Record};
 
+/// What went wrong with a message.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Trouble {
-    /// The messages were lost for this reason, which began at this time unless it was chance. The
-    /// time separates links that were cut, or servers that went down, one after the other.
+    /// The message was lost for this reason. Unless the loss was random, the time says when such
+    /// losses began on its link. It separates links that were cut, or servers that went down, at
+    /// different times.
     Lost(String, Option<Time>),
+    /// The message took a heartbeat interval or more, or has not arrived yet.
     Late,
 }
 
+/// A group of messages with the same `Trouble`.
 struct Troubled {
+    /// The sequence number of the event in which the first message was sent.
     seq: u64,
+    /// When the first message was sent.
     at: Time,
+    /// The affected links.
     pairs: Vec<(ServerId, ServerId)>,
+    /// The number of messages.
     messages: usize,
 }
 
 impl<'a> ChainBuilder<'a> {
-    /// Returns the last message that a server accepted from this leader, or from any, before this
-    /// sequence number. Messages of earlier terms are rejected.
+    /// Returns the last message that `server` accepted from `leader`, or with `None` from any
+    /// leader, before the sequence number `seq`. A server does not accept messages of earlier
+    /// terms.
     pub(super) fn last_heard(
         &self,
         server: ServerId,
@@ -41,10 +53,12 @@ impl<'a> ChainBuilder<'a> {
         };
         let mut terms = self.run_log().events().rev().filter_map(became).peekable();
         self.run_log().messages().rev().find(|heard| {
+            // Skip to the term that the server was in when this message arrived.
             while terms.next_if(|(entered, _)| *entered >= heard.seq).is_some() {}
             let it = &heard.what;
             heard.seq < seq
-                && (it.to, &it.status) == (server, &MessageStatus::Delivered)
+                && it.to == server
+                && it.status == MessageStatus::Delivered
                 && leader.is_none_or(|leader| leader == it.from)
                 && request_round(&it.message).is_some()
                 && terms.peek().is_none_or(|(_, term)| it.message.term() >= *term)
@@ -64,7 +78,7 @@ impl<'a> ChainBuilder<'a> {
             .iter()
             .map(|peer| {
                 let answer = last_answer(*peer);
-                let asked = answer.and_then(|it| self.asked(leader, *peer, it));
+                let asked = answer.and_then(|it| self.heartbeat_answered_by(leader, *peer, it));
                 (asked.map_or(0, |it| it.seq), *peer, answer)
             })
             .collect();
@@ -78,8 +92,8 @@ impl<'a> ChainBuilder<'a> {
             };
             !self.members.reached_by_quorum(heard)
         };
-        let silent = (0..answers.len()).find(lacks_quorum).unwrap_or(answers.len());
-        answers.truncate(silent);
+        let silent_count = (0..answers.len()).find(lacks_quorum).unwrap_or(answers.len());
+        answers.truncate(silent_count);
         let silent: Vec<ServerId> = answers.iter().map(|(_, peer, _)| *peer).collect();
 
         // Add the last response from a silent peer, with its delay if that is a heartbeat interval
@@ -88,7 +102,8 @@ impl<'a> ChainBuilder<'a> {
         let mut after = 0;
         if let Some(answer) = latest {
             let from = answer.what.from;
-            let late = self.asked(leader, from, answer).map(|asked| answer.at.since(asked.at));
+            let asked = self.heartbeat_answered_by(leader, from, answer);
+            let late = asked.map(|asked| answer.at.since(asked.at));
             let late = match late.filter(|late| *late >= self.timing.heartbeat) {
                 Some(late) => {
                     format!(", {} ms after the heartbeat that it answers", late.as_millis())
@@ -106,7 +121,7 @@ impl<'a> ChainBuilder<'a> {
     }
 
     /// Returns the heartbeat that a reply answers.
-    fn asked(
+    fn heartbeat_answered_by(
         &self,
         leader: ServerId,
         peer: ServerId,
@@ -155,7 +170,8 @@ impl<'a> ChainBuilder<'a> {
                 (Some(why), None) => {
                     let link = (pair.0.min(pair.1), pair.0.max(pair.1));
                     let since = *began.entry((link, *why)).or_insert(it.at);
-                    Trouble::Lost((*why).clone(), (*why != "lost on the way").then_some(since))
+                    let is_random_loss = *why == "lost on the way";
+                    Trouble::Lost((*why).clone(), if is_random_loss { None } else { Some(since) })
                 }
                 (_, Some(at)) if at.since(it.at) < self.timing.heartbeat => continue,
                 _ => Trouble::Late,
@@ -217,11 +233,12 @@ impl<'a> ChainBuilder<'a> {
         }
     }
 
-    /// Adds that a server was down, and since when.
+    /// If `server` was down at the sequence number `until`, adds the event with which it ended.
     pub(super) fn add_outage(&mut self, server: ServerId, until: u64) {
         if let Some(Record { at, seq, what: Event::Ended { how, .. } }) = self.outage(server, until)
         {
-            // The named cause may have said so already, or the end of the server's leadership.
+            // The chain may have this event already: as a cause, or as the end of the server's
+            // leadership.
             let is_mentioned = self.links.range((*seq, 0)..=(*seq, usize::MAX)).next().is_some();
             if !is_mentioned && !self.ends.contains(at) {
                 self.add(Rank::Far, *seq, *at, format!("{server} {how}"));
@@ -230,7 +247,7 @@ impl<'a> ChainBuilder<'a> {
     }
 }
 
-/// The round of a leader's message to a follower.
+/// Returns the heartbeat round of a leader's message to a follower, or `None` for other messages.
 fn request_round(message: &Message) -> Option<Round> {
     match message {
         Message::AppendEntries(append) => Some(append.round),
@@ -239,7 +256,7 @@ fn request_round(message: &Message) -> Option<Round> {
     }
 }
 
-/// The round that a follower's reply to its leader belongs to.
+/// Returns the heartbeat round that a follower's reply answers, or `None` for other messages.
 fn reply_round(message: &Message) -> Option<Round> {
     match message {
         Message::AppendEntriesReply(reply) => Some(reply.round),

@@ -1,5 +1,12 @@
-//! A chain tells how a symptom came about, by the recorded events that lead from its causes to it.
-//! They are found by going backwards from the symptom, with one rule for each kind of event.
+//! Builds the *chain* of an answer to `why`: the recorded events that lead from the causes to the
+//! *symptom*, the fact that was asked about. Each event is a *link* of the chain.
+//!
+//! `ChainBuilder` works backwards from the symptom, with one method for each kind of event. Each
+//! method searches the run log for the event's reason, and adds links with a sentence each. In the
+//! end, the ten most important links are kept.
+//!
+//! A `seq` is a sequence number in the run log, where `u64::MAX` stands for the end of the run.
+//! Section numbers refer to the Raft paper.
 
 mod campaign;
 mod commit;
@@ -31,15 +38,15 @@ pub struct ChainLink {
 
 const MAX_LINKS: usize = 10;
 
-/// How much a link matters, the most important first. If there are too many links, the others are
-/// dropped.
+/// How much a link matters, the most important first. If there are too many links, the least
+/// important are dropped.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Rank {
-    /// The cause, and the symptom itself.
+    /// An end of the chain: a cause, or the symptom itself.
     End,
-    /// What follows from the cause, or leads to the symptom.
+    /// An event that follows from a cause, or leads to the symptom.
     Near,
-    /// What helps to understand it.
+    /// Background that helps to understand the other links.
     Far,
 }
 
@@ -49,7 +56,7 @@ struct ChainBuilder<'a> {
     /// The configuration in force at the end: the latest in a log, committed or not (section 6).
     members: Configuration,
     timing: Timing,
-    /// When the causes crashed or stopped servers.
+    /// The times of the causes that crashed or stopped servers.
     ends: Vec<Time>,
     /// The servers whose clocks the causes disturbed.
     clocks: Vec<Servers>,
@@ -68,8 +75,9 @@ impl Symptom {
         timing: Timing,
     ) -> Vec<ChainLink> {
         // Note which causes ended servers or disturbed clocks, because later links refer to them.
-        let ends = |order: &Order| matches!(order, Order::Crash(_) | Order::Stop(_));
-        let ends = causes.iter().filter(|it| it.orders.iter().any(ends)).map(|it| it.at).collect();
+        let ends_server = |order: &Order| matches!(order, Order::Crash(_) | Order::Stop(_));
+        let ends =
+            causes.iter().filter(|it| it.orders.iter().any(ends_server)).map(|it| it.at).collect();
         let clocks = causes.iter().flat_map(|it| &it.orders).filter_map(|order| match order {
             Order::ClockRate { servers, .. } | Order::ClockJump { servers, .. } => {
                 Some(servers.clone())
@@ -115,17 +123,19 @@ impl<'a> ChainBuilder<'a> {
         &self.observation.run_log
     }
 
+    /// Adds a link for the event `seq`. If the same link exists already, it keeps the more
+    /// important of the two ranks.
     fn add(&mut self, rank: Rank, seq: u64, at: Time, text: String) {
-        let mut there = self.links.range_mut((seq, 0)..=(seq, usize::MAX));
-        match there.find(|(_, (_, link))| link.text == text) {
-            Some((_, (known, _))) => *known = rank.min(*known),
+        let mut links_of_event = self.links.range_mut((seq, 0)..=(seq, usize::MAX));
+        match links_of_event.find(|(_, (_, link))| link.text == text) {
+            Some((_, (known_rank, _))) => *known_rank = rank.min(*known_rank),
             None => {
                 self.links.insert((seq, self.links.len()), (rank, ChainLink { at, text }));
             }
         }
     }
 
-    /// Adds a link about the moment of the question itself.
+    /// Adds a final link, about the moment of the question itself.
     fn conclude(&mut self, rank: Rank, at: Time, text: String) {
         self.add(rank, u64::MAX, at, text);
     }
@@ -164,6 +174,7 @@ impl<'a> ChainBuilder<'a> {
         }
     }
 
+    /// Returns the voters other than `server`.
     fn others(&self, server: ServerId) -> Vec<ServerId> {
         self.members.voters().into_iter().filter(|id| *id != server).collect()
     }
@@ -193,10 +204,10 @@ impl<'a> ChainBuilder<'a> {
         self.run_log().messages().rev().find(|message| message.seq < seq && is(&message.what))
     }
 
-    /// Returns the sending of a message that has arrived.
+    /// Returns the event in which a delivered message was sent.
     fn sending(&self, arrived: &Record<MessageEvent>) -> Option<&'a Record<MessageEvent>> {
         self.message_before(arrived.seq, |it| {
-            (it.number, &it.status) == (arrived.what.number, &MessageStatus::Sent)
+            it.number == arrived.what.number && it.status == MessageStatus::Sent
         })
     }
 
@@ -233,7 +244,7 @@ impl<'a> ChainBuilder<'a> {
                 format!("{what}: a server restarts as a follower")
             }
             Loss::SteppedDown(RoleChangeReason::HigherTerm(to))
-                if self.handed_over(server, *to, seq) =>
+                if self.explain_handover(server, *to, seq) =>
             {
                 format!(
                     "{server} stepped down: {to}, to which it had handed over, started an election"
@@ -265,9 +276,9 @@ impl<'a> ChainBuilder<'a> {
         self.add(rank, seq, at, text);
     }
 
-    /// Returns whether this leader had begun to hand over to `to` before this sequence number. If
-    /// so, adds a link with the reason.
-    fn handed_over(&mut self, server: ServerId, to: ServerId, seq: u64) -> bool {
+    /// If the leader `server` had begun to hand over to `to` before this sequence number, adds a
+    /// link with the reason and returns `true`.
+    fn explain_handover(&mut self, server: ServerId, to: ServerId, seq: u64) -> bool {
         // The handover counts only if it was not aborted, and the server was not elected again
         // since.
         let about = |event: &Event| match event {
@@ -303,7 +314,8 @@ impl<'a> ChainBuilder<'a> {
         true
     }
 
-    /// Adds how `from`, which `server` heard from, came to have a higher term.
+    /// Explains how `server` learned from the server `from` of a term above `old`, and who started
+    /// that term.
     fn higher_term(&mut self, server: ServerId, from: ServerId, old: Term, seq: u64) {
         let news = |it: &MessageEvent| it.is_delivered(from, server) && it.message.term() > old;
         let Some(message) = self.message_before(seq, news) else { return };
@@ -315,7 +327,8 @@ impl<'a> ChainBuilder<'a> {
         };
         let text = format!("{from} {what} in term {term}, and {server} received that");
         self.add(Rank::Near, message.seq, message.at, text);
-        // The first candidate of a higher term started it.
+
+        // The first server that became a candidate in a higher term has caused the increase.
         let stood = |event: &&Record<Event>| {
             matches!(&event.what, Event::Became { role: RoleKind::Candidate, term: of, .. }
                 if *of > old && *of <= term)
@@ -326,6 +339,7 @@ impl<'a> ChainBuilder<'a> {
         }
     }
 
+    /// Explains why `voter` refused `candidate` its vote or pre-vote, in the event `seq`.
     fn refused_vote(
         &mut self,
         (voter, candidate): (ServerId, ServerId),
@@ -347,12 +361,12 @@ impl<'a> ChainBuilder<'a> {
             Some(Message::RequestVote(request)) => Some(request.last_log),
             _ => None,
         };
-        // The candidate may have stood again after it sent the request that was refused.
+        // The candidate may have started another election after it sent the refused request.
         let sent = request.and_then(|request| self.sending(request));
 
         let started = self.event_before(seq, |event| *event == Event::Started(voter));
-        // If the voter has heard from a leader since it started, the reason is that more than one
-        // leader may rely on it.
+        // `JustStarted` is also the reason given while more than one leader may rely on the voter.
+        // That case applies if the voter has heard from a leader since it started.
         let heard = self.last_heard(voter, None, seq).filter(|heard| {
             reason == VoteRefusal::JustStarted && started.is_none_or(|it| it.seq < heard.seq)
         });
@@ -412,18 +426,19 @@ impl<'a> ChainBuilder<'a> {
         self.add(Rank::Near, vote.seq, vote.at, text);
     }
 
-    /// Adds which entry this server lacks and the other one has.
+    /// Adds the last entry that `other` is known to have, and what kept that entry from `server`.
     fn explain_missing_entry(&mut self, server: ServerId, other: ServerId, seq: u64) {
-        let carries = |it: &MessageEvent| {
+        let carries_entries = |it: &MessageEvent| {
             matches!(it.message, Message::AppendEntries(append)
                 if append.last > append.prev_log.index)
         };
-        let has = |it: &MessageEvent| {
-            carries(it)
-                && ((it.to, &it.status) == (other, &MessageStatus::Delivered)
-                    || (it.from, &it.status) == (other, &MessageStatus::Sent))
+        // `other` has an entry if it has received or sent it.
+        let shows_entry_of_other = |it: &MessageEvent| {
+            let is_received = it.to == other && it.status == MessageStatus::Delivered;
+            let is_sent = it.from == other && it.status == MessageStatus::Sent;
+            carries_entries(it) && (is_received || is_sent)
         };
-        let Some(news) = self.message_before(seq, has) else { return };
+        let Some(news) = self.message_before(seq, shows_entry_of_other) else { return };
         let Message::AppendEntries(append) = news.what.message else { return };
         let leader = news.what.from;
         let term = append.term;

@@ -1,5 +1,6 @@
-//! These rules of the chain explain why an entry was overwritten: how far it had been replicated,
-//! and who was elected without it.
+//! The part of the chain builder that explains why a log entry was overwritten: how far the entry
+//! had been replicated, and which leader was elected without it. The *chain* is the list of events
+//! in an answer to `why`.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,7 @@ use crate::phrase;
 use crate::run_log::{Event, MessageStatus, Record};
 
 impl ChainBuilder<'_> {
-    /// Explains the event with this sequence number, in which a server gave up an entry.
+    /// Explains the event with this sequence number, in which a server discarded an entry.
     pub(super) fn overwritten(&mut self, seq: u64) {
         let Some(&Record { at, what: Event::Overwritten { server, entry, by, committed }, .. }) =
             self.run_log().events().find(|event| event.seq == seq)
@@ -20,7 +21,7 @@ impl ChainBuilder<'_> {
         };
 
         // Add how far the entry was replicated, and how a leader was elected without it.
-        let holders = self.spread(entry, seq);
+        let holders = self.explain_spread(entry, seq);
         let heard = self.last_heard(server, None, seq);
         if let Some(heard) = heard {
             self.elected_without(entry, heard.what.from, heard.what.message.term());
@@ -51,17 +52,20 @@ impl ChainBuilder<'_> {
         self.add(Rank::End, seq, at, text);
     }
 
-    /// Adds how the entry began, what kept it from the other servers, and the last repair before
-    /// this sequence number. Returns the servers that got it.
-    fn spread(&mut self, entry: Position, until: u64) -> Vec<ServerId> {
+    /// Adds who appended the entry, what kept it from the other servers, and the last order that
+    /// repaired a fault before the sequence number `until`. Returns the servers that got the entry.
+    fn explain_spread(&mut self, entry: Position, until: u64) -> Vec<ServerId> {
         let run_log = self.run_log();
         let copies = || run_log.copies(entry).take_while(|(_, event)| event.seq < until);
         let holders: BTreeSet<ServerId> = copies().map(|(server, _)| server).collect();
         let Some((author, first)) = copies().next() else { return Vec::new() };
-        // A recording may begin later, or be missing.
+
+        // The first server that is seen with the entry need not be its author, because the author's
+        // recording may begin later, or be missing.
         if run_log.elected().get(&entry.term) == Some(&author) {
             let text = format!("{author} appended {entry}, as the leader of term {}", entry.term);
             self.add(Rank::End, first.seq, first.at, text);
+            // The author could replicate the entry only until its role changed.
             let ends =
                 |it: &&Record<Event>| it.seq > first.seq && it.what.changes() == Some(author);
             let end = run_log.events().find(ends).map_or(until, |it| until.min(it.seq + 1));
@@ -69,6 +73,7 @@ impl ChainBuilder<'_> {
             let links: Vec<_> = lacking.map(|id| (author, id)).collect();
             self.explain_lost_messages(&links, first.seq, end);
         }
+
         let repairs = |event: &Event| {
             use Order::{Heal, HealLinks, Recover, Resume, Start};
             let Event::Ordered { order, refused: false } = event else { return false };
@@ -100,7 +105,8 @@ impl ChainBuilder<'_> {
             match it.message {
                 Message::RequestVote(request) if it.from == leader => last = Some(request.last_log),
                 Message::RequestVoteReply(reply)
-                    if (it.to, &it.status) == (leader, &MessageStatus::Delivered)
+                    if it.to == leader
+                        && it.status == MessageStatus::Delivered
                         && reply.vote.is_ok()
                         && !reply.pre_vote =>
                 {
@@ -111,7 +117,9 @@ impl ChainBuilder<'_> {
         }
 
         let mut text = format!("{leader} became the leader of term {term} without {entry}");
-        if let Some(last) = last.filter(|_| !voters.is_empty()) {
+        if let Some(last) = last
+            && !voters.is_empty()
+        {
             let voters = list(&Vec::from_iter(voters));
             text.push_str(&format!(
                 ": its log, up to {last}, was up-to-date enough for {voters} (section 5.4.1)"

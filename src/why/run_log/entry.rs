@@ -1,5 +1,9 @@
-//! A trace does not say what is in the servers' logs. To explain an overwritten entry,
-//! [`EntryWatch`] follows one index in all logs, and turns each change there into an event.
+//! A trace does not show the contents of the servers' logs. So, to explain an overwritten entry,
+//! [`EntryWatch`] follows one *watched index* in all logs, and turns each change at that index into
+//! a `Stored` or `Overwritten` event.
+//!
+//! The changes come from one of two sources: the *facts* that a sandbox's servers report to the
+//! invariant monitor, or the state of a replayed Raft core.
 
 use std::collections::BTreeMap;
 
@@ -12,9 +16,10 @@ use super::Event;
 /// Turns the changes at one index into events.
 pub(super) struct EntryWatch {
     index: Index,
-    /// The term of the entry of each running server that has one there.
+    /// For each running server that has an entry at the index, the term of that entry.
     held: BTreeMap<ServerId, Term>,
-    /// The term of the committed entry, which is the one that a snapshot stands for.
+    /// The term of the committed entry at the index, once it is known. A snapshot that covers the
+    /// index implies this entry.
     committed: Option<Term>,
 }
 
@@ -23,7 +28,7 @@ impl EntryWatch {
         Self { index, held: BTreeMap::new(), committed: None }
     }
 
-    /// Takes in what a server of a sandbox tells the monitor.
+    /// Processes a fact from a sandbox's server, and returns the resulting events.
     pub(super) fn see_fact(&mut self, fact: &Fact<'_>) -> Vec<Event> {
         match *fact {
             Fact::Started { server, disk } => {
@@ -43,28 +48,33 @@ impl EntryWatch {
         }
     }
 
-    /// Takes in the core of a server after a step.
+    /// Processes the state of a replayed Raft core after a step, and returns the resulting events.
     pub(super) fn see_core(&mut self, node: &Node) -> Vec<Event> {
         let mut term = node.term_at(self.index);
         if node.commit_index() >= self.index {
             self.committed = self.committed.or(term);
-            // If no recording shows what a snapshot stands for, nothing is known to have changed.
+            // A snapshot may have replaced the entry. If the committed term is unknown too, assume
+            // that the server's entry has not changed.
             term = term.or(self.committed).or(self.held.get(&node.id()).copied());
         }
         self.set(node.id(), term)
     }
 
-    /// Forgets the entry of a server that has ended: what a crash loses is not overwritten.
+    /// Forgets the entry of a server that has ended. An entry that is lost in a crash does not
+    /// count as overwritten.
     pub(super) fn forget(&mut self, server: ServerId) {
         self.held.remove(&server);
     }
 
-    /// Returns the term at the index, in a log that has a snapshot before `first`.
+    /// Returns the term at the watched index, in a log whose `entries` begin at the index `first`.
+    /// A snapshot covers all earlier indexes.
     fn term_among(&self, first: Index, entries: &[EntryDigest]) -> Option<Term> {
         let Some(place) = self.index.0.checked_sub(first.0) else { return self.committed };
         entries.get(usize::try_from(place).ok()?).map(|entry| entry.term)
     }
 
+    /// Records that `server` now has an entry of `term` at the index, or none. Returns the events
+    /// for that change.
     fn set(&mut self, server: ServerId, term: Option<Term>) -> Vec<Event> {
         let old = match term {
             Some(term) => self.held.insert(server, term),
@@ -73,9 +83,17 @@ impl EntryWatch {
         if old == term {
             return Vec::new();
         }
-        let committed = old == self.committed;
-        let [old, new] = [old, term].map(|term| Some(Position::new(term?, self.index)));
-        let lost = old.map(|entry| Event::Overwritten { server, entry, by: new, committed });
-        lost.into_iter().chain(new.map(|entry| Event::Stored { server, entry })).collect()
+
+        let mut events = Vec::new();
+        let new = term.map(|term| Position::new(term, self.index));
+        if let Some(old_term) = old {
+            let entry = Position::new(old_term, self.index);
+            let committed = old == self.committed;
+            events.push(Event::Overwritten { server, entry, by: new, committed });
+        }
+        if let Some(entry) = new {
+            events.push(Event::Stored { server, entry });
+        }
+        events
     }
 }

@@ -1,5 +1,9 @@
-//! A [`RunLog`] collects the events and messages of a run from its trace, and numbers them in
-//! order. It is the record that symptoms are found in and explained from.
+//! A [`RunLog`] is the record of a run from which `why` questions are answered. It is not a Raft
+//! log. It collects the events and messages from the run's trace, and gives each a sequence number
+//! (`seq`), which orders even those that happen at the same time.
+//!
+//! An *order* is a console command that acts on the cluster, such as `crash 2`. A *step* is one
+//! item of the session's timeline, and may give several orders.
 
 mod entry;
 
@@ -17,7 +21,7 @@ use jangada_script::internal::{Statement, Variables};
 
 use entry::EntryWatch;
 
-/// What a run reports while it goes on.
+/// An input to a run log, reported while the run is in progress.
 #[derive(Clone, Copy, Debug)]
 pub enum TraceItem<'a> {
     /// This step of the timeline begins.
@@ -44,12 +48,15 @@ pub struct RunLog {
     committed: Index,
     /// The roles of the servers, to resolve orders about the leader or the followers.
     roles: BTreeMap<ServerId, (RoleKind, Term)>,
-    /// Whether events were dropped, and whether messages were.
-    dropped: (bool, bool),
+    /// Whether old events were dropped because of the limit `MAX`.
+    has_dropped_events: bool,
+    /// Whether old messages were dropped because of the limit `MAX`.
+    has_dropped_messages: bool,
+    /// Follows one log index in all servers, for a question about an overwritten entry.
     watch: Option<EntryWatch>,
 }
 
-/// Something that happened.
+/// An event or a message event, with its time and sequence number.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct Record<T> {
     /// The time of the record, in whole microseconds.
@@ -80,6 +87,7 @@ pub(super) enum Event {
         server: ServerId,
         how: String,
     },
+    /// A server has changed its role, its term or the leader that it follows.
     Became {
         server: ServerId,
         role: RoleKind,
@@ -110,7 +118,8 @@ pub(super) enum Event {
         server: ServerId,
         entry: Position,
     },
-    /// A server gave up its entry at the watched index, for another or for none.
+    /// A server discarded its entry at the watched index. `by` is the entry that replaced it, if
+    /// any.
     Overwritten {
         server: ServerId,
         entry: Position,
@@ -129,6 +138,7 @@ impl Event {
     }
 }
 
+/// The sending, delivery or loss of a message between servers.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct MessageEvent {
     /// The number of the message, which is the same in all events about it.
@@ -140,12 +150,12 @@ pub(super) struct MessageEvent {
 }
 
 impl MessageEvent {
-    /// Whether it says that `from` sent the message to `to`.
+    /// Returns whether this event is the sending of a message from `from` to `to`.
     pub(super) fn is_sent(&self, from: ServerId, to: ServerId) -> bool {
         (self.from, self.to) == (from, to) && self.status == MessageStatus::Sent
     }
 
-    /// Whether it says that the message from `from` reached `to`.
+    /// Returns whether this event is the delivery of a message from `from` to `to`.
     pub(super) fn is_delivered(&self, from: ServerId, to: ServerId) -> bool {
         (self.from, self.to) == (from, to) && self.status == MessageStatus::Delivered
     }
@@ -168,7 +178,8 @@ impl RunLog {
         Self { thorough, ..Self::default() }
     }
 
-    /// Returns a log that also records the entries at this index, from facts or from cores.
+    /// Makes the log also record which entry each server has at this index. The entries must be
+    /// supplied through `record_fact` or `record_core`.
     #[must_use]
     pub fn watching(self, index: Option<Index>) -> Self {
         Self { watch: index.map(EntryWatch::new), ..self }
@@ -195,7 +206,7 @@ impl RunLog {
     pub fn of(lines: &[TraceEvent], until: Time) -> Self {
         let mut run_log = Self::new(true);
         for line in lines.iter().filter(|line| line.at <= until) {
-            run_log.line(line);
+            run_log.record_line(line);
         }
         run_log
     }
@@ -207,7 +218,7 @@ impl RunLog {
                 let at = self.latest().unwrap_or_default();
                 self.add_event(at, Event::Step(step));
             }
-            TraceItem::Line(line) => self.line(line),
+            TraceItem::Line(line) => self.record_line(line),
         }
     }
 
@@ -255,15 +266,15 @@ impl RunLog {
 
     /// Whether no event was dropped.
     pub fn has_all_events(&self) -> bool {
-        !self.dropped.0
+        !self.has_dropped_events
     }
 
     /// Whether neither an event nor a message was dropped.
     pub(super) fn is_whole(&self) -> bool {
-        self.dropped == (false, false)
+        !self.has_dropped_events && !self.has_dropped_messages
     }
 
-    /// Returns the highest number of a server that has started.
+    /// Returns the highest ID of a server that has started.
     pub fn servers(&self) -> u64 {
         self.started(u64::MAX).last().map_or(0, |server| server.0)
     }
@@ -308,7 +319,7 @@ impl RunLog {
     }
 
     /// Returns the latest configuration that a server knew to be committed before this sequence
-    /// number. By default, it is that of the founders.
+    /// number. If there is none, returns the initial members: servers 1 to `founders`.
     pub(super) fn configuration(&self, founders: u64, before: u64) -> Configuration {
         let earlier = self.events().take_while(|event| event.seq < before);
         let known = earlier.filter_map(|event| match &event.what {
@@ -320,12 +331,13 @@ impl RunLog {
         latest.unwrap_or_else(|| Configuration::new((1..=founders).map(ServerId)))
     }
 
+    /// Returns the time of the latest event or message.
     pub(super) fn latest(&self) -> Option<Time> {
         let event = self.events.back().map(|event| event.at);
         event.max(self.messages.back().map(|message| message.at))
     }
 
-    fn line(&mut self, &TraceEvent { at, ref kind, .. }: &TraceEvent) {
+    fn record_line(&mut self, &TraceEvent { at, ref kind, .. }: &TraceEvent) {
         let event = match *kind {
             TraceKind::Sent { from, to, number, message, .. } => {
                 let is_vote =
@@ -345,8 +357,8 @@ impl RunLog {
             TraceKind::Lost { from, to, number, ref why, .. } => {
                 return self.add_message(at, number, from, to, MessageStatus::Lost(why.clone()));
             }
-            TraceKind::OrderIssued { ref order, .. } => return self.order(at, order),
-            TraceKind::OrderRefused { .. } => return self.refusal(),
+            TraceKind::OrderIssued { ref order, .. } => return self.record_order(at, order),
+            TraceKind::OrderRefused { .. } => return self.mark_last_order_refused(),
             TraceKind::Applied { index, .. } | TraceKind::Committed { index, .. } => {
                 self.committed = self.committed.max(index);
                 return;
@@ -355,10 +367,10 @@ impl RunLog {
                 self.roles.insert(server, (RoleKind::Follower, Term(0)));
                 Event::Started(server)
             }
-            TraceKind::Crashed { server, .. } => self.ended(server, "crashed"),
-            TraceKind::Stopped { server, .. } => self.ended(server, "stopped"),
+            TraceKind::Crashed { server, .. } => self.forget_server(server, "crashed"),
+            TraceKind::Stopped { server, .. } => self.forget_server(server, "stopped"),
             TraceKind::Failed { server, ref why, .. } => {
-                self.ended(server, &format!("failed: {why}"))
+                self.forget_server(server, &format!("failed: {why}"))
             }
             TraceKind::Became { server, role, term, why, .. } => {
                 let leader = (role == RoleKind::Leader).then_some(server);
@@ -399,12 +411,12 @@ impl RunLog {
         self.messages.push_back(Record { at, seq: self.last_seq, what });
         if self.messages.len() > Self::MAX {
             self.messages.pop_front();
-            self.dropped.1 = true;
+            self.has_dropped_messages = true;
         }
     }
 
-    fn refusal(&mut self) {
-        // The order is the event before this.
+    fn mark_last_order_refused(&mut self) {
+        // In a trace, a refusal directly follows its order.
         if let Some(Event::Ordered { refused, .. } | Event::Intervened { refused, .. }) =
             self.events.back_mut().map(|event| &mut event.what)
         {
@@ -412,7 +424,8 @@ impl RunLog {
         }
     }
 
-    fn order(&mut self, at: Time, text: &str) {
+    /// Parses the text of an order, and records it.
+    fn record_order(&mut self, at: Time, text: &str) {
         let mut order = match jangada_script::internal::parse(text, &Variables::new()) {
             Ok(Some(Statement::Order(order))) => order,
             Ok(Some(Statement::Intervene(order))) => {
@@ -420,7 +433,8 @@ impl RunLog {
             }
             _ => return,
         };
-        // For a disk fault, a group means only the servers whose disks can have it.
+        // Do not resolve the servers of a disk fault: there, a group means only those whose disks
+        // can have the fault.
         if !matches!(order, Order::DiskFault { .. }) {
             for servers in order.servers_mut() {
                 self.resolve(servers);
@@ -429,6 +443,7 @@ impl RunLog {
         self.add_event(at, Event::Ordered { order, refused: false });
     }
 
+    /// Replaces `leader` and `followers` with the servers that have these roles now.
     fn resolve(&self, servers: &mut Servers) {
         let leads = |(_, (role, _)): &(&ServerId, &(RoleKind, Term))| *role == RoleKind::Leader;
         let leader = self.roles.iter().filter(leads).max_by_key(|(_, (_, term))| *term);
@@ -447,12 +462,13 @@ impl RunLog {
         }
     }
 
-    fn ended(&mut self, server: ServerId, how: &str) -> Event {
+    /// Stops tracking a server that has ended, and returns the event for its end.
+    fn forget_server(&mut self, server: ServerId, how: &str) -> Event {
         self.roles.remove(&server);
         if let Some(watch) = &mut self.watch {
             watch.forget(server);
         }
-        // The advice after the first sentence is not part of what happened.
+        // Keep only the first sentence. The rest of an error message is advice.
         let how = how.split(". ").next().unwrap_or(how).to_owned();
         Event::Ended { server, how }
     }
@@ -462,7 +478,7 @@ impl RunLog {
         self.events.push_back(Record { at, seq: self.last_seq, what });
         if self.events.len() > Self::MAX {
             self.events.pop_front();
-            self.dropped.0 = true;
+            self.has_dropped_events = true;
         }
     }
 }
