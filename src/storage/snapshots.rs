@@ -27,6 +27,7 @@ pub struct Snapshot {
 pub(super) struct Snapshots {
     /// Oldest first, each with the write that saved it; never empty.
     kept: VecDeque<(WriteId, Snapshot)>,
+    /// How many snapshots have been saved since this value was created.
     saved: u64,
     /// How many of the saved snapshots are durable.
     durable: u64,
@@ -59,7 +60,8 @@ impl Snapshots {
         (latest.meta.last_included.index > Index(0)).then(|| latest.clone())
     }
 
-    /// Returns how many snapshots were saved, which is the generation of a chunk put now.
+    /// Returns the generation of a chunk that is stored now. A chunk's *generation* is the number
+    /// of snapshots that were saved before it.
     pub(super) fn generation(&self) -> u64 {
         self.saved
     }
@@ -84,16 +86,21 @@ impl Snapshots {
         self.kept.push_back((write, snapshot));
     }
 
-    /// Records that every write up to `durable` is durable. If that includes another snapshot,
-    /// returns a generation, and the snapshots that are no longer kept. Chunks of a lower
-    /// generation are kept only if they are [`referenced`](Self::referenced).
+    /// Records that every write up to `durable` is durable.
+    ///
+    /// If a snapshot has become durable with these writes, returns the number of durable snapshots,
+    /// and the snapshots that are no longer retained. A chunk whose generation is below that number
+    /// is needed only if it is [`referenced`](Self::referenced).
     pub(super) fn mark_durable(&mut self, durable: WriteId) -> Option<(u64, Vec<Snapshot>)> {
         let durable_count = self.kept.partition_point(|(write, _)| *write <= durable);
-        let number = self.saved - (self.kept.len() - durable_count) as u64;
+        let pending_count = self.kept.len() - durable_count;
+        let number = self.saved - pending_count as u64;
         if number == self.durable {
             return None;
         }
         self.durable = number;
+
+        // Retain the latest two durable snapshots.
         let outdated = self.kept.drain(..durable_count.saturating_sub(2));
         Some((number, outdated.map(|(_, snapshot)| snapshot).collect()))
     }
